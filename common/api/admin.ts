@@ -203,7 +203,8 @@ export const ErrorBody = Type.Object(
       requestId: Type.String(),
       maybeApplied: Type.Optional(
         Type.Boolean({
-          description: "Present only on 500 and 503. False if the write was definitely not applied.",
+          description:
+            "Present on 500, 503, `outcome_unknown` and `stamp_refused`. False if the write was definitely not applied.",
         }),
       ),
     }),

@@ -23,6 +23,15 @@ export const REQUEST_ID_HEADER = "X-Dynamo-Request-Id";
 export const ATTEMPT_HEADER = "X-Dynamo-Attempt";
 
 /**
+ * When the first attempt of a write was sent, as cluster time in Unix milliseconds. Every attempt has the same
+ * value, by which a document knows whether it would still remember an earlier one.
+ */
+export const FIRST_SENT_HEADER = "X-Dynamo-First-Sent-Ms";
+
+/** Cluster time in Unix milliseconds, with which a client corrects its clock for FIRST_SENT_HEADER. */
+export const TIME_HEADER = "X-Dynamo-Time-Ms";
+
+/**
  * Sent with a retry, in addition to the original context: the context from the response to a failed attempt.
  * It identifies the failed write, so that the retry reuses the same dot.
  */

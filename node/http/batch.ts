@@ -146,8 +146,10 @@ function parseHead(
     throw new HttpError(400, "invalid_request_id", message);
   }
   const [, query = ""] = TARGET.exec(request.url ?? "")!;
-  const { options, timeToLive, modifiedMs, waitMs } = parseKvQuery(query, maxTimeoutMs);
+  const { options, timeToLive, modifiedMs, waitMs, updateFlags } = parseKvQuery(query, maxTimeoutMs);
   if (waitMs !== undefined) throw new HttpError(400, "invalid_query", "a batch does not accept wait_ms");
+  if (updateFlags !== undefined)
+    throw new HttpError(400, "invalid_query", "a batch does not accept if_exists or keep_ttl");
   if (Object.keys(timeToLive).length > 0)
     throw new HttpError(
       400,

@@ -13,7 +13,7 @@ export interface ErrorResponse {
   readonly status: number;
   readonly code: string;
   readonly message: string;
-  /** Whether the write may have been applied. Present on 500 and 503. */
+  /** Whether the write may have been applied. Present on 500, on 503, and on the errors about stamps. */
   readonly maybeApplied?: boolean;
   /** The active ring. Present on a 409 for a ring change. */
   readonly ring?: AdminRing | undefined;
@@ -87,7 +87,16 @@ export function toErrorResponse(
   isWrite: boolean,
 ): ErrorResponse {
   const status = httpStatusFor(code);
-  return { status, code, message, ...(status === 503 && { maybeApplied: isWrite && maybeApplied }) };
+  return {
+    status,
+    code,
+    message,
+    ...((status === 503 || isAboutStamp(code)) && { maybeApplied: isWrite && maybeApplied }),
+  };
+}
+
+export function isAboutStamp(code: RequestErrorCode): boolean {
+  return code === "outcome_unknown" || code === "stamp_refused";
 }
 
 function httpStatusFor(code: RequestErrorCode): number {
@@ -103,6 +112,9 @@ function httpStatusFor(code: RequestErrorCode): number {
     case "not_renewable":
     case "wrong_type":
     case "out_of_range":
+    case "outcome_unknown":
+    case "stamp_refused":
+    case "context_outdated":
       return 409;
     case "quota_exceeded":
       return 403;

@@ -144,7 +144,7 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     if (request.socket.destroyed) throw new RequestAborted();
 
     const options = { ...operation.options, timeoutMs: slot.timeoutMs };
-    await execute(ctx, deps.service, operation, value, { requestId, options, reservation });
+    await execute(ctx, deps, operation, value, { requestId, options, reservation });
   } catch (error) {
     ctx.fail(error);
   } finally {
@@ -163,7 +163,13 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
   }
   if (isRangeTarget(url)) return parseRangeOperation(request, maxRequestTimeoutMs, watchHandler);
   const { bucket, key, query } = parseKvTarget(url);
-  const { options, timeToLive, modifiedMs, waitMs } = parseKvQuery(query, maxRequestTimeoutMs);
+  const { options, timeToLive, modifiedMs, waitMs, updateFlags } = parseKvQuery(query, maxRequestTimeoutMs);
+  if (updateFlags !== undefined && method !== "POST")
+    throw new HttpError(
+      400,
+      "invalid_query",
+      "if_exists and keep_ttl apply only to POST, which updates a document",
+    );
   if (waitMs !== undefined) checkWatch(request, watchHandler);
   // Ignoring them would make `DELETE ?ttl_s=60` look like a delayed delete, and `GET ?ttl_s=60` like a renewal.
   if (Object.keys(timeToLive).length > 0 && (method === "GET" || method === "HEAD" || method === "DELETE"))
@@ -174,7 +180,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       return { type: "get", options, waitMs, params: { bucket, key } };
     case "PUT": {
       const context = parseContext(headers) ?? NO_CONTEXT;
-      const { attempt, previousAttemptContext } = parseAttempt(headers);
+      const { attempt, firstSentMs, previousAttemptContext } = parseAttempt(headers);
       const contentType = parseContentType(request);
       if (modifiedMs !== undefined && context.length === 0) {
         const message =
@@ -191,6 +197,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
         timeToLive: toRequestedTimeToLive(timeToLive, () => stampMs ?? nowMs()),
         timestampMs: stampMs,
         attempt,
+        firstSentMs,
         previousAttemptContext,
       };
       return { type: "put", options, params };
@@ -199,8 +206,16 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       checkNotCrossSite(request);
       if (modifiedMs !== undefined)
         throw new HttpError(400, "invalid_query", "an update does not accept modified_ms");
-      const { attempt } = parseAttempt(headers);
-      const params = { bucket, key, attempt, timeToLive: toRequestedTimeToLive(timeToLive, nowMs) };
+      const { attempt, firstSentMs } = parseAttempt(headers);
+      const params = {
+        bucket,
+        key,
+        attempt,
+        firstSentMs,
+        context: parseContext(headers),
+        timeToLive: toRequestedTimeToLive(timeToLive, nowMs),
+        ...updateFlags,
+      };
       return { type: "update", options, params };
     }
     case "DELETE":
@@ -284,7 +299,7 @@ function watch(
 /** Calls the coordinator and sends its result. */
 async function execute(
   ctx: RequestContext,
-  service: KeyValueService,
+  { service, nowMs }: KvDeps,
   { type, params }: Operation,
   value: Uint8Array,
   call: CallContext,
@@ -293,14 +308,15 @@ async function execute(
     case "get":
       return sendReadResult(ctx, await service.get({ ...params, ...call }));
     case "put":
-      return sendWriteResult(ctx, await service.put({ ...params, ...call, value }));
+      return sendWriteResult(ctx, await service.put({ ...params, ...call, value }), nowMs);
     case "update":
       return sendReadResult(
         ctx,
         await service.update({ ...params, ...call, operations: parseUpdateBody(value) }),
+        nowMs,
       );
     case "delete":
-      return sendWriteResult(ctx, await service.delete({ ...params, ...call }));
+      return sendWriteResult(ctx, await service.delete({ ...params, ...call }), nowMs);
     case "renew":
       return sendWriteResult(ctx, await service.renew({ ...params, ...call }));
     case "scan":

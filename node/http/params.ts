@@ -7,6 +7,7 @@ import {
   CONTEXT_HEADER,
   MAX_CONTEXT_HEADER_LENGTH,
   FAILED_CONTEXT_HEADER,
+  FIRST_SENT_HEADER,
   MAX_KEY_BYTES,
   EMPTY_CONTEXT_TOKEN,
   REQUEST_ID_HEADER,
@@ -20,6 +21,7 @@ import type {
   PutRequest,
   RangeRequest,
   RequestOptions,
+  UpdateRequest,
 } from "../core/coordinator/types.ts";
 import { endOfShard } from "../core/ring/ring.ts";
 import { toStoredName } from "../core/version/item-name.ts";
@@ -148,8 +150,8 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
 }
 
 /**
- * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, wait_ms, modified_ms and the TTL parameters. Each
- * is a decimal integer and may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
+ * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, wait_ms, modified_ms, the TTL parameters, and the
+ * flags of an update. Each may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
  * would silently weaken durability. The coordinator validates quorums against N and the TTL against the
  * bucket settings, since both are stored in the ring.
  */
@@ -160,6 +162,8 @@ interface KvQuery {
   readonly modifiedMs?: number | undefined;
   /** For a watch, how long to wait for a change. */
   readonly waitMs?: number | undefined;
+  /** Undefined if the query has none of them. */
+  readonly updateFlags?: Pick<UpdateRequest, "ifExists" | "keepsTtl"> | undefined;
 }
 
 /** Durations and points in cluster time, in milliseconds. */
@@ -200,6 +204,7 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
   const timeToLive: Writable<QueryTimeToLive> = {};
   let modifiedMs: number | undefined;
   let waitMs: number | undefined;
+  let updateFlags: KvQuery["updateFlags"];
   for (const part of query.split("&")) {
     const equals = part.indexOf("=");
     const name = equals === -1 ? part : part.slice(0, equals);
@@ -212,6 +217,13 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
       if (value === undefined || value < min || value > max)
         throw invalidTtl(`${name} must be an integer from ${min} to ${max}`);
       timeToLive[field] = unitMs * value;
+      continue;
+    }
+    if (name === "if_exists" || name === "keep_ttl") {
+      const flag = name === "if_exists" ? "ifExists" : "keepsTtl";
+      if (updateFlags?.[flag] !== undefined || (text !== "true" && text !== "false"))
+        throw invalid(`${name} must be specified once, as true or false`);
+      updateFlags = { ...updateFlags, [flag]: text === "true" };
       continue;
     }
     if (name === "modified_ms") {
@@ -230,7 +242,8 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     const field = optionName(name);
     if (field === undefined) {
       const known =
-        "r, w, pr, pw, timeout_ms, wait_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms";
+        "r, w, pr, pw, timeout_ms, wait_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms, " +
+        "if_exists, keep_ttl";
       throw new HttpError(
         400,
         "invalid_query",
@@ -249,7 +262,7 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     }
     options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;
   }
-  return { options, timeToLive, modifiedMs, waitMs };
+  return { options, timeToLive, modifiedMs, waitMs, ...(updateFlags && { updateFlags }) };
 }
 
 /**
@@ -308,10 +321,19 @@ const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${MAX_CONTENT_TYPE_LENGTH}}$`)
 const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
-/** The attempt number of a write, and the context that an earlier, failed attempt returned. */
-export type Attempt = Pick<PutRequest, "attempt" | "previousAttemptContext">;
+/** The attempt number and stamp of a write, and the context that an earlier, failed attempt returned. */
+export type Attempt = Pick<PutRequest, "attempt" | "firstSentMs" | "previousAttemptContext">;
 
 export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
+  const stamp = headers["x-dynamo-first-sent-ms"] as string | undefined;
+  if (stamp === undefined) return parseAttemptNumber(headers);
+  const firstSentMs = parseInteger(stamp);
+  if (firstSentMs) return { ...parseAttemptNumber(headers), firstSentMs };
+  const message = `${FIRST_SENT_HEADER} must be a single timestamp, in milliseconds since the Unix epoch`;
+  throw new HttpError(400, "invalid_attempt", message);
+}
+
+function parseAttemptNumber(headers: IncomingHttpHeaders): Attempt {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
   const previousAttemptContext = parseContext(headers, FAILED_CONTEXT_HEADER);
   if (attempt === undefined || attempt === "1") {

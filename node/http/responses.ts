@@ -11,6 +11,7 @@ import {
   RENEWABLE_UNTIL_HEADER,
   REQUEST_ID_HEADER,
   SIBLINGS_TYPE,
+  TIME_HEADER,
 } from "../../common/api/http.ts";
 import type {
   RequestError,
@@ -28,7 +29,7 @@ import type {
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
 import { toClientName } from "../core/version/item-name.ts";
-import { toErrorResponse, HttpError } from "./errors.ts";
+import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
 import type { RequestContext } from "./request-context.ts";
 
 /**
@@ -40,12 +41,13 @@ import type { RequestContext } from "./request-context.ts";
 /**
  * Responds with 200 for one value, 300 for several and 404 for none. The 404 for a deleted key carries a
  * context. A client that accepts SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
- * client whose If-None-Match matches gets 304. An update has the same response, but 204 in place of 404.
+ * client whose If-None-Match matches gets 304. An update has the same response, but 204 in place of 404, and
+ * it passes `nowMs` to tell its client the cluster time.
  */
-export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
+export function sendReadResult(ctx: RequestContext, result: ReadResult, nowMs?: () => number): void {
   const isUpdate = ctx.request.method === "POST";
   if (result.kind === "failed") {
-    sendFailure(ctx, result, isUpdate);
+    sendFailure(ctx, result, isUpdate, nowMs);
     return;
   }
   const { siblings, ownersResponded, ownersTotal } = result;
@@ -56,6 +58,7 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   headers.push("Vary", "Accept", "ETag", etag, OWNERS_HEADER, `${ownersResponded}/${ownersTotal}`);
   if (context !== "") headers.push(CONTEXT_HEADER, context);
+  if (nowMs !== undefined) headers.push(TIME_HEADER, String(nowMs()));
   const expiresAtMs = siblings.reduce(
     (earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs),
     Infinity,
@@ -232,9 +235,13 @@ export function sendRangeDeleteResult(ctx: RequestContext, result: RangeDeleteRe
   ctx.end(200, headers, text);
 }
 
-export function sendWriteResult(ctx: RequestContext, result: WriteResult | RenewResult): void {
+export function sendWriteResult(
+  ctx: RequestContext,
+  result: WriteResult | RenewResult,
+  nowMs?: () => number,
+): void {
   if (result.kind === "failed") {
-    sendFailure(ctx, result, true);
+    sendFailure(ctx, result, true, nowMs);
     return;
   }
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
@@ -244,8 +251,9 @@ export function sendWriteResult(ctx: RequestContext, result: WriteResult | Renew
   ctx.end(204, headers);
 }
 
-function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean): void {
+function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean, nowMs?: () => number): void {
   const headers = error.context.length > 0 ? [CONTEXT_HEADER, base64url(error.context)] : [];
+  if (nowMs !== undefined && isAboutStamp(error.code)) headers.push(TIME_HEADER, String(nowMs()));
   ctx.endWithError({ ...toErrorResponse(error, isWrite), headers });
 }
 

@@ -1,13 +1,9 @@
 import { MalformedBytes } from "../core/codec/bytes.ts";
 import { MAX_JSON_DEPTH, parseBoundedJson, parseExactJson } from "../core/codec/json.ts";
 import { quote } from "../core/codec/schema.ts";
+import { isName } from "../core/version/cells.ts";
 import type { DocumentOperation } from "../core/version/document-update.ts";
-import {
-  isName,
-  MAX_DOCUMENT_ELEMENTS,
-  MAX_JSON_ELEMENTS,
-  MAX_PATH_NAMES,
-} from "../core/version/document.ts";
+import { MAX_DOCUMENT_ELEMENTS, MAX_JSON_ELEMENTS, MAX_PATH_NAMES } from "../core/version/document.ts";
 import { HttpError } from "./errors.ts";
 
 const MAX_OPERATIONS = 100;

@@ -4,12 +4,14 @@ import {
   CONTEXT_HEADER,
   EXPIRES_HEADER,
   FAILED_CONTEXT_HEADER,
+  FIRST_SENT_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
   RENEWABLE_UNTIL_HEADER,
   REQUEST_ID_HEADER,
   MAX_REQUEST_ID_LENGTH,
   SIBLINGS_TYPE,
+  TIME_HEADER,
   MAX_TTL_SECONDS,
   MAX_WAIT_MS,
 } from "../http.ts";
@@ -60,6 +62,16 @@ const query = (
   in: "query",
   description,
   schema: Type.Integer(range),
+});
+const stringQuery = (name: string, description: string): Parameter => ({
+  name,
+  in: "query",
+  description,
+  schema: Type.String(),
+});
+const booleanQuery = (name: string, description: string): Parameter => ({
+  ...stringQuery(name, description),
+  schema: Type.Boolean(),
 });
 
 export const BUCKET = path("bucket", "1 to 255 bytes.");
@@ -150,10 +162,18 @@ const ATTEMPT: Parameter = {
   ...header(ATTEMPT_HEADER, "The attempt number of this write."),
   schema: Type.Integer({ minimum: 1, maximum: 999 }),
 };
+const FIRST_SENT: Parameter = {
+  ...header(
+    FIRST_SENT_HEADER,
+    "When the first attempt was sent, as cluster time in Unix milliseconds. Send the same value with every attempt.",
+  ),
+  schema: Type.Integer({ format: "int64", minimum: 1 }),
+};
 const WRITE_HEADERS = [
   CONTEXT,
   REQUEST_ID,
   ATTEMPT,
+  FIRST_SENT,
   header(FAILED_CONTEXT_HEADER, "The context from the response to a failed attempt."),
 ];
 
@@ -230,6 +250,11 @@ const get: Operation = {
 const QUOTA_EXCEEDED =
   "`quota_exceeded`: the bucket has reached its quota. `forbidden`: the user lacks the permission.";
 
+const OUTCOME_UNKNOWN =
+  "`outcome_unknown`: a retry was not executed, because the document cannot tell whether an earlier attempt was.";
+const REPLACEMENT_CONFLICT = `\`context_outdated\`: the write would remove increments that its context has not seen. ${OUTCOME_UNKNOWN}`;
+const TIME = responseHeader(TIME_HEADER, `Cluster time in Unix milliseconds, for \`${FIRST_SENT_HEADER}\`.`);
+
 const put: Operation = {
   operationId: "put",
   summary: "Write a value",
@@ -254,7 +279,10 @@ const put: Operation = {
   responses: {
     204: { description: "W replicas have persisted the value.", headers: { ...NEW_CONTEXT, ...EXPIRES } },
   },
-  errors: { 403: QUOTA_EXCEEDED },
+  errors: {
+    403: QUOTA_EXCEEDED,
+    409: `\`too_many_siblings\`: the key has too many values. ${REPLACEMENT_CONFLICT}`,
+  },
 };
 
 const update: Operation = {
@@ -262,8 +290,8 @@ const update: Operation = {
   summary: "Update a document",
   description:
     "Applies the operations together or not at all, and responds as a get would afterwards. Concurrent " +
-    "updates merge, and a retry with the same request ID is applied once. A plain JSON value is converted " +
-    "first. If neither the request nor the bucket has a TTL, the document keeps its expiry. Requires both " +
+    "updates merge, and a retry with the same request ID is applied once or fails. A plain JSON value is converted " +
+    "first. An existing document keeps its expiry and maximum age unless the request sets them. Requires both " +
     "the read and the write permission. A request with an `Origin` must have the type `application/json`.",
   parameters: [
     BUCKET,
@@ -276,29 +304,44 @@ const update: Operation = {
     MAX_AGE,
     EXPIRES_AT,
     RENEWABLE_UNTIL,
+    booleanQuery(
+      "keep_ttl",
+      "Set to `true` to apply the TTL parameters only if the update creates the document.",
+    ),
+    booleanQuery("if_exists", "Set to `true` to fail with 404 instead of creating the document."),
     TIMEOUT,
+    header(CONTEXT_HEADER, "The context of a response that had a value implies `if_exists=true`."),
     REQUEST_ID,
     ATTEMPT,
+    FIRST_SENT,
   ],
   requestBody: { required: true, content: json(UpdateRequest) },
   responses: {
     200: {
       ...get.responses[200]!,
       description: "The new document, or all values in the siblings format if the client requested it.",
+      headers: { ...get.responses[200]!.headers, ...TIME },
       content: {
         "application/vnd.dynamokv.document+json": { schema: Type.Unknown({ description: "The document." }) },
         [SIBLINGS_TYPE]: { schema: Siblings },
       },
     },
-    204: { description: "The update was applied, and nothing is left.", headers: READ_HEADERS },
+    204: {
+      description: "The update was applied, and nothing is left.",
+      headers: { ...READ_HEADERS, ...TIME },
+    },
     300: {
       ...get.responses[300]!,
-      description: "The update was applied, and the key also has a value that is not JSON.",
+      description:
+        "The update was applied, and the key also has a value that cannot merge into the document.",
     },
   },
   errors: {
     403: QUOTA_EXCEEDED,
-    409: "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed 64 bits.",
+    404: "`key_not_found`: the update may not create the document, and the key has no value.",
+    409:
+      "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed " +
+      `64 bits. \`stamp_refused\`: \`${FIRST_SENT_HEADER}\` is too far from cluster time. ${OUTCOME_UNKNOWN}`,
     413: "`record_too_large`: the document would grow beyond its limits.",
   },
 };
@@ -330,18 +373,9 @@ const remove: Operation = {
   responses: {
     204: { description: "All values covered by the delete have been deleted.", headers: NEW_CONTEXT },
   },
+  errors: { 409: REPLACEMENT_CONFLICT },
 };
 
-const stringQuery = (name: string, description: string): Parameter => ({
-  name,
-  in: "query",
-  description,
-  schema: Type.String(),
-});
-const booleanQuery = (name: string, description: string): Parameter => ({
-  ...stringQuery(name, description),
-  schema: Type.Boolean(),
-});
 const AFTER = stringQuery("after", "The `next` cursor from the previous page.");
 
 export const LIST_KEYS: Operation = {
@@ -466,7 +500,7 @@ const batch: Operation = {
     "resend the whole batch with the same request ID and `X-Dynamo-Attempt`. Operation i gets the " +
     "ID `ID.i`, which limits the ID to 61 characters. A request with an `Origin` must have the " +
     "type `application/json`.",
-  parameters: [R, W, PR, PW, TIMEOUT, REQUEST_ID],
+  parameters: [R, W, PR, PW, TIMEOUT, REQUEST_ID, ATTEMPT, FIRST_SENT],
   requestBody: { required: true, content: json(BatchRequest) },
   responses: {
     200: { description: "The results, in the order of the operations.", content: json(BatchResponse) },

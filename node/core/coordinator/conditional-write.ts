@@ -18,12 +18,13 @@ import {
   readDocument,
   visibleValues,
 } from "../version/document.ts";
+import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   emptyRecord,
   type Expiry,
   findAttempt,
+  keepSiblings,
   type KeyRecord,
-  resolveLww,
   type Sibling,
   timeCodec,
 } from "../version/record.ts";
@@ -211,7 +212,7 @@ export class ConditionalWrites {
       const read = await this.#read(request);
       if (isError(read)) return writes.map(() => fail(read));
       const { record, plan } = read;
-      const [found] = record === undefined ? [] : visibleValues(record, nowMs, true);
+      const [found] = record === undefined ? [] : visibleValues(record, nowMs, lastWriteWins);
 
       // After a write's deadline, the record may contain what its client wrote following the timeout.
       const readAtMs = this.#deps.clock.monotonicMs();
@@ -235,7 +236,7 @@ export class ConditionalWrites {
       if (applied.length === 0) return executions;
 
       const current = state.stored;
-      const seen = record === undefined ? emptyContext : contextForRecord(record, true);
+      const seen = record === undefined ? emptyContext : contextForRecord(record, lastWriteWins);
       const isRemoval =
         current === undefined || applied.some(({ kind }) => kind === "delete" || kind === "take");
       // If the read may have missed a value, no expiry time is safe for what removes it. That is left to
@@ -326,7 +327,7 @@ export class ConditionalWrites {
     const diskError = checkDisk(read.plan, this.#deps);
     if (diskError !== undefined) return diskError;
     const record = read.record ?? emptyRecord(read);
-    const { cells, others } = readDocument(record, nowMs, true);
+    const { cells, sources, others } = readDocument(record, nowMs, lastWriteWins);
     if (others.length > 0) return notConvertible;
     const dot = dots.peek(record.vectorClock);
     const applied = applyDocumentOperations(
@@ -338,7 +339,18 @@ export class ConditionalWrites {
     if (isError(applied)) return requestError(applied.code, applied.message);
     dots.take(dot);
     const { timestampMs: modifiedMs, timeToLive: expiry, originMs, seenUntilMs } = version;
-    const head = { dot, nowMs, modifiedMs, originMs, expiry, seenUntilMs, isLww: true, settings };
+    const head = {
+      dot,
+      nowMs,
+      modifiedMs,
+      originMs,
+      expiry,
+      seenUntilMs,
+      sources,
+      others,
+      policy: lastWriteWins,
+      settings,
+    };
     const updated = writeDocument(record, { ...head, cells: applied.cells });
     return (
       (await storeDocument(updated, read.plan, this.#deps)) ??
@@ -347,7 +359,9 @@ export class ConditionalWrites {
   }
 
   #write({ bucket, key }: BucketKey, version: NewVersion, plan: RequestPlan): Promise<WriteResult> {
-    const write = { ...version, bucket, key, options: plan.options, keepsUnseen: !version.tombstone };
+    // A value must not displace a concurrent one, which the second read of a create looks for.
+    const policy = version.tombstone ? lastWriteWins : keepSiblings;
+    const write = { ...version, bucket, key, options: plan.options, policy };
     return coordinatePut(write, plan, this.#deps);
   }
 }
@@ -366,7 +380,7 @@ export function isRepeatable(operations: readonly KeyOperation<object | undefine
   );
 }
 
-type NewVersion = Omit<Write, keyof BucketKey | "options">;
+type NewVersion = Omit<Write, keyof BucketKey | "options" | "policy">;
 type VersionContent = Omit<NewVersion, "requestId" | "seen" | "seenUntilMs">;
 type ValueVersion = VersionContent & {
   readonly timestampMs: number;
@@ -379,7 +393,7 @@ type ValueVersion = VersionContent & {
  */
 function isDocumentOrInteger(record: KeyRecord, { value, contentType }: Sibling, nowMs: number): boolean {
   if (contentType !== DOCUMENT_CONTENT_TYPE) return parseInt64(value) !== undefined;
-  return readDocument(record, nowMs, true).cells.length > 0;
+  return readDocument(record, nowMs, lastWriteWins).cells.length > 0;
 }
 
 /**
@@ -435,7 +449,7 @@ function toTombstone(applied: readonly KeyOperation[], seen: CausalContext, nowM
 /** Whether `own` is visible, and the record has no other value that is live at `nowMs`. */
 function isOnlyValue(own: Sibling, record: KeyRecord, nowMs: number): boolean {
   const hasRival = record.siblings.some((each) => each !== own && each.lifetime.expiresAtMs > nowMs);
-  return !hasRival && resolveLww(record, nowMs)[0] === own;
+  return !hasRival && lastWriteWins.visible(record, nowMs)[0] === own;
 }
 
 /**

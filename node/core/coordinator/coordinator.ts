@@ -14,12 +14,14 @@ import type { PageDeps } from "./page.ts";
 import {
   requestError,
   planRequest,
+  policyOf,
   type RequestPlan,
   resolveTimeToLive,
   ttlMissing,
   resolveTtlMs,
 } from "./plan.ts";
-import { coordinatePut, prepareWrite, type Write, type WriteRequest } from "./put.ts";
+import { prepareWrite, type WriteRequest } from "./prepare-write.ts";
+import { coordinatePut, coordinateReplacement, type Write } from "./put.ts";
 import { deleteRange, readRange } from "./range.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal } from "./renew.ts";
@@ -43,7 +45,7 @@ import type {
   UpdateRequest,
   WriteResult,
 } from "./types.ts";
-import { type UpdateDeps, Updates } from "./update.ts";
+import { prepareUpdate, type UpdateDeps, Updates } from "./update.ts";
 
 /**
  * Entry point for client requests on any node (Dynamo §5). A node coordinates the requests for keys that it
@@ -84,8 +86,11 @@ export class Coordinator {
 
   get(request: GetRequest): Promise<ReadResult> {
     return this.#withPlan("get_finished", request, (plan, bucket) => {
-      const isLww = bucket?.conflicts === "last-write-wins";
-      return this.#execute("read", { operation: "get", request: { ...request, isLww } }, plan);
+      return this.#execute(
+        "read",
+        { operation: "get", request: { ...request, policy: policyOf(bucket) } },
+        plan,
+      );
     });
   }
 
@@ -93,8 +98,7 @@ export class Coordinator {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
       const ttlMs = resolveTtlMs(request.ttlMs, bucket);
       if (ttlMs === 0) return ttlMissing;
-      const isLww = bucket?.conflicts === "last-write-wins";
-      const renewal = { ...request, ttlMs: ttlMs + this.#deps.ttlMarginMs(), isLww };
+      const renewal = { ...request, ttlMs: ttlMs + this.#deps.ttlMarginMs(), policy: policyOf(bucket) };
       return this.#execute("renewed", { operation: "renew", request: renewal }, plan);
     });
   }
@@ -102,15 +106,8 @@ export class Coordinator {
   /** Applies operations to the document at a key (update.ts). */
   update(request: UpdateRequest): Promise<ReadResult> {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
-      const timeToLive = resolveTimeToLive(request.timeToLive, bucket, this.#deps.ttlMarginMs());
-      if (isError(timeToLive)) return timeToLive;
-      const update = {
-        ...request,
-        timeToLive,
-        keepsExpiry: timeToLive === undefined && request.timeToLive?.ttlMs === undefined,
-        isLww: bucket?.conflicts === "last-write-wins",
-        isRetry: request.attempt > 1,
-      };
+      const update = prepareUpdate(request, bucket, plan, this.#deps);
+      if (isError(update)) return update;
       return this.#execute("read", { operation: "update", request: update }, plan);
     });
   }
@@ -155,7 +152,7 @@ export class Coordinator {
 
       // A retry must resolve to the same write as its first attempt, or a deleted value could reappear.
       const write = await deduplicateRetry(prepared, plan, this.#deps);
-      if (isError(write)) return write;
+      if ("kind" in write) return write;
       return this.#execute("written", { operation: "write", request: write }, plan);
     });
   }
@@ -182,7 +179,11 @@ export class Coordinator {
   #coordinate({ operation, request }: Operation, plan: RequestPlan): Promise<OperationResult> {
     switch (operation) {
       case "write":
-        return coordinatePut(request, plan, this.#deps);
+        return (request.replacesDocument === true ? coordinateReplacement : coordinatePut)(
+          request,
+          plan,
+          this.#deps,
+        );
       case "get":
         return coordinateGet(request, plan, this.#deps);
       case "update":

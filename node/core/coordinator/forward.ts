@@ -19,8 +19,8 @@ import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { vectorClockCodec, dotCodec } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
 import { documentOperationCodec } from "../version/document-update.ts";
+import { policyCodec } from "../version/last-write-wins.ts";
 import { timeCodec } from "../version/record.ts";
-import { withDot } from "../version/vector-clock.ts";
 import {
   rankNodes,
   catchUpWithSender,
@@ -33,8 +33,9 @@ import {
   type RequestPlan,
   timeToLiveCodec,
 } from "./plan.ts";
-import { type AssignedWrite, contextTimestamps } from "./put.ts";
+import { type AssignedWrite, contextAfter } from "./put.ts";
 import type { Renewal } from "./renew.ts";
+import { outcomeUnknown } from "./retry.ts";
 import type {
   RequestError,
   RequestErrorCode,
@@ -235,7 +236,7 @@ class FailoverRequest {
       return;
     }
     const attempt = ++this.#latestAttempt;
-    if (attempt > 1 && this.#forwarded.operation === "update")
+    if (this.#mayBeOnOtherNode() && this.#forwarded.operation === "update")
       this.#forwarded = { operation: "update", request: { ...this.#forwarded.request, isRetry: true } };
     this.#inFlight += 1;
     const pending = node === this.#deps.self ? this.#coordinateLocally() : this.#forward(node, attempt);
@@ -350,18 +351,19 @@ class FailoverRequest {
    */
   #markIfMaybeApplied(error: RequestError): RequestError {
     if (!isWrite(this.#forwarded)) return error;
-    const mayBeOnOtherNode = this.#mayBeApplied || this.#inFlight > 0 || this.#error?.maybeApplied === true;
-    if (!error.maybeApplied && !mayBeOnOtherNode) return error;
+    if (!error.maybeApplied && !this.#mayBeOnOtherNode()) return error;
+    // The client would take a new stamp, which is safe only if nothing was executed.
+    if (error.code === "stamp_refused") return outcomeUnknown;
     if (this.#forwarded.operation !== "write") return { ...error, maybeApplied: true };
     const { request } = this.#forwarded;
     // No node has reported what the write superseded, so there is no time limit.
-    const writeContext = {
-      vectorClock: withDot(request.seen, request.assigned.dot),
-      untilMs: Infinity,
-      ...contextTimestamps(request),
-    };
+    const writeContext = contextAfter(request, request.assigned.dot, Infinity);
     const context = signContext(writeContext, this.#plan, this.#deps.hash, request);
     return { ...error, maybeApplied: true, context };
+  }
+
+  #mayBeOnOtherNode(): boolean {
+    return this.#mayBeApplied || this.#inFlight > 0 || this.#error?.maybeApplied === true;
   }
 }
 
@@ -396,6 +398,8 @@ const NON_RETRYABLE_ERRORS: readonly RequestErrorCode[] = [
   "not_renewable",
   "wrong_type",
   "out_of_range",
+  "stamp_refused",
+  "context_outdated",
 ];
 
 const MAX_UNRESPONSIVE = 2;
@@ -462,6 +466,7 @@ const optionalNumber = optional(varint);
 const timingCodec = struct({ sentAtMs: varint, failoverAfterMs: varint });
 
 const requestFields = {
+  policy: policyCodec,
   bucket: byteString(MAX_NAME_BYTES),
   key: byteString(MAX_NAME_BYTES),
   requestId: text(MAX_NAME_BYTES),
@@ -477,6 +482,8 @@ const requestFields = {
 const writeCodec = struct({
   ...requestFields,
   tombstone: bool,
+  replacesDocument: bool,
+  sparesUpdates: bool,
   timestampMs: optionalNumber,
   originMs: optionalNumber,
   assigned: struct({ dot: dotCodec, modifiedMs: varint }),
@@ -492,12 +499,12 @@ const messageCodec = oneOf(
     get: struct({
       operation: literal("get"),
       timing: timingCodec,
-      request: struct({ ...requestFields, isLww: bool }),
+      request: struct(requestFields),
     }),
     renew: struct({
       operation: literal("renew"),
       timing: timingCodec,
-      request: struct({ ...requestFields, isLww: bool, ttlMs: varint }),
+      request: struct({ ...requestFields, ttlMs: varint }),
     }),
     write: struct({ operation: literal("write"), timing: timingCodec, request: writeCodec }),
     update: struct({
@@ -505,10 +512,14 @@ const messageCodec = oneOf(
       timing: timingCodec,
       request: struct({
         ...requestFields,
-        isLww: bool,
         isRetry: bool,
         timeToLive: timeToLiveCodec,
-        keepsExpiry: bool,
+        restartsExpiry: bool,
+        restartsMaxAge: bool,
+        ifExists: bool,
+        firstSentMs: optionalNumber,
+        receivedMs: varint,
+        sinceMs: varint,
         operations: list(documentOperationCodec, Infinity),
       }),
     }),

@@ -1,6 +1,6 @@
 import type { NodeId } from "../node-id.ts";
-import { contextForMiss, type EncodedRecord, emptyContext, signContext } from "../version/context.ts";
-import { compareBytes } from "../version/record.ts";
+import { type EncodedRecord, emptyContext, signMiss } from "../version/context.ts";
+import { compareBytes, keepSiblings } from "../version/record.ts";
 import {
   type CoordinatorDeps,
   requestError,
@@ -28,16 +28,14 @@ export async function coordinateGet(
 ): Promise<ReadResult> {
   const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
-  const { isLww = false } = request;
+  const { policy = keepSiblings } = request;
   const nowMs = deps.clusterTimeMs();
-  const view = read.found?.view(plan, deps.hash, nowMs, isLww);
-  // This context keeps a cache from refilling a key that was deleted after the read.
-  const missContext = (): Uint8Array =>
-    isLww ? signContext(contextForMiss(emptyContext, nowMs), plan, deps.hash) : new Uint8Array(0);
+  const view = read.found?.view(plan, deps.hash, nowMs, policy);
   return {
     kind: "read",
     siblings: view?.siblings ?? [],
-    context: view?.context ?? missContext(),
+    // If the last write wins, the context of a miss keeps a cache from refilling a key that is deleted afterwards.
+    context: view?.context ?? signMiss(emptyContext, plan, deps.hash, nowMs, policy),
     ownersResponded: read.ownersResponded,
     ownersTotal: read.plan.routes.read.owners.length,
   };

@@ -16,6 +16,7 @@ import {
   isFencedLocally,
   memoryBudgetExceeded,
   planRequest,
+  policyOf,
   type RequestPlan,
 } from "./plan.ts";
 import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "./types.ts";
@@ -181,14 +182,14 @@ class PageScan {
   ): void {
     const { hash } = this.#deps;
     const nowMs = this.#deps.clusterTimeMs();
-    const isLww = this.#buckets.find({ bucket, key }, ring.buckets)?.conflicts === "last-write-wins";
+    const policy = policyOf(this.#buckets.find({ bucket, key }, ring.buckets));
     if (this.#request.projection === "keys") {
-      if (visibleValues(record.decode(), nowMs, isLww).length === 0) return;
+      if (visibleValues(record.decode(), nowMs, policy).length === 0) return;
       this.#records.push({ bucket, key, siblings: [], context: EMPTY });
       this.#bytes += bucket.length + key.length;
       return;
     }
-    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs, isLww);
+    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs, policy);
     if (siblings.length === 0) return;
     this.#records.push({ bucket, key, siblings, context });
     this.#bytes += record.bytes.length;

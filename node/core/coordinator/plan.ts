@@ -17,7 +17,9 @@ import {
 import type { Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
-import type { Expiry } from "../version/record.ts";
+import { type ContextVerification, verifyContext } from "../version/context.ts";
+import { lastWriteWins } from "../version/last-write-wins.ts";
+import { type ConflictPolicy, type Expiry, keepSiblings } from "../version/record.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
   RequestedTimeToLive,
@@ -268,6 +270,22 @@ export function formatOwnerCount(name: "r" | "pr" | "pw", actual: number, requir
 export function requestError(code: RequestErrorCode, message: string): RequestError {
   return { kind: "failed", code, message, maybeApplied: false, context: new Uint8Array(0) };
 }
+
+export function policyOf(settings: BucketSettings | undefined): ConflictPolicy {
+  return settings?.conflicts === "last-write-wins" ? lastWriteWins : keepSiblings;
+}
+
+/** Verifies a client's context for the key of this plan. */
+export function verifyRequestContext(
+  context: Uint8Array,
+  plan: RequestPlan,
+  { hash }: CoordinatorDeps,
+): VerifiedContext | RequestError {
+  const verification = verifyContext(context, plan, hash);
+  return verification.ok ? verification : requestError(verification.code, verification.message);
+}
+
+export type VerifiedContext = Extract<ContextVerification, { ok: true }>;
 
 /**
  * Resolves the TTL of a put, where undefined means no expiry. The bucket's defaults fill in what the request

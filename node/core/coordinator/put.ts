@@ -1,68 +1,30 @@
 import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { MergeResult, StoreResult, StoreError } from "../ports/replica-store.ts";
-import { type BucketSettings, isRedisBucket } from "../ring/ring.ts";
+import { isPartlySeen } from "../version/cells.ts";
 import { decodeRecord, encodeVectorClock } from "../version/codec.ts";
+import { signContext, type CausalContext } from "../version/context.ts";
+import { canReplaceExactly } from "../version/document-update.ts";
 import {
-  emptyContext,
-  verifyContext,
-  type ContextVerification,
-  signContext,
-  type CausalContext,
-  contextForRecord,
-} from "../version/context.ts";
-import {
+  type ConflictPolicy,
   type Expiry,
   recordVisibleUntil,
   siblingVisibleUntil,
-  retryDot,
-  type WriteIdentity,
-  findAttempt,
 } from "../version/record.ts";
-import {
-  type VectorClock,
-  covers,
-  type Dot,
-  emptyVectorClock,
-  includes,
-  sameDot,
-  withDot,
-} from "../version/vector-clock.ts";
-import { isOnWriteQuorum, type MergedRead, readMerged, type ReadDeps } from "./get.ts";
-import {
-  beforeDeadline,
-  type CoordinatorDeps,
-  requestError,
-  memoryBudgetExceeded,
-  formatOwnerCount,
-  remainingMs,
-  type RequestPlan,
-  resolveTimeToLive,
-  toExpiry,
-} from "./plan.ts";
-import { type Quorum, WriteQuorumTracker } from "./quorum.ts";
+import { type VectorClock, type Dot, sameDot, withDot } from "../version/vector-clock.ts";
+import { readMerged, type ReadDeps } from "./get.ts";
+import { beforeDeadline, requestError, formatOwnerCount, type RequestPlan, toExpiry } from "./plan.ts";
+import { WriteQuorumTracker } from "./quorum.ts";
 import { replicate, type ReplicationDeps } from "./replication.ts";
 import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
-import type {
-  DeleteRequest,
-  RequestError,
-  BucketKey,
-  PutRequest,
-  RequestOptions,
-  TimeToLive,
-  WriteResult,
-} from "./types.ts";
+import type { RequestError, BucketKey, RequestOptions, TimeToLive, WriteResult } from "./types.ts";
 
 /**
- * The write path for puts and deletes: determines which versions a write supersedes, then merges it locally
- * and replicates it.
+ * The write path for puts and deletes, once prepare-write.ts has determined what they supersede: merges the write
+ * locally and replicates it.
  */
 
 export type WriteDeps = ReadDeps & ReplicationDeps;
-
-/** A put or a delete as its client sent it. */
-export type WriteRequest = Omit<PutRequest, "context"> &
-  Pick<DeleteRequest, "context"> & { readonly tombstone: boolean };
 
 /** A put or a delete whose context has been verified. */
 export interface Write extends BucketKey {
@@ -79,16 +41,19 @@ export interface Write extends BucketKey {
   readonly timeToLive: TimeToLive | Expiry | undefined;
   readonly requestId: string;
   readonly options: RequestOptions;
-  /** The write's timestamp. Set only in last-write-wins buckets (version/record.ts). */
+  readonly policy: ConflictPolicy;
+  /** Whether `seen` comes from a client's read of a document. */
+  readonly replacesDocument?: boolean | undefined;
+  /** See `NewValue` in version/record.ts. */
+  readonly sparesUpdates?: boolean | undefined;
+  /** The write's timestamp. Set only in last-write-wins buckets. */
   readonly timestampMs?: number | undefined;
   /**
    * In a last-write-wins bucket, the *origin* of the value that the client read: the timestamp of the blind
-   * put that started its chain of read-modify-writes (its *history*, see version/record.ts). Undefined for a
+   * put that started its chain of read-modify-writes (its *history*, see version/last-write-wins.ts). Undefined for a
    * blind put or a delete, whose origin is its own timestamp.
    */
   readonly originMs?: number | undefined;
-  /** Preserves unseen siblings even in a last-write-wins bucket (conditional-write.ts). */
-  readonly keepsUnseen?: boolean;
   /** Set if several nodes may execute the write. Otherwise the coordinator assigns the dot and the time. */
   readonly assigned?: AssignedVersion;
 }
@@ -100,96 +65,6 @@ export interface AssignedVersion {
 }
 
 export type AssignedWrite = Write & { readonly assigned: AssignedVersion };
-
-/** A write, and what `deduplicateRetry` needs to know about its earlier attempts. */
-export interface PreparedWrite {
-  readonly kind: "ready";
-  readonly write: Write;
-  /** 1 for the first attempt. */
-  readonly attempt: number;
-  /** The context that a failed attempt returned: what it had seen, and its dot. Empty if there is none. */
-  readonly previousAttemptContext: VerifiedContext;
-  /**
-   * Where `write.seen` comes from: the client's context, `previousAttemptContext`, or a read for this
-   * attempt.
-   */
-  readonly seenFrom: "client" | "failed_attempt" | "read";
-}
-
-type VerifiedContext = Extract<ContextVerification, { ok: true }>;
-
-/**
- * Applies the bucket's TTL and conflict policy, and determines which versions the write supersedes. That takes
- * a quorum read for a delete without a context, and for a blind put in a last-write-wins bucket. Returns the
- * final result instead if the request is invalid, the read fails, or nothing is left to write.
- */
-export async function prepareWrite(
-  request: WriteRequest,
-  settings: BucketSettings | undefined,
-  plan: RequestPlan,
-  deps: WriteDeps,
-): Promise<PreparedWrite | WriteResult> {
-  const { bucket, key, requestId, options, tombstone, value, contentType, attempt } = request;
-  const isLww = settings?.conflicts === "last-write-wins";
-  const timeToLive = tombstone
-    ? undefined
-    : resolveTimeToLive(request.timeToLive, settings, deps.ttlMarginMs());
-  if (isError(timeToLive)) return timeToLive;
-  const previousAttemptContext = verifyRequestContext(
-    request.previousAttemptContext ?? new Uint8Array(0),
-    plan,
-    deps,
-  );
-  if (isError(previousAttemptContext)) return previousAttemptContext;
-
-  // The retry of a delete without a context deletes what its first attempt read. In a last-write-wins bucket
-  // that would also hide later puts, so there it reads again to find out whether it has been superseded.
-  const context = request.context ?? (isLww ? undefined : request.previousAttemptContext);
-  const isBlind = context === undefined || (isLww && !tombstone && context.length === 0);
-  const superseded = isBlind
-    ? await readSuperseded(request, { isLww, previousAttemptContext }, plan, deps)
-    : verifyRequestContext(context, plan, deps);
-  if ("kind" in superseded) return superseded;
-
-  const write: Write = {
-    bucket,
-    key,
-    requestId,
-    options,
-    tombstone,
-    value,
-    contentType,
-    timeToLive,
-    seen: superseded.vectorClock,
-    // A last-write-wins delete may defeat a write that its read could not see, such as a hint behind a network
-    // partition. Then no expiry time is safe for the tombstone, and it is left to tombstone GC.
-    seenUntilMs: isLww && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : superseded.untilMs,
-    // The timestamp is chosen once, however many nodes execute the write.
-    timestampMs: isLww
-      ? (request.timestampMs ?? Math.max(deps.clusterTimeMs(), superseded.newestMs + 1))
-      : undefined,
-    originMs: isLww && !isBlind && !tombstone ? superseded.originMs : undefined,
-  };
-  const seenFrom = isBlind ? "read" : request.context === undefined ? "failed_attempt" : "client";
-  return { kind: "ready", write, attempt, previousAttemptContext, seenFrom };
-}
-
-function verifyRequestContext(
-  context: Uint8Array,
-  plan: RequestPlan,
-  { hash }: CoordinatorDeps,
-): VerifiedContext | RequestError {
-  const verification = verifyContext(context, plan, hash);
-  return verification.ok ? verification : requestError(verification.code, verification.message);
-}
-
-/**
- * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
- * earlier writers, which is known only for Redis databases: every client port sets it (node/server/service.ts).
- */
-function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, bucket: string): boolean {
-  return ring.members.length > n ? isRedisBucket(bucket) && pr + pw > n : r + w > n;
-}
 
 /**
  * Coordinates a write on this node (Dynamo §4.5). It merges the write into the local replica under a new dot,
@@ -233,7 +108,8 @@ export async function coordinatePut(
     seenUntilMs,
     modifiedMs,
     originMs: write.originMs,
-    isLww: timestampMs !== undefined && write.keepsUnseen !== true,
+    policy: write.policy,
+    sparesUpdates: write.sparesUpdates,
     expiry: toExpiry(timeToLive, modifiedMs),
     hintFor: hintFor === undefined ? [] : [hintFor],
     ...(assigned === undefined ? {} : { dot: assigned.dot }),
@@ -250,11 +126,7 @@ export async function coordinatePut(
   plan.reservation?.grow(local.record.length);
   const replication = replicate({ record: local.record, durable, targets, hintFor }, plan, deps);
   const { expiresAtMs, untilMs } = readLifetime(write, local);
-  const causalContext = {
-    vectorClock: withDot(write.seen, local.dot),
-    untilMs: Math.max(seenUntilMs, untilMs),
-    ...contextTimestamps(write),
-  };
+  const causalContext = contextAfter(write, local.dot, Math.max(seenUntilMs, untilMs));
   const context = signContext(causalContext, plan, deps.hash);
   const result = await replication;
   const tracker =
@@ -263,12 +135,43 @@ export async function coordinatePut(
   return writeQuorumError(tracker, plan, signContext(causalContext, plan, deps.hash, write));
 }
 
-/** The last-write-wins timestamps in the context that a write returns. Both are 0 in other buckets. */
-export function contextTimestamps({
-  timestampMs = 0,
-  originMs = timestampMs,
-}: Write): Pick<CausalContext, "newestMs" | "originMs"> {
-  return { newestMs: Math.max(timestampMs, originMs), originMs };
+/**
+ * Coordinates a write whose context is that of a document. A counter's cell can hold increments that the client
+ * has seen together with later ones, and a replica that lacks the later ones would remove it entirely. The write
+ * therefore reads first, brings this node's replica up to date, and fails if the two cannot be told apart.
+ */
+export async function coordinateReplacement(
+  write: Write,
+  plan: RequestPlan,
+  deps: WriteDeps,
+): Promise<WriteResult> {
+  const read = await readMerged(write, plan, deps);
+  if (isError(read)) return read;
+  const document = read.found?.decode().document;
+  if (document === undefined) return coordinatePut(write, read.plan, deps);
+  if (!canReplaceExactly(document, write.seen, deps.clusterTimeMs(), deps.settings)) return contextOutdated;
+  if (document.cells.some((cell) => isPartlySeen(cell, write.seen)))
+    await storeAndReplicate(read.found!.bytes, read.plan, deps);
+  return coordinatePut(write, read.plan, deps);
+}
+
+const contextOutdated = requestError(
+  "context_outdated",
+  "nothing was written: a counter of the document has changed so often since this context was read that the " +
+    "write would also remove later increments. Read the key again.",
+);
+
+/** The context that a write returns if it has this dot. See `CausalContext` for `untilMs`. */
+export function contextAfter(write: Write, dot: Dot, untilMs: number): CausalContext {
+  const { timestampMs = 0, originMs = timestampMs } = write;
+  return {
+    vectorClock: withDot(write.seen, dot),
+    untilMs,
+    newestMs: Math.max(timestampMs, originMs),
+    originMs,
+    hasValue: !write.tombstone,
+    isDocument: write.replacesDocument,
+  };
 }
 
 export function writeQuorumError(
@@ -390,129 +293,4 @@ function toRequestError(error: StoreError): RequestError {
   if (error.code === "invalid_record" || error.code === "hint_lost")
     return requestError("storage_failed", error.message);
   return requestError(error.code, error.message);
-}
-
-/**
- * Determines what a write without a context supersedes. The node that received the request does this once,
- * before it forwards the write. If two nodes then execute it, both supersede the same versions, and neither
- * supersedes what was written in between.
- */
-async function readSuperseded(
-  request: WriteRequest,
-  {
-    isLww,
-    previousAttemptContext,
-  }: { readonly isLww: boolean; readonly previousAttemptContext: VerifiedContext },
-  plan: RequestPlan,
-  deps: WriteDeps,
-): Promise<CausalContext | WriteResult> {
-  if (!request.tombstone || (isLww && previousAttemptContext.failedDot !== undefined))
-    return readBeforeWrite(request, previousAttemptContext, plan, deps);
-  const read = await readBeforeDelete({ ...request, isLww }, plan, deps);
-  return read.kind === "seen" ? verifyRequestContext(read.context, plan, deps) : read;
-}
-
-/**
- * Determines what a blind put supersedes in a last-write-wins bucket: everything that a read with R returns.
- * The read makes the order of consecutive writes independent of clocks. If R nodes do not respond within a
- * quarter of the timeout, the put proceeds with one replica or none, and its timestamp orders it against what
- * it missed (version/record.ts). A request that sets `r` or `pr` fails instead, as does one whose read
- * exceeds the memory budget.
- *
- * A delete gets here only when it is retried with the context of a failed attempt. Otherwise it uses
- * `readBeforeDelete`.
- *
- * Returns "written" if an earlier attempt was stored and has since been superseded. The write must not be
- * applied again: under its old dot it would even destroy the superseding value, because each side would cover
- * the other's dot and their merge would keep neither. The context returned is that of the earlier attempt,
- * since the client has not seen the later writes.
- */
-async function readBeforeWrite(
-  write: BucketKey & WriteIdentity & Pick<PutRequest, "attempt">,
-  previousAttemptContext: VerifiedContext,
-  plan: RequestPlan,
-  deps: WriteDeps,
-): Promise<CausalContext | WriteResult> {
-  const readFrom = (quorum: Quorum): Promise<MergedRead> => {
-    const deadlineMs = deps.clock.monotonicMs() + remainingMs(plan, deps) * READ_SHARE;
-    return readMerged(write, { ...plan, quorum, deadlineMs }, deps);
-  };
-  const isQuorumRequired = plan.options.r !== undefined || plan.quorum.pr > 0;
-  let read = await (isQuorumRequired ? readMerged(write, plan, deps) : readFrom(plan.quorum));
-  if (read.kind === "failed" && (isQuorumRequired || read === memoryBudgetExceeded)) return read;
-  if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1 });
-  const retry = write.attempt > 1 ? retryDot(write) : undefined;
-  const isFailedAttempt =
-    retry !== undefined &&
-    previousAttemptContext.failedDot !== undefined &&
-    sameDot(previousAttemptContext.failedDot, retry);
-  if (read.kind === "failed" || read.found === undefined)
-    return isFailedAttempt ? previousAttemptContext : emptyContext;
-  const record = read.found.decode();
-  const causalContext = contextForRecord(record, true);
-  const coversRetry = retry !== undefined && covers(record.vectorClock, retry);
-  const wasStored =
-    coversRetry || (isFailedAttempt && includes(record.vectorClock, previousAttemptContext.vectorClock));
-  if (!wasStored || findAttempt(record, write) !== undefined) return causalContext;
-  const tracker = await storeAndReplicate(read.found.bytes, plan, deps);
-  const earlier = isFailedAttempt
-    ? previousAttemptContext
-    : { ...causalContext, vectorClock: withDot(emptyVectorClock, retry), originMs: 0 };
-  if (tracker.reached) return { kind: "written", context: signContext(earlier, plan, deps.hash) };
-  return writeQuorumError(tracker, plan, signContext(earlier, plan, deps.hash, write));
-}
-
-/** The share of the remaining time that a read may use. The rest is reserved for the write. */
-const READ_SHARE = 0.25;
-
-/**
- * Determines what a delete without a context supersedes: exactly what a read with R returns. The context of
- * that read is passed to whichever node writes the tombstone, so a second coordinator does not read again and
- * cannot delete what was written in between.
- *
- * Returns "written" if there is nothing to delete, because no replica has the key or W owners already hold
- * its tombstone. That conclusion requires responses from R owners. A sloppy quorum is not enough, because a
- * fallback node that never saw the key knows nothing about it, and an unreachable owner could bring back a
- * value after the delete was acknowledged.
- *
- * Two kinds of delete always write a tombstone. In a last-write-wins bucket, it defeats a later put by a
- * client that read the key before. For a retry, it lets a delayed first attempt see that the delete is
- * already done.
- *
- * "quorum_unreachable" means that nothing was deleted: the read missed its quorum, used up the timeout, or
- * found nothing without reaching R owners. The last case does not apply to last-write-wins buckets, where the
- * tombstone also defeats values that it has not seen.
- */
-async function readBeforeDelete(
-  request: BucketKey & { readonly isLww: boolean; readonly attempt: number },
-  initialPlan: RequestPlan,
-  deps: ReadDeps,
-): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteResult> {
-  const read = await readMerged(request, initialPlan, deps);
-  if (read.kind === "failed") return read;
-  const { found, holders, ownersResponded, plan } = read;
-  const hasOwnerQuorum = ownersResponded >= plan.quorum.r;
-  const alwaysWrites = request.isLww || request.attempt > 1;
-  if (found === undefined) {
-    if (!hasOwnerQuorum && !request.isLww) return tooFewOwnersError(ownersResponded, plan);
-    return { kind: alwaysWrites ? "seen" : "written", context: new Uint8Array(0) };
-  }
-  const { context, isDeleted } = found.view(plan, deps.hash, deps.clusterTimeMs(), request.isLww);
-  // A tombstone on fewer than W owners could be lost with them, so in that case it is written again.
-  if (!alwaysWrites && isDeleted && hasOwnerQuorum && isOnWriteQuorum(holders, plan))
-    return { kind: "written", context };
-  if (remainingMs(plan, deps) <= 0)
-    return requestError(
-      "quorum_unreachable",
-      "delete timed out after reading the key, and nothing was deleted: retry",
-    );
-  return { kind: "seen", context };
-}
-
-function tooFewOwnersError(ownersResponded: number, { quorum: { r } }: RequestPlan): RequestError {
-  return requestError(
-    "quorum_unreachable",
-    `nothing was deleted: only ${ownersResponded} of r=${r} owners responded, and the others may have a ` +
-      "value. Retry when they are back, or send the context from an earlier response.",
-  );
 }

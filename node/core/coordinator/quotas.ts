@@ -16,6 +16,7 @@ import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import { requestError } from "./plan.ts";
 import type { BucketKey, RequestError } from "./types.ts";
+import { policyOf } from "./plan.ts";
 
 interface QuotasDeps extends Pick<Runtime, "self" | "clock" | "timers" | "timeoutScale"> {
   readonly rpc: Rpc;
@@ -123,12 +124,9 @@ export class Quotas {
     let counted: UsageCount["buckets"] = [];
     let recountAtMs = 0;
     do {
-      const buckets = this.#limited().map(({ name, conflicts }) => ({
-        name,
-        isLww: conflicts === "last-write-wins",
-      }));
-      const isCounted = buckets.every(({ name, isLww }) =>
-        counted.some((each) => each.name === name && each.isLww === isLww),
+      const buckets = this.#limited().map((each) => ({ name: each.name, policy: policyOf(each) }));
+      const isCounted = buckets.every(({ name, policy }) =>
+        counted.some((each) => each.name === name && each.policy === policy),
       );
       const startMs = clock.monotonicMs();
       if (buckets.length === 0 || startMs >= recountAtMs || !isCounted) {

@@ -8,7 +8,7 @@ import { successorOf, toStoredName } from "../version/item-name.ts";
 import { compareBytes } from "../version/record.ts";
 import type { ReadDeps } from "./get.ts";
 import { type OwnerList, type PageDeps, type PageSource, queryOwner, readPage } from "./page.ts";
-import { hedgeDelayMs, rankNodes, remainingMs, type RequestPlan } from "./plan.ts";
+import { policyOf, hedgeDelayMs, rankNodes, remainingMs, type RequestPlan } from "./plan.ts";
 import { nextOwnerFirst } from "./quorum-read.ts";
 import type {
   DeleteRequest,
@@ -49,8 +49,8 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
     maxRounds: Infinity,
     list: async ({ after, maxRows }, plan) => {
       const nowMs = Math.floor(deps.clusterTimeMs());
-      const isLww = buckets.find(request, plan.ring.buckets)?.conflicts === "last-write-wins";
-      const query = { ...behind(after, range), nowMs, isLww, content, maxRows: Math.max(maxRows, minRows) };
+      const policy = policyOf(buckets.find(request, plan.ring.buckets));
+      const query = { ...behind(after, range), nowMs, policy, content, maxRows: Math.max(maxRows, minRows) };
       minRows = MIN_ROWS_AFTER_SHORT_ROUND;
       const lists = await queryOwners(query, plan, deps);
       return lists === undefined ? { lists: [], complete: after } : { lists, complete: through };

@@ -1,6 +1,6 @@
 import { encodeRecord } from "../version/codec.ts";
 import { visibleVersions } from "../version/document.ts";
-import { renewRecord } from "../version/record.ts";
+import { keepSiblings, renewRecord } from "../version/record.ts";
 import { isOnWriteQuorum, readMerged } from "./get.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
@@ -15,7 +15,7 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
  * a put.
  *
  * A renewal is not a write and gets no dot, so it never resurrects a value that a delete or put has
- * superseded. It can be repeated, and several nodes may execute it.
+ * superseded. A concurrent update inherits it when the two merge (version/record.ts). It can be repeated, and several nodes may execute it.
  *
  * It fails with "not_renewable" if the value needs more time and can get none. The limit must be fixed by the
  * put, because a delete keeps its tombstone only until then (version/record.ts).
@@ -33,13 +33,13 @@ export async function coordinateRenewal(
   const { found, holders, plan } = read;
   const record = found?.decode();
   const nowMs = deps.clusterTimeMs();
-  const isLww = request.isLww === true;
-  const siblings = record === undefined ? [] : visibleVersions(record, nowMs, isLww);
+  const { policy = keepSiblings } = request;
+  const siblings = record === undefined ? [] : visibleVersions(record, nowMs, policy);
   if (record === undefined || siblings.length === 0) return notFound;
   const isLongEnough = earliestExpiry(siblings) >= nowMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(siblings);
   const renewedRecord = renewRecord(record, nowMs, nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK)));
-  const renewedSiblings = visibleVersions(renewedRecord, nowMs, isLww);
+  const renewedSiblings = visibleVersions(renewedRecord, nowMs, policy);
   // Hidden values may have been extended too, but that alone does not justify a write.
   const isExtended = renewedSiblings.some((sibling, i) => sibling !== siblings[i]);
   const isAtLimit = !isLongEnough && earliestExpiry(renewedSiblings) === earliestExpiry(siblings);

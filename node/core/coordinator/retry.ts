@@ -1,5 +1,9 @@
 import { generateId, type Random } from "../ports/runtime.ts";
+import { encodeRecord } from "../version/codec.ts";
+import { signContext } from "../version/context.ts";
+import { mayConvert } from "../version/document.ts";
 import {
+  recordVisibleUntil,
   retryDot,
   type KeyRecord,
   withNewRequestId,
@@ -7,6 +11,14 @@ import {
   findAttempt,
 } from "../version/record.ts";
 import {
+  findAbsorbed,
+  isPlausibleStamp,
+  mayHaveForgottenWrite,
+  UNSTAMPED_RETRY_MS,
+} from "../version/request-log.ts";
+import { stripSuperseded } from "../version/superseded.ts";
+import {
+  emptyVectorClock,
   type ActorId,
   type VectorClock,
   covers,
@@ -19,8 +31,16 @@ import {
 } from "../version/vector-clock.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import { requestError, remainingMs, type RequestPlan } from "./plan.ts";
-import type { AssignedWrite, PreparedWrite, Write } from "./put.ts";
-import type { RequestError } from "./types.ts";
+import type { PreparedWrite } from "./prepare-write.ts";
+import {
+  type AssignedWrite,
+  contextAfter,
+  storeAndReplicate,
+  type Write,
+  type WriteDeps,
+  writeQuorumError,
+} from "./put.ts";
+import type { RequestError, WriteResult } from "./types.ts";
 
 /**
  * Retry deduplication and the preassignment of dots, which together ensure that a write executed more than
@@ -29,13 +49,14 @@ import type { RequestError } from "./types.ts";
 
 /**
  * Makes all attempts of a client's write resolve to one write. A retry is returned with its dot assigned. A
- * first attempt gets its dot later, from the node that coordinates or forwards it.
+ * first attempt gets its dot later, from the node that coordinates or forwards it. Returns the final result
+ * instead if the write must not be executed.
  */
 export async function deduplicateRetry(
   prepared: PreparedWrite,
   plan: RequestPlan,
-  deps: ReadDeps,
-): Promise<Write | RequestError> {
+  deps: WriteDeps,
+): Promise<Write | WriteResult> {
   const { attempt, seenFrom } = prepared;
   // A write that reads first finds its own earlier attempts. Unlike when the client has seen them, it is
   // still the same write, so it keeps its request ID.
@@ -68,10 +89,11 @@ const alreadyRetried = requestError(
  */
 async function assignRetryDot(
   write: Write,
-  { attempt, previousAttemptContext, seenFrom }: PreparedWrite,
+  prepared: PreparedWrite,
   plan: RequestPlan,
-  deps: ReadDeps,
-): Promise<AssignedWrite> {
+  deps: WriteDeps,
+): Promise<AssignedWrite | WriteResult> {
+  const { attempt, previousAttemptContext, seenFrom } = prepared;
   const sharedDot = retryDot(write);
   const isSameWrite =
     previousAttemptContext.failedDot !== undefined && sameDot(previousAttemptContext.failedDot, sharedDot);
@@ -81,8 +103,14 @@ async function assignRetryDot(
   if (failedAttemptDot !== undefined)
     return { ...write, assigned: { dot: failedAttemptDot, modifiedMs: deps.clusterTimeMs() } };
   const maySupersedeFirst = seenFrom === "client" && !isEmptyVectorClock(write.seen);
-  const found = attempt === 2 || maySupersedeFirst ? await readCurrent(write, plan, deps) : undefined;
-  const first = found && findAttempt(found, write);
+  const mayMerge = seenFrom === "client" && mayConvert(write);
+  const found =
+    attempt === 2 || maySupersedeFirst || mayMerge ? await readCurrent(write, plan, deps) : undefined;
+  const current = seenFrom === "read" ? prepared.found : mayMerge ? found : undefined;
+  const result = current && (await settleOnDocument(write, prepared, current, plan, deps));
+  if (result !== undefined) return result;
+  const first =
+    found && (findAttempt(found, write) ?? (found.document && findAbsorbed(found.document, sharedDot)[0]));
   const isUnseen = first !== undefined && !covers(write.seen, first.dot);
   if (isUnseen && attempt === 2)
     return { ...write, assigned: { dot: first.dot, modifiedMs: first.modifiedMs } };
@@ -96,6 +124,55 @@ async function assignRetryDot(
   const seen = withoutActor(write.seen, sharedDot.actor);
   return { ...write, seen, assigned: { dot: sharedDot, modifiedMs: deps.clusterTimeMs() } };
 }
+
+/**
+ * Returns the result of a retry that must not be executed, because it could undo later updates of a document: a
+ * value would merge into it, and a write that has read first would supersede it. It succeeds if `record` shows an
+ * earlier attempt, and fails if one may have been forgotten. Returns undefined if the retry is safe to execute.
+ */
+async function settleOnDocument(
+  write: Write,
+  { seenFrom, firstSentMs }: PreparedWrite,
+  record: KeyRecord,
+  plan: RequestPlan,
+  deps: WriteDeps,
+): Promise<WriteResult | undefined> {
+  const { document, siblings } = record;
+  // A retry that supersedes its own first attempt would remove the cells that another node has made of it.
+  if (document === undefined && !(seenFrom === "read" && mayConvert(write))) return undefined;
+  const seen = seenFrom === "read" ? emptyVectorClock : write.seen;
+  const stored = findAttempt(record, write);
+  const attempts = [
+    ...(stored ? [stored] : []),
+    ...(document ? findAbsorbed(document, retryDot(write)) : []),
+  ];
+  const first = attempts.find(({ dot }) => !covers(seen, dot));
+  if (first === undefined) {
+    if (document === undefined) return undefined;
+    const nowMs = deps.clusterTimeMs();
+    const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
+    const isTrusted = firstSentMs === undefined || isPlausibleStamp(firstSentMs, nowMs);
+    return isTrusted && !mayHaveForgottenWrite(document, siblings, { sinceMs, seen })
+      ? undefined
+      : outcomeUnknown;
+  }
+  // The attempt may not have reached W replicas.
+  const tracker = await storeAndReplicate(encodeRecord(stripSuperseded(record)), plan, deps);
+  if (!tracker.reached) return writeQuorumError(tracker, plan, new Uint8Array(0));
+  const originMs = write.timestampMs && (write.originMs ?? first.modifiedMs);
+  const context = contextAfter({ ...write, seen, originMs }, first.dot, recordVisibleUntil(record));
+  const expiresAtMs = write.timeToLive && stored?.lifetime.expiresAtMs;
+  return { kind: "written", context: signContext(context, plan, deps.hash), expiresAtMs };
+}
+
+export const outcomeUnknown: RequestError = {
+  ...requestError(
+    "outcome_unknown",
+    "the request was not executed again, because the document cannot tell whether an earlier attempt was " +
+      "applied: read the key to find out",
+  ),
+  maybeApplied: true,
+};
 
 /** Reads the key with R. Returns undefined if it is not found or the read fails. */
 async function readCurrent(write: Write, plan: RequestPlan, deps: ReadDeps): Promise<KeyRecord | undefined> {

@@ -1,7 +1,7 @@
 import type { CoreError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
 import type { DocumentOperation } from "../version/document-update.ts";
-import type { Expiry, Lifetime } from "../version/record.ts";
+import type { ConflictPolicy, Expiry, Lifetime } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
 /**
@@ -44,8 +44,8 @@ export interface RequestedTimeToLive {
 interface ClientRequest extends BucketKey {
   readonly requestId: string;
   readonly options: RequestOptions;
-  /** Whether the bucket is last-write-wins (version/record.ts). Set by the node that received the request. */
-  readonly isLww?: boolean;
+  /** That of the bucket. Set by the node that received the request. */
+  readonly policy?: ConflictPolicy;
   /** The memory reservation to which the records read for this request are charged. */
   readonly reservation?: Reservation | undefined;
 }
@@ -66,6 +66,8 @@ export interface PutRequest extends ClientRequest {
    * result.
    */
   readonly attempt: number;
+  /** The request's stamp: the cluster time at which its first attempt was sent (version/request-log.ts). */
+  readonly firstSentMs?: number | undefined;
   /** The context returned by a failed attempt, which covers what the client had seen and the write itself. */
   readonly previousAttemptContext?: Uint8Array | undefined;
 }
@@ -79,10 +81,17 @@ export interface UpdateRequest extends ClientRequest {
    * duplicates are recognized by the cells that each execution leaves (version/cells.ts).
    */
   readonly operations: readonly DocumentOperation[];
-  /** If neither the request nor the bucket has a TTL, the document keeps its expiry. */
+  /** An existing document keeps the limits that this does not name. A new one gets the bucket's defaults. */
   readonly timeToLive?: RequestedTimeToLive | undefined;
+  /** Whether `timeToLive` applies only if the update creates the document. */
+  readonly keepsTtl?: boolean | undefined;
+  /** Whether the update fails with "key_not_found" instead of creating the document. */
+  readonly ifExists?: boolean | undefined;
+  /** A context that has seen a value implies `ifExists`. */
+  readonly context?: Uint8Array | undefined;
   /** See `PutRequest`. */
   readonly attempt: number;
+  readonly firstSentMs?: number | undefined;
 }
 
 export interface RenewRequest extends ClientRequest {
@@ -150,6 +159,7 @@ export interface DeleteRequest extends ClientRequest {
   readonly context: Uint8Array | undefined;
   /** See `PutRequest`. */
   readonly attempt: number;
+  readonly firstSentMs?: number | undefined;
   readonly previousAttemptContext?: Uint8Array | undefined;
 }
 
@@ -243,10 +253,12 @@ export type RequestErrorCode =
   | "key_collision"
   | "duplicate_request"
   | "quota_exceeded"
-  /** These two are returned only by renewals. */
   | "key_not_found"
   | "not_renewable"
-  /** These two are returned only by updates of documents. */
+  /** These five concern only documents. */
+  | "outcome_unknown"
+  | "stamp_refused"
+  | "context_outdated"
   | "wrong_type"
   | "out_of_range"
   | "no_ring"

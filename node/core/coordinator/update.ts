@@ -1,6 +1,7 @@
 import { encode, list, struct, text } from "../codec/codec.ts";
 import { isError } from "../errors.ts";
 import type { Hash } from "../ports/runtime.ts";
+import type { BucketSettings } from "../ring/ring.ts";
 import { emptyDocument, toPath } from "../version/cells.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { viewRecord } from "../version/context.ts";
@@ -9,44 +10,81 @@ import {
   compactCounters,
   type DocumentOperation,
   documentOperationCodec,
-  logRequest,
   writeDocument,
 } from "../version/document-update.ts";
 import { readDocument } from "../version/document.ts";
 import {
+  type ConflictPolicy,
   emptyRecord,
   type Expiry,
   type KeyRecord,
   mergeLifetimes,
-  newestOrigin,
-  newestTimestamp,
   type Sibling,
 } from "../version/record.ts";
+import { isPlausibleStamp, mayHaveDropped, UNSTAMPED_RETRY_MS } from "../version/request-log.ts";
 import { readMerged } from "./get.ts";
 import { KeyQueue } from "./key-queue.ts";
 import {
   beforeDeadline,
   formatOwnerCount,
+  policyOf,
   remainingMs,
   requestError,
   type RequestPlan,
+  resolveTimeToLive,
   toExpiry,
+  verifyRequestContext,
 } from "./plan.ts";
 import { checkDiskQueue, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
-import type { DotAllocator } from "./retry.ts";
+import { type DotAllocator, outcomeUnknown } from "./retry.ts";
 import type { BucketKey, ReadResult, RequestError, TimeToLive, UpdateRequest } from "./types.ts";
 
 /** An update whose bucket settings have been resolved. */
 export interface Update extends Pick<
   UpdateRequest,
-  keyof BucketKey | "requestId" | "options" | "operations"
+  keyof BucketKey | "requestId" | "options" | "operations" | "firstSentMs"
 > {
-  readonly isLww: boolean;
+  readonly policy: ConflictPolicy;
   /** Whether another node may have executed the request, for an earlier attempt or before a failover. */
   readonly isRetry: boolean;
-  /** Undefined means no expiry, unless `keepsExpiry` is set. */
+  /** The cluster time at which a node received this attempt. It is the stamp if the client sent none. */
+  readonly receivedMs: number;
+  /** No attempt was sent before this cluster time. */
+  readonly sinceMs: number;
+  readonly ifExists: boolean;
+  /** The TTL of a new document. Undefined means no expiry. */
   readonly timeToLive: TimeToLive | Expiry | undefined;
-  readonly keepsExpiry: boolean;
+  /** Which of the two limits of `timeToLive` also apply to an existing document. */
+  readonly restartsExpiry: boolean;
+  readonly restartsMaxAge: boolean;
+}
+
+/** Runs on the node that received the request, so that all nodes that execute the update agree on these. */
+export function prepareUpdate(
+  request: UpdateRequest,
+  settings: BucketSettings | undefined,
+  plan: RequestPlan,
+  deps: WriteDeps,
+): Update | RequestError {
+  const timeToLive = resolveTimeToLive(request.timeToLive, settings, deps.ttlMarginMs());
+  if (isError(timeToLive)) return timeToLive;
+  const context = verifyRequestContext(request.context ?? new Uint8Array(0), plan, deps);
+  if (isError(context)) return context;
+  const { ttlMs, maxAgeMs, expiry } = (request.keepsTtl === true ? undefined : request.timeToLive) ?? {};
+  const isRetry = request.attempt > 1;
+  const receivedMs = deps.clusterTimeMs();
+  return {
+    ...request,
+    policy: policyOf(settings),
+    isRetry,
+    receivedMs,
+    sinceMs: request.firstSentMs ?? Math.max(0, receivedMs - (isRetry ? UNSTAMPED_RETRY_MS : 0)),
+    ifExists: request.ifExists === true || context.hasValue === true,
+    timeToLive,
+    restartsExpiry: expiry !== undefined || ttlMs !== undefined,
+    restartsMaxAge:
+      expiry === undefined ? maxAgeMs !== undefined : expiry.renewableUntilMs > expiry.expiresAtMs,
+  };
 }
 
 export type UpdateDeps = WriteDeps & { readonly dots: DotAllocator };
@@ -95,14 +133,14 @@ export class Updates {
     if (isError(read)) return batch.map(() => read);
     const { plan, ownersResponded } = read;
     let record = read.record ?? emptyRecord(latest);
-    const modifiedMs = latest.isLww ? Math.max(nowMs, newestTimestamp(record) + 1) : nowMs;
+    const modifiedMs = Math.max(nowMs, latest.policy.timestamps(record).newestMs + 1);
     const results = batch.map((update): ReadResult => {
       // Its client may have retried since, or written something that this update must not overwrite.
       if (remainingMs(update.plan, deps) <= 0) return timedOut;
       const updated = applyUpdate(record, update, { ...read, nowMs, modifiedMs }, deps);
       if (isError(updated)) return updated;
       record = updated;
-      const { siblings, context } = viewRecord(record, plan, deps.hash, nowMs, update.isLww);
+      const { siblings, context } = viewRecord(record, plan, deps.hash, nowMs, update.policy);
       update.plan.reservation?.grow(siblings[0]?.value.length ?? 0);
       return {
         kind: "read",
@@ -119,7 +157,7 @@ export class Updates {
   }
 }
 
-function canJoin(batch: readonly QueuedUpdate[], { plan, isLww }: QueuedUpdate): boolean {
+function canJoin(batch: readonly QueuedUpdate[], { plan, policy }: QueuedUpdate): boolean {
   const first = batch[0]!;
   const hasSameQuorum = (["r", "w", "pr", "pw"] as const).every(
     (name) => plan.quorum[name] === first.plan.quorum[name],
@@ -128,7 +166,7 @@ function canJoin(batch: readonly QueuedUpdate[], { plan, isLww }: QueuedUpdate):
     batch.length < MAX_BATCH_UPDATES &&
     hasSameQuorum &&
     plan.ring === first.plan.ring &&
-    isLww === first.isLww
+    policy === first.policy
   );
 }
 
@@ -202,25 +240,33 @@ function applyUpdate(
   batch: Omit<UpdateRead, "record"> & { readonly nowMs: number; readonly modifiedMs: number },
   { dots, hash, settings }: UpdateDeps,
 ): KeyRecord | RequestError {
-  const { operations, isLww, isRetry } = update;
+  const { operations, policy, isRetry } = update;
   const { nowMs, modifiedMs } = batch;
   const id = requestHash(update, hash);
-  const { requests: log, requestClock } = record.document ?? emptyDocument;
-  if (log.some((request) => request.id === id)) return record;
+  const log = record.document ?? emptyDocument;
+  if (log.requests.some((request) => request.id === id)) return record;
+  const { firstSentMs } = update;
+  if (
+    mayHaveDropped(log, update, nowMs) ||
+    (firstSentMs !== undefined && !isPlausibleStamp(firstSentMs, nowMs))
+  )
+    return isRetry ? outcomeUnknown : firstSentMs === undefined ? timedOut : stampRefused;
 
-  const { cells: found, sources, others } = readDocument(record, nowMs, isLww);
+  const { cells: found, sources, others } = readDocument(record, nowMs, policy);
   if (sources.length === 0 && others.length > 0) return notConvertible;
+  const { r } = batch.plan.quorum;
+  if (sources.length === 0 && update.ifExists)
+    return batch.ownersResponded < r ? tooFewOwners("the document", batch.ownersResponded, r) : notFound;
   const before = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
   // An actor continues only if this log has had its latest request.
-  const dot = dots.peek(requestClock);
+  const dot = dots.peek(log.requestClock);
   const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
   if (isError(applied)) return requestError(applied.code, applied.message);
-  const { r } = batch.plan.quorum;
   if (
     batch.ownersResponded < r &&
     operations.some((each, i) => isIncompleteRemove(each, applied.results[i]!))
   )
-    return tooFewOwners(batch.ownersResponded, r);
+    return tooFewOwners("what the update removes", batch.ownersResponded, r);
   if (record.siblings.length === 0 && applied.cells.length === 0) return record;
 
   dots.take(dot);
@@ -229,14 +275,16 @@ function applyUpdate(
   );
   return writeDocument(record, {
     cells: applied.cells,
-    requests: logRequest(log, { dot, id, executedMs: nowMs, isRetry, increments }, settings),
+    request: { id, stampMs: firstSentMs ?? update.receivedMs, isRetry, increments },
+    sources,
+    others,
     dot,
     nowMs,
     modifiedMs,
-    // The update continues the document's history, and so loses against a concurrent delete.
-    originMs: isLww && sources.length > 0 ? newestOrigin({ siblings: sources }) : undefined,
-    expiry: update.keepsExpiry ? latestExpiry(sources) : toExpiry(update.timeToLive, nowMs),
-    isLww,
+    // The update continues the document's history, and so loses against a concurrent logout.
+    originMs: (sources.length > 0 && policy.timestamps(record).originMs) || undefined,
+    expiry: expiryAfter(update, sources, nowMs),
+    policy,
     settings,
   });
 }
@@ -257,19 +305,41 @@ function isIncompleteRemove(operation: DocumentOperation, removed: bigint): bool
   return operation.op === "remove" && removed < (operation.members ? new Set(operation.members).size : 1);
 }
 
-function latestExpiry(sources: readonly Sibling[]): Expiry | undefined {
-  if (sources.length === 0) return undefined;
-  const latest = sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes);
-  return latest.expiresAtMs === Infinity ? undefined : latest;
+/** An existing document keeps each limit that the update does not name, as far as the other one allows. */
+function expiryAfter(
+  { timeToLive, restartsExpiry, restartsMaxAge }: Update,
+  sources: readonly Sibling[],
+  nowMs: number,
+): Expiry | undefined {
+  const requested = toExpiry(timeToLive, nowMs);
+  if (sources.length === 0) return requested;
+  const kept = sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes);
+  if (!restartsExpiry && !restartsMaxAge) return kept.expiresAtMs === Infinity ? undefined : kept;
+  if (requested === undefined || kept.expiresAtMs === Infinity) return requested;
+  const expiresAtMs = restartsExpiry
+    ? requested.expiresAtMs
+    : Math.min(kept.expiresAtMs, requested.renewableUntilMs);
+  const renewableUntilMs = restartsMaxAge
+    ? requested.renewableUntilMs
+    : Math.max(kept.renewableUntilMs, expiresAtMs);
+  return { expiresAtMs, renewableUntilMs };
 }
 
-function tooFewOwners(ownersResponded: number, r: number): RequestError {
+function tooFewOwners(missing: string, ownersResponded: number, r: number): RequestError {
   return requestError(
     "quorum_unreachable",
-    `nothing was changed: what the update removes was not found${formatOwnerCount("r", ownersResponded, r)}, ` +
+    `nothing was changed: ${missing} was not found${formatOwnerCount("r", ownersResponded, r)}, ` +
       "but the owners that did not respond may have it. Retry when they are back.",
   );
 }
+
+const notFound = requestError("key_not_found", "no value is stored under this key, so nothing was changed");
+
+const stampRefused = requestError(
+  "stamp_refused",
+  "nothing was changed, because the time of the first attempt is too far from cluster time: correct the clock, " +
+    "and send the request with a new time unless another attempt of it was sent",
+);
 
 const notConvertible = requestError(
   "wrong_type",

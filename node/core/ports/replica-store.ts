@@ -1,7 +1,7 @@
 import type { CommitPoint } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
 import type { EncodedRecord } from "../version/context.ts";
-import type { Expiry } from "../version/record.ts";
+import type { ConflictPolicy, Expiry } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
 /**
@@ -52,13 +52,14 @@ export interface CoordinatedWrite {
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly modifiedMs: number;
-  /** When the value's history began (version/record.ts). Defaults to `modifiedMs`. */
+  /** When the value's history began (version/last-write-wins.ts). Defaults to `modifiedMs`. */
   readonly originMs?: number | undefined;
   readonly requestId: string;
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;
-  /** Whether the bucket is last-write-wins (version/record.ts). */
-  readonly isLww?: boolean | undefined;
+  /** See `Put` and `NewValue` in version/record.ts. */
+  readonly policy?: ConflictPolicy | undefined;
+  readonly sparesUpdates?: boolean | undefined;
   /** A preassigned dot, if another node may execute the same write. If absent, the store allocates one. */
   readonly dot?: Dot;
   /**

@@ -11,6 +11,7 @@ import {
   type TypeOf,
   varint,
 } from "../codec/codec.ts";
+import { policyCodec } from "../version/last-write-wins.ts";
 
 /**
  * The queries that a scan and a range read send to an owner, and their result. The same encoding is used
@@ -55,7 +56,7 @@ export const rangeQueryCodec = struct({
   isReverse: bool,
   // The coordinator's cluster time and the bucket's policy. Items that a get would not return are omitted.
   nowMs: varint,
-  isLww: bool,
+  policy: policyCodec,
   content,
   maxRows: varint,
 });

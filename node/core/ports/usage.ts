@@ -1,5 +1,6 @@
-import { bool, list, optional, struct, text, type TypeOf, varint } from "../codec/codec.ts";
+import { list, optional, struct, text, type TypeOf, varint } from "../codec/codec.ts";
 import { MAX_BUCKET_BYTES, MAX_BUCKETS, MAX_PARTITIONS } from "../ring/ring.ts";
+import { policyCodec } from "../version/last-write-wins.ts";
 import type { ReadError } from "./replica-store.ts";
 
 /**
@@ -10,7 +11,7 @@ import type { ReadError } from "./replica-store.ts";
 const bucketName = text(MAX_BUCKET_BYTES);
 
 export const usageCountCodec = struct({
-  buckets: list(struct({ name: bucketName, isLww: bool }), MAX_BUCKETS),
+  buckets: list(struct({ name: bucketName, policy: policyCodec }), MAX_BUCKETS),
   // The number of partitions of the ring.
   partitions: varint,
   // The cluster time. Values that have expired by then are not counted.

@@ -35,7 +35,8 @@ import { pageQueryCodec, type PageRead, pageReadCodec, rangeQueryCodec } from ".
 import { usageCountCodec, usageQueryCodec } from "../ports/usage.ts";
 import { dotCodec, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
 import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
-import { type Expiry, timeCodec } from "../version/record.ts";
+import { lastWriteWins } from "../version/last-write-wins.ts";
+import { keepSiblings, type Expiry, timeCodec } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 import type { RowCounts, RowRecount } from "./rows.ts";
 
@@ -66,7 +67,9 @@ const coordinateCodec: Codec<{ readonly kind: "coordinate"; readonly write: Coor
     writeOwners(writer.raw(write.position), write.hintFor);
     writer.bytes(write.bucket).bytes(write.key).bytes(write.seen);
     const kind = write.tombstone ? TOMBSTONE : write.expiry === undefined ? 0 : EXPIRES;
-    writer.u8(write.isLww === true ? kind | LWW : kind).bytes(write.value);
+    const flags =
+      (write.policy === lastWriteWins ? LWW : 0) | (write.sparesUpdates === true ? SPARES_UPDATES : 0);
+    writer.u8(kind | flags).bytes(write.value);
     timeCodec.write(writer, write.seenUntilMs ?? Infinity);
     if (write.expiry !== undefined && kind === EXPIRES) expiryCodec.write(writer, write.expiry);
     writer.text(write.contentType).varint(write.modifiedMs).text(write.requestId);
@@ -81,14 +84,15 @@ const coordinateCodec: Codec<{ readonly kind: "coordinate"; readonly write: Coor
     const key = reader.bytes(MAX_TEXT_BYTES);
     const seen = reader.bytes(MAX_RECORD_BYTES);
     const flags = reader.u8();
-    const kind = flags & ~LWW;
+    const kind = flags & ~(LWW | SPARES_UPDATES);
     const write: CoordinatedWrite & { startDeadlineMs?: number; dot?: Dot } = {
       position,
       hintFor,
       bucket,
       key,
       seen,
-      isLww: (flags & LWW) !== 0,
+      policy: (flags & LWW) === 0 ? keepSiblings : lastWriteWins,
+      sparesUpdates: (flags & SPARES_UPDATES) !== 0,
       tombstone: kind === TOMBSTONE,
       value: reader.bytes(MAX_RECORD_BYTES),
       seenUntilMs: timeCodec.read(reader),
@@ -129,6 +133,7 @@ const TOMBSTONE = 1;
 const EXPIRES = 2;
 /** A flag that can be combined with either of the above. */
 const LWW = 4;
+const SPARES_UPDATES = 8;
 const expiryCodec: Codec<Expiry> = struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec });
 
 const noOwners: readonly NodeId[] = [];

@@ -5,7 +5,7 @@ import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
 import { visibleVersions } from "../version/document.ts";
-import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
+import { keepSiblings, compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { attachSuperseded } from "../version/superseded.ts";
 
 /** Row-level logic that readers and the writer share: verification, hint markers and row counts. */
@@ -52,7 +52,8 @@ export function itemIndexKey(record: Uint8Array): Uint8Array | undefined {
   if (record.length === 0) return undefined;
   return tryDecode(() => {
     const { bucket, key } = decodeRecordKey(record);
-    const isLiveItem = bucket.length === 0 && visibleVersions(decodeRecord(record), 0, false).length > 0;
+    const isLiveItem =
+      bucket.length === 0 && visibleVersions(decodeRecord(record), 0, keepSiblings).length > 0;
     return isLiveItem ? key : undefined;
   });
 }

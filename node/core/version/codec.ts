@@ -49,8 +49,8 @@ const MIN_SIBLING_BYTES = 20;
  * The field tags of a sibling. The first four are required and appear in this order.
  *
  * Tags 5 to 8 are absent for a value without an expiry. The times in tags 7 and 8 are written only if they
- * are later than the expiry, and 0 means forever. Tags 9 and 10 occur only in last-write-wins buckets, and
- * tag 11 only in heads.
+ * are later than the expiry, and 0 means forever. Tags 9, 10, 13 and 14 occur only in last-write-wins buckets, and
+ * tags 11, 12 and 14 only in heads.
  */
 const TAG = {
   value: 1,
@@ -64,6 +64,9 @@ const TAG = {
   originMs: 9,
   deletedMs: 10,
   head: 11,
+  life: 12,
+  clearedMs: 13,
+  putMs: 14,
 } as const;
 
 /** The known fields of a record: a sequence of (retry dot, time) pairs, and the document. */
@@ -132,11 +135,12 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
 const CELL_KINDS = ["register", "member", "counter"] as const;
 
 /**
- *   document = cell count · cells · request count · requests · request clock
+ *   document = cell count · cells · request count · requests · request clock · two trim times
  *   cell = u8 kind · path · dot · the fields of its kind
- *   request = dot · ID · time · is retry · increment count · (path, amount)…
+ *   request = dot · ID · stamp · time · is retry · count · (path, amount)… · count · (dot, retry dot, time)…
  */
-function encodeDocument({ cells, requests, requestClock }: StoredDocument): Uint8Array {
+function encodeDocument(document: StoredDocument): Uint8Array {
+  const { cells, requests, requestClock, trimmedMs, trimmedRetryMs } = document;
   const writer = new ByteWriter(16 + 48 * (cells.length + requests.length));
   writer.varint(cells.length);
   for (const cell of cells) {
@@ -148,17 +152,26 @@ function encodeDocument({ cells, requests, requestClock }: StoredDocument): Uint
       writer.varint(cell.count).varint(cell.last).varint(cell.canceled.size);
       for (const [n, by] of [...cell.canceled].sort(([a], [b]) => a - b))
         bigintCodec.write(writer.varint(n), by);
+      writer.varint(cell.removed?.last ?? 0);
+      if (cell.removed !== undefined)
+        bigintCodec.write(writer.varint(cell.removed.count), cell.removed.total);
     }
   }
   writer.varint(requests.length);
-  for (const { dot, id, executedMs, isRetry, increments } of requests) {
+  for (const { dot, id, stampMs, executedMs, isRetry, increments, absorbed } of requests) {
     writeDot(writer, dot);
-    bool.write(writer.varint(id).varint(executedMs), isRetry);
+    bool.write(writer.varint(id).varint(stampMs).varint(executedMs), isRetry);
     writer.varint(increments.length);
     for (const { path, by } of increments) bigintCodec.write(writer.text(path), by);
+    writer.varint(absorbed.length);
+    for (const write of absorbed) {
+      writeDot(writer, write.dot);
+      writeDot(writer, write.retry);
+      writer.varint(write.modifiedMs);
+    }
   }
   writeVectorClock(writer, requestClock);
-  return writer.finish();
+  return writer.varint(trimmedMs).varint(trimmedRetryMs).finish();
 }
 
 function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocument {
@@ -166,11 +179,12 @@ function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocu
   const cells = readSorted(reader, readCell, compareCells);
   const requests = readSorted(reader, readRequest, (a, b) => compareDots(a.dot, b.dot));
   const requestClock = readVectorClock(reader);
+  const [trimmedMs, trimmedRetryMs] = [reader.varint(), reader.varint()];
   reader.end();
   if (cells.length + requests.length === 0) throw new MalformedBytes("a record has an empty document");
   if (![cells, requests].every((list) => list.every(({ dot }) => covers(vectorClock, dot))))
     throw new MalformedBytes("a dot in the document is not covered by the vector clock");
-  return { cells, requests, requestClock };
+  return { cells, requests, requestClock, trimmedMs, trimmedRetryMs };
 }
 
 function readSorted<T>(
@@ -200,18 +214,25 @@ function readCell(reader: ByteReader): Cell {
   const [total, count, last] = [bigintCodec.read(reader), reader.varint(), reader.varint()];
   const readAmount = () => [reader.varint(), bigintCodec.read(reader)] as const;
   const canceled = new Map(readSorted(reader, readAmount, ([a], [b]) => a - b));
-  return { kind, path, dot, total, count, last, modifiedMs, canceled };
+  const cell = { kind, path, dot, total, count, last, modifiedMs, canceled };
+  const lastRemoved = reader.varint();
+  if (lastRemoved === 0) return cell;
+  return { ...cell, removed: { last: lastRemoved, count: reader.varint(), total: bigintCodec.read(reader) } };
 }
 
 function readRequest(reader: ByteReader): LoggedRequest {
   const dot = readDot(reader);
   const id = reader.varint();
+  const stampMs = reader.varint();
   const executedMs = reader.varint();
   const isRetry = bool.read(reader);
   const increments = [];
   for (let remaining = reader.varint(); remaining > 0; remaining--)
     increments.push({ path: reader.text(MAX_RECORD_BYTES), by: bigintCodec.read(reader) });
-  return { dot, id, executedMs, isRetry, increments };
+  const absorbed = [];
+  for (let remaining = reader.varint(); remaining > 0; remaining--)
+    absorbed.push({ dot: readDot(reader), retry: readDot(reader), modifiedMs: reader.varint() });
+  return { dot, id, stampMs, executedMs, isRetry, increments, absorbed };
 }
 
 const MAX_BIGINT_DIGITS = 64;
@@ -249,13 +270,16 @@ function decodeSuperseded(bytes: Uint8Array): SupersededAttempt[] {
 }
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {
-  const { lifetime, tombstone, originMs, deletedMs, head, unknownFields } = sibling;
+  const { lifetime, tombstone, originMs, deletedMs, head, life, clearedMs, putMs, unknownFields } = sibling;
   writeDot(writer, sibling.dot);
   const optionalFields =
     (lifetime === NO_EXPIRY ? 0 : countLifetimeFields(sibling)) +
     Number(originMs !== undefined) +
     Number(deletedMs !== undefined) +
-    Number(head !== undefined);
+    Number(head !== undefined) +
+    Number(life !== undefined) +
+    Number(clearedMs !== undefined) +
+    Number(putMs !== undefined);
   writer.varint(4 + optionalFields + unknownFields.length);
   writer.varint(TAG.value).bytes(sibling.value);
   writer.varint(TAG.contentType).text(sibling.contentType);
@@ -271,6 +295,9 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
   if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
   if (deletedMs !== undefined) writeNumberField(writer, TAG.deletedMs, deletedMs);
   if (head !== undefined) writer.varint(TAG.head).bytes(encode(vectorClockCodec, head));
+  if (life !== undefined) writer.varint(TAG.life).bytes(encode(dotCodec, life));
+  if (clearedMs !== undefined) writeNumberField(writer, TAG.clearedMs, clearedMs);
+  if (putMs !== undefined) writeNumberField(writer, TAG.putMs, putMs);
   writeFields(writer, unknownFields);
 }
 
@@ -310,14 +337,20 @@ function readSibling(reader: ByteReader): Sibling {
   const { tombstone, lifetime, history, unknownFields } =
     count === TAG.requestId ? NO_OPTIONAL_FIELDS : readOptionalFields(reader, count - TAG.requestId);
   if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
-  if (history?.originMs === modifiedMs || history?.deletedMs === 0)
+  if (
+    history?.originMs === modifiedMs ||
+    history?.deletedMs === 0 ||
+    history?.clearedMs === 0 ||
+    history?.putMs === 0
+  )
     throw new MalformedBytes("a sibling has a field with its default value");
   const sibling = { dot, tombstone, value, contentType, modifiedMs, requestId, lifetime, unknownFields };
   return history === undefined ? sibling : { ...sibling, ...history };
 }
 
 type OptionalFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
-  readonly history?: Pick<Sibling, "originMs" | "deletedMs" | "head"> | undefined;
+  readonly history?:
+    Pick<Sibling, "originMs" | "deletedMs" | "head" | "life" | "clearedMs" | "putMs"> | undefined;
 };
 
 function readOptionalFields(reader: ByteReader, count: number): OptionalFields {
@@ -335,6 +368,9 @@ function readOptionalFields(reader: ByteReader, count: number): OptionalFields {
     else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
     else if (tag === TAG.head)
       history = { ...history, head: decode(vectorClockCodec, reader.bytes(MAX_RECORD_BYTES)) };
+    else if (tag === TAG.life) history = { ...history, life: decode(dotCodec, reader.bytes(MAX_DOT_BYTES)) };
+    else if (tag === TAG.clearedMs) history = { ...history, clearedMs: readNumberField(reader) };
+    else if (tag === TAG.putMs) history = { ...history, putMs: readNumberField(reader) };
     else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(MAX_RECORD_BYTES) }];
   }
   return { tombstone, lifetime: parseLifetime(times, tombstone), history, unknownFields };

@@ -3,16 +3,15 @@ import type { Hash } from "../ports/runtime.ts";
 import { decodeRecord, readVectorClock, readDot, writeVectorClock, writeDot } from "./codec.ts";
 import { visibleValues } from "./document.ts";
 import {
+  type ConflictPolicy,
+  keepSiblings,
   recordVisibleUntil,
   retryDot,
-  isTombstone,
   type KeyRecord,
-  MAX_CLOCK_SKEW_MS,
   type WriteIdentity,
-  newestOrigin,
-  newestTimestamp,
   type Sibling,
   timeCodec,
+  type Timestamps,
 } from "./record.ts";
 import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-clock.ts";
 
@@ -23,13 +22,15 @@ import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-
  * It is signed with an HMAC that also covers the cluster and the key, so a client can neither forge a counter
  * nor use the context for another key.
  *
- * Layout: u8 version · u8 key ID · 16-byte tag · vector clock · `untilMs` · newest timestamp · origin (only
- * if that timestamp is not 0). The context of a failed write ends with its retry dot, which identifies the
- * write.
+ * Layout: u8 version · u8 key ID · 16-byte tag · vector clock · `untilMs` · u8 flags · newest timestamp ·
+ * origin (only if that timestamp is not 0). The context of a failed write ends with its retry dot, which
+ * identifies the write.
  */
 const CONTEXT_VERSION = 1;
 const TAG_BYTES = 16;
 const HEADER_BYTES = 2 + TAG_BYTES;
+const HAS_VALUE = 1;
+const IS_DOCUMENT = 2;
 
 /** Longer contexts are rejected without being decoded. */
 export const MAX_CONTEXT_BYTES = 12 * 1024;
@@ -41,14 +42,14 @@ export const MAX_CONTEXT_BYTES = 12 * 1024;
 export const MAX_READ_DOTS = 512;
 
 /** The versions that a client has seen, directly or through other writers. */
-export interface CausalContext {
+export interface CausalContext extends Timestamps {
   readonly vectorClock: VectorClock;
   /** Until when another replica may still return one of these versions (`Lifetime` in record.ts). */
   readonly untilMs: number;
-  /** In a last-write-wins bucket, the latest timestamp among these versions (record.ts). Otherwise 0. */
-  readonly newestMs: number;
-  /** In a last-write-wins bucket, the origin that a put with this context inherits. At most `newestMs`. */
-  readonly originMs: number;
+  /** Whether the read returned a value, or the write stored one. */
+  readonly hasValue?: boolean | undefined;
+  /** Whether these versions may include updates of a document. */
+  readonly isDocument?: boolean | undefined;
 }
 
 export const emptyContext: CausalContext = {
@@ -58,24 +59,28 @@ export const emptyContext: CausalContext = {
   originMs: 0,
 };
 
-export function contextForRecord(record: KeyRecord, isLww = false): CausalContext {
-  const originMs = isLww ? newestOrigin(record) : 0;
-  return {
+export function contextForRecord(record: KeyRecord, policy = keepSiblings): CausalContext {
+  const { newestMs, originMs } = policy.timestamps(record);
+  const context = {
     vectorClock: vectorClockForRead(record),
     untilMs: recordVisibleUntil(record),
-    newestMs: isLww ? Math.max(newestTimestamp(record), originMs) : 0,
+    newestMs,
     originMs,
   };
+  return record.document === undefined ? context : { ...context, isDocument: true };
 }
 
-/**
- * The context of a last-write-wins read that returned no value at cluster time `nowMs`. A put with it begins a
- * new history at the time of the read, so it loses against a later delete but not against an earlier one that
- * the read missed. The origin is backdated so that a later delete also wins if its node's clock is behind.
- */
-export function contextForMiss(context: CausalContext, nowMs: number): CausalContext {
-  const originMs = Math.max(context.newestMs, nowMs - MAX_CLOCK_SKEW_MS);
-  return { ...context, newestMs: originMs, originMs };
+/** Returns the context of a read at cluster time `nowMs` that found these versions, but no value. */
+export function signMiss(
+  found: CausalContext,
+  scope: ContextScope,
+  hash: Hash,
+  nowMs: number,
+  policy: ConflictPolicy,
+): Uint8Array {
+  const timestamps = policy.missTimestamps(found, nowMs);
+  if (found === emptyContext && timestamps.newestMs === 0) return new Uint8Array(0);
+  return signContext({ ...found, ...timestamps }, scope, hash);
 }
 
 /**
@@ -99,7 +104,7 @@ export interface ContextScope {
 
 /** Throws if there is no secret for the current key ID, since a node without one must not serve. */
 export function signContext(
-  { vectorClock, untilMs, newestMs, originMs }: CausalContext,
+  { vectorClock, untilMs, newestMs, originMs, hasValue, isDocument }: CausalContext,
   scope: ContextScope,
   hash: Hash,
   failedWrite?: WriteIdentity,
@@ -108,7 +113,7 @@ export function signContext(
   const bodyOffset = writer.length;
   writeVectorClock(writer, vectorClock);
   timeCodec.write(writer, untilMs);
-  writer.varint(newestMs);
+  writer.u8((hasValue === true ? HAS_VALUE : 0) | (isDocument === true ? IS_DOCUMENT : 0)).varint(newestMs);
   if (newestMs > 0) writer.varint(originMs);
   if (failedWrite !== undefined) writeDot(writer, retryDot(failedWrite));
   const macInput = writer.finish();
@@ -151,11 +156,21 @@ export function verifyContext(context: Uint8Array, scope: ContextScope, hash: Ha
     const reader = new ByteReader(body);
     const vectorClock = readVectorClock(reader);
     const untilMs = timeCodec.read(reader);
+    const flags = reader.u8();
     const newestMs = reader.varint();
     const originMs = newestMs > 0 ? reader.varint() : 0;
     const failedDot = reader.remaining > 0 ? readDot(reader) : undefined;
     reader.end();
-    return { ok: true, vectorClock, untilMs, newestMs, originMs, failedDot };
+    return {
+      ok: true,
+      vectorClock,
+      untilMs,
+      newestMs,
+      originMs,
+      failedDot,
+      ...((flags & HAS_VALUE) !== 0 && { hasValue: true }),
+      ...((flags & IS_DOCUMENT) !== 0 && { isDocument: true }),
+    };
   } catch (error) {
     if (error instanceof MalformedBytes) return invalid(error.message);
     throw error;
@@ -182,28 +197,30 @@ function equalInConstantTime(left: Uint8Array, right: Uint8Array): boolean {
 export interface RecordView {
   readonly siblings: readonly Pick<Sibling, "dot" | "value" | "contentType" | "modifiedMs" | "lifetime">[];
   readonly context: Uint8Array;
-  /** Whether only tombstones remain. A key whose values have merely expired does not count as deleted. */
-  readonly isDeleted: boolean;
 }
 
 /**
  * Returns the values that are visible at cluster time `nowMs`, and their context. `scope` must be that of the
- * record's key, and `isLww` selects last-write-wins resolution (record.ts).
+ * record's key.
  */
 export function viewRecord(
   record: KeyRecord,
   scope: ContextScope,
   hash: Hash,
   nowMs: number,
-  isLww: boolean,
-  signRecordContext = (): Uint8Array => signContext(contextForRecord(record, isLww), scope, hash),
+  policy: ConflictPolicy,
+  signValues = (): Uint8Array => signHit(record, scope, hash, policy),
 ): RecordView {
-  const siblings = visibleValues(record, nowMs, isLww);
+  const siblings = visibleValues(record, nowMs, policy);
   const context =
-    isLww && siblings.length === 0
-      ? signContext(contextForMiss(contextForRecord(record, true), nowMs), scope, hash)
-      : signRecordContext();
-  return { siblings, context, isDeleted: isTombstone(record) };
+    siblings.length === 0
+      ? signMiss(contextForRecord(record, policy), scope, hash, nowMs, policy)
+      : signValues();
+  return { siblings, context };
+}
+
+function signHit(record: KeyRecord, scope: ContextScope, hash: Hash, policy: ConflictPolicy): Uint8Array {
+  return signContext({ ...contextForRecord(record, policy), hasValue: true }, scope, hash);
 }
 
 /**
@@ -218,7 +235,7 @@ export class EncodedRecord {
   #context = "";
   #keyId = 0;
   #clusterId = "";
-  #isLww = false;
+  #policy = keepSiblings;
 
   /**
    * Set `isCached` if the object outlives its request and should memoize its context. `bytes` is then at most
@@ -235,23 +252,23 @@ export class EncodedRecord {
   }
 
   /** See `viewRecord`. Throws MalformedBytes. */
-  view(scope: ContextScope, hash: Hash, nowMs: number, isLww = false): RecordView {
+  view(scope: ContextScope, hash: Hash, nowMs: number, policy = keepSiblings): RecordView {
     const record = this.decode();
-    return viewRecord(record, scope, hash, nowMs, isLww, () =>
-      this.#signedContext(record, scope, hash, isLww),
+    return viewRecord(record, scope, hash, nowMs, policy, () =>
+      this.#signedContext(record, scope, hash, policy),
     );
   }
 
-  #signedContext(record: KeyRecord, scope: ContextScope, hash: Hash, isLww: boolean): Uint8Array {
+  #signedContext(record: KeyRecord, scope: ContextScope, hash: Hash, policy: ConflictPolicy): Uint8Array {
     const keyId = hash.currentKeyId();
-    const isSame = this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#isLww === isLww;
+    const isSame = this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#policy === policy;
     if (this.#context !== "" && isSame) return fromLatin1(this.#context);
-    const context = signContext(contextForRecord(record, isLww), scope, hash);
+    const context = signHit(record, scope, hash, policy);
     if (!this.#isCached) return context;
     this.#context = toLatin1(context);
     this.#keyId = keyId;
     this.#clusterId = scope.clusterId;
-    this.#isLww = isLww;
+    this.#policy = policy;
     return context;
   }
 }

@@ -4,14 +4,19 @@ import { parseExactJson } from "../codec/json.ts";
 import { coreError, type CoreError, isError } from "../errors.ts";
 import type { NodeSettings } from "../settings.ts";
 import {
-  amountOf,
+  arraysToSets,
+  canSplitCounters,
   type Cell,
   compareCells,
   type Counter,
+  effectOf,
   emptyDocument,
+  findFirst,
   isLive,
   type LoggedRequest,
   type Path,
+  type StoredDocument,
+  stringsOf,
   toPath,
 } from "./cells.ts";
 import { bigintCodec, MAX_RECORD_BYTES } from "./codec.ts";
@@ -20,13 +25,32 @@ import {
   MAX_DOCUMENT_ELEMENTS,
   MAX_PATH_NAMES,
   MAX_STORED_LENGTH,
-  readDocument,
+  newestRegister,
   storedLength,
   toCells,
   typeOfCells,
 } from "./document.ts";
-import { type Expiry, type KeyRecord, put, recordVisibleUntil, withDocument } from "./record.ts";
-import { compareDots, type Dot, emptyVectorClock, join, onlyActors, withDot } from "./vector-clock.ts";
+import {
+  type ConflictPolicy,
+  type Expiry,
+  type KeyRecord,
+  lifeOf,
+  NO_EXPIRY,
+  put,
+  recordVisibleUntil,
+  type Sibling,
+  withDocument,
+} from "./record.ts";
+import { appendToLog, hasDroppedUnseen, toAbsorbed } from "./request-log.ts";
+import {
+  covers,
+  type Dot,
+  emptyVectorClock,
+  join,
+  onlyActors,
+  type VectorClock,
+  withDot,
+} from "./vector-clock.ts";
 
 /**
  * The operations on a document, as pure functions: from cells to cells, and from those to the record that
@@ -73,14 +97,17 @@ export interface AppliedOperations {
 
 /** Applies all operations in order, or none. A document that is over the limits can still shrink. */
 export function applyDocumentOperations(
-  before: readonly Cell[],
+  found: readonly Cell[],
   operations: readonly DocumentOperation[],
   execution: Execution,
 ): AppliedOperations | DocumentError {
+  const { maxDocumentBytes } = execution.settings;
+  // The limits apply from here, so that a restored set that a merge had grown beyond them can shrink.
+  const before = convertAddressedArrays(found, operations);
+  if (before === undefined) return tooLarge(maxDocumentBytes);
   const cells = [...before];
   const results: bigint[] = [];
-  const maxLength = Math.max(MAX_STORED_LENGTH, storedLength(before));
-  const { maxDocumentBytes } = execution.settings;
+  const maxLength = Math.max(MAX_STORED_LENGTH, storedLength(found));
   for (const operation of operations) {
     const result = applyOperation(cells, operation, execution);
     if (isError(result)) return result;
@@ -93,6 +120,28 @@ export function applyDocumentOperations(
     : { kind: "applied", cells, results };
 }
 
+/** An array of strings becomes a set when an operation adds a member, or removes one that it has. */
+function convertAddressedArrays(
+  cells: readonly Cell[],
+  operations: readonly DocumentOperation[],
+): readonly Cell[] | undefined {
+  const arrays = new Set<Cell>();
+  const paths = new Set<Path>();
+  for (const operation of operations) {
+    if (!("members" in operation) || operation.members === undefined) continue;
+    const path = toPath(operation.path);
+    const old = cellsAt(cells, path);
+    const array = typeOfCells(old, path) === "register" ? newestRegister(old) : undefined;
+    const strings = array && stringsOf(array);
+    if (!strings || !operation.members.some((each) => operation.op === "add" || strings.has(each))) continue;
+    arrays.add(array);
+    paths.add(path);
+  }
+  if (arrays.size === 0) return cells;
+  const withoutHidden = cells.filter((cell) => !paths.has(cell.path) || arrays.has(cell));
+  return arraysToSets(withoutHidden, (cell) => arrays.has(cell));
+}
+
 /** Changes the sorted `cells` in place. */
 function applyOperation(
   cells: Cell[],
@@ -100,16 +149,23 @@ function applyOperation(
   execution: Execution,
 ): bigint | number | DocumentError {
   const { op, path: names } = operation;
-  if ("members" in operation && operation.members?.length === 0) return 0;
+  const members = "members" in operation ? operation.members : undefined;
+  if (members?.length === 0) return 0;
   for (let depth = 0; depth < names.length; depth++) {
     const error = checkParent(cells, names.slice(0, depth), op);
     if (error !== undefined) return error;
   }
   const path = toPath(names);
   const start = firstAt(cells, path);
-  const old = cells.slice(start, endOfDescendants(cells, path));
-  const replacesAnyType = op === "set" || (op === "remove" && operation.members === undefined);
+  const old = cellsAt(cells, path);
+  const replacesAnyType = op === "set" || (op === "remove" && members === undefined);
   const type = typeOfCells(old, path);
+  const array = type === "register" && members !== undefined ? newestRegister(old) : undefined;
+  if (op === "remove" && array !== undefined && stringsOf(array) !== undefined) {
+    // It would have been converted if it had one of the members, but an array that it hides may have one.
+    cells.splice(start, old.length, array);
+    return 0;
+  }
   const expected = op === "increment" ? "register" : "set";
   if (!replacesAnyType && type !== undefined && type !== expected) return wrongType(op, names, type);
   const change = changeAt(old, path, operation, { ...execution, isCrowded: cells.length > MAX_FRESH_CELLS });
@@ -119,27 +175,32 @@ function applyOperation(
   return change.result;
 }
 
-/** A parent must be a map or missing. What a map hides is dropped, so that it cannot reappear later. */
+/**
+ * A parent must be a map, an empty object or missing. What a map hides is dropped, so that it cannot reappear
+ * later.
+ */
 function checkParent(cells: Cell[], names: readonly string[], op: string): DocumentError | undefined {
   const path = toPath(names);
   const start = firstAt(cells, path);
   if (cells[start]?.path !== path) return undefined;
-  const descendants = cells.slice(start, endOfDescendants(cells, path));
+  const descendants = cellsAt(cells, path);
   const type = typeOfCells(descendants, path);
-  if (type !== undefined && type !== "map") return wrongType(`${op} a field of`, names, type);
+  const isEmptyObject = type === "register" && newestRegister(descendants)?.value === "{}";
+  if (isEmptyObject && op === "remove") return undefined;
+  if (type !== undefined && type !== "map" && !isEmptyObject)
+    return wrongType(`${op} a field of`, names, type);
   cells.splice(start, descendants.filter((cell) => cell.path === path).length);
   return undefined;
 }
 
+/** The cells at and below a path. */
+function cellsAt(cells: readonly Cell[], path: Path): Cell[] {
+  return cells.slice(firstAt(cells, path), endOfDescendants(cells, path));
+}
+
 /** The index of the first cell whose path is not before `path`. */
 function firstAt(cells: readonly Cell[], path: Path): number {
-  let [low, high] = [0, cells.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (cells[middle]!.path < path) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return findFirst(cells, (cell) => cell.path >= path);
 }
 
 function endOfDescendants(cells: readonly Cell[], path: Path): number {
@@ -291,19 +352,44 @@ export function compactCounters(
   for (const counters of idle.values()) {
     const [target, ...rest] = counters.sort((a, b) => a.modifiedMs - b.modifiedMs) as [Counter, ...Counter[]];
     if (rest.length === 0) continue;
-    const total = rest.reduce((sum, cell) => sum + amountOf(cell), target.total);
-    const count = rest.reduce((sum, cell) => sum + cell.count - cell.canceled.size, target.count);
+    const total = rest.reduce((sum, cell) => sum + effectOf(cell).total, target.total);
+    const count = rest.reduce((sum, cell) => sum + effectOf(cell).count, target.count);
     replacements.set(target, [{ ...target, total, count }]);
     for (const cell of rest) replacements.set(cell, []);
   }
   return replacements.size === 0 ? cells : cells.flatMap((cell) => replacements.get(cell) ?? cell);
 }
 
+/**
+ * Whether a put or delete with the context `seen` can leave every increment that its read did not show. That
+ * takes the log entries of those that share a cell with older ones, and compaction may have moved any increment
+ * that the log has dropped into an idle cell.
+ */
+export function canReplaceExactly(
+  document: StoredDocument,
+  seen: VectorClock,
+  nowMs: number,
+  { documentIdleMs }: DocumentSettings,
+): boolean {
+  const mayBeCompacted = (cell: Cell): boolean =>
+    cell.kind === "counter" && cell.count > 1 && cell.modifiedMs < nowMs - documentIdleMs;
+  return (
+    canSplitCounters(document, seen) &&
+    !(
+      document.cells.some((cell) => mayBeCompacted(cell) && covers(seen, cell.dot)) &&
+      hasDroppedUnseen(document, seen)
+    )
+  );
+}
+
 /** The result of an update. */
 export interface DocumentVersion {
   readonly cells: readonly Cell[];
-  /** Defaults to those of the record. */
-  readonly requests?: readonly LoggedRequest[];
+  /** The entry for the log, if the update has a request ID. */
+  readonly request?: Pick<LoggedRequest, "id" | "stampMs" | "isRetry" | "increments">;
+  /** See `DocumentView`. */
+  readonly sources: readonly Sibling[];
+  readonly others: readonly Sibling[];
   readonly dot: Dot;
   /** The time at which the record was read with `readDocument`. */
   readonly nowMs: number;
@@ -311,24 +397,16 @@ export interface DocumentVersion {
   readonly modifiedMs: number;
   readonly originMs?: number | undefined;
   readonly expiry: Expiry | undefined;
-  readonly isLww: boolean;
+  readonly policy: ConflictPolicy;
   /** See `Put`. Defaults to the latest time of the superseded siblings. */
   readonly seenUntilMs?: number | undefined;
   readonly settings: DocumentSettings;
 }
 
-/**
- * Returns the record with these cells and a new head. The head supersedes all siblings, except visible values
- * that cannot be converted. In a last-write-wins bucket it supersedes those too.
- */
+/** Returns the record with these cells and a new head, which supersedes all siblings but `version.others`. */
 export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyRecord {
   const { document = emptyDocument, ...plain } = record;
-  const { cells, requests: log = document.requests, dot, nowMs, isLww, settings } = version;
-  // A request must not outlast the compaction of its cell, or its duplicate would count as removed.
-  const requests = log.filter(({ executedMs }) => executedMs >= nowMs - settings.documentIdleMs);
-  const { modifiedMs, originMs, expiry } = version;
-  const hasPlainValues = !isLww && record.siblings.some(({ head, tombstone }) => !head && !tombstone);
-  const others = hasPlainValues ? readDocument(record, nowMs, isLww).others : [];
+  const { cells, request, others, dot, nowMs, modifiedMs, originMs, expiry, policy, settings } = version;
   // The other attempts of a retried put are hidden, but superseding one of them would supersede the put.
   const superseded = record.siblings.filter(
     (each) =>
@@ -348,49 +426,27 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyR
     originMs,
     expiry,
     head,
+    life: continuedLife(version),
   };
+  const entry = request && { ...request, dot, executedMs: nowMs, absorbed: toAbsorbed(superseded) };
+  const log = appendToLog(document, entry, nowMs, settings);
   const upToDot = { ...emptyVectorClock, vector: new Map([[dot.actor, dot.n]]) };
-  const requestClock = requests.length === 0 ? document.requestClock : join(document.requestClock, upToDot);
-  return withDocument(put(plain, { seen, seenUntilMs, dot, value, isLww }), {
-    cells,
-    requests,
-    requestClock,
-  });
+  const requestClock =
+    log.requests.length === 0 ? document.requestClock : join(document.requestClock, upToDot);
+  return withDocument(put(plain, { seen, seenUntilMs, dot, value, policy }), { cells, ...log, requestClock });
 }
 
 const EMPTY = new Uint8Array(0);
 
-/**
- * Adds a request to the log, and drops the oldest. Retries are kept apart from first attempts, so that a busy
- * key still remembers a retry when the node that executed its first attempt returns.
- */
-export function logRequest(
-  requests: readonly LoggedRequest[],
-  request: LoggedRequest,
-  { maxDocumentRequests }: DocumentSettings,
-): LoggedRequest[] {
-  const earlier = requests.toSorted((a, b) => b.executedMs - a.executedMs || b.dot.n - a.dot.n);
-  const groups = [
-    { requests: 0, increments: 0, pathLength: 0 },
-    { requests: 0, increments: 0, pathLength: 0 },
-  ];
-  const kept = [request, ...earlier].filter((each) => {
-    const group = groups[Number(each.isRetry)]!;
-    group.requests += 1;
-    group.increments += each.increments.length;
-    for (const { path } of each.increments) group.pathLength += path.length;
-    const fits =
-      group.requests <= maxDocumentRequests &&
-      group.increments <= MAX_LOGGED_INCREMENTS &&
-      group.pathLength <= MAX_LOGGED_PATH_LENGTH;
-    return each === request || fits;
-  });
-  return kept.sort((a, b) => compareDots(a.dot, b.dot));
+/** An update continues the life of its longest-lived source, unless it shortens that (record.ts). */
+function continuedLife({ sources, expiry = NO_EXPIRY }: DocumentVersion): Dot | undefined {
+  const latestMs = Math.max(...sources.map(({ lifetime }) => lifetime.expiresAtMs));
+  const source = sources.find(({ lifetime }) => lifetime.expiresAtMs === latestMs);
+  if (source === undefined) return undefined;
+  const { expiresAtMs, renewableUntilMs } = source.lifetime;
+  const isShortened = expiry.expiresAtMs < expiresAtMs || expiry.renewableUntilMs < renewableUntilMs;
+  return isShortened ? undefined : lifeOf(source);
 }
-
-/** These bound the size of each group of the log. */
-const MAX_LOGGED_INCREMENTS = 512;
-const MAX_LOGGED_PATH_LENGTH = 128 * 1024;
 
 const nameList = list(text(MAX_RECORD_BYTES), Infinity);
 const pathCodec = list(text(MAX_RECORD_BYTES), MAX_PATH_NAMES);

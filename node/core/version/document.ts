@@ -1,35 +1,33 @@
 import { encodeUtf8, toLatin1, tryDecode } from "../codec/bytes.ts";
 import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
 import {
-  amountOf,
   type Cell,
   childName,
   compareCells,
-  coveredCells,
+  currentCells,
+  effectOf,
   emptyDocument,
   hasLiveCell,
   isLive,
+  isName,
+  joinArraysToSets,
+  MAX_CONVERTED_CELLS,
   type Path,
   type Register,
+  sortCells,
+  stringsOf,
   toPath,
-  withoutDuplicates,
 } from "./cells.ts";
-import {
-  type KeyRecord,
-  lwwValues,
-  mergeLifetimes,
-  resolveLww,
-  retryDot,
-  type Sibling,
-  visibleSiblings,
-} from "./record.ts";
+import { type ConflictPolicy, type KeyRecord, mergeLifetimes, retryDot, type Sibling } from "./record.ts";
+import { withoutAbsorbedRetries } from "./request-log.ts";
 import type { Dot } from "./vector-clock.ts";
 
 /**
  * What a reader sees of a record: the conversion of JSON to the cells of a document (cells.ts) and back.
  *
- * Objects are maps, arrays of distinct strings are sets, and everything else is a register. Concurrent updates
- * can leave several types at one path. A map then hides a set, and a set hides a register or counter.
+ * An object with fields is a map, and all other JSON is a register, so it reads back as it was written. Only the
+ * operations on members make a set. Concurrent updates can leave several types at one path. A map then hides a
+ * set, and a set hides a register or counter.
  */
 
 export const DOCUMENT_CONTENT_TYPE = "application/vnd.dynamokv.document+json";
@@ -62,10 +60,9 @@ const CELL_OVERHEAD = 24;
  * The values that a reader gets at cluster time `nowMs`. A document is one value: its JSON text, under a dot
  * that is derived from that text, so that its ETag changes whenever a merge changes the text.
  */
-export function visibleValues(record: KeyRecord, nowMs: number, isLww: boolean): Sibling[] {
-  if (record.document === undefined)
-    return (isLww ? resolveLww(record, nowMs) : visibleSiblings(record, nowMs)).filter(isPlain);
-  const { cells, sources, others } = readDocument(record, nowMs, isLww);
+export function visibleValues(record: KeyRecord, nowMs: number, policy: ConflictPolicy): Sibling[] {
+  if (record.document === undefined) return policy.visible(record, nowMs).filter(isPlain);
+  const { cells, sources, others } = readDocument(record, nowMs, policy);
   // Plain values are returned as they were written, unless there is a document for them to merge into.
   if (sources.every(isPlain)) return [...sources, ...others];
   const value = encodeUtf8(renderCells(cells)!);
@@ -81,9 +78,9 @@ export function visibleValues(record: KeyRecord, nowMs: number, isLww: boolean):
 }
 
 /** Like `visibleValues`, but with the siblings that form a document, each of which has its own expiry. */
-export function visibleVersions(record: KeyRecord, nowMs: number, isLww: boolean): Sibling[] {
-  if (record.document === undefined) return visibleValues(record, nowMs, isLww);
-  const { sources, others } = readDocument(record, nowMs, isLww);
+export function visibleVersions(record: KeyRecord, nowMs: number, policy: ConflictPolicy): Sibling[] {
+  if (record.document === undefined) return visibleValues(record, nowMs, policy);
+  const { sources, others } = readDocument(record, nowMs, policy);
   return [...sources, ...others];
 }
 
@@ -97,38 +94,86 @@ export interface DocumentView {
   readonly cells: readonly Cell[];
   /** The heads and plain values that the cells come from. Empty if the key has no document. */
   readonly sources: readonly Sibling[];
-  /** The visible values that cannot be converted. */
+  /** The visible values that cannot be converted, or cannot merge with the rest. */
   readonly others: readonly Sibling[];
 }
 
-/**
- * A head without a live cell is not among the sources, because it acts as a tombstone. A plain value for which
- * the document has no room is among the others.
- */
-export function readDocument(record: KeyRecord, nowMs: number, isLww: boolean): DocumentView {
-  const visible = isLww ? visibleLwwVersions(record, nowMs) : visibleSiblings(record, nowMs);
-  const { cells: stored, requests } = record.document ?? emptyDocument;
-  let cells = withoutDuplicates(coveredCells(stored, visible), requests);
-  const sources = visible.filter(({ head }) => head !== undefined && hasLiveCell(head, cells));
+/** A head without a live cell is not among the sources, because it acts as a tombstone. */
+export function readDocument(record: KeyRecord, nowMs: number, policy: ConflictPolicy): DocumentView {
+  const versions = { siblings: withoutAbsorbedRetries(record) };
+  const puts = policy.visible(versions, 0).filter(isPlain);
+  const visible = policy
+    .visible(versions, nowMs)
+    .map((each) => (isPlain(each) ? each : puts.reduce(limitToPut, each)))
+    .filter(({ lifetime }) => lifetime.expiresAtMs > nowMs);
+  let cells = currentCells(record.document ?? emptyDocument, visible);
+  let sources = visible.filter(({ head }) => head !== undefined && hasLiveCell(head, cells));
   const others: Sibling[] = [];
-  for (const sibling of visible.filter(isPlain)) {
-    const converted = convertValue(sibling, MAX_STORED_LENGTH - storedLength(cells));
-    (converted === undefined ? others : sources).push(sibling);
-    if (converted !== undefined) cells = sortCells([...cells, ...converted]);
+  for (const value of visible.filter(isPlain)) {
+    const merged = mergeValue(cells, value);
+    if (merged !== undefined) {
+      [cells, sources] = [merged, [...sources, value]];
+      continue;
+    }
+    const winner = sources.length === 0 ? "both" : policy.resolve(sources, value);
+    if (winner === "value") {
+      const alone = mergeValue([], value);
+      [cells, sources] = alone === undefined ? [[], []] : [alone, [value]];
+      if (alone !== undefined) continue;
+    }
+    if (winner !== "document") others.push(value);
   }
   return { cells, sources, others };
 }
 
-/** The newest value wins as in `resolveLww`, except that concurrent heads form one value. */
-function visibleLwwVersions(record: KeyRecord, nowMs: number): Sibling[] {
-  const { values, newest } = lwwValues(record);
-  const winners = values.filter((each) => each === newest || (!isPlain(each) && !isPlain(newest!)));
-  return winners.filter(({ lifetime }) => lifetime.expiresAtMs > nowMs);
+/**
+ * A put sets the expiry of the entire document, so what a concurrent update wrote must not outlive it. That holds
+ * only if the put replaced the version whose lifetime the update copied. It is then retained for at least as long.
+ */
+function limitToPut(head: Sibling, { dot, lifetime: limit }: Sibling): Sibling {
+  const { expiresAtMs, renewableUntilMs, retainUntilMs } = head.lifetime;
+  const isReplaced = limit.retainUntilMs >= renewableUntilMs && head.modifiedMs < limit.expiresAtMs;
+  if (!isReplaced || (expiresAtMs <= limit.expiresAtMs && renewableUntilMs <= limit.renewableUntilMs))
+    return head;
+  const lifetime = {
+    expiresAtMs: Math.min(expiresAtMs, limit.expiresAtMs),
+    renewableUntilMs: Math.min(renewableUntilMs, limit.renewableUntilMs),
+    retainUntilMs,
+  };
+  return { ...head, lifetime, life: dot };
 }
 
-/** Also removes duplicates, which the record's encoding does not allow. */
-function sortCells(cells: Cell[]): Cell[] {
-  return cells.sort(compareCells).filter((cell, i) => i === 0 || compareCells(cells[i - 1]!, cell) !== 0);
+/**
+ * Adds the cells of a plain value to a document. Returns undefined if it cannot be converted, if there is no room
+ * for it, or if one of the two would hide the other entirely.
+ */
+function mergeValue(cells: readonly Cell[], value: Sibling): readonly Cell[] | undefined {
+  const converted = convertValue(value, MAX_STORED_LENGTH - storedLength(cells));
+  if (converted === undefined) return undefined;
+  if (cells.some(isLive) && shapeOf(cells) !== shapeOf(converted)) return undefined;
+  return joinArraysToSets(sortCells([...cells, ...converted]));
+}
+
+/** The type that the root of a document has, or gets with the first operation on a field or member. */
+function shapeOf(cells: readonly Cell[]): ReturnType<typeof typeOfCells> {
+  const type = typeOfCells(cells);
+  const register = type === "register" ? newestRegister(cells) : undefined;
+  if (register === undefined) return type;
+  return register.value === "{}" ? "map" : stringsOf(register) === undefined ? type : "set";
+}
+
+/** Whether an update might convert the value. */
+export function mayConvert({ value, contentType }: Pick<Sibling, "value" | "contentType">): boolean {
+  return isInteger(value) || isJsonType(contentType);
+}
+
+function isInteger(value: Uint8Array): boolean {
+  return value.length <= MAX_INTEGER_LENGTH && INTEGER.test(toLatin1(value));
+}
+
+function isJsonType(contentType: string): boolean {
+  const mediaType = contentType.split(";", 1)[0]!.trim().toLowerCase();
+  return mediaType === "application/json" || mediaType === DOCUMENT_CONTENT_TYPE;
 }
 
 /**
@@ -143,12 +188,9 @@ function convertValue(
   { value, contentType, dot, modifiedMs }: Sibling,
   maxLength: number,
 ): Cell[] | undefined {
-  const digits = value.length <= MAX_INTEGER_LENGTH ? toLatin1(value) : "";
-  if (INTEGER.test(digits))
-    return [{ kind: "register", path: "", dot, value: formatInteger(BigInt(digits)), modifiedMs }];
-  const mediaType = contentType.split(";", 1)[0]!.trim().toLowerCase();
-  if (mediaType !== "application/json" && mediaType !== DOCUMENT_CONTENT_TYPE) return undefined;
-  if (value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
+  if (isInteger(value))
+    return [{ kind: "register", path: "", dot, value: formatInteger(BigInt(toLatin1(value))), modifiedMs }];
+  if (!isJsonType(contentType) || value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
   const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
   return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs }, maxLength);
 }
@@ -167,19 +209,14 @@ export function toCells(
   let length = 0;
   const add = (cell: Cell): boolean => {
     length += cellLength(cell);
-    return cells.push(cell) <= 2 * MAX_DOCUMENT_ELEMENTS && length <= maxLength;
+    return cells.push(cell) <= MAX_CONVERTED_CELLS && length <= maxLength;
   };
   const visit = (value: unknown, path: Path, depth: number): boolean => {
-    if (isSet(value)) return value.every((member) => add({ kind: "member", path, dot, value: member }));
     if (depth < MAX_PATH_NAMES && isMap(value))
       return Object.entries(value).every(([name, child]) => visit(child, path + toPath([name]), depth + 1));
     return add({ kind: "register", path, dot, value: JSON.stringify(value), modifiedMs });
   };
   return visit(json, toPath(names), names.length) ? cells.sort(compareCells) : undefined;
-}
-
-function isSet(value: unknown): value is string[] {
-  return Array.isArray(value) && value.every(isName) && new Set(value).size === value.length;
 }
 
 function isMap(value: unknown): value is Record<string, unknown> {
@@ -188,13 +225,9 @@ function isMap(value: unknown): value is Record<string, unknown> {
     value !== null &&
     !Array.isArray(value) &&
     !isExactNumber(value) &&
+    Object.keys(value).length > 0 &&
     Object.keys(value).every(isName)
   );
-}
-
-/** Whether the value can be a field name or set member. They are stored as UTF-8, which has no surrogates. */
-export function isName(value: unknown): value is string {
-  return typeof value === "string" && !/\p{Surrogate}/u.test(value);
 }
 
 /** The visible type of sorted cells that are all at or below `path`, or undefined if none is live. */
@@ -241,11 +274,14 @@ export function counterValue(cells: readonly Cell[]): bigint | undefined {
   const text = newestRegister(cells)?.value ?? "0";
   const digits = text.startsWith('"') ? text.slice(1, -1) : text;
   if (digits.length > MAX_INTEGER_LENGTH || !INTEGER.test(digits)) return undefined;
-  return cells.reduce((sum, cell) => (cell.kind === "counter" ? sum + amountOf(cell) : sum), BigInt(digits));
+  return cells.reduce(
+    (sum, cell) => (cell.kind === "counter" ? sum + effectOf(cell).total : sum),
+    BigInt(digits),
+  );
 }
 
 /** Ties go to the greater dot. */
-function newestRegister(cells: readonly Cell[]): Register | undefined {
+export function newestRegister(cells: readonly Cell[]): Register | undefined {
   let newest: Register | undefined;
   for (const cell of cells)
     if (cell.kind === "register" && cell.modifiedMs >= (newest?.modifiedMs ?? 0)) newest = cell;

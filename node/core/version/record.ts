@@ -3,10 +3,11 @@ import { type Codec, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import {
   coveredCells,
+  currentCells,
   hasLiveCell,
   mergeDocuments,
   type StoredDocument,
-  withoutDuplicates,
+  unseenCells,
 } from "./cells.ts";
 import {
   type ActorId,
@@ -23,8 +24,8 @@ import {
 } from "./vector-clock.ts";
 
 /**
- * The versioned record of one key, and the pure functions on it: merging replicas, applying a put, expiry,
- * last-write-wins resolution and the identification of retries.
+ * The versioned record of one key, and the pure functions on it: merging replicas, applying a put, expiry
+ * and the identification of retries.
  */
 
 /**
@@ -62,15 +63,16 @@ export interface Sibling {
    */
   readonly modifiedMs: number;
   /**
-   * In last-write-wins buckets, when the value's history began (see `Version`). Absent if equal to
+   * In last-write-wins buckets, when the value's history began (last-write-wins.ts). Absent if equal to
    * `modifiedMs`.
    */
   readonly originMs?: number;
-  /**
-   * In last-write-wins buckets, the timestamp of the newest tombstone that it transitively superseded. Never
-   * 0.
-   */
+  /** In last-write-wins buckets, plain values whose history began before this time are deleted. Never 0. */
   readonly deletedMs?: number;
+  /** In last-write-wins buckets, heads whose history began by this time are deleted. Never 0. */
+  readonly clearedMs?: number;
+  /** In such a bucket, a head has the timestamp of the newest plain value that it transitively superseded. Never 0. */
+  readonly putMs?: number;
   /** The client's idempotency key, by which a retry finds the dot of its first attempt. */
   readonly requestId: string;
   readonly lifetime: Lifetime;
@@ -79,6 +81,8 @@ export interface Sibling {
    * but stands for the cells whose dots this clock covers (cells.ts).
    */
   readonly head?: VectorClock;
+  /** In a head, the earlier version whose lifetime it continues (`withRenewals`). */
+  readonly life?: Dot;
   readonly unknownFields: readonly UnknownField[];
 }
 
@@ -110,7 +114,7 @@ export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Arr
  * not seen it yet. If the other replica covers its dot but lacks the sibling, it has been superseded.
  *
  * The merge is commutative, associative and idempotent, so replicas converge regardless of delivery order.
- * The one exception to associativity, `newestOfCycle`, converges too, because it takes a maximum.
+ * The exceptions to associativity, `newestOfCycle` and `withRenewals`, converge too, because they take a maximum.
  */
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
   const vectorClock = join(left.vectorClock, right.vectorClock);
@@ -123,7 +127,30 @@ export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
   if (left.document === undefined && right.document === undefined) return merged;
-  return withDocument(merged, mergeDocuments(left, right));
+  const renewed = withRenewals(merged.siblings, [...left.siblings, ...right.siblings]);
+  return withDocument({ ...merged, siblings: renewed }, mergeDocuments(left, right));
+}
+
+/**
+ * Gives each head the longest lifetime among the versions of the same life. An update copies the lifetime that
+ * it has read, so it would otherwise cancel a concurrent renewal of the version that it supersedes. A put, and an
+ * update that shortens the lifetime, begin a new life.
+ *
+ * This depends on the order of merges: a renewal does not reach a head if a put has superseded
+ * it first. Lifetimes only grow, so replicas still converge.
+ */
+function withRenewals(siblings: readonly Sibling[], versions: readonly Sibling[]): Sibling[] {
+  return siblings.map((sibling) => {
+    if (sibling.head === undefined) return sibling;
+    const sameLife = versions.filter((each) => sameDot(lifeOf(each), lifeOf(sibling)));
+    const lifetime = sameLife.map((each) => each.lifetime).reduce(mergeLifetimes, sibling.lifetime);
+    return lifetime === sibling.lifetime ? sibling : { ...sibling, lifetime };
+  });
+}
+
+/** The dot of the version that began the sibling's life. */
+export function lifeOf({ dot, life = dot }: Sibling): Dot {
+  return life;
 }
 
 /** Adds a document to a record that has none, unless it is empty, so that a record has one encoding. */
@@ -175,18 +202,30 @@ function mergeSameVersion(left: Sibling, right: Sibling): Sibling {
   const later = left.modifiedMs >= right.modifiedMs ? left : right;
   const lifetime = mergeLifetimes(left.lifetime, right.lifetime);
   const merged = later.lifetime === lifetime ? later : { ...later, lifetime };
-  const originMs = Math.max(originOf(left), originOf(right));
-  return withHistory(merged, originMs, Math.max(left.deletedMs ?? 0, right.deletedMs ?? 0));
+  return withHistory(merged, {
+    originMs: Math.max(originOf(left), originOf(right)),
+    deletedMs: Math.max(left.deletedMs ?? 0, right.deletedMs ?? 0),
+    clearedMs: Math.max(left.clearedMs ?? 0, right.clearedMs ?? 0),
+  });
 }
 
-/** Sets both fields, or omits them where they have their defaults, so that a record has one encoding. */
-function withHistory(sibling: Sibling, originMs: number, deletedMs: number): Sibling {
-  if (originMs === originOf(sibling) && deletedMs === (sibling.deletedMs ?? 0)) return sibling;
+export function originOf({ originMs, modifiedMs }: Pick<Sibling, "modifiedMs" | "originMs">): number {
+  return originMs ?? modifiedMs;
+}
+
+/** Sets the fields, or omits them where they have their defaults, so that a record has one encoding. */
+export function withHistory(
+  sibling: Sibling,
+  { originMs, deletedMs = 0, clearedMs = 0 }: Pick<Sibling, "deletedMs" | "clearedMs"> & { originMs: number },
+): Sibling {
+  const isSame = deletedMs === (sibling.deletedMs ?? 0) && clearedMs === (sibling.clearedMs ?? 0);
+  if (isSame && originMs === originOf(sibling)) return sibling;
   const { originMs: _, ...rest } = sibling;
   return {
     ...rest,
     ...(originMs !== sibling.modifiedMs && { originMs }),
     ...(deletedMs > 0 && { deletedMs }),
+    ...(clearedMs > 0 && { clearedMs }),
   };
 }
 
@@ -222,6 +261,9 @@ export interface NewValue extends WriteIdentity {
   readonly expiry?: Expiry | undefined;
   /** See `Sibling`. */
   readonly head?: VectorClock;
+  readonly life?: Dot | undefined;
+  /** Set for a delete with a client's context. It leaves the updates of a document that it has not seen. */
+  readonly sparesUpdates?: boolean | undefined;
 }
 
 /** The fields that identify a write, independent of its coordinator and time. */
@@ -241,9 +283,47 @@ export interface Put {
   readonly value: NewValue;
   /** If set, siblings that no replica could return after this time are dropped too. */
   readonly expiredBeforeMs?: number | undefined;
-  /** In a last-write-wins bucket, older siblings are dropped even if the client has not seen them. */
-  readonly isLww?: boolean | undefined;
+  /** Defaults to `keepSiblings`. */
+  readonly policy?: ConflictPolicy | undefined;
 }
+
+/** What a bucket does with concurrent writes: `keepSiblings`, or `lastWriteWins` in last-write-wins.ts. */
+export interface ConflictPolicy {
+  /** The plain values and heads that a reader gets at cluster time `nowMs`. */
+  visible(record: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[];
+  /** Which a reader gets, of a document with these heads and a plain value that cannot merge into it. */
+  resolve(heads: readonly Sibling[], value: Sibling): "document" | "value" | "both";
+  /** Completes the version that `write` adds to `record`, and selects the `unseen` siblings that stay. */
+  admit(
+    version: Sibling,
+    write: Put,
+    record: KeyRecord,
+    unseen: readonly Sibling[],
+  ): { readonly version: Sibling; readonly concurrent: readonly Sibling[] };
+  /** The timestamps in the context of a read. */
+  timestamps(record: Pick<KeyRecord, "siblings">): Timestamps;
+  /** The same for a read at `nowMs` that returned no value. */
+  missTimestamps(found: Timestamps, nowMs: number): Timestamps;
+}
+
+/** What a write must know of the versions that it supersedes. Both are 0 unless the last write wins. */
+export interface Timestamps {
+  /** The latest timestamp among them. */
+  readonly newestMs: number;
+  /** The origin that a write inherits if it continues their history. At most `newestMs`. */
+  readonly originMs: number;
+}
+
+const NO_TIMESTAMPS: Timestamps = { newestMs: 0, originMs: 0 };
+
+/** The default policy: concurrent values stay until a client replaces them. */
+export const keepSiblings: ConflictPolicy = {
+  visible: visibleSiblings,
+  resolve: () => "both",
+  admit: (version, _write, _record, concurrent) => ({ version, concurrent }),
+  timestamps: () => NO_TIMESTAMPS,
+  missTimestamps: () => NO_TIMESTAMPS,
+};
 
 /**
  * Returns the record after a put, in which the new value supersedes the siblings that the client has seen.
@@ -252,39 +332,29 @@ export interface Put {
  * Of a document, the cells that the client has seen are removed. Its requests stay, so that a delayed retry
  * does not bring them back. Throws InvariantViolation if `dot` is not new.
  */
-export function put(
-  record: KeyRecord,
-  { seen, seenUntilMs = Infinity, dot, value, expiredBeforeMs = 0, isLww = false }: Put,
-): KeyRecord {
+export function put(record: KeyRecord, write: Put): KeyRecord {
+  const { seen, seenUntilMs = Infinity, dot, value, expiredBeforeMs = 0, policy = keepSiblings } = write;
   const previousClock = join(record.vectorClock, seen);
   invariant(!covers(previousClock, dot), `dot ${dot.actor}:${dot.n} was allocated twice`);
   const vectorClock = withDot(previousClock, dot);
-  const unseen = unseenSiblings(record, seen);
-  const { modifiedMs, originMs = modifiedMs, tombstone } = value;
-  // A last-write-wins tombstone also deletes versions that it has not seen.
-  const supersedesOthers = !isEmptyVectorClock(seen) || (isLww && tombstone);
-  const lifetime = computeLifetime(value, supersedesOthers ? seenUntilMs : 0);
-  const plainSibling = withHistory(
+  const { modifiedMs, originMs = modifiedMs, head, life } = value;
+  const plain = withHistory(
     {
       dot,
-      tombstone,
+      tombstone: value.tombstone,
       value: value.value,
       contentType: value.contentType,
       modifiedMs,
       requestId: value.requestId,
-      lifetime: isLww && tombstone ? delayGc(lifetime, record) : lifetime,
+      lifetime: computeLifetime(value, isEmptyVectorClock(seen) ? 0 : seenUntilMs),
       unknownFields: [],
     },
-    originMs,
-    isLww ? inheritedDeletedMs(record.siblings, unseen) : 0,
+    { originMs },
   );
-  const newSibling = value.head === undefined ? plainSibling : { ...plainSibling, head: value.head };
-  // A first attempt that arrives after its retry was superseded is dropped below, so it must displace
-  // nothing.
-  const displaces = isLww && withoutSupersededAttempts([newSibling], previousClock).length > 0;
-  const concurrent = displaces ? withAllAttempts(selectLwwSurvivors(unseen, newSibling), unseen) : unseen;
+  const proposed = head === undefined ? plain : { ...plain, head, ...(life && { life }) };
+  const { version, concurrent } = policy.admit(proposed, write, record, unseenSiblings(record, seen));
   const siblings = concurrent.filter((sibling) => siblingVisibleUntil(sibling) > expiredBeforeMs);
-  siblings.push(newSibling);
+  siblings.push(version);
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
   const { bucket, key, document, unknownFields } = record;
   const survivors = withoutSupersededAttempts(siblings, vectorClock);
@@ -296,16 +366,7 @@ export function put(
     unknownFields,
   };
   if (document === undefined) return after;
-  const unseenCells = document.cells.filter((cell) => !covers(seen, cell.dot));
-  return withDocument(after, { ...document, cells: coveredCells(unseenCells, survivors) });
-}
-
-/**
- * Adds the other attempts of each survivor, because dropping one attempt marks the entire write as
- * superseded.
- */
-function withAllAttempts(survivors: readonly Sibling[], all: readonly Sibling[]): Sibling[] {
-  return all.filter((each) => survivors.some((other) => other === each || isSameWrite(other, each)));
+  return withDocument(after, { ...document, cells: coveredCells(unseenCells(document, seen), survivors) });
 }
 
 /** Extends the new sibling's `retainUntilMs` to cover all siblings that its put dropped. */
@@ -345,7 +406,7 @@ export function findAttempt(record: KeyRecord, write: WriteIdentity): Sibling | 
  * has two dots and is returned only once. `merge` has to keep both dots to remain associative
  * (docs/contributing/decisions/0002).
  */
-export function visibleSiblings(record: KeyRecord, nowMs: number): Sibling[] {
+export function visibleSiblings(record: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
   const visible: Sibling[] = [];
   for (const sibling of record.siblings) {
     if (sibling.tombstone || sibling.lifetime.expiresAtMs <= nowMs) continue;
@@ -360,7 +421,7 @@ export function isTombstone({ siblings }: KeyRecord): boolean {
 }
 
 /** A write without a request ID never equals another write. */
-function isSameWrite(left: WriteIdentity, right: WriteIdentity): boolean {
+export function isSameWrite(left: WriteIdentity, right: WriteIdentity): boolean {
   return (
     left.requestId === right.requestId &&
     left.requestId !== "" &&
@@ -385,8 +446,8 @@ export interface Lifetime {
   /** When the value stops being visible, or 0 for a tombstone. Only a renewal extends it. */
   readonly expiresAtMs: number;
   /**
-   * The limit for renewals, fixed by the put and at least `expiresAtMs`. For a tombstone, 0 unless `delayGc`
-   * sets it.
+   * The limit for renewals, fixed by the put and at least `expiresAtMs`. For a tombstone, 0 unless the
+   * conflict policy delays its collection.
    */
   readonly renewableUntilMs: number;
   /**
@@ -397,6 +458,9 @@ export interface Lifetime {
 
 /** A record is swept no earlier than this after `removableAt`. It exceeds the clock skew between members. */
 export const SWEEP_DELAY_MS = 60_000;
+
+/** The largest difference between two nodes' cluster time for which timestamps can be compared, in milliseconds. */
+export const MAX_CLOCK_SKEW_MS = 1_000;
 
 /** The expiry times that a put specifies. */
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
@@ -421,17 +485,6 @@ function computeLifetime(
   if (expiry === undefined) return NO_EXPIRY;
   const { expiresAtMs, renewableUntilMs } = expiry;
   return { expiresAtMs, renewableUntilMs, retainUntilMs: Math.max(retainUntilMs, expiresAtMs) };
-}
-
-/**
- * The lifetime of a last-write-wins tombstone that is written to `record`. If only tombstone GC can remove it,
- * GC must wait until the deleted values would have reached their maximum age, because a client may still save
- * one of them until then.
- */
-function delayGc(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
-  if (tombstone.retainUntilMs < Infinity) return tombstone;
-  const expiryTimes = siblings.map(({ lifetime }) => lifetime.renewableUntilMs).filter(Number.isFinite);
-  return { ...tombstone, renewableUntilMs: Math.max(0, ...expiryTimes) };
 }
 
 /** Merges the lifetimes of two copies of one version. Commutative, associative and idempotent. */
@@ -490,7 +543,7 @@ function isEmptyHead(
 ): boolean {
   const { head } = sibling;
   if (head === undefined || document === undefined) return head !== undefined;
-  const cells = withoutDuplicates(coveredCells(document.cells, siblings), document.requests);
+  const cells = currentCells(document, siblings);
   return !hasLiveCell(head, cells);
 }
 
@@ -545,117 +598,9 @@ export const lifetimeCodec: Codec<Lifetime> = struct({
   retainUntilMs: timeCodec,
 });
 
-/**
- * Conflict resolution in last-write-wins buckets, where a read returns at most one value. Only coordinators
- * apply these rules; merges and storage treat such a record like any other
- * (docs/contributing/decisions/0023-last-write-wins.md).
- *
- * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value
- * also has an origin: the time at which its history began. A put without a context begins a new history, so
- * its origin is its timestamp. A put with a context inherits the origin of the value that its client had
- * read.
- *
- * - Of concurrent values, the one with the latest timestamp wins.
- * - A tombstone deletes every history that began at or before its timestamp, including writes that continue
- *   such a history later. So a session saved after a logout stays deleted, and a new login does not.
- * - A put that supersedes a tombstone keeps its timestamp as `deletedMs`, so those histories stay deleted.
- * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
- *   with a copy of it would hide a value that the other nodes have been serving.
- */
-type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "deletedMs" | "tombstone" | "head">;
-
-/** The largest difference between two nodes' cluster time for which these rules hold, in milliseconds. */
-export const MAX_CLOCK_SKEW_MS = 1_000;
-
-export function originOf({ originMs, modifiedMs }: Pick<Version, "modifiedMs" | "originMs">): number {
-  return originMs ?? modifiedMs;
-}
-
-/**
- * The latest timestamp in the record, or 0 without siblings. A write that supersedes them gets a later one.
- */
+/** The latest timestamp in the record, or 0 without siblings. */
 export function newestTimestamp({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
-}
-
-/** The latest origin in the record, or 0 without siblings. The origin of a tombstone is its timestamp. */
-export function newestOrigin({ siblings }: { readonly siblings: readonly Version[] }): number {
-  return siblings.reduce((newest, sibling) => Math.max(newest, originOf(sibling)), 0);
-}
-
-/**
- * The `deletedMs` of a new write: that of the record's siblings, or the timestamp of a tombstone it
- * supersedes.
- */
-function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
-  const superseded = siblings.filter((each) => each.tombstone && !unseen.includes(each));
-  return Math.max(newestDeletedMs(siblings), newestTimestamp({ siblings: superseded }));
-}
-
-/**
- * The concurrent siblings that a last-write-wins write keeps: those that can still affect the result of
- * `resolveLww`, now or after any later merge. Including the write itself, a record then has at most four
- * siblings, apart from concurrent heads, which form one value.
- */
-function selectLwwSurvivors(unseen: readonly Sibling[], write: Version): Sibling[] {
-  const { values, tombstones } = splitVersions([write, ...unseen]);
-  const relevant = [findNewest(values), findNewest(tombstones), findNewest(values, originOf)];
-  if (relevant.some((each) => each?.head !== undefined)) relevant.push(...values.filter(({ head }) => head));
-  return unseen.filter((each) => relevant.includes(each));
-}
-
-/**
- * What a get returns at cluster time `nowMs`: the newest value that is not deleted, unless it has
- * expired. An older value never takes the place of an expired one.
- */
-export function resolveLww(record: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
-  const { newest } = lwwValues(record);
-  return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
-}
-
-/** The values that are not deleted, and the newest of them. */
-export function lwwValues({ siblings }: Pick<KeyRecord, "siblings">): {
-  values: Sibling[];
-  newest: Sibling | undefined;
-} {
-  const { values, tombstones } = splitVersions(siblings);
-  const isDeleted = (value: Sibling): boolean =>
-    tombstones.some(
-      ({ modifiedMs, lifetime }) =>
-        modifiedMs >= originOf(value) && value.modifiedMs < lifetime.retainUntilMs + SWEEP_DELAY_MS,
-    );
-  const remaining = values.filter((value) => !isDeleted(value));
-  return { values: remaining, newest: findNewest(remaining) };
-}
-
-/**
- * Separates values from tombstones, omitting values whose history was deleted by a since superseded
- * tombstone.
- */
-function splitVersions<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
-  const deletedMs = newestDeletedMs(versions);
-  return {
-    values: versions.filter((each) => !each.tombstone && originOf(each) >= deletedMs),
-    tombstones: versions.filter(({ tombstone }) => tombstone),
-  };
-}
-
-function newestDeletedMs(versions: readonly Version[]): number {
-  return versions.reduce((newest, { deletedMs = 0 }) => Math.max(newest, deletedMs), 0);
-}
-
-/** Ties go to the later timestamp and then to the greater dot, so that every node picks the same version. */
-function findNewest<V extends Version>(
-  versions: readonly V[],
-  timeOf = (version: Version): number => version.modifiedMs,
-): V | undefined {
-  const isNewer = (left: V, right: V): boolean =>
-    (timeOf(left) - timeOf(right) || left.modifiedMs - right.modifiedMs || compareDots(left.dot, right.dot)) >
-    0;
-  return versions.reduce<V | undefined>(
-    (newest, each) => (newest === undefined || isNewer(each, newest) ? each : newest),
-    undefined,
-  );
 }
 
 /**
@@ -698,7 +643,7 @@ export function withNewRequestId<W extends WriteIdentity & { readonly seen: Vect
  *
  * The result is independent of merge order, because a covered dot without a sibling never regains one.
  */
-function withoutSupersededAttempts(siblings: Sibling[], vectorClock: VectorClock): Sibling[] {
+export function withoutSupersededAttempts(siblings: Sibling[], vectorClock: VectorClock): Sibling[] {
   if (siblings.length === 0 || !hasRetries(vectorClock)) return siblings;
   return siblings.filter((sibling) => {
     if (sibling.requestId === "") return true;

@@ -18,6 +18,8 @@ export interface DocumentRequest {
   readonly executions: Execution[];
   /** Set for a replacement that its client retried. Like any such put, it may be stored as two versions. */
   isRetried?: boolean;
+  /** Set for a put without a context in a last-write-wins bucket. It also replaces what its own read finds. */
+  readonly readsFirst?: boolean;
 }
 
 /** An increment, a register value or a set member. */
@@ -32,8 +34,9 @@ export interface Execution {
   readonly request: DocumentRequest;
   /** What its coordinator had read, or what the context of a replacement covered. */
   readonly observed: Past;
-  /** The part of `observed` that had not expired at `atMs`. */
+  /** The parts of `observed` that surely, and that possibly, had not expired at `atMs`. */
   readonly unexpired: Past;
+  readonly maybeUnexpired: Past;
   /** Itself, and the updates in `observed` that it did not know only from the context of a replacement. */
   readonly logged: ReadonlySet<Execution>;
   /** The process that coordinated it. */
@@ -42,6 +45,8 @@ export interface Execution {
   /** The coordinator's cluster time. */
   readonly atMs: number;
   readonly expiresAtMs: number;
+  /** Executions with the same life share the latest of their expiry times, once they have merged. */
+  readonly life: string | undefined;
 }
 
 /** A set of executions that includes everything that they have observed. */
@@ -63,7 +68,7 @@ type Rules = Pick<NodeSettings, "busyCounterIncrements" | "maxDocumentRequests" 
 /** Returns the violations of one read. */
 export function checkDocumentRead(read: DocumentRead, rules: Rules): Omit<Violation, "atMs">[] {
   const { past, shown } = read;
-  const [maybeLive, surelyLive] = [unexpiredAt(past, read.earliestMs), unexpiredAt(past, read.latestMs)];
+  const [maybeLive, surelyLive] = [maybeUnexpiredAt(past, read.earliestMs), unexpiredAt(past, read.latestMs)];
   const executions = [...past];
   const expiredOnce = new Set(executions.flatMap(({ observed, unexpired }) => expired(observed, unexpired)));
   const mayHaveExpired = (each: Execution): boolean => !surelyLive.has(each) || expiredOnce.has(each);
@@ -79,10 +84,7 @@ export function checkDocumentRead(read: DocumentRead, rules: Rules): Omit<Violat
     const copies = request.executions.filter((each) => past.has(each));
     const isForgotten =
       request.executions.length > 1 && copies.some((each) => isOutOfWindow(each, past, rules));
-    if (
-      !isForgotten &&
-      copies.some((each) => copies.some((other) => other !== each && each.logged.has(other)))
-    )
+    if (copies.some((each) => copies.some((other) => other !== each && each.logged.has(other))))
       violations.push({
         kind: "update_applied_twice",
         detail: `${request.id} ran again after reading its result`,
@@ -104,6 +106,7 @@ export function checkDocumentRead(read: DocumentRead, rules: Rules): Omit<Violat
       const tokens = [...(shown.get(path)?.keys() ?? [])];
       if (isIncrement ? tokens.includes(token) : tokens.some((each) => !isIncrementToken(each))) continue;
       if (affecting.some((each) => isRemoved(each) || mayHaveExpired(each))) continue;
+      if (path.startsWith("/tags/") && copies.some((each) => racesArray(each, past))) continue;
       if (rules.isLww && copies.some((each) => racesReplacement(each, past))) continue;
       const kind = isIncrement ? "increment_lost" : "acknowledged_write_lost";
       violations.push({ kind, detail: `${name} of ${request.id} is missing, but nothing removed it` });
@@ -155,6 +158,14 @@ export function unexpiredAt(past: Past, nowMs: number): Past {
   return new Set(live.flatMap((each) => [each, ...each.unexpired]));
 }
 
+/** Like `unexpiredAt`, if every execution has passed on its expiry time to the others of its life. */
+export function maybeUnexpiredAt(past: Past, nowMs: number): Past {
+  if ([...past].every(({ expiresAtMs }) => expiresAtMs === Infinity)) return past;
+  const lives = new Set([...past].flatMap(({ expiresAtMs, life }) => (expiresAtMs > nowMs ? [life] : [])));
+  const live = latestOf(past).filter(({ expiresAtMs, life }) => lives.has(life) || expiresAtMs === Infinity);
+  return new Set(live.flatMap((each) => [each, ...each.maybeUnexpired]));
+}
+
 function expired(observed: Past, unexpired: Past): Execution[] {
   return observed.size === unexpired.size ? [] : [...observed].filter((each) => !unexpired.has(each));
 }
@@ -171,11 +182,11 @@ function isRemovedIn(past: Past, target: Execution, path: string): boolean {
  * have been added to one of them, and then shares its fate.
  */
 function findCarriers(
-  { unexpired, observed, coordinator }: Execution,
+  { maybeUnexpired, observed, coordinator }: Execution,
   path: string,
   rules: Rules,
 ): Execution[] {
-  const increments = [...unexpired].filter(
+  const increments = [...maybeUnexpired].filter(
     (each) =>
       each.request.writes.some((write) => write.isIncrement && write.path === path) &&
       !isRemovedIn(observed, each, path),
@@ -184,7 +195,10 @@ function findCarriers(
   return isBusy ? increments.filter((each) => each.coordinator === coordinator) : [];
 }
 
-/** Limit 2: whether a day or a full window of requests has followed this execution. */
+/**
+ * Limit 2: whether a day or a full window of requests has followed this execution. A concurrent one can then no
+ * longer be canceled.
+ */
 function isOutOfWindow(execution: Execution, past: Past, rules: Rules): boolean {
   const later = [...past].filter((each) => each !== execution && each.atMs >= execution.atMs);
   return (
@@ -193,14 +207,28 @@ function isOutOfWindow(execution: Execution, past: Past, rules: Rules): boolean 
   );
 }
 
-/** In a last-write-wins bucket, a put or a delete and a concurrent write can hide each other. A retry may be
- * concurrent with the writes that observed its first attempt. */
+/**
+ * In a last-write-wins bucket, concurrent puts and deletes can hide each other, and a put without a context can
+ * replace an update that its client has not observed. A retry may be concurrent with the writes that observed its
+ * first attempt.
+ */
 function racesReplacement(execution: Execution, past: Past): boolean {
   return [...past].some(
     (other) =>
       other !== execution &&
-      (other.request.kind === "replacement" || execution.request.kind === "replacement") &&
+      other.request.kind === "replacement" &&
+      (execution.request.kind === "replacement" || other.request.readsFirst === true) &&
       (!execution.observed.has(other) || other.request.isRetried === true) &&
       !other.observed.has(execution),
+  );
+}
+
+/** The tags of a put are an array, which is a register: that of a concurrent put can hide it. */
+function racesArray(execution: Execution, past: Past): boolean {
+  const isPut = ({ request }: Execution): boolean =>
+    request.kind === "replacement" && request.writes.length > 0;
+  return (
+    isPut(execution) &&
+    [...past].some((other) => other !== execution && isPut(other) && !execution.observed.has(other))
   );
 }

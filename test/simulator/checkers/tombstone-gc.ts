@@ -5,6 +5,7 @@ import { isLive } from "../../../node/core/version/cells.ts";
 import { readDocument, visibleVersions } from "../../../node/core/version/document.ts";
 import { isDead } from "../../../node/core/version/gc.ts";
 import {
+  keepSiblings,
   finalExpiry,
   isRemovedByExpiry,
   isTombstone,
@@ -154,7 +155,7 @@ interface PurgedWrites {
 
 /** Finds a purged value that a read at `nowMs` would still return. */
 function findPurgedValue(record: KeyRecord, purgedClock: VectorClock, nowMs: number): string | undefined {
-  const cells = record.document === undefined ? [] : readDocument(record, nowMs, false).cells;
+  const cells = record.document === undefined ? [] : readDocument(record, nowMs, keepSiblings).cells;
   const cell = cells.find((each) => isLive(each) && covers(purgedClock, each.dot));
   if (cell !== undefined) return `a cell (${formatDot(cell.dot)})`;
   const value = record.siblings.find(
@@ -167,7 +168,8 @@ function findPurgedValue(record: KeyRecord, purgedClock: VectorClock, nowMs: num
 /** Whether only tombstones remain, or a document from which everything has been removed. */
 function isDeletedOrEmpty(record: KeyRecord): boolean {
   return (
-    isTombstone(record) || (record.document !== undefined && visibleVersions(record, 0, false).length === 0)
+    isTombstone(record) ||
+    (record.document !== undefined && visibleVersions(record, 0, keepSiblings).length === 0)
   );
 }
 

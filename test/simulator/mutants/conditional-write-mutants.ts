@@ -31,8 +31,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "keepsUnseen: !version.tombstone",
-        replace: "keepsUnseen: false",
+        search: "version.tombstone ? lastWriteWins : keepSiblings",
+        replace: "lastWriteWins",
       },
     ],
   },

@@ -1,6 +1,8 @@
 import type { Mutant } from "./mutant.ts";
 
 const CELLS = "node/core/version/cells.ts";
+const LOG = "node/core/version/request-log.ts";
+const LWW = "node/core/version/last-write-wins.ts";
 const OPERATIONS = "node/core/version/document-update.ts";
 const RECORD = "node/core/version/record.ts";
 const UPDATE = "node/core/coordinator/update.ts";
@@ -63,7 +65,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: RECORD,
-        search: "coveredCells(unseenCells, survivors)",
+        search: "coveredCells(unseenCells(document, seen), survivors)",
         replace: "coveredCells(document.cells, survivors)",
       },
     ],
@@ -153,5 +155,82 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     breaks: "tombstone GC takes a document without cells for a live value",
     needs: ["documents", "idle"],
     edits: [{ file: RECORD, search: "return !hasLiveCell(head, cells);", replace: "return false;" }],
+  },
+  {
+    name: "newer_update_hides_put",
+    breaks: "in a last-write-wins bucket, an update hides the concurrent put that removed its cells",
+    edits: [
+      {
+        file: LWW,
+        search: "if (isLive(value)) return",
+        replace: "if (isLive(value) && findNewest([value, ...heads]) === value) return",
+      },
+    ],
+  },
+  {
+    name: "forgotten_retry_applied_again",
+    breaks: "a retry is executed although the log may have dropped its first attempt",
+    edits: [
+      {
+        file: LOG,
+        search: "if (isRetry) return trimmedMs > 0 &&",
+        replace: "if (isRetry) return trimmedMs < 0 &&",
+      },
+    ],
+  },
+  {
+    name: "converted_put_forgotten",
+    breaks: "the retry of a put merges into the document that its first attempt became",
+    edits: [{ file: OPERATIONS, search: "absorbed: toAbsorbed(superseded)", replace: "absorbed: []" }],
+  },
+  {
+    name: "update_cancels_renewal",
+    breaks: "an update supersedes a renewal that it has not read",
+    edits: [{ file: OPERATIONS, search: "life: continuedLife(version)", replace: "life: undefined" }],
+  },
+  {
+    name: "update_restarts_lifetime",
+    breaks: "an update gives a document the bucket's TTL and maximum age anew",
+    edits: [
+      { file: UPDATE, search: "if (sources.length === 0) return requested;", replace: "return requested;" },
+    ],
+  },
+  {
+    name: "update_revives_document",
+    breaks: "an update that requires a value creates the document",
+    edits: [
+      {
+        file: UPDATE,
+        search: "sources.length === 0 && update.ifExists",
+        replace: "sources.length < 0 && update.ifExists",
+      },
+    ],
+  },
+  {
+    name: "array_read_as_set",
+    breaks: "an array of strings is sorted although no operation has addressed it",
+    edits: [
+      {
+        file: CELLS,
+        search: "joinArraysToSets(covered) ?? covered",
+        replace: "arraysToSets(covered, () => true) ?? covered",
+      },
+    ],
+  },
+  {
+    name: "context_removes_later_increments",
+    breaks: "a put or delete removes a counter cell that has grown since its read",
+    edits: [
+      {
+        file: CELLS,
+        search: "(isPartlySeen(cell, seen) && withoutSeenIncrements(cell, seen, requests)) || []",
+        replace: "[]",
+      },
+    ],
+  },
+  {
+    name: "delete_hides_unseen_updates",
+    breaks: "in a last-write-wins bucket, a delete with a context hides the updates after its read",
+    edits: [{ file: LWW, search: "version.tombstone && !sparesUpdates", replace: "version.tombstone" }],
   },
 ];

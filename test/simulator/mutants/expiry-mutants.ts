@@ -42,9 +42,9 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     breaks: "a context does not record how long other replicas may return the values that it covers",
     edits: [
       {
-        file: "node/core/coordinator/put.ts",
-        search: "Infinity : superseded.untilMs",
-        replace: "Infinity : 0",
+        file: "node/core/coordinator/prepare-write.ts",
+        search: "seenUntilMs: context.untilMs,",
+        replace: "seenUntilMs: 0,",
       },
     ],
   },

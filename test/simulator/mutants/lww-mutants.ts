@@ -19,8 +19,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     needs: ["lww_contention"],
     edits: [
       {
-        file: "node/core/version/record.ts",
-        search: "return unseen.filter((each) => relevant.includes(each));",
+        file: "node/core/version/last-write-wins.ts",
+        search: "return unseen.filter(isRelevant);",
         replace: "return [...unseen];",
       },
     ],
@@ -31,10 +31,9 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     needs: ["lww_contention"],
     edits: [
       {
-        file: "node/core/version/record.ts",
-        search: "return unseen.filter((each) => relevant.includes(each));",
-        replace:
-          "return unseen.filter((each) => relevant.includes(each) || each.modifiedMs > write.modifiedMs);",
+        file: "node/core/version/last-write-wins.ts",
+        search: "return unseen.filter(isRelevant);",
+        replace: "return unseen.filter((each) => isRelevant(each) || each.modifiedMs > write.modifiedMs);",
       },
     ],
   },
@@ -43,9 +42,9 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     breaks: "a last-write-wins put also discards a tombstone that its client has not observed",
     edits: [
       {
-        file: "node/core/version/record.ts",
-        search: "return unseen.filter((each) => relevant.includes(each));",
-        replace: "return unseen.filter((each) => relevant.includes(each) && !each.tombstone);",
+        file: "node/core/version/last-write-wins.ts",
+        search: "return unseen.filter(isRelevant);",
+        replace: "return unseen.filter((each) => isRelevant(each) && !each.tombstone);",
       },
     ],
   },
@@ -54,8 +53,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     breaks: "a tombstone hides every concurrent value, including one that was written later",
     edits: [
       {
-        file: "node/core/version/record.ts",
-        search: "modifiedMs >= originOf(value) &&",
+        file: "node/core/version/last-write-wins.ts",
+        search: "each.modifiedMs >= originOf(value) &&",
         replace: "",
       },
     ],
@@ -65,8 +64,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     breaks: "a put with a context from before a delete competes with it by timestamp",
     edits: [
       {
-        file: "node/core/coordinator/put.ts",
-        search: "isLww && !isBlind && !tombstone ? superseded.originMs : undefined",
+        file: "node/core/coordinator/prepare-write.ts",
+        search: "isBlind || tombstone ? undefined : originMs",
         replace: "undefined",
       },
     ],
@@ -76,9 +75,9 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     breaks: "a put after a read that found nothing loses to deletes from before that read",
     edits: [
       {
-        file: "node/core/version/context.ts",
-        search: "Math.max(context.newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
-        replace: "context.newestMs",
+        file: "node/core/version/last-write-wins.ts",
+        search: "Math.max(newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
+        replace: "newestMs",
       },
     ],
   },
@@ -88,8 +87,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     needs: ["long_outage"],
     edits: [
       {
-        file: "node/core/coordinator/put.ts",
-        search: "!quorumsOverlap(plan, settings.name) ? Infinity",
+        file: "node/core/coordinator/prepare-write.ts",
+        search: "!quorumsOverlap(plan, bucket) ? Infinity",
         replace: "false ? Infinity",
       },
     ],
@@ -120,6 +119,12 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     name: "superseded_tombstone_ignored",
     breaks: "after a new put, a put with a context from before the delete wins again",
     needs: ["lww_contention"],
-    edits: [{ file: "node/core/version/record.ts", search: " && originOf(each) >= deletedMs", replace: "" }],
+    edits: [
+      {
+        file: "node/core/version/last-write-wins.ts",
+        search: " && originOf(each) >= deletedMs",
+        replace: "",
+      },
+    ],
   },
 ];

@@ -83,8 +83,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/put.ts",
-        search: "vectorClock: withDot(write.seen, local.dot),",
-        replace: "vectorClock: decodeRecord(local.record).vectorClock,",
+        search: "contextAfter(write, local.dot, ",
+        replace: "contextAfter({ ...write, seen: decodeRecord(local.record).vectorClock }, local.dot, ",
       },
     ],
   },
@@ -252,8 +252,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "const unseen = unseenSiblings(record, seen);",
-        replace: "const unseen = seen.vector.size > 0 ? unseenSiblings(record, seen) : [];",
+        search: "record, unseenSiblings(record, seen));",
+        replace: "record, seen.vector.size > 0 ? unseenSiblings(record, seen) : []);",
       },
     ],
   },
@@ -262,7 +262,7 @@ export const MUTANTS: readonly Mutant[] = [
     breaks: "a delete is acknowledged although fewer than W owners have the tombstone",
     edits: [
       {
-        file: "node/core/coordinator/put.ts",
+        file: "node/core/coordinator/prepare-write.ts",
         search: "hasOwnerQuorum && isOnWriteQuorum(holders, plan))",
         replace: "hasOwnerQuorum)",
       },
@@ -274,7 +274,7 @@ export const MUTANTS: readonly Mutant[] = [
     needs: ["registers"],
     edits: [
       {
-        file: "node/core/coordinator/put.ts",
+        file: "node/core/coordinator/prepare-write.ts",
         search: "const hasOwnerQuorum = ownersResponded >= plan.quorum.r;",
         replace: "const hasOwnerQuorum = ownersResponded >= 0;",
       },

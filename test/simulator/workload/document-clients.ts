@@ -144,7 +144,14 @@ export class DocumentClients implements Workload {
     this.#history.addUpdate(request, operations);
     const options = { ...DEFAULTS, r: random.chance(0.2) ? 1 : undefined };
     const timeToLive = random.chance(this.#mix.ttls) ? { ttlMs: random.pick(TTLS_MS) } : undefined;
-    const update = { ...bucketAndKey(this.key), requestId: id, options, operations, timeToLive };
+    const update = {
+      ...bucketAndKey(this.key),
+      requestId: id,
+      options,
+      operations,
+      timeToLive,
+      firstSentMs: this.#stamp(),
+    };
     return this.#retry(request, random, async (attempt) => {
       const send = (node: DynamoNode): Promise<ReadResult> => node.update({ ...update, attempt });
       const response = await this.#read(`update ${id}`, random.fork("attempt", attempt), send);
@@ -165,9 +172,23 @@ export class DocumentClients implements Workload {
     const context = random.pick([NO_CONTEXT, ...this.#contexts.slice(-4)]);
     const value = random.chance(0.5) ? this.#requests.generateValue(id, random) : undefined;
     const writes = value?.writes ?? [];
-    const request: DocumentRequest = { id, kind: "replacement", removes: [""], writes, executions: [] };
+    const readsFirst = this.key.startsWith(LWW_PREFIX) && value !== undefined && context.length === 0;
+    const request: DocumentRequest = {
+      id,
+      kind: "replacement",
+      removes: [""],
+      writes,
+      executions: [],
+      readsFirst,
+    };
     this.#history.addReplacement(request, this.#history.pastOf(decodeContextClock(context)));
-    const write = { ...bucketAndKey(this.key), requestId: id, options: DEFAULTS, context };
+    const write = {
+      ...bucketAndKey(this.key),
+      requestId: id,
+      options: DEFAULTS,
+      context,
+      firstSentMs: this.#stamp(),
+    };
     const body = value && { value: new TextEncoder().encode(value.json), contentType: "application/json" };
     await this.#retry(request, random, (attempt, previousAttemptContext) => {
       const retry = { ...write, attempt, previousAttemptContext };
@@ -198,6 +219,7 @@ export class DocumentClients implements Workload {
         if (request.executions.length > 0) this.#acknowledged.push({ context: result.context, expiresAtMs });
         return true;
       }
+      if (result?.code === "outcome_unknown") return false;
       if (result !== undefined && result.context.length > 0) previousAttemptContext = result.context;
       maybeApplied ||= result?.maybeApplied ?? response.kind === "no_response";
       await this.#cluster.sleep(random.skewed(0.1, 300));
@@ -250,6 +272,10 @@ export class DocumentClients implements Workload {
     if (["wrong_type", "out_of_range", "record_too_large", "invalid_context"].includes(code))
       this.#report({ kind: "wrongly_rejected", detail: `${label}: ${code}` });
     return response;
+  }
+
+  #stamp(): number {
+    return Math.floor(this.#cluster.expiry.timeMs);
   }
 
   /** What a node's cluster time can be now. A node that has just started uses only its own clock. */

@@ -1,12 +1,13 @@
 import { requestHash } from "../../../node/core/coordinator/update.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import type { DocumentOperation } from "../../../node/core/version/document-update.ts";
-import { compareBytes, type KeyRecord, merge } from "../../../node/core/version/record.ts";
+import { compareBytes, type KeyRecord, lifeOf, merge, NO_EXPIRY } from "../../../node/core/version/record.ts";
 import { covers, type Dot, isRetryDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import {
   type DocumentRequest,
   type Execution,
   latestOf,
+  maybeUnexpiredAt,
   type Past,
   pastOf,
   unexpiredAt,
@@ -20,7 +21,7 @@ import { formatDot } from "./dot-registry.ts";
  * as the names of executions.
  */
 export class DocumentHistory {
-  /** False once a batch may have had more requests than its log, so that an execution went unnoticed. */
+  /** False once the log has dropped a request within its own batch, so that its execution went unnoticed. */
   isComplete = true;
   readonly #cluster: Cluster;
   readonly #updates = new Map<number, DocumentRequest>();
@@ -41,11 +42,12 @@ export class DocumentHistory {
 
   /** Must be called before the put or delete is sent. It observes only what its context does. */
   addReplacement(request: DocumentRequest, observed: Past): void {
-    const times = { atMs: -Infinity, expiresAtMs: Infinity };
+    const times = { atMs: -Infinity, expiresAtMs: Infinity, life: undefined };
     const execution = {
       request,
       observed,
       unexpired: observed,
+      maybeUnexpired: observed,
       logged: new Set<Execution>(),
       coordinator: undefined,
       isRetry: false,
@@ -60,19 +62,24 @@ export class DocumentHistory {
     const batch = (record.document?.requests ?? []).filter(({ dot }) => !this.#knownDots.has(formatDot(dot)));
     if (batch.length === 0) return;
     this.#records.push(record);
-    this.isComplete &&= batch.length < this.#cluster.settings.maxDocumentRequests;
     const head = record.siblings.find(({ dot }) =>
       batch.some((each) => formatDot(each.dot) === formatDot(dot)),
     );
     for (const { dot, id, isRetry, executedMs: atMs } of batch) {
       const [request, observed] = [this.#updates.get(id)!, this.pastOf(record.vectorClock)];
       const { expiresAtMs } = head!.lifetime;
-      const unexpired = unexpiredAt(observed, atMs);
+      const expiry = {
+        unexpired: unexpiredAt(observed, atMs),
+        maybeUnexpired: maybeUnexpiredAt(observed, atMs),
+        expiresAtMs,
+        life: formatDot(lifeOf(head!)),
+      };
       const logged = new Set(this.#coveredBy(record.document!.requestClock));
-      const execution = { request, observed, unexpired, logged, coordinator, isRetry, atMs, expiresAtMs };
+      const execution = { request, observed, logged, coordinator, isRetry, atMs, ...expiry };
       logged.add(execution);
       this.#add(execution, () => [dot]);
       this.#knownDots.add(formatDot(dot));
+      this.isComplete &&= dot.n === 1 || this.#knownDots.has(formatDot({ ...dot, n: dot.n - 1 }));
       if (request.executions.length > 1) this.#cluster.marks.hit("update executed twice");
     }
   }
@@ -113,8 +120,17 @@ export class DocumentHistory {
       if (differ(both, merge(both, b))) return "idempotent";
       // The order decides whether the cell of a retried put replaces an equal one (version/cells.ts).
       if ([a, b, c].some(({ document }) => document!.cells.some(({ dot }) => isRetryDot(dot)))) continue;
-      if (differ(merge(both, c), merge(a, merge(b, c)))) return "associative";
+      if (differ(withoutLifetimes(merge(both, c)), withoutLifetimes(merge(a, merge(b, c)))))
+        return "associative";
     }
     return undefined;
   }
+}
+
+/** The order of merges decides whether a superseded version still passes on its lifetime (version/record.ts). */
+function withoutLifetimes(record: KeyRecord): KeyRecord {
+  return {
+    ...record,
+    siblings: record.siblings.map((each) => (each.head ? { ...each, lifetime: NO_EXPIRY } : each)),
+  };
 }

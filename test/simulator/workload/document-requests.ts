@@ -11,7 +11,7 @@ import type { SeededRandom } from "../world/seeded-random.ts";
 interface Document {
   readonly counters?: Readonly<Record<string, number | string>>;
   readonly tags?: readonly string[];
-  readonly owner?: string;
+  readonly owner?: string | string[];
 }
 
 const COUNTERS = ["a", "a", "a", "b"];
@@ -52,7 +52,12 @@ export class DocumentRequests {
   generateValue(id: string, random: SeededRandom): { json: string; writes: Write[] } {
     const [counter, tag] = [random.pick(COUNTERS), random.pick(TAGS)];
     const amount = Number(this.#nextAmount(["counters", counter], false));
-    const json = JSON.stringify({ counters: { [counter]: amount || undefined }, tags: [tag], owner: id });
+    // The owner is an array that is not sorted, so its token changes if it is ever taken for a set.
+    const json = JSON.stringify({
+      counters: amount > 0 ? { [counter]: amount } : undefined,
+      tags: [tag],
+      owner: ["~", id],
+    });
     const writes = [...this.parse([json])].flatMap(([path, tokens]) =>
       [...tokens.keys()].map((token) => ({ path, token, isIncrement: false })),
     );
@@ -83,7 +88,7 @@ export class DocumentRequests {
     for (const { counters = {}, tags = [], owner } of siblings.map((json): Document => JSON.parse(json))) {
       for (const [name, total] of Object.entries(counters)) show(`/counters/${name}`, total);
       for (const tag of tags) show(`/tags/${tag}`, "");
-      if (owner !== undefined) show("/owner", owner);
+      if (owner !== undefined) show("/owner", String(owner));
     }
     return shown;
   }

@@ -411,8 +411,8 @@ function listItemKeys(range: ItemRange, limit: number, { data, hints }: Tables):
 }
 
 /** False for undecodable bytes. */
-function hasNoValue(record: Uint8Array, { nowMs, isLww }: RangeQuery): boolean {
-  return tryDecode(() => visibleVersions(decodeRecord(record), nowMs, isLww).length) === 0;
+function hasNoValue(record: Uint8Array, { nowMs, policy }: RangeQuery): boolean {
+  return tryDecode(() => visibleVersions(decodeRecord(record), nowMs, policy).length) === 0;
 }
 
 const EMPTY = new Uint8Array(0);

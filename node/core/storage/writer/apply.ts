@@ -116,9 +116,9 @@ export function applyCoordinated(
   }
   const localActor = before.state === "valid" ? toLatin1(before.row.localActor) : "";
   const dot = write.dot ?? deps.actors.nextDot({ localActor, vectorClock: record.vectorClock, seen });
-  const { seenUntilMs, isLww } = write;
+  const { seenUntilMs, policy } = write;
   const { expiredBeforeMs } = deps.expiry;
-  const written = put(record, { seen, seenUntilMs, dot, value: write, expiredBeforeMs, isLww });
+  const written = put(record, { seen, seenUntilMs, dot, value: write, expiredBeforeMs, policy });
   const { after, retries } = resolveRetries(written, { row: write, before: record, dot }, deps);
   const siblings = after.siblings.length;
   if (siblings > deps.limits.maxSiblings) return tooManySiblings(siblings, deps.limits);

@@ -7,7 +7,7 @@ import { MAX_BUCKET_BYTES, partitionOf } from "../../ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { visibleVersions } from "../../version/document.ts";
 import { toClientName } from "../../version/item-name.ts";
-import { compareBytes, type KeyRecord } from "../../version/record.ts";
+import { compareBytes, type ConflictPolicy, type KeyRecord } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { decodeRecordKey } from "../rows.ts";
 
@@ -97,13 +97,16 @@ class Tally {
   /** By the bytes of the bucket's name. */
   readonly #buckets: ReadonlyMap<
     string,
-    { readonly isLww: boolean; readonly partitions: Map<number, Slots> }
+    { readonly policy: ConflictPolicy; readonly partitions: Map<number, Slots> }
   >;
 
   constructor(count: UsageCount) {
     this.#count = count;
     this.#buckets = new Map(
-      count.buckets.map(({ name, isLww }) => [toLatin1(encodeUtf8(name)), { isLww, partitions: new Map() }]),
+      count.buckets.map(({ name, policy }) => [
+        toLatin1(encodeUtf8(name)),
+        { policy, partitions: new Map() },
+      ]),
     );
   }
 
@@ -116,7 +119,7 @@ class Tally {
       const bucket = name.length > MAX_BUCKET_BYTES ? undefined : this.#buckets.get(toLatin1(name));
       if (bucket === undefined) return;
       const record = decodeRecord(row.record);
-      const visible = visibleVersions(record, this.#count.nowMs, bucket.isLww);
+      const visible = visibleVersions(record, this.#count.nowMs, bucket.policy);
       if (visible.length === 0) return;
       const partition = partitionOf(row.position, this.#count.partitions);
       const slots: Slots = bucket.partitions.get(partition) ?? new Map();

@@ -319,6 +319,18 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
     await expectRejected(request("GET", `${KEY_PREFIX}k`, twice), 400, "invalid_request_id");
   });
 
+  it("rejects a malformed stamp, and the flags of an update anywhere else", async () => {
+    for (const bad of ["", "0", "-1", "1.5", "1, 2"])
+      await expectRejected(
+        request("PUT", `${KEY_PREFIX}k`, [`X-Dynamo-First-Sent-Ms: ${bad}`], "v"),
+        400,
+        "invalid_attempt",
+      );
+    for (const query of ["if_exists", "if_exists=1", "keep_ttl=true&keep_ttl=true"])
+      await expectRejected(request("POST", `${KEY_PREFIX}k?${query}`, [], "{}"), 400, "invalid_query");
+    await expectRejected(request("PUT", `${KEY_PREFIX}k?if_exists=true`, [], "v"), 400, "invalid_query");
+  });
+
   it("accepts attempts from 1 to 999, and requires a request ID after the first", async () => {
     const id = "X-Dynamo-Request-Id: once";
     for (const bad of ["", "0", "-1", "+2", "1000", "1e2", "0x2", "2, 3"])

@@ -240,6 +240,9 @@ describe("client port", () => {
       key_collision: 409,
       duplicate_request: 409,
       not_renewable: 409,
+      outcome_unknown: 409,
+      stamp_refused: 409,
+      context_outdated: 409,
       wrong_type: 409,
       out_of_range: 409,
       quota_exceeded: 403,
@@ -258,11 +261,12 @@ describe("client port", () => {
       expect([put.status, errorCode(put)]).to.deep.equal([status, code]);
       expect(put.headers.get("x-dynamo-context")).to.equal("AQID");
       const { error } = JSON.parse(put.body.toString()) as { error: { maybeApplied?: boolean } };
-      expect(error.maybeApplied).to.equal(status === 503 ? true : undefined);
+      const isUncertain = status === 503 || code === "outcome_unknown" || code === "stamp_refused";
+      expect(error.maybeApplied).to.equal(isUncertain ? true : undefined);
       expect(put.headers.has("retry-after")).to.equal(status === 503);
       const get = await send(request("GET", "/v1/kv/b/k"));
       const read = JSON.parse(get.body.toString()) as { error: { maybeApplied?: boolean } };
-      expect(read.error.maybeApplied, "a read applies nothing").to.equal(status === 503 ? false : undefined);
+      expect(read.error.maybeApplied, "a read applies nothing").to.equal(isUncertain ? false : undefined);
     }
   });
 

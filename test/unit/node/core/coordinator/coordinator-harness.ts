@@ -48,7 +48,7 @@ import {
 import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
-import type { Expiry } from "../../../../../node/core/version/record.ts";
+import { type Expiry, keepSiblings } from "../../../../../node/core/version/record.ts";
 import {
   ActorAllocator,
   emptyVectorClock,
@@ -335,6 +335,7 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
     options: { ...noOptions, timeoutMs: 1_000, ...options },
     seen: emptyVectorClock,
     seenUntilMs: 0,
+    policy: keepSiblings,
     timeToLive: undefined,
     assigned: { dot: { actor: parseActorId(`${PEER_ACTOR}#1`), n: 1 }, modifiedMs: 1 },
     tombstone: false,

@@ -19,6 +19,8 @@ import {
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { verifyContext } from "../../../../../node/core/version/context.ts";
+import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
+import { keepSiblings } from "../../../../../node/core/version/record.ts";
 import {
   covers,
   emptyVectorClock,
@@ -365,6 +367,9 @@ const timing = { sentAtMs: 123_456_789_012, failoverAfterMs: 40 };
 
 const write = {
   ...common,
+  policy: keepSiblings,
+  replacesDocument: false,
+  sparesUpdates: false,
   seen: emptyVectorClock,
   seenUntilMs: 0,
   timeToLive: undefined,
@@ -378,8 +383,8 @@ const write = {
 const seen = withDot(emptyVectorClock, { actor: parseActorId("00000000000000bb#1"), n: 2 });
 
 const requests: ForwardedRequest[] = [
-  { operation: "get", request: { ...common, isLww: false } },
-  { operation: "renew", request: { ...common, isLww: true, ttlMs: 1_800_000 } },
+  { operation: "get", request: { ...common, policy: keepSiblings } },
+  { operation: "renew", request: { ...common, policy: lastWriteWins, ttlMs: 1_800_000 } },
   { operation: "write", request: write },
   { operation: "write", request: { ...write, timeToLive: { ttlMs: 60_000, maxAgeMs: 3_600_000 } } },
   {
@@ -387,7 +392,18 @@ const requests: ForwardedRequest[] = [
     request: { ...write, seen, seenUntilMs: Infinity, timestampMs: 1_700_000_000_001, originMs: 5 },
   },
   { operation: "write", request: { ...write, seen, contentType: "", value: bytes("") } },
-  { operation: "write", request: { ...write, seen, tombstone: true, contentType: "", value: bytes("") } },
+  {
+    operation: "write",
+    request: {
+      ...write,
+      seen,
+      tombstone: true,
+      replacesDocument: true,
+      sparesUpdates: true,
+      contentType: "",
+      value: bytes(""),
+    },
+  },
 ];
 
 function encodeForward(request: ForwardedRequest): Uint8Array {

@@ -4,6 +4,7 @@ import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord, encodeRecord, readVectorClock } from "../../../../../node/core/version/codec.ts";
+import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
 import { signContext, contextForRecord } from "../../../../../node/core/version/context.ts";
 import {
   retryDot,
@@ -47,7 +48,7 @@ describe("in a last-write-wins bucket", () => {
     for (const sent of await harness.sent()) await harness.ack(sent);
     expect(await result).to.include({ kind: "written" });
     expect(writes).to.have.length(1);
-    expect(writes[0]).to.include({ isLww: true, modifiedMs: NOW_MS + 71 });
+    expect(writes[0]).to.include({ policy: lastWriteWins, modifiedMs: NOW_MS + 71 });
     expect(seenBy(writes[0]!).vector.size).to.equal(1);
   });
 
@@ -62,7 +63,7 @@ describe("in a last-write-wins bucket", () => {
     for (const { request, ...sent } of await harness.sent())
       if (request.kind === "replicate") await harness.ack({ ...sent, request });
     expect(await result).to.include({ kind: "written" });
-    expect(writes[0]).to.include({ isLww: true, modifiedMs: NOW_MS });
+    expect(writes[0]).to.include({ policy: lastWriteWins, modifiedMs: NOW_MS });
   });
 
   for (const quorum of [{ r: 2 }, { pr: 2 }])
@@ -118,7 +119,7 @@ describe("in a last-write-wins bucket", () => {
     await harness.respondToRead((await harness.sent())[0]!, { status: "not_found" });
     for (const sent of await harness.sent()) await harness.ack(sent);
     expect(await result).to.include({ kind: "written" });
-    expect(writes[0]).to.include({ tombstone: true, isLww: true });
+    expect(writes[0]).to.include({ tombstone: true, policy: lastWriteWins });
   });
 
   it("a get returns one value, and returns a context even if the key does not exist", async () => {
@@ -154,7 +155,7 @@ describe("in a last-write-wins bucket", () => {
     const record = encodeRecord(put(row, { seen: row.vectorClock, dot: dots[1]!, value: second }));
     const response = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     const scope = { clusterId: ring.clusterId, position: positionOf(CART, hash) };
-    const previousAttemptContext = signContext(contextForRecord(row, true), scope, hash, first);
+    const previousAttemptContext = signContext(contextForRecord(row, lastWriteWins), scope, hash, first);
     harness.localRead = async () => response;
     const result = harness.put("w", {}, { attempt: 2, previousAttemptContext });
     await harness.respondToRead((await harness.sent())[0]!, { ...response, record: undefined });
@@ -162,7 +163,7 @@ describe("in a last-write-wins bucket", () => {
     const written = await result;
     expect(writes).to.deep.equal([]);
     // The client has not seen the later write, which may be a delete, so its context must not cover it.
-    const expectedContext = signContext(contextForRecord(row, true), scope, hash);
+    const expectedContext = signContext(contextForRecord(row, lastWriteWins), scope, hash);
     expect(written).to.deep.equal({ kind: "written", context: expectedContext });
     const retry = harness.put("w", { timeoutMs: 1_000 }, { attempt: 3, previousAttemptContext });
     await harness.respondToRead((await harness.sent())[0]!, { ...response, record: undefined });
@@ -187,7 +188,7 @@ describe("in a last-write-wins bucket", () => {
     const record = encodeRecord(after);
     const response = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     const scope = { clusterId: ring.clusterId, position: positionOf(CART, hash) };
-    const previousAttemptContext = signContext(contextForRecord(row, true), scope, hash, logout);
+    const previousAttemptContext = signContext(contextForRecord(row, lastWriteWins), scope, hash, logout);
     harness.localRead = async () => response;
     const retry = {
       attempt: 2,

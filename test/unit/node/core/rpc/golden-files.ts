@@ -46,13 +46,21 @@ interface DocumentMeaning {
     readonly dot: string;
     readonly total?: string;
     readonly canceled?: [number, string][];
+    readonly removed?: { readonly total: string };
   }[];
-  readonly requests: readonly { readonly dot: string; readonly increments: { path: string; by: string }[] }[];
+  readonly requests: readonly {
+    readonly dot: string;
+    readonly increments: { path: string; by: string }[];
+    readonly absorbed: { dot: string; retry: string }[];
+  }[];
   readonly requestClock: VectorClockMeaning;
 }
 
 interface SiblingMeaning {
   readonly head?: VectorClockMeaning;
+  readonly life?: string;
+  readonly clearedMs?: number;
+  readonly putMs?: number;
   readonly dot: string;
   readonly tombstone: boolean;
   readonly value: string;
@@ -76,6 +84,8 @@ export interface DecodedContext extends VectorClockMeaning {
   readonly untilMs: number | null;
   readonly newestMs: number;
   readonly originMs?: number;
+  readonly hasValue?: boolean;
+  readonly isDocument?: boolean;
 }
 
 export function toRecord(meaning: RecordMeaning): KeyRecord {
@@ -102,18 +112,21 @@ export function toVectorClock({ vector, dotCloud }: VectorClockMeaning): VectorC
   };
 }
 
-function toDocument({ cells, requests, requestClock }: DocumentMeaning): StoredDocument {
+function toDocument({ cells, requests, requestClock, ...times }: DocumentMeaning): StoredDocument {
   return {
-    cells: cells.map(({ dot, total, canceled = [], ...rest }) => ({
+    ...times,
+    cells: cells.map(({ dot, total, canceled = [], removed, ...rest }) => ({
       ...rest,
       dot: parseDot(dot),
+      ...(removed && { removed: { ...removed, total: BigInt(removed.total) } }),
       ...(total !== undefined && {
         total: BigInt(total),
         canceled: new Map(canceled.map(([n, by]) => [n, BigInt(by)])),
       }),
     })),
-    requests: requests.map(({ dot, increments, ...rest }) => ({
+    requests: requests.map(({ dot, increments, absorbed, ...rest }) => ({
       ...rest,
+      absorbed: absorbed.map((each) => ({ ...each, dot: parseDot(each.dot), retry: parseDot(each.retry) })),
       dot: parseDot(dot),
       increments: increments.map(({ path, by }) => ({ path, by: BigInt(by) })),
     })),
@@ -125,6 +138,9 @@ function toSibling(meaning: SiblingMeaning): Sibling {
   return {
     dot: parseDot(meaning.dot),
     ...(meaning.head && { head: toVectorClock(meaning.head) }),
+    ...(meaning.life !== undefined && { life: parseDot(meaning.life) }),
+    ...(meaning.clearedMs !== undefined && { clearedMs: meaning.clearedMs }),
+    ...(meaning.putMs !== undefined && { putMs: meaning.putMs }),
     tombstone: meaning.tombstone,
     value: parseBytes(meaning.value),
     contentType: meaning.contentType,

@@ -15,6 +15,8 @@ import {
   writerResponseCodec,
   writesCodec,
 } from "../../../../../node/core/storage/messages.ts";
+import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
+import { keepSiblings } from "../../../../../node/core/version/record.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { anyText } from "../codec/any-text.ts";
 import { gcCandidateRow } from "../version/arbitrary-gc-candidate.ts";
@@ -186,7 +188,8 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
     key: bytes,
     seen: bytes,
     seenUntilMs: time,
-    isLww: fc.boolean(),
+    policy: fc.constantFrom(keepSiblings, lastWriteWins),
+    sparesUpdates: fc.boolean(),
     tombstone: fc.boolean(),
     expiry: fc.option(fc.record({ expiresAtMs: time, renewableUntilMs: time }), { nil: undefined }),
     value: bytes,

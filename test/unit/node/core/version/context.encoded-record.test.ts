@@ -3,7 +3,8 @@ import { KeyedHash } from "../../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import { encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { EncodedRecord, verifyContext } from "../../../../../node/core/version/context.ts";
-import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
+import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
+import { keepSiblings, emptyRecord, put } from "../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
@@ -58,9 +59,11 @@ describe("EncodedRecord", () => {
   it("signs a new context if the bucket switches to or from last-write-wins", () => {
     const encoded = new EncodedRecord(encodeRecord(record), { isCached: true });
     const hash = hashWith(1);
-    for (const isLww of [false, true, false]) {
-      const { context } = encoded.view(scope, hash, 0, isLww);
-      expect(verifyContext(context, scope, hash)).to.include({ newestMs: isLww ? value.modifiedMs : 0 });
+    for (const policy of [keepSiblings, lastWriteWins, keepSiblings]) {
+      const { context } = encoded.view(scope, hash, 0, policy);
+      expect(verifyContext(context, scope, hash)).to.include({
+        newestMs: policy === lastWriteWins ? value.modifiedMs : 0,
+      });
     }
   });
 
@@ -72,7 +75,8 @@ describe("EncodedRecord", () => {
     const hash = hashWith(1);
     expect(encoded.view(scope, hash, 99).siblings.length).to.equal(1);
     const after = encoded.view(scope, hash, 100);
-    expect([after.siblings.length, after.isDeleted]).to.deep.equal([0, false]);
+    expect(after.siblings).to.deep.equal([]);
+    expect(verifyContext(after.context, scope, hash)).not.to.have.property("hasValue");
     expect(encoded.view(scope, hash, 99).siblings.length, "the clock was corrected").to.equal(1);
   });
 });

@@ -93,6 +93,8 @@ describe("golden contexts", () => {
               untilMs: meaning.untilMs ?? Infinity,
               newestMs: meaning.newestMs,
               originMs: meaning.originMs ?? 0,
+              hasValue: meaning.hasValue,
+              isDocument: meaning.isDocument,
             },
             goldenScope,
             secret,
@@ -218,7 +220,7 @@ describe("a context", () => {
   });
 
   it("is rejected if its MAC is valid but its vector clock is not canonical", () => {
-    const body = new Uint8Array([0, 0, 0, 0, 0]);
+    const body = new Uint8Array([0, 0, 0, 0, 0, 0]);
     const macInput = new ByteWriter().u8(1).text(scope.clusterId).raw(scope.position).raw(body).finish();
     const signed = new Uint8Array([1, 2, ...hash.mac(2, macInput)!, ...body]);
     expect(expectRejected(signed).code).to.equal("invalid_context");

@@ -8,18 +8,24 @@ import { decodeRecord, encodeRecord } from "../../../../../node/core/version/cod
 import {
   type AppliedOperations,
   applyDocumentOperations,
+  canReplaceExactly,
   compactCounters,
   type DocumentOperation,
-  logRequest,
   writeDocument,
 } from "../../../../../node/core/version/document-update.ts";
 import { readDocument, visibleValues } from "../../../../../node/core/version/document.ts";
 import { applyGc, isCovered, toGcCandidate } from "../../../../../node/core/version/gc.ts";
+import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
 import {
   emptyRecord,
+  type ConflictPolicy,
+  keepSiblings,
   type KeyRecord,
   merge,
+  mergeLifetimes,
   put,
+  recordVisibleUntil,
+  renewRecord,
   retryDot,
 } from "../../../../../node/core/version/record.ts";
 import {
@@ -30,6 +36,7 @@ import {
 } from "../../../../../node/core/version/vector-clock.ts";
 
 const DAY_MS = defaultSettings.documentIdleMs;
+const MAX_AGE_MS = 1_000;
 const EMPTY = emptyRecord({ bucket: encodeUtf8("carts"), key: encodeUtf8("bob") });
 
 const set = (path: string[], value: unknown): DocumentOperation => ({
@@ -46,8 +53,10 @@ interface Options {
   readonly node?: number;
   readonly nowMs?: number;
   readonly id?: number;
+  /** Without it, the document keeps its expiry. */
   readonly ttlMs?: number;
   readonly compact?: boolean;
+  readonly policy?: ConflictPolicy;
 }
 
 function nextDot({ vectorClock }: KeyRecord, node: number): Dot {
@@ -59,20 +68,32 @@ let lastId = 1_000;
 
 /** Throws the error code if the operations are rejected. The result has been encoded and decoded. */
 function update(record: KeyRecord, operations: DocumentOperation[], options: Options = {}): KeyRecord {
-  const { node = 1, nowMs = 1, id = ++lastId, ttlMs } = options;
+  const { node = 1, nowMs = 1, id = ++lastId, ttlMs, policy = keepSiblings } = options;
   const [dot, settings] = [nextDot(record, node), defaultSettings];
-  const { cells } = readDocument(record, nowMs, false);
+  const { cells, sources, others } = readDocument(record, nowMs, policy);
   const before = options.compact === true ? compactCounters(cells, nowMs, settings) : cells;
   const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
   if (isError(applied)) throw new Error(applied.code);
   const increments = operations.flatMap((each) =>
     each.op === "increment" ? { path: toPath(each.path), by: each.by } : [],
   );
-  const request = { dot, id, executedMs: nowMs, isRetry: false, increments };
-  const requests = logRequest(record.document?.requests ?? [], request, settings);
-  const expiry =
-    ttlMs === undefined ? undefined : { expiresAtMs: nowMs + ttlMs, renewableUntilMs: nowMs + ttlMs };
-  const version = { cells: applied.cells, requests, dot, nowMs, modifiedMs: nowMs, expiry, isLww: false };
+  const request = { id, stampMs: nowMs, isRetry: false, increments };
+  const kept =
+    sources.length === 0 ? undefined : sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes);
+  const expiry = ttlMs === undefined ? kept : { expiresAtMs: nowMs + ttlMs, renewableUntilMs: MAX_AGE_MS };
+  const originMs = (sources.length > 0 && policy.timestamps(record).originMs) || undefined;
+  const version = {
+    cells: applied.cells,
+    request,
+    sources,
+    others,
+    dot,
+    nowMs,
+    modifiedMs: nowMs,
+    originMs,
+    expiry,
+    policy,
+  };
   return decodeRecord(encodeRecord(writeDocument(record, { ...version, settings })));
 }
 
@@ -93,8 +114,34 @@ function deleteSeen(record: KeyRecord, node = 9): KeyRecord {
   return put(record, { seen: record.vectorClock, dot: nextDot(record, node), value });
 }
 
-function shown(record: KeyRecord, nowMs = 1): string {
-  return visibleValues(record, nowMs, false)
+/** Writes to `record` with the context of `read`. Without `text`, it is a delete. */
+function replace(
+  record: KeyRecord,
+  read: KeyRecord,
+  text: string | undefined,
+  {
+    node = 8,
+    nowMs = 1,
+    ttlMs,
+    policy = keepSiblings,
+    isLogout = false,
+  }: Options & { isLogout?: boolean } = {},
+): KeyRecord {
+  const tombstone = text === undefined;
+  const value = {
+    ...plain(text ?? ""),
+    tombstone,
+    modifiedMs: nowMs,
+    originMs: (!tombstone && policy.timestamps(read).originMs) || undefined,
+    expiry: ttlMs === undefined ? undefined : { expiresAtMs: nowMs + ttlMs, renewableUntilMs: MAX_AGE_MS },
+    sparesUpdates: !isLogout,
+  };
+  const seen = { seen: read.vectorClock, seenUntilMs: recordVisibleUntil(read) };
+  return decodeRecord(encodeRecord(put(record, { ...seen, dot: nextDot(record, node), value, policy })));
+}
+
+function shown(record: KeyRecord, nowMs = 1, policy = keepSiblings): string {
+  return visibleValues(record, nowMs, policy)
     .map(({ value }) => decodeUtf8(value))
     .join(" | ");
 }
@@ -122,7 +169,8 @@ describe("documents", () => {
       ["the later register wins", set(["city"], "Oslo"), set(["city"], "Bern"), { city: "Bern" }],
       ["objects merge", set(["city"], { a: 1 }), set(["city"], { b: [2] }), { city: { a: 1, b: [2] } }],
       ["a map hides a set", set(["tags"], { a: 1 }), add(["tags"], "c"), { tags: { a: 1 } }],
-      ["a set hides a counter", set(["milk"], ["x"]), increment(["milk"]), { milk: ["x"] }],
+      ["an array hides a counter", set(["milk"], ["x"]), increment(["milk"]), { milk: ["x"] }],
+      ["an array joins a set", set(["tags"], ["z", "a"]), add(["tags"], "c"), { tags: ["a", "c", "z"] }],
     ];
     for (const [name, left, right, changed] of cases)
       it(name, () => {
@@ -183,7 +231,7 @@ describe("documents", () => {
   });
 
   describe("plain values", () => {
-    it("converts any JSON so that it reads the same after a second conversion", () => {
+    it("returns any JSON as it was set, also after a conversion", () => {
       const names = fc.oneof(
         fc.string({ unit: "binary", maxLength: 2 }),
         fc.constantFrom("\0", "\x01", "__proto__", "\ud800"),
@@ -195,6 +243,7 @@ describe("documents", () => {
       fc.assert(
         fc.property(json, (value) => {
           const first = shown(update(EMPTY, [set(["x"], value), set(["y"], 1)]));
+          expect(JSON.parse(first)).to.deep.equal(JSON.parse(JSON.stringify({ x: value, y: 1 })));
           expect(shown(update(putBlind(EMPTY, first), [set(["y"], 1)]))).to.equal(first);
         }),
       );
@@ -253,11 +302,165 @@ describe("documents", () => {
     });
 
     it("keeps JSON as a sibling if the document has no room for its cells", () => {
-      const members = Array.from({ length: 100 }, (_, i) => String(i));
-      const [first, second] = ["a", "b"].map((name) => JSON.stringify({ [name.repeat(50_000)]: members }));
+      const fields = Object.fromEntries(Array.from({ length: 100 }, (_, i) => [i, i]));
+      const [first, second] = ["a", "b"].map((name) => JSON.stringify({ [name.repeat(50_000)]: fields }));
       const record = update(putBlind(putBlind(EMPTY, first!), second!), [remove(["missing"])]);
       expect(record.document!.cells).to.have.length(100);
       expect(shown(record).split(" | ")[1]).to.equal(second);
+    });
+  });
+
+  describe("arrays and empty objects", () => {
+    const text = '{"empty":[],"list":["b","a","a"],"numbers":[1],"options":{}}';
+    const value = putBlind(EMPTY, text);
+    const cases: [string, DocumentOperation, object][] = [
+      ["stay as they are when another path changes", increment(["z"]), { z: 1 }],
+      ["stay if a remove finds no member", remove(["list"], ["c"]), {}],
+      ["stay if a remove finds no field", remove(["options", "x"]), {}],
+      ["stay if no member is added", add(["list"]), {}],
+      ["become a set with an add", add(["list"], "c"), { list: ["a", "b", "c"] }],
+      ["become a set with a remove", remove(["list"], ["a"]), { list: ["b"] }],
+      ["take a first member", add(["empty"], "c"), { empty: ["c"] }],
+      ["take a first field", increment(["options", "x"]), { options: { x: 1 } }],
+    ];
+    for (const [name, operation, changed] of cases)
+      it(name, () => {
+        expect(shown(update(value, [operation]))).to.equal(
+          JSON.stringify({ ...JSON.parse(text), ...changed }),
+        );
+      });
+
+    it("take no member unless all elements are strings", () => {
+      expect(() => update(value, [add(["numbers"], "a")])).to.throw("wrong_type");
+    });
+
+    it("become one set if two nodes convert them, and a third has not", () => {
+      const base = update(EMPTY, [set([], ["c", "b", "a"])]);
+      const both = concurrently(base, add([], "d"), remove([], ["b"]));
+      expect(shown(merge(both, base))).to.equal('["a","c","d"]');
+    });
+
+    it("keep the elements of a request that ran twice and was converted once", () => {
+      const [first, second] = [2, 3].map((node) => update(EMPTY, [set([], ["b", "a"])], { node, id: 7 }));
+      expect(shown(merge(update(first!, [remove([], ["a"])]), second!))).to.equal('["b"]');
+    });
+  });
+
+  for (const [name, policy] of Object.entries({ keepSiblings, lastWriteWins }))
+    describe(`puts and deletes beside updates, under ${name}`, () => {
+      const session = update(EMPTY, [set([], { user: 7, lang: "en" })], { policy, ttlMs: 500 });
+      const viewed = update(session, [increment(["views"])], { policy, node: 2, nowMs: 5 });
+      const read = (record: KeyRecord, nowMs = 10): string => shown(record, nowMs, policy);
+
+      for (const nowMs of [2, 8]) {
+        it(`merges a put with timestamp ${nowMs} and an update with timestamp 5`, () => {
+          const saved = replace(session, session, '{"user":7,"lang":"fr"}', { policy, nowMs });
+          expect(read(merge(saved, viewed))).to.equal('{"lang":"fr","user":7,"views":1}');
+        });
+
+        it(`keeps a put with timestamp ${nowMs} that cannot merge`, () => {
+          for (const text of ["not JSON", "[1]", "5"])
+            expect(read(merge(replace(session, session, text, { policy, nowMs }), viewed))).to.equal(
+              policy === keepSiblings ? `{"views":1} | ${text}` : text,
+            );
+        });
+      }
+
+      it("ends a concurrent update with the put that replaced its document", () => {
+        const both = merge(replace(session, session, '{"user":7}', { policy, nowMs: 2, ttlMs: 50 }), viewed);
+        expect(read(both, 60)).to.equal("");
+        expect(read(merge(update(both, [increment(["views"])], { policy, nowMs: 10 }), viewed), 60)).to.equal(
+          "",
+        );
+      });
+
+      const busy = repeat(16, EMPTY, { policy });
+      const later = update(busy, [increment([], 5n)], { policy });
+
+      it("keeps the increments of a busy counter that a context has not seen", () => {
+        expect(read(replace(later, busy, "100", { policy, nowMs: 2 }))).to.equal("105");
+        const deleted = replace(later, busy, undefined, { policy, nowMs: 2 });
+        expect(read(merge(deleted, later))).to.equal("5");
+        expect(read(merge(deleted, repeat(1, later, { policy })))).to.equal("6");
+        expect(read(repeat(1, deleted, { policy, nowMs: 3 }))).to.equal("6");
+        expect(read(merge(deleted, replace(later, busy, undefined, { policy, node: 9 })))).to.equal("5");
+      });
+    });
+
+  describe("in a last-write-wins bucket", () => {
+    const policy = lastWriteWins;
+    const session = replace(EMPTY, EMPTY, '{"user":7}', { policy, nowMs: 2 });
+    const viewed = update(session, [increment(["views"])], { policy, nowMs: 9 });
+
+    it("hides an update that races with a logout, also after a new login", () => {
+      const deleted = replace(session, session, undefined, { policy, nowMs: 5, isLogout: true });
+      expect(shown(merge(deleted, viewed), 10, policy)).to.equal("");
+      const login = replace(deleted, deleted, '{"user":8}', { policy, nowMs: 6 });
+      expect(shown(merge(login, viewed), 10, policy)).to.equal('{"user":8}');
+      expect(shown(update(login, [set(["a"], 1)], { policy, node: 2, nowMs: 7 }), 10, policy)).to.equal(
+        '{"a":1,"user":8}',
+      );
+    });
+
+    it("merges a put only if it would have won against the converted value", () => {
+      const dot = nextDot(EMPTY, 9);
+      const newer = put(EMPTY, {
+        seen: emptyVectorClock,
+        dot,
+        policy,
+        value: { ...plain('{"a":1}'), modifiedMs: 3, originMs: 1 },
+      });
+      expect(shown(merge(newer, viewed), 10, policy)).to.equal('{"a":1,"user":7,"views":1}');
+      const older = replace(EMPTY, EMPTY, '{"admin":true}', { policy, node: 9, nowMs: 1 });
+      expect(shown(merge(older, viewed), 10, policy)).to.equal('{"user":7,"views":1}');
+    });
+  });
+
+  it("knows when a context is too old to tell the increments of a cell apart", () => {
+    const isExact = ({ document }: KeyRecord, { vectorClock }: KeyRecord, nowMs = 1): boolean =>
+      canReplaceExactly(document!, vectorClock, nowMs, defaultSettings);
+    const busy = repeat(16, EMPTY);
+    expect([128, 129].map((times) => isExact(repeat(times, busy), busy))).to.deep.equal([true, false]);
+    const [first, nowMs] = [repeat(1, EMPTY), 2 * DAY_MS];
+    const idle = repeat(1, first, { node: 2, nowMs: 2 });
+    const compacted = update(idle, [increment([])], { node: 3, nowMs, compact: true });
+    expect([idle, first].map((read) => isExact(compacted, read, nowMs))).to.deep.equal([true, false]);
+  });
+
+  describe("a renewal", () => {
+    const bases = {
+      document: update(EMPTY, [set(["a"], 1)], { ttlMs: 10 }),
+      "plain value": replace(EMPTY, EMPTY, '{"a":1}', { ttlMs: 10 }),
+    };
+    for (const [name, base] of Object.entries(bases))
+      it(`of a ${name} holds against concurrent updates, unless they shorten its life`, () => {
+        const renewed = renewRecord(base, 2, 100);
+        const updated = update(update(base, [increment(["n"])]), [increment(["n"])], { ttlMs: 20 });
+        expect([99, 100].map((nowMs) => shown(merge(renewed, updated), nowMs))).to.deep.equal([
+          '{"a":1,"n":2}',
+          "",
+        ]);
+        expect(shown(merge(renewed, update(renewed, [increment(["n"])], { ttlMs: 20 })), 50)).to.equal("");
+      });
+  });
+
+  describe("a retried put that is stored under a second dot", () => {
+    const value = plain('{"note":"x","status":"open","user":7}', "request");
+    const first = put(EMPTY, { seen: emptyVectorClock, dot: nextDot(EMPTY, 8), value });
+    const retry = put(EMPTY, {
+      seen: emptyVectorClock,
+      dot: retryDot(value),
+      value: { ...value, modifiedMs: 9 },
+    });
+    const paid = update(first, [set(["status"], "paid"), remove(["note"])], { nowMs: 5 });
+
+    it("does not undo an update of the first attempt", () => {
+      expect(shown(merge(paid, retry))).to.equal('{"status":"paid","user":7}');
+    });
+
+    it("does not undo it if another node has converted the retry", () => {
+      const other = update(retry, [increment(["n"])], { node: 2, nowMs: 10 });
+      expect(shown(merge(paid, other))).to.equal('{"n":1,"status":"paid","user":7}');
     });
   });
 
@@ -285,8 +488,16 @@ describe("documents", () => {
         ...([2, 3].map((node) => repeat(1, EMPTY, { node, id: 7 })) as [KeyRecord, KeyRecord]),
       );
       const [nowMs, settings] = [2 * DAY_MS, defaultSettings];
-      const cells = compactCounters(readDocument(both, nowMs, true).cells, nowMs, settings);
-      const head = { dot: nextDot(both, 4), nowMs, modifiedMs: nowMs, expiry: undefined, isLww: true };
+      const view = readDocument(both, nowMs, lastWriteWins);
+      const cells = compactCounters(view.cells, nowMs, settings);
+      const head = {
+        ...view,
+        dot: nextDot(both, 4),
+        nowMs,
+        modifiedMs: nowMs,
+        expiry: undefined,
+        policy: lastWriteWins,
+      };
       expect(shown(merge(both, writeDocument(both, { ...head, cells, settings })))).to.equal("1");
     });
 
@@ -352,7 +563,7 @@ describe("documents", () => {
     const member = fc.constantFrom("x", "y");
     const operation = fc.oneof(
       fc
-        .tuple(path, fc.constantFrom<unknown>(1, "text", ["x"], { a: 1 }))
+        .tuple(path, fc.constantFrom<unknown>(1, "text", ["y", "x"], [], {}, { a: 1 }))
         .map(([at, value]) => set(at, value)),
       path.map((at) => increment(at)),
       fc.tuple(path, member).map(([at, name]) => add(at, name)),
@@ -362,7 +573,7 @@ describe("documents", () => {
     const action = fc.oneof(
       { weight: 5, arbitrary: fc.record({ request: fc.nat(19), repeats: fc.constantFrom(1, 1, 9) }) },
       { weight: 3, arbitrary: fc.record({ from: node }) },
-      { weight: 1, arbitrary: fc.constantFrom("delete", "put") },
+      { weight: 1, arbitrary: fc.constantFrom("delete", "put", "late delete") },
     );
     const history = fc.array(fc.tuple(node, action), { minLength: 5, maxLength: 25 });
     const picks = fc.tuple(fc.nat(), fc.nat(), fc.nat());
@@ -376,6 +587,8 @@ describe("documents", () => {
           const copies = steps.map(([i, step], nowMs) => {
             let record = replicas[i]!;
             if (step === "delete") record = deleteSeen(record, i);
+            else if (step === "late delete")
+              record = replace(record, replicas[(i + 1) % 3]!, undefined, { node: i + 3 });
             else if (step === "put")
               record = put(record, {
                 seen: emptyVectorClock,
@@ -386,10 +599,15 @@ describe("documents", () => {
             else {
               const operations = [requests[step.request]!];
               const execution = { dot: nextDot(record, i), nowMs, settings: defaultSettings };
-              const isValid = !isError(
-                applyDocumentOperations(readDocument(record, nowMs, false).cells, operations, execution),
-              );
-              for (let n = 0; n < (isValid ? step.repeats : 0); n++)
+              const isValid = (): boolean =>
+                !isError(
+                  applyDocumentOperations(
+                    readDocument(record, nowMs, keepSiblings).cells,
+                    operations,
+                    execution,
+                  ),
+                );
+              for (let n = 0; n < step.repeats && isValid(); n++)
                 record = update(record, operations, { node: i, nowMs, id: 10 * step.request + n });
             }
             return (replicas[i] = record);

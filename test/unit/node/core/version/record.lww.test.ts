@@ -1,12 +1,12 @@
 import { expect } from "chai";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { isCollectable } from "../../../../../node/core/version/gc.ts";
+import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
 import {
   recordVisibleUntil,
   retryDot,
   emptyRecord,
   type KeyRecord,
-  resolveLww,
   merge,
   newestTimestamp,
   put,
@@ -32,13 +32,13 @@ function withWrite(
     requestId: "",
     expiry,
   };
-  return put(record, { seen: emptyVectorClock, seenUntilMs, dot, value, isLww: true });
+  return put(record, { seen: emptyVectorClock, seenUntilMs, dot, value, policy: lastWriteWins });
 }
 
 const timestamps = ({ siblings }: Pick<KeyRecord, "siblings">): number[] =>
   siblings.map(({ modifiedMs }) => modifiedMs);
 const visible = (record: KeyRecord, nowMs = 0): number[] =>
-  resolveLww(record, nowMs).map(({ modifiedMs }) => modifiedMs);
+  lastWriteWins.visible(record, nowMs).map(({ modifiedMs }) => modifiedMs);
 
 describe("a last-write-wins bucket", () => {
   it("keeps the newest value, the newest tombstone and the new write, in any arrival order", () => {
@@ -79,7 +79,7 @@ describe("a last-write-wins bucket", () => {
       modifiedMs: 25,
     };
     const row = decodeRecord(
-      encodeRecord(put(deleted, { seen: deleted.vectorClock, dot, value, isLww: true })),
+      encodeRecord(put(deleted, { seen: deleted.vectorClock, dot, value, policy: lastWriteWins })),
     );
     expect(visible(withWrite(row, 30, { originMs: 10 }))).to.deep.equal([25]);
     expect(visible(merge(row, withWrite(empty, 30, { originMs: 10 })))).to.deep.equal([25]);
@@ -96,7 +96,9 @@ describe("a last-write-wins bucket", () => {
           requestId: "",
           modifiedMs: 20,
         };
-        return decodeRecord(encodeRecord(put(row, { seen: row.vectorClock, dot, value, isLww: true })));
+        return decodeRecord(
+          encodeRecord(put(row, { seen: row.vectorClock, dot, value, policy: lastWriteWins })),
+        );
       },
       withWrite(empty, 10, { expiresAtMs: 5_000 }),
     );
@@ -117,7 +119,7 @@ describe("a last-write-wins bucket", () => {
       value: { ...write, modifiedMs: 10 },
     });
     const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
-    const late = { seen: emptyVectorClock, dot, value: { ...write, modifiedMs: 30 }, isLww: true };
+    const late = { seen: emptyVectorClock, dot, value: { ...write, modifiedMs: 30 }, policy: lastWriteWins };
     expect(visible(put(withWrite(retried, 20), late))).to.deep.equal([20]);
   });
 
@@ -134,7 +136,7 @@ describe("a last-write-wins bucket", () => {
   it("keeps a delete whose two attempts are both stored", () => {
     const write = { tombstone: true, value: new Uint8Array(), contentType: "", requestId: "twice" };
     const attempt = (dot: Dot, modifiedMs: number): KeyRecord =>
-      put(empty, { seen: emptyVectorClock, dot, value: { ...write, modifiedMs }, isLww: true });
+      put(empty, { seen: emptyVectorClock, dot, value: { ...write, modifiedMs }, policy: lastWriteWins });
     const both = merge(
       attempt(retryDot(write), 20),
       attempt({ actor: "00000000000000aa#1" as ActorId, n: 1 }, 21),

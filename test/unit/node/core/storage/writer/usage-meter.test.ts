@@ -9,9 +9,12 @@ import { defaultSettings } from "../../../../../../node/core/settings.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { toStoredName } from "../../../../../../node/core/version/item-name.ts";
 import { writeDocument } from "../../../../../../node/core/version/document-update.ts";
+import { lastWriteWins } from "../../../../../../node/core/version/last-write-wins.ts";
 import {
+  type ConflictPolicy,
   emptyRecord,
   isTombstone,
+  keepSiblings,
   type KeyRecord,
   merge,
   type NewValue,
@@ -30,12 +33,12 @@ const expiringAt = (expiresAtMs: number) => ({ expiresAtMs, renewableUntilMs: ex
 describe("bucket usage in the writer", () => {
   let data: MemoryDatabase;
   let harness: StoreHarness;
-  let isLww: boolean;
+  let policy: ConflictPolicy;
 
   beforeEach(() => {
     data = new MemoryDatabase();
     harness = new StoreHarness({ data });
-    isLww = false;
+    policy = keepSiblings;
   });
 
   /** Replaces the key's value, or deletes it if `text` is empty. */
@@ -46,7 +49,7 @@ describe("bucket usage in the writer", () => {
   }
 
   async function count(nowMs = NOW_MS, betweenSteps = async (): Promise<void> => {}): Promise<void> {
-    const start = { buckets: [{ name: "carts", isLww }], partitions: PARTITIONS.length, nowMs };
+    const start = { buckets: [{ name: "carts", policy }], partitions: PARTITIONS.length, nowMs };
     let step = await harness.until(harness.store.countUsage(start));
     while (step.status === "failed" || !step.isDone) {
       await betweenSteps();
@@ -142,7 +145,7 @@ describe("bucket usage in the writer", () => {
           modifiedMs: NOW_MS + afterMs,
           ...fields,
         },
-        isLww,
+        policy,
       });
     }
 
@@ -155,34 +158,51 @@ describe("bucket usage in the writer", () => {
         cells,
         dot,
         ...times,
-        isLww,
+        sources: [],
+        others: [],
+        policy,
         settings: defaultSettings,
       });
     }
 
     const expired = { expiry: expiringAt(NOW_MS) };
-    const cases: [name: string, isLww: boolean, keys: number, versions: () => KeyRecord[]][] = [
+    const cases: [name: string, policy: ConflictPolicy, keys: number, versions: () => KeyRecord[]][] = [
       [
         "a value that was saved after its delete",
-        true,
+        lastWriteWins,
         0,
         () => [version("", -2), version(LARGE, -1, { originMs: NOW_MS - 3 })],
       ],
-      ["a document that lost against a delete", true, 0, () => [document(LARGE, -2), version("", -1)]],
+      [
+        "a document that lost against a delete",
+        lastWriteWins,
+        0,
+        () => [document(LARGE, -2), version("", -1)],
+      ],
       [
         "a value that lost against an expired one",
-        true,
+        lastWriteWins,
         0,
         () => [version(LARGE, -2), version("v", -1, expired)],
       ],
-      ["a value that lost against a newer one", true, 1, () => [version(LARGE, -2), version("v", -1)]],
-      ["a document that lost against a newer value", true, 1, () => [document(LARGE, -2), version("v", -1)]],
-      ["an emptied document", false, 0, () => [document(undefined, -1)]],
-      ["an expired sibling", false, 1, () => [version(LARGE, -2, expired), version("v", -1)]],
+      [
+        "a value that lost against a newer one",
+        lastWriteWins,
+        1,
+        () => [version(LARGE, -2), version("v", -1)],
+      ],
+      [
+        "a document that lost against a newer value",
+        lastWriteWins,
+        1,
+        () => [document(LARGE, -2), version("v", -1)],
+      ],
+      ["an emptied document", keepSiblings, 0, () => [document(undefined, -1)]],
+      ["an expired sibling", keepSiblings, 1, () => [version(LARGE, -2, expired), version("v", -1)]],
     ];
-    for (const [name, policy, keys, versions] of cases)
+    for (const [name, bucketPolicy, keys, versions] of cases)
       it(`does not count ${name}`, async () => {
-        isLww = policy;
+        policy = bucketPolicy;
         await count();
         const record = encodeRecord(versions().reduce(merge));
         await harness.until(harness.store.store({ position: keyNamed("k").position, record, hintFor: [] }));
