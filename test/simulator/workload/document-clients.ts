@@ -52,7 +52,7 @@ export class DocumentClients implements Workload {
   readonly #rejected: DocumentRequest[] = [];
   /** The contexts of acknowledged writes, and when the document would have expired without later ones. */
   readonly #acknowledged: { readonly context: Uint8Array; readonly expiresAtMs: number }[] = [];
-  /** The contexts of reads and updates in the current burst, which is shorter than a day (limit 3). */
+  /** The contexts of reads and updates in the current burst, which is shorter than a day (limit 7). */
   #contexts: Uint8Array[] = [];
   #count = 0;
 
@@ -115,7 +115,7 @@ export class DocumentClients implements Workload {
     const result = await node!.get({ ...bucketAndKey(this.key), requestId: "", options });
     if (result.kind !== "read") return;
     marks.hit("final document checked");
-    // Limit 4: an expired document may have been swept, together with its removes.
+    // Limit 6: an expired document may have been swept, together with its removes.
     const retained = this.#acknowledged.filter(
       ({ expiresAtMs }) => expiresAtMs >= this.#timeBounds().latestMs,
     );
