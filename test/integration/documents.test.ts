@@ -16,12 +16,54 @@ describe("cluster: documents on four nodes", () => {
   const client = connect(nodes.map((node) => node.client));
   const run = (...args: string[]): Promise<CommandRun> => harness.cli(4, args);
 
-  function post(target: string, operations: object[], headers = {}, node = nodes[0]!): Promise<Response> {
-    const url = `http://${node.client}/v1/kv/${target}`;
-    return fetch(url, { method: "POST", headers, body: JSON.stringify({ operations }) });
+  interface Options {
+    readonly body?: unknown;
+    readonly headers?: Record<string, string>;
+    readonly node?: number;
   }
 
+  /** `limits` are the expiry and the end of the maximum age, and `context` is a request header. */
+  async function send(method: string, target: string, { body, headers, node = 0 }: Options = {}) {
+    const response = await fetch(`http://${nodes[node % nodes.length]!.client}/v1/${target}`, {
+      method,
+      headers: { "Content-Type": "application/json", ...headers },
+      ...(body !== undefined && { body: JSON.stringify(body) }),
+    });
+    const text = await response.text();
+    const timeOf = (name: string): number => Date.parse(response.headers.get(name) ?? "");
+    const context = response.headers.get("X-Dynamo-Context");
+    return {
+      status: response.status,
+      headers: response.headers,
+      json: text === "" ? undefined : (JSON.parse(text) as unknown),
+      context: context === null ? {} : { "X-Dynamo-Context": context },
+      limits: [timeOf("X-Dynamo-Expires"), timeOf("X-Dynamo-Renewable-Until")] as const,
+    };
+  }
+
+  async function update(target: string, operations: object[], options: Options = {}) {
+    const response = await send("POST", target, { ...options, body: { operations } });
+    expect(response.status, JSON.stringify(response.json)).to.equal(200);
+    return response;
+  }
+
+  const attempt = (id: string, n: number) => ({ "X-Dynamo-Request-Id": id, "X-Dynamo-Attempt": String(n) });
+
   before(async () => {
+    expectCode(
+      await run(
+        "bucket",
+        "set",
+        "logins",
+        "--ttl",
+        "30m",
+        "--max-age",
+        "12h",
+        "--conflicts",
+        "last-write-wins",
+      ),
+      0,
+    );
     expectCode(await run("bucket", "set", "latest", "--conflicts", "last-write-wins"), 0);
   });
   after(async () => {
@@ -30,25 +72,27 @@ describe("cluster: documents on four nodes", () => {
   });
 
   it("responds to an update as to a get, and with 204 if nothing is left", async () => {
-    const updated = await post("carts/http?ttl_s=600", [{ op: "increment", path: ["milk"], by: 2 }]);
-    const read = await fetch(`http://${nodes[1]!.client}/v1/kv/carts/http`);
-    expect([await updated.text(), await read.text()]).to.deep.equal(['{"milk":2}', '{"milk":2}']);
+    const updated = await update("kv/carts/http?ttl_s=600", [{ op: "increment", path: ["milk"], by: 2 }]);
+    const read = await send("GET", "kv/carts/http", { node: 1 });
+    expect([updated.json, read.json]).to.deep.equal([{ milk: 2 }, { milk: 2 }]);
     expect(read.headers.get("Content-Type")).to.equal("application/vnd.dynamokv.document+json");
     for (const name of ["Content-Type", "ETag", "X-Dynamo-Context", "X-Dynamo-Expires"])
       expect(updated.headers.get(name), name).to.equal(read.headers.get(name)!);
-    expect((await post("carts/http", [{ op: "unset", path: ["milk"] }])).status).to.equal(204);
+    expect(
+      (await send("POST", "kv/carts/http", { body: { operations: [{ op: "unset", path: ["milk"] }] } }))
+        .status,
+    ).to.equal(204);
     expect((await client.get("carts", "http")).exists).to.equal(false);
   });
 
   it("applies a request once if it is sent to all nodes at the same time", async () => {
-    const send = (node: (typeof nodes)[number], i: number): Promise<Response> =>
-      post(
-        "carts/once?w=3",
-        [{ op: "increment", path: [] }],
-        { "X-Dynamo-Request-Id": "same", "X-Dynamo-Attempt": String(i + 1) },
+    const sent = nodes.map((_, node) =>
+      update("kv/carts/once?w=3", [{ op: "increment", path: [] }], {
+        headers: attempt("same", node + 1),
         node,
-      );
-    for (const response of await Promise.all(nodes.map(send))) expect(await response.text()).to.equal("1");
+      }),
+    );
+    for (const { json } of await Promise.all(sent)) expect(json).to.equal(1);
     expect(await client.document("carts", "once").increment([])).to.equal(2);
   });
 
@@ -87,6 +131,172 @@ describe("cluster: documents on four nodes", () => {
     await short.increment("old", 1, { ttlSeconds: 1 });
     while ((await short.get()) !== undefined) await sleep(100);
     expect(await short.increment("new")).to.deep.equal({ new: 1 });
+  });
+
+  const places = {
+    "a key": (name: string) => `kv/carts/${name}`,
+    "a key in a last-write-wins bucket": (name: string) => `kv/latest/${name}`,
+    "an item": (name: string) => `items/carts/ada/${name}`,
+    "an item in a last-write-wins bucket": (name: string) => `items/latest/ada/${name}`,
+  };
+  for (const [place, at] of Object.entries(places))
+    describe(`puts, retries and expiry of ${place}`, () => {
+      const RACES = 10;
+      const count = (name = "views", by = 1) => ({ op: "increment", path: [name], by });
+
+      it("keeps both a put and a concurrent update", async () => {
+        for (let i = 0; i < RACES; i++) {
+          const key = at(`race-${i}`);
+          await update(key, [{ op: "set", path: [], value: { user: 7, lang: "en" } }]);
+          const { context } = await send("GET", key);
+          await Promise.all([
+            send("PUT", key, { body: { user: 7, lang: "fr" }, headers: context, node: 1 }),
+            update(key, [count()], { node: 2 }),
+          ]);
+          expect((await send("GET", key)).json).to.deep.equal({ user: 7, lang: "fr", views: 1 });
+        }
+      });
+
+      it("does not undo an update with the retry of a put or a delete", async () => {
+        const key = at("order");
+        const paid = [{ op: "set", path: ["status"], value: "paid" }];
+        for (const method of ["PUT", "DELETE"]) {
+          const body = method === "PUT" ? { status: "open" } : undefined;
+          await send(method, key, { body, headers: attempt(method, 1) });
+          await update(key, paid);
+          for (const n of [2, 3])
+            expect((await send(method, key, { body, headers: attempt(method, n), node: n })).status).to.equal(
+              204,
+            );
+          expect((await send("GET", key)).json).to.deep.equal({ status: "paid" });
+        }
+      });
+
+      it("refuses the retry of a put that another put may have replaced", async () => {
+        const key = at("replaced");
+        const { context } = await send("PUT", key, { body: { status: "open" }, headers: attempt("a", 1) });
+        await send("PUT", key, { body: { status: "paid" }, headers: context });
+        await update(key, [count()]);
+        const retry = await send("PUT", key, { body: { status: "open" }, headers: attempt("a", 2) });
+        expect(retry.json).to.nested.include({ "error.code": "outcome_unknown" });
+        expect((await send("GET", key)).json).to.deep.equal({ status: "paid", views: 1 });
+      });
+
+      for (const [width, others] of [
+        [20, 30],
+        [1, 200],
+      ] as const)
+        it(`refuses a retry after ${others} other updates of ${width} counters, but not a later one`, async () => {
+          const key = at(`window-${width}`);
+          const operations = Array.from({ length: width }, (_, i) => count(`n${i}`));
+          const stamp = { "X-Dynamo-First-Sent-Ms": String(Date.now()) };
+          await update(key, operations, { headers: { ...attempt("a", 1), ...stamp } });
+          await Promise.all(Array.from({ length: others }, () => update(key, operations)));
+          for (const headers of [attempt("a", 2), { ...attempt("a", 2), ...stamp }]) {
+            const retry = await send("POST", key, { body: { operations }, headers });
+            expect(retry.status).to.equal(409);
+            expect(retry.json).to.nested.include({
+              "error.code": "outcome_unknown",
+              "error.maybeApplied": true,
+            });
+          }
+          const later = { ...attempt("b", 2), "X-Dynamo-First-Sent-Ms": String(Date.now() + 100) };
+          expect((await update(key, operations, { headers: later })).json).to.include({ n0: others + 2 });
+        });
+
+      it("keeps a renewal that races with an update, also with the one that converts the value", async () => {
+        for (let i = 0; i < 2 * RACES; i++) {
+          const key = at(`renewed-${i}`);
+          const created = `${key}?ttl_s=60&max_age_s=86400`;
+          await (i % 2 === 0 ? update(created, [count()]) : send("PUT", created, { body: { user: 7 } }));
+          const [renewal] = await Promise.all([
+            send("PATCH", `${key}?ttl_s=3600`, { node: 1 }),
+            update(key, [count()], { node: 2 }),
+          ]);
+          expect(renewal.status).to.equal(204);
+          expect((await send("GET", key)).limits[0]).to.be.at.least(renewal.limits[0]);
+        }
+      });
+
+      it("returns arrays and empty objects as they were written", async () => {
+        const address = { lines: ["Via Roma 1", "Apt 4", "00100 Rome"], notes: [] };
+        expect(
+          (await update(at("address"), [{ op: "set", path: ["address"], value: address }])).json,
+        ).to.deep.equal({ address });
+        const recipe = { steps: ["mix", "bake", "cool"], comments: [], options: {} };
+        await send("PUT", at("recipe"), { body: recipe });
+        expect((await update(at("recipe"), [count()])).json).to.deep.equal({ ...recipe, views: 1 });
+      });
+
+      it("keeps the increments that follow the read of a delete, or refuses the delete", async () => {
+        const key = at("checkout");
+        for (let i = 0; i < 16; i++) await update(key, [count("milk", i < 9 ? 1 : -1)]);
+        const read = await send("GET", key);
+        expect(read.json).to.deep.equal({ milk: 2 });
+        await update(key, [count("milk", 5)]);
+        expect((await send("DELETE", key, { headers: read.context, node: 1 })).status).to.equal(204);
+        expect((await send("GET", key)).json).to.deep.equal({ milk: 5 });
+        for (let i = 0; i < 20; i++) await update(key, [count("milk")]);
+        const { context } = await send("GET", key);
+        await Promise.all(Array.from({ length: 300 }, () => update(key, [count("milk")])));
+        expect((await send("DELETE", key, { headers: context })).json).to.nested.include({
+          "error.code": "context_outdated",
+        });
+        expect((await send("GET", key)).json).to.deep.equal({ milk: 325 });
+      });
+    });
+
+  describe("in a bucket of sessions", () => {
+    const views = [{ op: "increment", path: ["views"] }];
+
+    it("changes only the limits that an update names", async () => {
+      const key = "kv/logins/limited";
+      await send("PUT", `${key}?ttl_s=60&max_age_s=120`, { body: { user: 7 } });
+      const { limits } = await send("GET", key);
+      for (const query of ["", "?ttl_s=600&keep_ttl=true"])
+        expect((await update(key + query, views)).limits).to.deep.equal(limits);
+      const restarted = (await update(`${key}?ttl_s=90`, views)).limits;
+      expect(restarted[0]).to.be.above(limits[0]);
+      expect(restarted[1]).to.equal(Math.max(limits[1], restarted[0]));
+      const extended = (await update(`${key}?max_age_s=3600`, views)).limits;
+      expect(extended[0]).to.equal(restarted[0]);
+      expect(extended[1]).to.be.above(restarted[1]);
+    });
+
+    it("gives a new document the request's TTL and the bucket's maximum age", async () => {
+      const [expiresMs, renewableUntilMs] = (await update("kv/logins/new?ttl_s=60&keep_ttl=true", views))
+        .limits;
+      expect(renewableUntilMs - expiresMs).to.equal((12 * 3_600 - 60) * 1_000);
+    });
+
+    it("does not revive a session after a logout", async () => {
+      const key = "kv/logins/ended";
+      const { context } = await send("PUT", key, { body: { user: 7 } });
+      await update(`${key}?if_exists=true`, views, { headers: context });
+      await send("DELETE", key);
+      for (const [query, headers] of [
+        ["", context],
+        ["?if_exists=true", {}],
+      ] as const)
+        expect((await send("POST", key + query, { body: { operations: views }, headers })).status).to.equal(
+          404,
+        );
+      const miss = await send("GET", key);
+      expect(miss.status).to.equal(404);
+      expect((await update(key, views, { headers: miss.context })).json).to.deep.equal({ views: 1 });
+    });
+  });
+
+  it("refuses a stamp that is far from cluster time, and tells the time", async () => {
+    const body = { operations: [{ op: "increment", path: [] }] };
+    for (const offsetMs of [-3_600_000, 3_600_000]) {
+      const headers = { "X-Dynamo-First-Sent-Ms": String(Date.now() + offsetMs) };
+      const refused = await send("POST", "kv/carts/stamped", { body, headers });
+      expect(refused.json).to.nested.include({ "error.code": "stamp_refused", "error.maybeApplied": false });
+      const corrected = { "X-Dynamo-First-Sent-Ms": refused.headers.get("X-Dynamo-Time-Ms")! };
+      await update("kv/carts/stamped", body.operations, { headers: corrected });
+    }
+    expect((await send("GET", "kv/carts/stamped")).json).to.equal(2);
   });
 
   it("lists, reads and deletes items that are documents, but not emptied ones", async () => {
@@ -142,6 +352,7 @@ describe("cluster: documents on four nodes", () => {
   it("survives a backup and a restore, also over its later self", async () => {
     const cart = client.document("saved", "cart", { ttlSeconds: 3_600 });
     await cart.add("tags", ["a", "b"]);
+    await cart.set("steps", ["mix", "bake"]);
     for (let i = 0; i < 20; i++) await cart.increment(["items", "milk"]);
     await client.document("saved", "emptied").set("a", 1);
     await client.document("saved", "emptied").unset("a");
@@ -164,6 +375,7 @@ describe("cluster: documents on four nodes", () => {
         ] as const;
         expect(await each.document("saved", "cart").apply(operations)).to.deep.equal({
           items: { milk: 21 },
+          steps: ["mix", "bake"],
           tags: ["b"],
         });
         expect((await each.get("saved", "cart")).current!.expires).to.deep.equal(expires);
