@@ -8,18 +8,10 @@ export interface Violation {
 
 /**
  * What the product is known to violate. A run counts these instead of failing, and each has a schedule in
- * regressions/ that a test expects to show it. The first two are the limits of conditional writes in
- * docs/reference/redis.md, and the others occur where documents meet puts, retries and expiry.
+ * regressions/ that a test expects to show it. They are the limits of conditional writes in
+ * docs/reference/redis.md.
  */
-export const KNOWN_VIOLATIONS: readonly ViolationKind[] = [
-  "lock_held_twice",
-  "count_returned_twice",
-  "kept_content_lost",
-  "retry_applied_again",
-  "lifetime_altered",
-  "json_altered",
-  "unseen_write_replaced",
-];
+export const KNOWN_VIOLATIONS: readonly ViolationKind[] = ["lock_held_twice", "count_returned_twice"];
 
 export type ViolationKind =
   /**

@@ -31,12 +31,18 @@ export interface Write {
   readonly removes?: Element | undefined;
   readonly ttlMs?: number | undefined;
   readonly maxAgeMs?: number | undefined;
+  /** Whether an update may not create the document. */
+  readonly ifExists?: boolean | undefined;
+  /** Whether its attempts carry the time of the first. */
+  readonly isStamped: boolean;
   readonly startMs: number;
   /** In the order in which they were sent. */
   readonly attempts: Attempt[];
 }
 
 export interface Attempt {
+  /** Starts at 1. */
+  readonly number: number;
   readonly startMs: number;
   /** Infinity without a response. A response counts even if the client had given up and retried. */
   endMs: number;
@@ -79,6 +85,8 @@ export function checkMixedWrites(history: KeyHistory): Finding[] {
   return findings.filter(({ kind }, i) => findings.findIndex((each) => each.kind === kind) === i);
 }
 
+/** How long after its first attempt a retry needs no stamp, less the time for delivering it. */
+const MAX_RETRY_DELAY_MS = 50_000;
 /** A renewal may add this share of its TTL. */
 const RENEWAL_SLACK = 1 / 16;
 
@@ -112,6 +120,7 @@ class ReadChecker {
       ...this.#checkMissingElements(),
       ...this.#checkRenewals(),
       ...this.#checkLifetime(),
+      ...this.#checkCreation(),
       ...(alteredJson === undefined ? [] : [{ kind: "json_altered", detail: alteredJson } as const]),
     ];
   }
@@ -219,8 +228,18 @@ class ReadChecker {
       yield { kind: "lifetime_altered", detail: `its maximum age was shortened to ${renewableUntilMs}` };
   }
 
+  /** An update that requires a value does not create one. Every other value has the field of another write. */
+  *#checkCreation(): Iterable<Finding> {
+    const { update, elements } = this.#read;
+    if (update?.ifExists !== true || update.attempts.length > 1 || this.#mayHaveExpired) return;
+    const isSettled = (each: Write): boolean =>
+      each.kind !== "delete" || (each.attempts.length === 1 && this.#precedes(each, update));
+    if (this.#writes.every(isSettled) && elements.every((each) => update.adds.includes(each)))
+      yield { kind: "lifetime_altered", detail: `${nameOf(update)} created the document` };
+  }
+
   #mayCreate(update: Write): boolean {
-    if (update.kind !== "update") return false;
+    if (update.kind !== "update" || update.ifExists === true) return false;
     const existed = this.#writes.some((each) => each.kind === "put" && this.#precedes(each, update));
     return !existed || this.#mayBeDeleted || this.#mayHaveExpired;
   }
@@ -252,12 +271,9 @@ class ReadChecker {
 
   #mayRemove(remover: Write, write: Write, element: Element): boolean {
     if (remover.kind === "renew") return false;
-    if (remover.kind === "update") {
-      const mayHide = this.#history.isLww && write.kind === "put" && !this.#precedes(write, remover);
-      return (remover.removes === element || mayHide) && !this.#hasEnded(remover, write);
-    }
-    // Of concurrent writes the latest wins, and a delete also defeats a put whose context predates it.
-    if (this.#history.isLww)
+    if (remover.kind === "update") return remover.removes === element && !this.#hasEnded(remover, write);
+    // Of concurrent puts the latest wins, and a delete also defeats a put whose context predates it.
+    if (this.#history.isLww && (write.kind === "put" || remover.context === undefined))
       return write.context === undefined
         ? !this.#hasEnded(remover, write)
         : remover.kind === "delete" || !this.#hasEnded(remover, write.context);
@@ -278,7 +294,12 @@ class ReadChecker {
    * Two nodes can execute a request without knowing of each other, and the document remembers only so many
    * requests until they meet. That is no excuse if the attempts reached overlapping quorums one after another.
    */
-  #mayBeForgotten({ attempts }: Write): boolean {
+  #mayBeForgotten({ attempts, isStamped, startMs }: Write): boolean {
+    // Without a stamp, only the nodes' clocks and the attempt's number say how old a request is.
+    const isAgeUnknown = (each: Attempt, i: number): boolean =>
+      i > 0 &&
+      (each.number === 1 || each.startMs + 2 * this.#history.clockErrorMs > startMs + MAX_RETRY_DELAY_MS);
+    if (!isStamped && attempts.some(isAgeUnknown)) return true;
     const isSequential =
       this.#history.quorumsOverlap &&
       attempts.every(

@@ -159,6 +159,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "newer_update_hides_put",
     breaks: "in a last-write-wins bucket, an update hides the concurrent put that removed its cells",
+    needs: ["mixed_writes"],
     edits: [
       {
         file: LWW,
@@ -170,6 +171,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "forgotten_retry_applied_again",
     breaks: "a retry is executed although the log may have dropped its first attempt",
+    needs: ["mixed_writes"],
     edits: [
       {
         file: LOG,
@@ -181,16 +183,19 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "converted_put_forgotten",
     breaks: "the retry of a put merges into the document that its first attempt became",
+    needs: ["mixed_writes"],
     edits: [{ file: OPERATIONS, search: "absorbed: toAbsorbed(superseded)", replace: "absorbed: []" }],
   },
   {
     name: "update_cancels_renewal",
     breaks: "an update supersedes a renewal that it has not read",
+    needs: ["mixed_writes"],
     edits: [{ file: OPERATIONS, search: "life: continuedLife(version)", replace: "life: undefined" }],
   },
   {
     name: "update_restarts_lifetime",
-    breaks: "an update gives a document the bucket's TTL and maximum age anew",
+    breaks: "an update gives a document its TTL and maximum age anew, as a put would",
+    needs: ["mixed_writes"],
     edits: [
       { file: UPDATE, search: "if (sources.length === 0) return requested;", replace: "return requested;" },
     ],
@@ -198,6 +203,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "update_revives_document",
     breaks: "an update that requires a value creates the document",
+    needs: ["mixed_writes"],
     edits: [
       {
         file: UPDATE,
@@ -209,6 +215,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "array_read_as_set",
     breaks: "an array of strings is sorted although no operation has addressed it",
+    needs: ["mixed_writes"],
     edits: [
       {
         file: CELLS,
@@ -220,6 +227,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "context_removes_later_increments",
     breaks: "a put or delete removes a counter cell that has grown since its read",
+    needs: ["mixed_writes"],
     edits: [
       {
         file: CELLS,
@@ -231,6 +239,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "delete_hides_unseen_updates",
     breaks: "in a last-write-wins bucket, a delete with a context hides the updates after its read",
+    needs: ["mixed_writes"],
     edits: [{ file: LWW, search: "version.tombstone && !sparesUpdates", replace: "version.tombstone" }],
   },
 ];

@@ -106,7 +106,7 @@ export class MixedWrites implements Workload {
 type Result = ReadResult | WriteResult | RenewResult;
 type Send = (
   node: DynamoNode,
-  retry: { attempt: number; previousAttemptContext?: Uint8Array },
+  retry: { attempt: number; firstSentMs: number | undefined; previousAttemptContext?: Uint8Array },
 ) => Promise<Result>;
 
 /** The clients of one key. They record what they observe for checkers/mixed-writes.ts. */
@@ -263,24 +263,41 @@ class KeyClients {
       operations.push({ op: "add", path: ["tags"], members: [id] });
     }
     const ttlMs = hasTtl ? this.#lifetime.ttlMs : undefined;
-    const update = { ...this.#request(id), operations, timeToLive: { ttlMs } };
-    return this.#write({ id, kind: "update", adds, removes, ttlMs }, random, (node, { attempt }) =>
-      node.update({ ...update, attempt }),
+    const ifExists = random.fork("if exists").chance(0.2);
+    const update = { ...this.#request(id), operations, timeToLive: { ttlMs }, ifExists };
+    return this.#write(
+      { id, kind: "update", adds, removes, ttlMs, ifExists },
+      random,
+      (node, { attempt, firstSentMs }) => node.update({ ...update, attempt, firstSentMs }),
     );
   }
 
   /** Retries until an attempt succeeds. Some responses are lost, and some first attempts arrive after a retry. */
-  async #write(fields: Omit<Write, "startMs" | "attempts">, random: SeededRandom, send: Send): Promise<void> {
-    const write: Write = { ...fields, startMs: this.#cluster.loop.nowMs, attempts: [] };
+  async #write(
+    fields: Omit<Write, "isStamped" | "startMs" | "attempts">,
+    random: SeededRandom,
+    send: Send,
+  ): Promise<void> {
+    const isStamped = random.fork("stamp").chance(0.75);
+    const write: Write = { ...fields, isStamped, startMs: this.#cluster.loop.nowMs, attempts: [] };
+    const firstSentMs = isStamped ? WALL_ORIGIN_MS + Math.floor(write.startMs) : undefined;
     this.#writes.push(write);
     let previousAttemptContext: Uint8Array | undefined;
     const sendAttempt = async (attempt: number): Promise<boolean> => {
       if (attempt > 1) this.#cluster.registry.onRetry(this.#request(write.id).requestId);
-      const retry = { attempt, ...(attempt > 1 && previousAttemptContext && { previousAttemptContext }) };
+      const retry = {
+        attempt,
+        firstSentMs,
+        ...(attempt > 1 && previousAttemptContext && { previousAttemptContext }),
+      };
       const context = write.context === undefined ? "" : ` after ${write.context.label}`;
       const label = `${write.kind} ${write.id}${context} (attempt ${attempt})`;
-      const result = await this.#call(label, write, random.fork("attempt", attempt), (node) =>
-        send(node, retry),
+      const result = await this.#call(
+        label,
+        write,
+        random.fork("attempt", attempt),
+        (node) => send(node, retry),
+        attempt,
       );
       if (result?.kind === "failed" && result.context.length > 0) previousAttemptContext = result.context;
       return result !== undefined && (result.kind !== "failed" || FINAL_ERRORS.has(result.code));
@@ -303,11 +320,12 @@ class KeyClients {
     write: Write | undefined,
     random: SeededRandom,
     send: (node: DynamoNode) => Promise<Result>,
+    number = 1,
   ): Promise<Result | undefined> {
     const { hosts, loop, scenario, trace } = this.#cluster;
     const host = random.chance(0.5) ? this.#usualHost : random.pick(hosts);
     const startMs = loop.nowMs;
-    const attempt: Attempt = { startMs, endMs: Infinity, outcome: "unknown" };
+    const attempt: Attempt = { number, startMs, endMs: Infinity, outcome: "unknown" };
     write?.attempts.push(attempt);
     const invoke = async (node: DynamoNode): Promise<Result> => {
       const result = await send(node);
@@ -345,7 +363,7 @@ class KeyClients {
   }
 }
 
-const FINAL_ERRORS: ReadonlySet<string> = new Set(["key_not_found", "not_renewable"]);
+const FINAL_ERRORS: ReadonlySet<string> = new Set(["key_not_found", "not_renewable", "outcome_unknown"]);
 const INVALID_REQUEST_ERRORS: ReadonlySet<string> = new Set([
   "wrong_type",
   "out_of_range",
