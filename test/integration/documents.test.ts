@@ -182,6 +182,14 @@ describe("cluster: documents on four nodes", () => {
         expect((await send("GET", key)).json).to.deep.equal({ status: "paid", views: 1 });
       });
 
+      it("executes the retry of a put whose first attempt cannot have arrived", async () => {
+        const key = at("lost");
+        const { context } = await update(key, [count()]);
+        await send("PUT", key, { body: { a: 1 }, headers: context });
+        const retry = await send("PUT", key, { body: { b: 1 }, headers: { ...context, ...attempt("b", 3) } });
+        expect(retry.status).to.equal(204);
+      });
+
       for (const [width, others] of [
         [20, 30],
         [1, 200],

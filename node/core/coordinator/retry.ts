@@ -137,7 +137,7 @@ async function settleOnDocument(
   plan: RequestPlan,
   deps: WriteDeps,
 ): Promise<WriteResult | undefined> {
-  const { document, siblings } = record;
+  const { document } = record;
   // A retry that supersedes its own first attempt would remove the cells that another node has made of it.
   if (document === undefined && !(seenFrom === "read" && mayConvert(write))) return undefined;
   const seen = seenFrom === "read" ? emptyVectorClock : write.seen;
@@ -152,7 +152,7 @@ async function settleOnDocument(
     const nowMs = deps.clusterTimeMs();
     const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
     const isTrusted = firstSentMs === undefined || isPlausibleStamp(firstSentMs, nowMs);
-    return isTrusted && !mayHaveForgottenWrite(document, siblings, { sinceMs, seen })
+    return isTrusted && !mayHaveForgottenWrite(record, document, { sinceMs, seen })
       ? undefined
       : outcomeUnknown;
   }

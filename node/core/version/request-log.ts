@@ -5,6 +5,7 @@ import {
   compareDots,
   covers,
   type Dot,
+  includes,
   isRetryDot,
   sameDot,
   type VectorClock,
@@ -112,21 +113,24 @@ export function withoutAbsorbedRetries({ siblings, document }: KeyRecord): reado
 
 /**
  * Whether a put or delete that was first sent at or after `sinceMs`, with the context `seen`, may have been applied
- * without leaving a trace: the log has dropped it, or another put or delete has superseded it.
+ * without leaving a trace. That takes a write which the record knows only by its dot, and a reason for that: since
+ * then, the log has dropped an entry, or another put or delete may have superseded it.
  */
 export function mayHaveForgottenWrite(
+  { vectorClock, siblings }: KeyRecord,
   log: RequestLog,
-  siblings: readonly Sibling[],
   { sinceMs, seen }: { readonly sinceMs: number; readonly seen: VectorClock },
 ): boolean {
-  // These are compared with the nodes' timestamps, not with other stamps.
-  const earliestMs = sinceMs - MAX_CLOCK_SKEW_MS;
   const writes = [
     ...siblings.filter(({ head }) => !head),
     ...log.requests.flatMap(({ absorbed }) => absorbed),
   ];
+  const known = [...writes, ...log.requests].reduce((clock, { dot }) => withDot(clock, dot), seen);
+  if (includes(known, vectorClock)) return false;
+  // These are compared with the nodes' timestamps, not with other stamps.
+  const earliestMs = sinceMs - MAX_CLOCK_SKEW_MS;
   return (
-    (log.trimmedMs >= earliestMs && hasDroppedUnseen(log, seen)) ||
+    log.trimmedMs >= earliestMs ||
     writes.some(({ dot, modifiedMs }) => modifiedMs >= earliestMs && !covers(seen, dot))
   );
 }

@@ -408,7 +408,7 @@ function parse(
 }
 
 function listElements({ fields = {}, status, total = 0, tags = [] }: Document): Element[] {
-  const digits = [...total.toString(4)].reverse();
+  const digits = total.toString(4).split("").reverse();
   return [
     ...Object.keys(fields).map((id): Element => `field ${id}`),
     ...(status === undefined ? [] : [`status ${status}` as const]),

@@ -16,10 +16,12 @@ import {
   type KeyRecord,
   merge,
   put,
+  retryDot,
   type SupersededAttempt,
   type Sibling,
   findAttempt,
 } from "../../version/record.ts";
+import { findAbsorbed } from "../../version/request-log.ts";
 import {
   attachSuperseded,
   hasDot,
@@ -156,7 +158,8 @@ export function applyCoordinated(
 function findExistingDot(record: KeyRecord, seen: VectorClock, write: CoordinatedWrite): Dot | undefined {
   if (write.dot !== undefined && covers(record.vectorClock, write.dot)) return write.dot;
   if (write.dot !== undefined && isRetryDot(write.dot)) return undefined;
-  const earlier = findAttempt(record, write)?.dot;
+  const absorbed = record.document && findAbsorbed(record.document, retryDot(write));
+  const earlier = (findAttempt(record, write) ?? absorbed?.find(({ dot }) => !covers(seen, dot)))?.dot;
   if (write.dot !== undefined && earlier !== undefined && covers(seen, earlier)) return undefined;
   return earlier !== undefined && supersedesNothingElse(record, seen, earlier) ? earlier : undefined;
 }
