@@ -182,6 +182,14 @@ describe("cluster: documents on four nodes", () => {
         expect((await send("GET", key)).json).to.deep.equal({ status: "paid", views: 1 });
       });
 
+      it("does not undo an update with the retry of a delete that found nothing", async () => {
+        const key = at("missed");
+        await send("DELETE", key, { headers: attempt("a", 1) });
+        await update(key, [count()]);
+        await send("DELETE", key, { headers: attempt("a", 2) });
+        expect((await send("GET", key)).json).to.deep.equal({ views: 1 });
+      });
+
       it("executes the retry of a put whose first attempt cannot have arrived", async () => {
         const key = at("lost");
         const { context } = await update(key, [count()]);

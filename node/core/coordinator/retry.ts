@@ -3,6 +3,7 @@ import { encodeRecord } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
 import { mayConvert } from "../version/document.ts";
 import {
+  keepSiblings,
   recordVisibleUntil,
   retryDot,
   type KeyRecord,
@@ -13,6 +14,7 @@ import {
 import {
   findAbsorbed,
   isPlausibleStamp,
+  mayBeCreatedSince,
   mayHaveForgottenWrite,
   UNSTAMPED_RETRY_MS,
 } from "../version/request-log.ts";
@@ -152,9 +154,11 @@ async function settleOnDocument(
     const nowMs = deps.clusterTimeMs();
     const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
     const isTrusted = firstSentMs === undefined || isPlausibleStamp(firstSentMs, nowMs);
-    return isTrusted && !mayHaveForgottenWrite(record, document, { sinceMs, seen })
-      ? undefined
-      : outcomeUnknown;
+    // With siblings, a delete that finds nothing writes nothing.
+    const mayHaveMissed =
+      write.tombstone && write.policy === keepSiblings && mayBeCreatedSince(document, sinceMs);
+    const isSafe = isTrusted && !mayHaveMissed && !mayHaveForgottenWrite(record, document, { sinceMs, seen });
+    return isSafe ? undefined : outcomeUnknown;
   }
   // The attempt may not have reached W replicas.
   const tracker = await storeAndReplicate(encodeRecord(stripSuperseded(record)), plan, deps);

@@ -134,3 +134,12 @@ export function mayHaveForgottenWrite(
     writes.some(({ dot, modifiedMs }) => modifiedMs >= earliestMs && !covers(seen, dot))
   );
 }
+
+/** Whether an update since `sinceMs` may have found the key without a record, or with only tombstones. */
+export function mayBeCreatedSince({ requests }: RequestLog, sinceMs: number): boolean {
+  const recent = requests.filter(({ executedMs }) => executedMs >= sinceMs - MAX_CLOCK_SKEW_MS);
+  return (
+    recent.length > 0 &&
+    (recent.length === requests.length || recent.some(({ absorbed }) => absorbed.length > 0))
+  );
+}
