@@ -111,7 +111,7 @@ export type ViolationKind =
   | "kept_content_lost"
   /** A second attempt of a write to a document counted again, or undid a later write. */
   | "retry_applied_again"
-  /** A renewal of a document did not hold, or its expiry or maximum age is one that no request asked for. */
+  /** A renewal of a document did not hold, or an update changed its life or created it against the request. */
   | "lifetime_altered"
   /** A list in a document does not read back as it was written. */
   | "json_altered"

@@ -33,6 +33,8 @@ export interface Write {
   readonly maxAgeMs?: number | undefined;
   /** Whether an update may not create the document. */
   readonly ifExists?: boolean | undefined;
+  /** Whether the TTL of an update applies only if it creates the document. */
+  readonly keepsTtl?: boolean | undefined;
   /** Whether its attempts carry the time of the first. */
   readonly isStamped: boolean;
   readonly startMs: number;
@@ -95,6 +97,7 @@ class ReadChecker {
   readonly #read: Read;
   /** The writes that can have affected the read. */
   readonly #writes: readonly Write[];
+  readonly #isRenewed: boolean;
   readonly #mayHaveExpired: boolean;
   readonly #mayBeDeleted: boolean;
 
@@ -105,10 +108,13 @@ class ReadChecker {
       ({ startMs, attempts }) =>
         startMs <= read.endMs && attempts.some(({ outcome }) => outcome !== "refused"),
     );
-    this.#mayHaveExpired = this.#writes.some(
-      ({ kind, startMs, ttlMs }) =>
-        kind !== "renew" && ttlMs !== undefined && startMs + ttlMs <= read.endMs + 2 * history.clockErrorMs,
-    );
+    this.#isRenewed = this.#wasRenewedInTime();
+    this.#mayHaveExpired =
+      !this.#isRenewed &&
+      this.#writes.some(
+        ({ kind, startMs, ttlMs }) =>
+          kind !== "renew" && ttlMs !== undefined && startMs + ttlMs <= read.endMs + 2 * history.clockErrorMs,
+      );
     this.#mayBeDeleted = this.#writes.some(({ kind }) => kind === "delete");
   }
 
@@ -171,7 +177,8 @@ class ReadChecker {
         const retried = others.find((each) => each.attempts.length > 1 && this.#replacesAll(each));
         const stale = others.find(({ context }) => context !== undefined);
         const missing = `${element} of ${nameOf(write)} is missing`;
-        if (retried !== undefined)
+        if (this.#isRenewed) yield { kind: "lifetime_altered", detail: `${missing} after a renewal` };
+        else if (retried !== undefined)
           yield { kind: "retry_applied_again", detail: `${missing} after the earlier ${nameOf(retried)}` };
         else if (this.#history.isLww && write.kind === "put" && this.#count("update") > 0)
           yield { kind: "kept_content_lost", detail: `${missing} beside an update` };
@@ -190,8 +197,7 @@ class ReadChecker {
         const promisedMs = attempt.expiresAtMs;
         if (promisedMs === undefined || promisedMs <= expiresAtMs || !this.#seesAll(attempt.endMs)) continue;
         const mayOverride = (write: Write): boolean =>
-          write.kind !== "renew" &&
-          (write.kind !== "update" || write.ttlMs !== undefined) &&
+          setsLifetime(write) &&
           !this.#precedes(write, renewal) &&
           // Whatever the renewal found, the key's first write did not replace it.
           !(write === writes[0] && appliedMs(write) <= writes[1]!.startMs);
@@ -213,7 +219,9 @@ class ReadChecker {
         durationMs + (exactMs === undefined || ttlMs === undefined ? endMs + clockErrorMs : exactMs - ttlMs)
       );
     };
-    const setters = this.#writes.filter((each) => creators.includes(each) || each.ttlMs !== undefined);
+    const setters = this.#writes.filter(
+      (each) => creators.includes(each) || (each.ttlMs !== undefined && !each.keepsTtl),
+    );
     const expiries = setters.map((each) =>
       latestMs(each, each.kind === "renew" ? each.ttlMs! * (1 + RENEWAL_SLACK) : each.ttlMs),
     );
@@ -236,6 +244,21 @@ class ReadChecker {
       each.kind !== "delete" || (each.attempts.length === 1 && this.#precedes(each, update));
     if (this.#writes.every(isSettled) && elements.every((each) => update.adds.includes(each)))
       yield { kind: "lifetime_altered", detail: `${nameOf(update)} created the document` };
+  }
+
+  /** Whether all writes continue the value of the first put, and a renewal has extended it beyond the read. */
+  #wasRenewedInTime(): boolean {
+    const [put, ...others] = this.#writes;
+    if (put?.kind !== "put" || others.some((each) => setsLifetime(each) || !this.#precedes(put, each)))
+      return false;
+    const { clockErrorMs } = this.#history;
+    const attempts = others.flatMap((each) => each.attempts);
+    return attempts.some(
+      ({ endMs, expiresAtMs = 0 }) =>
+        this.#seesAll(endMs) &&
+        endMs + 2 * clockErrorMs < put.startMs + (put.ttlMs ?? Infinity) &&
+        this.#read.endMs + clockErrorMs < expiresAtMs,
+    );
   }
 
   #mayCreate(update: Write): boolean {
@@ -334,6 +357,11 @@ class ReadChecker {
 /** When the first attempt was acknowledged, or Infinity. */
 function appliedMs({ attempts }: Write): number {
   return Math.min(...attempts.map(({ outcome, endMs }) => (outcome === "applied" ? endMs : Infinity)));
+}
+
+/** Whether the write ends the life of an existing value, or gives it another TTL. */
+function setsLifetime({ kind, ttlMs, keepsTtl }: Write): boolean {
+  return kind === "update" ? ttlMs !== undefined && keepsTtl !== true : kind !== "renew";
 }
 
 function maxAgeOf({ maxAgeMs, ttlMs }: Write): number {

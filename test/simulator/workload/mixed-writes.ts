@@ -117,6 +117,8 @@ class KeyClients {
   readonly #mix: Mix;
   readonly #lifetime: Partial<(typeof LIFETIMES)[number]>;
   readonly #options: RequestOptions;
+  /** Whether updates apply only to an existing document, as for a session, or create one with the key's lifetime. */
+  readonly #creation: "never" | "with lifetime" | "without lifetime";
   /** Receives half of the requests, because a counter gets busy through one coordinator. */
   readonly #usualHost: SimulatedHost;
   readonly #writes: Write[] = [];
@@ -138,6 +140,7 @@ class KeyClients {
     const majority = Math.floor(Math.min(replicas, nodes.length) / 2) + 1;
     const isStrict = !cluster.changesRing && random.chance(0.6);
     this.#options = isStrict ? { ...DEFAULTS, pr: majority, pw: majority } : DEFAULTS;
+    this.#creation = random.pick(["never", "with lifetime", "without lifetime"] as const);
     this.#usualHost = random.pick(cluster.hosts);
   }
 
@@ -147,7 +150,7 @@ class KeyClients {
     await this.#cluster.sleep(random.between(0, burstMs));
     const { count, operations, last } = this.#mix;
     // The first put's retries, if it has any, race with the others.
-    const first = random.chance(0.85) && this.#operate("put", 0);
+    const first = (this.#creation === "never" || random.chance(0.75)) && this.#operate("put", 0);
     await Promise.race([first, this.#cluster.sleep(random.between(0, 1_000))]);
     const spanMs = random.pick([2, 100, 2_000]);
     const others = Array.from({ length: count + random.below(2) }, () =>
@@ -262,13 +265,23 @@ class KeyClients {
       adds.push(`member ${id}`);
       operations.push({ op: "add", path: ["tags"], members: [id] });
     }
-    const ttlMs = hasTtl ? this.#lifetime.ttlMs : undefined;
-    const ifExists = random.fork("if exists").chance(0.2);
-    const update = { ...this.#request(id), operations, timeToLive: { ttlMs }, ifExists };
-    return this.#write(
-      { id, kind: "update", adds, removes, ttlMs, ifExists },
-      random,
-      (node, { attempt, firstSentMs }) => node.update({ ...update, attempt, firstSentMs }),
+    const keepsTtl = !hasTtl && this.#creation === "with lifetime";
+    const timeToLive = keepsTtl ? this.#lifetime : { ttlMs: hasTtl ? this.#lifetime.ttlMs : undefined };
+    // The context of a read that found the value means the same as `ifExists`.
+    const ifExists = this.#creation === "never";
+    const found = this.#reads.find(({ elements }) => elements.length > 0);
+    const context = ifExists && found && random.chance(0.5) ? this.#contexts.get(found) : undefined;
+    const update = {
+      ...this.#request(id),
+      operations,
+      timeToLive,
+      keepsTtl,
+      context,
+      ifExists: ifExists && !context,
+    };
+    const fields = { id, kind: "update", adds, removes, ifExists, keepsTtl, ...timeToLive } as const;
+    return this.#write(fields, random, (node, { attempt, firstSentMs }) =>
+      node.update({ ...update, attempt, firstSentMs }),
     );
   }
 
@@ -280,7 +293,9 @@ class KeyClients {
   ): Promise<void> {
     const isStamped = random.fork("stamp").chance(0.75);
     const write: Write = { ...fields, isStamped, startMs: this.#cluster.loop.nowMs, attempts: [] };
-    const firstSentMs = isStamped ? WALL_ORIGIN_MS + Math.floor(write.startMs) : undefined;
+    const firstSentMs = isStamped
+      ? Math.floor(this.#cluster.expiry.timeMs - random.skewed(1, 2_000))
+      : undefined;
     this.#writes.push(write);
     let previousAttemptContext: Uint8Array | undefined;
     const sendAttempt = async (attempt: number): Promise<boolean> => {
