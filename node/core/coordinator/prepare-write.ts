@@ -1,6 +1,7 @@
 import { isError } from "../errors.ts";
 import { type BucketSettings, isRedisBucket } from "../ring/ring.ts";
 import { type CausalContext, contextForRecord, emptyContext, signContext } from "../version/context.ts";
+import { mayConvert } from "../version/document.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   type ConflictPolicy,
@@ -208,8 +209,12 @@ async function readBeforeWrite(
     retry !== undefined &&
     previousAttemptContext.failedDot !== undefined &&
     sameDot(previousAttemptContext.failedDot, retry);
-  if (read.kind === "failed" || read.found === undefined)
-    return { context: isFailedAttempt ? previousAttemptContext : emptyContext, seenFrom: "read" };
+  if (read.kind === "failed" || read.found === undefined) {
+    if (!isFailedAttempt) return { context: emptyContext, seenFrom: "read" };
+    // A retry that superseded its first attempt would remove the cells that an update has made of it.
+    const vectorClock = mayConvert(write) ? emptyVectorClock : previousAttemptContext.vectorClock;
+    return { context: { ...previousAttemptContext, vectorClock }, seenFrom: "read" };
+  }
   const record = read.found.decode();
   const causalContext = contextForRecord(record, lastWriteWins);
   const coversRetry = retry !== undefined && covers(record.vectorClock, retry);
