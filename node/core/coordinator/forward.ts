@@ -130,7 +130,7 @@ export function canFailOver(result: OperationResult): result is RequestError {
   return NODE_LOCAL_ERRORS.includes(result.code);
 }
 
-/** Whether the request must not run after its client has moved on, and may have been applied if it fails. */
+/** Whether the request must not run after its client has moved on. */
 function isWrite({ operation }: ForwardedRequest): boolean {
   return operation === "write" || operation === "update";
 }
@@ -302,7 +302,7 @@ class FailoverRequest {
     this.#scheduleFailover(node, attempt, { delayMs, sentAtMs });
     const result = await call;
     if (result.status !== "ok")
-      return result.status !== "not_sent" && isWrite(this.#forwarded) ? "lost" : "not_started";
+      return result.status !== "not_sent" && operation !== "get" ? "lost" : "not_started";
     const { reservation } = this.#plan;
     reservation?.grow(result.responseBytes);
     return reservation?.isExceeded === true && !isWrite(this.#forwarded)
@@ -350,7 +350,7 @@ class FailoverRequest {
    * stored.
    */
   #markIfMaybeApplied(error: RequestError): RequestError {
-    if (!isWrite(this.#forwarded)) return error;
+    if (this.#forwarded.operation === "get") return error;
     if (!error.maybeApplied && !this.#mayBeOnOtherNode()) return error;
     // The client would take a new stamp, which is safe only if nothing was executed.
     if (error.code === "stamp_refused") return outcomeUnknown;
