@@ -270,9 +270,9 @@ class ReadChecker {
   /** Whether `remover` was acknowledged, and is known to have seen and removed what `write` added. */
   #mustRemove(remover: Write, write: Write, element: Element): boolean {
     if (remover === write || appliedMs(remover) === Infinity) return false;
-    // A retried put of a plain value is a new write if its first attempt has been replaced (guarantees.md).
-    if (write.kind === "put" && write.attempts.length > 1 && !this.#wasConverted(write, remover))
-      return false;
+    // A retried put is a new write if it cannot read its first attempt, or if that was replaced as a plain value.
+    const isRetriedPut = write.kind === "put" && write.attempts.length > 1;
+    if (isRetriedPut && !(this.#history.quorumsOverlap && this.#wasConverted(write, remover))) return false;
     if (remover.context !== undefined) return remover.context.elements.includes(element);
     const setsStatus = remover.kind === "update" && remover.adds.includes(`status ${remover.id}`);
     const addresses =
@@ -282,8 +282,8 @@ class ReadChecker {
     return addresses && this.#precedes(write, remover);
   }
 
-  /** Whether the value of `put` was a part of a document when `remover` removed it. */
-  #wasConverted(put: Write, remover: Write): boolean {
+  /** Whether the value of `put` was a part of a document when `remover`, a write or an attempt, saw it. */
+  #wasConverted(put: Write, remover: Pick<Write, "startMs" | "context">): boolean {
     return (remover.context === undefined ? this.#history.reads : [remover.context]).some(
       ({ isDocument, elements, endMs, update }) =>
         isDocument &&
@@ -295,6 +295,10 @@ class ReadChecker {
   #mayRemove(remover: Write, write: Write, element: Element): boolean {
     if (remover.kind === "renew") return false;
     if (remover.kind === "update") return remover.removes === element && !this.#hasEnded(remover, write);
+    // Until an update converts it, a value has only the guarantees of a plain one against retries.
+    const retry = remover.attempts[1];
+    if (retry && write.kind === "put" && this.#replacesAll(remover) && !this.#wasConverted(write, retry))
+      return true;
     // Of concurrent puts the latest wins, and a delete also defeats a put whose context predates it.
     if (this.#history.isLww && (write.kind === "put" || remover.context === undefined))
       return write.context === undefined
