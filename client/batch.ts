@@ -12,7 +12,7 @@ import { encodeValue, type Value } from "./value.ts";
 /** Builds the call. All attempts share one request ID, so each write in the batch is applied at most once. */
 export function buildBatchCall(
   operations: readonly BatchOperation[],
-  { r, w, pr, pw, signal, attempt = 1, requestId = randomUUID() }: BatchOptions,
+  { r, w, pr, pw, signal, attempt = 1, firstSentMs, requestId = randomUUID() }: BatchOptions,
   timeoutMs: number,
 ): Call {
   const quorum = Object.entries({ r, w, pr, pw }).filter(([, count]) => count !== undefined);
@@ -27,6 +27,7 @@ export function buildBatchCall(
     signal,
     writes: true,
     firstAttempt: attempt,
+    firstSentMs,
     expected: [200],
     preferred: [],
   };

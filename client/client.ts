@@ -327,8 +327,8 @@ export class DynamoClient {
    * type, unless `options` has new ones.
    *
    * A concurrent write does not cause a failure; it becomes a sibling for the next read. If the key has too
-   * many siblings, the client reads, merges and writes again, so `merge` may run more than once and must have
-   * no side effects.
+   * many siblings or the context is outdated, the client reads, merges and writes again, so `merge` may run more
+   * than once and must have no side effects.
    */
   async update(bucket: Name, key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     assertOptions("update", options);
@@ -346,7 +346,7 @@ export class DynamoClient {
       try {
         return await this.put(entry, value, putOptions);
       } catch (error) {
-        if (merges === MAX_MERGES || !isSiblingLimitError(error)) throw error;
+        if (merges === MAX_MERGES || !needsNewRead(error)) throw error;
         await pause(backoffMs(merges, defaultRetryLimits, Math.random), options.signal);
       }
     }
@@ -361,7 +361,13 @@ export class DynamoClient {
     const name = toBucketKey(bucket, key);
     const post = async (operations: Value, callOptions: ApplyOptions) => {
       const { bytes: body, contentType } = encodeValue(operations, undefined);
-      const write = { method: "POST", ...name, context: undefined, contentType, body } as const;
+      const write = {
+        method: "POST",
+        ...name,
+        context: callOptions.context || undefined,
+        contentType,
+        body,
+      } as const;
       const call = { ...this.#write(write, callOptions), expected: [200, 204, 300] };
       const { requestId } = call;
       const result = await this.#send(call);
@@ -550,7 +556,7 @@ export class DynamoClient {
 
   #write(
     { method, bucket, key, sort, context, contentType, body }: Write,
-    options: PutOptions & ReadOptions,
+    options: PutOptions & ApplyOptions,
   ): Call {
     const query = buildQuery({
       r: options.r,
@@ -562,14 +568,23 @@ export class DynamoClient {
       expires_ms: options.expires?.getTime(),
       renewable_until_ms: options.renewableUntil?.getTime(),
       modified_ms: options.modified?.getTime(),
+      if_exists: options.ifExists?.toString(),
+      keep_ttl: options.keepTtl?.toString(),
     });
     const headers = {
       ...(context === undefined ? {} : { [CONTEXT_HEADER]: context }),
       ...(contentType === undefined ? {} : { "Content-Type": contentType }),
     };
     const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options);
-    const { attempt: firstAttempt = 1 } = options;
-    return { ...call, body, writes: true, firstAttempt, headers: { ...call.headers, ...headers } };
+    const { attempt: firstAttempt = 1, firstSentMs } = options;
+    return {
+      ...call,
+      body,
+      writes: true,
+      firstAttempt,
+      firstSentMs,
+      headers: { ...call.headers, ...headers },
+    };
   }
 
   #keyCall({ bucket, key, sort, ...fields }: KeyCall, options: CallOptions): Call {
@@ -808,12 +823,12 @@ const DEFAULT_MAX_CONCURRENCY = 64;
 const MAX_MERGES = 10;
 
 /**
- * Whether the key has no capacity for another sibling, so that merging again will help. If the write may have
- * been applied, the application must decide instead, because a second merge could apply the change twice.
+ * Whether the key has no capacity for another sibling or has changed too much, so that merging again will help. If
+ * the write may have been applied, the application must decide, because a second merge could apply the change twice.
  */
-function isSiblingLimitError(error: unknown): boolean {
+function needsNewRead(error: unknown): boolean {
   if (!(error instanceof DynamoError) || error.maybeApplied) return false;
-  return error.code === "too_many_siblings" || error.code === "record_too_large";
+  return ["too_many_siblings", "record_too_large", "context_outdated"].includes(error.code);
 }
 
 function resolveSiblings(resolve: Resolve, siblings: readonly Sibling[]): Sibling {

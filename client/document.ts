@@ -44,7 +44,8 @@ interface DocumentRequests {
 
 /**
  * A handle to a document: a JSON value whose counters, sets and maps merge automatically
- * (docs/concepts/documents.md). `T` is its shape, which the client does not check. A retried update is applied once.
+ * (docs/concepts/documents.md). `T` is its shape, which the client does not check.
+ * A retried update is applied once, or rejects with DynamoError outcome_unknown.
  *
  * An update resolves with the entire document, or with undefined if nothing is left. It rejects with
  * DynamoError wrong_type if the path holds another type, and with siblings_unresolved if the key also has a

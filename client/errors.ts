@@ -15,6 +15,8 @@ export class DynamoError extends Error {
   readonly maybeApplied: boolean;
   /** The ID to search for in the nodes' logs. All attempts of a call share it. */
   readonly requestId: string;
+  /** When a write was first sent, in Unix milliseconds. Pass it with `requestId` to retry the write yourself. */
+  readonly firstSentMs: number | undefined;
   /** Whether the same call may succeed later. */
   readonly retriable: boolean;
   /** Set if a write may have been applied. A put with this context replaces that write. */
@@ -30,6 +32,7 @@ export class DynamoError extends Error {
     this.status = fields.status;
     this.maybeApplied = fields.maybeApplied ?? false;
     this.requestId = fields.requestId ?? "";
+    this.firstSentMs = fields.firstSentMs;
     this.retriable = fields.retriable ?? false;
     this.context = fields.context;
     this.endpoint = fields.endpoint;
@@ -66,6 +69,7 @@ export interface DynamoErrorFields {
   readonly status?: number | undefined;
   readonly maybeApplied?: boolean;
   readonly requestId?: string;
+  readonly firstSentMs?: number | undefined;
   readonly retriable?: boolean;
   readonly context?: string | undefined;
   readonly endpoint?: string | undefined;

@@ -321,7 +321,7 @@ export interface RequestMeta {
 }
 
 /**
- * Converts an error response. 429 and 5xx are retriable. A 5xx without a DynamoKV error body may have come
+ * Converts an error response. 429, 5xx and a refused stamp are retriable. A 5xx without a DynamoKV error body may have come
  * from a proxy after the node accepted the write.
  */
 export function errorFromResponse(response: HttpResponse, meta: RequestMeta): DynamoError {
@@ -335,9 +335,9 @@ export function errorFromResponse(response: HttpResponse, meta: RequestMeta): Dy
   return new DynamoError(message, {
     code,
     status,
-    maybeApplied: meta.writes && status >= 500 && (body?.maybeApplied ?? !(hasErrorBody && status === 503)),
+    maybeApplied: meta.writes && (body?.maybeApplied ?? (status >= 500 && !(hasErrorBody && status === 503))),
     requestId: body?.requestId || getHeader(response, REQUEST_ID_HEADER) || meta.requestId,
-    retriable: status === 429 || status >= 500,
+    retriable: status === 429 || status >= 500 || code === "stamp_refused",
     context: getHeader(response, CONTEXT_HEADER) || undefined,
     endpoint: meta.endpoint,
     retryAfterMs: retryAfterMs(getHeader(response, "retry-after")),

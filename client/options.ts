@@ -42,6 +42,11 @@ export interface WriteOptions extends CallOptions {
    * `requestId`. It lets the store treat all attempts as one write.
    */
   readonly attempt?: number;
+  /**
+   * For such a retry, the `firstSentMs` of the error. Without it, the retry must come within a minute, and a busy
+   * document rejects it with outcome_unknown.
+   */
+  readonly firstSentMs?: number | undefined;
 }
 
 export interface PutOptions extends WriteOptions {
@@ -70,12 +75,28 @@ export interface RenewOptions extends ReadOptions, WriteOptions {
 }
 
 /** Applied to every read and write of an update. Each write gets its own request ID. */
-export type UpdateOptions = Omit<PutOptions & ReadOptions, "requestId" | "attempt">;
+export type UpdateOptions = Omit<PutOptions & ReadOptions, RetryOption>;
 
-/** The defaults of a document's calls. Without a TTL here or in the bucket, an update keeps the expiry. */
-export type DocumentOptions = Omit<UpdateOptions, "contentType" | "modified">;
+type RetryOption = (typeof RETRY)[number];
 
-export type ApplyOptions = DocumentOptions & Pick<WriteOptions, "requestId" | "attempt">;
+/**
+ * The defaults of a document's calls. The bucket's TTL applies only to a new document. An existing one keeps its
+ * expiry and maximum age, unless the options have new ones.
+ */
+export interface DocumentOptions extends Omit<UpdateOptions, "contentType" | "modified"> {
+  /** An update rejects with key_not_found instead of creating the document. */
+  readonly ifExists?: boolean | undefined;
+  /** The TTL and maximum age apply only if the update creates the document. */
+  readonly keepTtl?: boolean | undefined;
+}
+
+export interface ApplyOptions extends DocumentOptions, Pick<WriteOptions, RetryOption> {
+  /**
+   * If the read or write with this context had a value, the same as `ifExists`. It is not a compare-and-set. It may
+   * be omitted, but not undefined.
+   */
+  readonly context?: string;
+}
 
 export interface DeleteDocumentOptions extends WriteOptions {
   /** Deletes only what the read with this context has shown. It may be omitted, but not undefined. */
@@ -167,8 +188,9 @@ export interface ScanOptions extends CallOptions {
 const CALL = ["timeoutMs", "signal"] as const;
 const READ = ["r", "pr"] as const;
 const WRITE = ["w", "pw"] as const;
-const RETRY = ["requestId", "attempt"] as const;
+const RETRY = ["requestId", "attempt", "firstSentMs"] as const;
 const EXPIRY = ["ttlSeconds", "maxAgeSeconds", "expires", "renewableUntil"] as const;
+const DOCUMENT = [...EXPIRY, "ifExists", "keepTtl"] as const;
 const VALUE = ["contentType", ...EXPIRY, "modified"] as const;
 
 /** The options that each kind of call uses. */
@@ -192,8 +214,8 @@ const OPTIONS = {
   delete: [...CALL, ...WRITE, ...RETRY],
   renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],
   update: [...CALL, ...READ, ...WRITE, ...VALUE],
-  document: [...CALL, ...READ, ...WRITE, ...EXPIRY],
-  apply: [...CALL, ...READ, ...WRITE, ...EXPIRY, ...RETRY],
+  document: [...CALL, ...READ, ...WRITE, ...DOCUMENT],
+  apply: [...CALL, ...READ, ...WRITE, ...DOCUMENT, ...RETRY, "context"],
   "document.delete": [...CALL, ...WRITE, ...RETRY, "context"],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
@@ -205,8 +227,9 @@ const OPTIONS = {
 
 type CallKind = keyof typeof OPTIONS;
 
-/** The options that limit what a call destroys. An undefined one is a mistake, and must not lift the limit. */
+/** The options that limit what a call destroys or revives. An undefined one is a mistake, and must not lift the limit. */
 const LIMITS: Partial<Record<CallKind, readonly string[]>> = {
+  apply: ["context"],
   "document.delete": ["context"],
   deleteRange: ["from", "to", "prefix"],
 };

@@ -3,6 +3,8 @@ import {
   CONTEXT_HEADER,
   MAX_CONTEXT_HEADER_LENGTH,
   FAILED_CONTEXT_HEADER,
+  FIRST_SENT_HEADER,
+  TIME_HEADER,
 } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import {
@@ -10,6 +12,7 @@ import {
   type HttpResponse,
   errorFromResponse,
   errorFromTransport,
+  getHeader,
   type HttpRequest,
   TransportError,
   type HttpConnections,
@@ -26,6 +29,10 @@ import type { EndpointPool } from "./routing.ts";
  * If a failed write returned a context, its retry sends that context too, so that the nodes resume the same
  * write. A delete without a context therefore removes what it read the first time, not what was written
  * since.
+ *
+ * Every attempt of a write also has the same stamp: the cluster time at which the first was sent. A document
+ * executes a retry only if its log reaches back that far, and otherwise responds with outcome_unknown. The
+ * stamp may be renewed only while no node can have executed an attempt.
  */
 
 /** One logical request from the application. */
@@ -45,6 +52,8 @@ export interface Call {
   readonly writes: boolean;
   /** The number of the first attempt; greater than 1 if the application has sent this write before. */
   readonly firstAttempt: number;
+  /** The stamp of a write that the application has sent before, if it knows that. */
+  readonly firstSentMs?: number | undefined;
   /** Status codes that count as success. */
   readonly expected: readonly number[];
   /** Endpoints to try first: the key's owners, if known. */
@@ -81,10 +90,14 @@ export interface RetryingCallerDeps {
  * load balancer picks a new backend for each.
  */
 const QUICK_RETRIES = 3;
+/** How often a call corrects the clock and sends a refused update again. These do not count as retries. */
+const MAX_RESTAMPS = 3;
 
 export class RetryingCaller {
   readonly #deps: RetryingCallerDeps;
   readonly #limits: RetryLimits;
+  /** Cluster time minus this machine's time, as of the last response that had it. */
+  #clockOffsetMs = 0;
 
   constructor(deps: RetryingCallerDeps, limits: RetryLimits) {
     this.#deps = deps;
@@ -101,12 +114,15 @@ export class RetryingCaller {
     let maybeApplied = false;
     let context: string | undefined;
     let serverError: DynamoError | undefined;
+    let { firstAttempt: attempt, firstSentMs } = call;
+    const choosesStamp = call.writes && firstSentMs === undefined;
     this.#deps.budget.callStarted();
-    for (let retry = 0; ; retry++) {
+    for (let retry = 0, restamps = 0; ;) {
       const endpoint = this.#deps.pool.pick(call.preferred, tried, performance.now());
-      const attempt = call.firstAttempt + retry;
-      const headers =
-        call.writes && attempt > 1 ? buildRetryHeaders(call.headers, attempt, context) : call.headers;
+      if (choosesStamp && attempt === 1) firstSentMs = Date.now() + this.#clockOffsetMs;
+      const headers = call.writes
+        ? buildWriteHeaders(call.headers, { attempt, firstSentMs, context })
+        : call.headers;
       const result = await this.#attempt(
         { ...call, headers },
         {
@@ -117,6 +133,10 @@ export class RetryingCaller {
       );
       if (!(result instanceof DynamoError))
         return { response: result, endpoint, maybeAppliedBefore: maybeApplied };
+      const isRefused = result.code === "stamp_refused";
+      if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
+      // An attempt that was never sent leaves the next one the first.
+      if (!isRefused && (result.status !== undefined || result.maybeApplied)) attempt += 1;
       maybeApplied ||= result.maybeApplied;
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;
@@ -124,7 +144,8 @@ export class RetryingCaller {
       if (previous >= 0) tried.splice(previous, 1);
       tried.push(endpoint);
       const waitMs = this.#retryDelayMs(result, retry, tried);
-      const isFinal = !result.retriable || retry >= this.#limits.retries;
+      retry += 1;
+      const isFinal = !result.retriable || isRefused || retry > this.#limits.retries;
       if (!isFinal && performance.now() + waitMs < lastStartMs && this.#mayRetry(result)) {
         await pause(waitMs, call.signal);
         // On a busy machine, the pause can take much longer than requested.
@@ -133,7 +154,7 @@ export class RetryingCaller {
       // An error returned by a node is more informative than another node being down.
       const last = result.code === "unreachable" ? (serverError ?? result) : result;
       const elapsedMs = performance.now() - startedMs;
-      throw finalError(last, { attempts: retry + 1, tried, elapsedMs, maybeApplied, context });
+      throw finalError(last, { attempts: retry, tried, elapsedMs, maybeApplied, context, firstSentMs });
     }
   }
 
@@ -166,6 +187,8 @@ export class RetryingCaller {
           headers: { ...fallback, ...call.headers },
           timeoutMs: Math.max(1, responseMs - (performance.now() - sentMs)),
         });
+      const clusterMs = Number.parseInt(getHeader(response, TIME_HEADER), 10);
+      if (Number.isSafeInteger(clusterMs)) this.#clockOffsetMs = clusterMs - Date.now();
       const isExpected = call.expected.includes(response.status);
       const error = isExpected ? undefined : errorFromResponse(response, { ...call, endpoint });
       if (error !== undefined && isUnavailable(error)) this.#markDown(endpoint);
@@ -202,12 +225,14 @@ export class RetryingCaller {
 }
 
 /** `context` comes from a failed attempt that may have been applied. */
-function buildRetryHeaders(
+function buildWriteHeaders(
   headers: Call["headers"],
-  attempt: number,
-  context: string | undefined,
+  { attempt, firstSentMs, context }: Pick<FailedCall, "firstSentMs" | "context"> & { attempt: number },
 ): Call["headers"] {
-  const retryHeaders = { ...headers, [ATTEMPT_HEADER]: String(attempt) };
+  const stamped =
+    firstSentMs === undefined ? headers : { ...headers, [FIRST_SENT_HEADER]: String(firstSentMs) };
+  if (attempt === 1) return stamped;
+  const retryHeaders = { ...stamped, [ATTEMPT_HEADER]: String(attempt) };
   if (context === undefined) return retryHeaders;
   // Both contexts must fit within the header size limit. Without this one, the nodes look up the first
   // attempt themselves.
@@ -231,11 +256,12 @@ interface FailedCall {
   readonly elapsedMs: number;
   readonly maybeApplied: boolean;
   readonly context: string | undefined;
+  readonly firstSentMs: number | undefined;
 }
 
 function finalError(
   last: DynamoError,
-  { attempts, tried, elapsedMs, maybeApplied, context }: FailedCall,
+  { attempts, tried, elapsedMs, maybeApplied, context, firstSentMs }: FailedCall,
 ): DynamoError {
   const endpointList = tried.length === 1 ? "" : ` at ${tried.join(", ")}`;
   const suffix = attempts === 1 ? "" : ` (after ${attempts} attempts${endpointList})`;
@@ -254,6 +280,7 @@ function finalError(
     retryAfterMs,
     maybeApplied,
     context,
+    firstSentMs,
     cause,
   });
 }

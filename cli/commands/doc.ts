@@ -10,6 +10,8 @@ import { parseQuorum, sortOption } from "./get.ts";
 interface DocOptions {
   readonly sort?: string;
   readonly ttl?: number;
+  readonly keepTtl?: boolean;
+  readonly ifExists?: boolean;
   readonly w?: number;
 }
 
@@ -36,6 +38,8 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
       .addOption(
         new Option("--ttl <duration>", "new time to live, such as 30m, 7d or never").argParser(parseTtl),
       )
+      .option("--keep-ttl", "apply --ttl only if the update creates the document")
+      .option("--if-exists", "exit with 3 instead of creating the document")
       .addOption(
         new Option("--w <n>", "replicas that must respond to the read and the write").argParser(parseQuorum),
       )
@@ -47,11 +51,13 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
         path: string[],
         argument: Argument,
       ) {
-        const { sort, ttl, w } = this.opts<DocOptions>();
+        const { sort, ttl, keepTtl, ifExists, w } = this.opts<DocOptions>();
         const options = globalOptions(this);
         const client = openClient(options);
         try {
           const callOptions = {
+            keepTtl,
+            ifExists,
             ...(ttl !== undefined && { ttlSeconds: ttl }),
             ...(w !== undefined && { r: w, w }),
           };
@@ -100,6 +106,7 @@ Examples:
   dynamokv doc add carts bob coupons WELCOME SPRING
   dynamokv doc remove carts bob coupons SPRING
   dynamokv doc unset carts bob items/milk
+  dynamokv doc increment limits ada / --ttl 1m --keep-ttl
   dynamokv doc increment views home /`;
 
 function parsePath(text: string): string[] {

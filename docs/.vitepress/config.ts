@@ -33,6 +33,7 @@ const SECTIONS = {
     "how-to/kubernetes-applications",
     "how-to/sessions",
     "how-to/carts",
+    "how-to/rate-limits",
     "how-to/redis-clients",
     "how-to/choose-r-and-w",
     "how-to/data-in-and-out",

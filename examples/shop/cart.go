@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"net/url"
@@ -25,11 +26,12 @@ func main() {
 	path := "/v1/kv/shop-carts/" + url.PathEscape(os.Args[1])
 	increment := map[string]any{"op": "increment", "path": []string{os.Args[2]}}
 	body, _ := json.Marshal(map[string]any{"operations": []any{increment}})
-	// All attempts have the same request ID, so the increment counts once even if several nodes execute it.
+	// All attempts have the same request ID and time, so the increment counts once even if several nodes execute it.
 	id := make([]byte, 16)
 	rand.Read(id)
+	firstSent := time.Now()
 	for attempt := 1; ; attempt++ {
-		err := post(endpoints[attempt%len(endpoints)]+path, body, fmt.Sprintf("%x", id), attempt)
+		err := post(endpoints[attempt%len(endpoints)]+path, body, fmt.Sprintf("%x", id), firstSent, attempt)
 		if err == nil {
 			return
 		}
@@ -40,13 +42,14 @@ func main() {
 	}
 }
 
-func post(address string, body []byte, requestID string, attempt int) error {
+func post(address string, body []byte, requestID string, firstSent time.Time, attempt int) error {
 	request, err := http.NewRequest("POST", address, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("X-Dynamo-Request-Id", requestID)
+	request.Header.Set("X-Dynamo-First-Sent-Ms", strconv.FormatInt(firstSent.UnixMilli(), 10))
 	request.Header.Set("X-Dynamo-Attempt", strconv.Itoa(attempt))
 	client := http.Client{Timeout: 5 * time.Second}
 	response, err := client.Do(request)
@@ -54,8 +57,13 @@ func post(address string, body []byte, requestID string, attempt int) error {
 		return err
 	}
 	defer response.Body.Close()
-	if response.StatusCode >= 400 {
+	message, _ := io.ReadAll(response.Body)
+	if response.StatusCode >= 500 || response.StatusCode == 429 {
 		return fmt.Errorf("%s returned %s", address, response.Status)
+	}
+	if response.StatusCode >= 400 {
+		// No retry can fix this. After outcome_unknown, read the cart to see whether it has the product.
+		log.Fatalf("%s returned %s", address, message)
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ export class Carts {
     return { items: entry.json() ?? {}, context: entry.context };
   }
 
-  /** If a node fails, the client retries on another one, and the product is still added only once. */
+  /** If a node fails, the client retries on another one, and the product is still added at most once. */
   async add(user, product) {
     await this.#client.document(BUCKET, user).increment(product);
   }

@@ -69,6 +69,8 @@ export function shopRoutes(client) {
   routes.use((error, req, res, next) => {
     if (error instanceof DynamoError && error.status === 400)
       return res.status(400).json({ error: "The request is not valid. Please reload the page." });
+    if (error.code === "outcome_unknown" || error.code === "context_outdated")
+      return res.status(409).json({ error: "Your cart may have changed. Please reload the page." });
     if (!(error instanceof DynamoError && error.retriable)) return next(error);
     // The client has already tried the other nodes, so too few of them are available.
     const advice = error.maybeApplied ? "Your change may have been saved anyway." : "Please try again.";

@@ -1,9 +1,11 @@
 """Checks the arguments that only Python can express, and that cases.json therefore lacks. Takes a node's URL."""
 
 import sys
+import time
 from collections import namedtuple
 from datetime import timedelta
 from decimal import Decimal
+from unittest import mock
 
 from dynamokv import NO_CHANGE, DynamoClient, DynamoError, Operation, Sibling
 
@@ -34,8 +36,12 @@ expect_rejected(client.document("arguments", "k").delete, context=None)
 expect_rejected(client.document("arguments", "k").remove, "tags", None, code="invalid_operation")
 expect_rejected(client.document("arguments", "k").increment, "n", attempt=2)
 expect_rejected(client.items("arguments", "k").delete_range, start=None, stop="z")
+expect_rejected(client.document("arguments", "k").increment, "n", context=None)
 assert not client.update("arguments", "k", lambda siblings: NO_CHANGE)
 assert not client.get("arguments", "k")
+
+with mock.patch("time.time_ns", return_value=time.time_ns() - 3600 * 10**9):
+    assert client.document("arguments", "wrong clock").increment([]) == 1
 
 client.put_blind("arguments", "k", [2**64 + 1, (1, 2), -0.0])
 assert repr(client.get("arguments", "k").current.json()) == repr([2**64 + 1, [1, 2], -0.0])

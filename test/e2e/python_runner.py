@@ -22,12 +22,13 @@ def run(job):
     endpoints = tuple(job["endpoints"])
     client = clients.setdefault(endpoints, DynamoClient(endpoints, timeout=job["timeoutMs"] / 1000))
     saved = {}
-    entry = None
+    entry = retry = None
     for step in job["steps"]:
         target = saved[step["from"]] if "from" in step else entry
         try:
-            entry = run_step(step, client, job["bucket"], target)
+            entry = run_step({**step, "options": retry} if "retries" in step else step, client, job["bucket"], target)
         except DynamoError as error:
+            retry = {"requestId": error.request_id, "firstSentMs": error.first_sent_ms, "attempt": 9}
             expected = (step.get("fails"), step.get("maybeApplied", False))
             if (error.code, error.maybe_applied) != expected:
                 raise
@@ -54,7 +55,7 @@ def run(job):
 def run_step(step, client, bucket, target):
     key = to_value(step.get("key", ""))
     value = to_value(step.get("value", ""))
-    extra = {re.sub("[A-Z]", r"_\g<0>", name).lower(): each for name, each in step.get("options", {}).items()}
+    extra = to_keywords(step.get("options", {}))
     options = {"ttl": step.get("ttl"), "max_age": step.get("maxAge"), "content_type": step.get("contentType"), **extra}
     sort = to_value(step["sort"]) if "sort" in step else None
     name = key if sort is None else (key, sort)
@@ -81,7 +82,7 @@ def run_step(step, client, bucket, target):
         assert client.items(bucket, key).delete_range(**bounds) == step["count"]
         return target
     if step["do"] == "document":
-        document = client.document(bucket, name, ttl=step.get("ttl"))
+        document = client.document(bucket, name, ttl=step.get("ttl"), **to_keywords(step.get("handle", {})))
         method, *arguments = step["call"]
         if method in ("read", "watch"):
             snapshot = document.read() if method == "read" else next(document.watch())
@@ -129,6 +130,10 @@ def run_step(step, client, bucket, target):
     items = make_items(step["items"])
     with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:
         return list(threads.map(add, items))[-1]
+
+
+def to_keywords(options):
+    return {re.sub("[A-Z]", r"_\g<0>", name).lower(): each for name, each in options.items()}
 
 
 def make_items(count):

@@ -42,15 +42,18 @@ describe("faults: documents on five nodes", function () {
   /** Retries on random nodes until the update is acknowledged. */
   async function update(key: string, operation: DocumentOperation, quorums = {}): Promise<void> {
     const requestId = randomUUID();
+    let firstSentMs: number | undefined;
     for (let attempt = 1; ; attempt++) {
       try {
         await clients[below(clients.length)]!.document("carts", key, quorums).apply([operation], {
           requestId,
           attempt,
+          firstSentMs,
         });
         return;
       } catch (error) {
         if (!(error instanceof DynamoError && error.retriable)) throw error;
+        firstSentMs = error.firstSentMs;
         if (error.maybeApplied) uncertainAttempts += 1;
         await sleep(Math.min(500, 10 * attempt));
       }

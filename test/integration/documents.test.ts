@@ -363,6 +363,7 @@ describe("cluster: documents on four nodes", () => {
     expectCode(await run("doc", "unset", "carts", "cli", ""), 2);
     expectCode(await run("doc", "remove", "carts", "cli", "tags"), 2);
     expect(await doc("unset", "/")).to.equal("");
+    expectCode(await run("doc", "increment", "carts", "cli", "n", "--if-exists"), 3);
   });
 
   it("survives a backup and a restore, also over its later self", async () => {

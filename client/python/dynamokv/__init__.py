@@ -28,7 +28,7 @@ from types import EllipsisType
 from typing import Any, Final, Generic, Literal, TypeVar, cast, overload
 
 from ._binding import find_binding
-from ._endpoint import CaFile, Endpoint, Response
+from ._endpoint import CaFile, ClusterClock, Endpoint, Response
 from ._error import DynamoError
 from ._names import Key, Name, decode_name, key_path, encode_segment, range_path
 from ._value import Value, decode_json, decode_text, encode_value, kept_content_type
@@ -155,7 +155,8 @@ class DynamoClient:
     can extend it up to `max_age` after the put. Both default to the bucket's settings, and are integer seconds or a
     positive `timedelta`, which is rounded up to whole seconds. A `ttl` of 0 means no expiry.
 
-    To retry a write yourself, repeat it with the `request_id` of its error and a higher `attempt`, which starts at 1.
+    To retry a write yourself, repeat it with the `request_id` and `first_sent_ms` of its error, and a higher `attempt`,
+    which starts at 1.
     """
 
     def __init__(self, endpoints: str | Iterable[str], *, timeout: float = 5, retries: int = 4,
@@ -163,7 +164,8 @@ class DynamoClient:
                  user: str | None = None, password: str | Callable[[], str] = "") -> None:
         addresses = [endpoints] if isinstance(endpoints, str) else endpoints
         ca = None if ca_file is None else CaFile(ca_file)
-        self._endpoints = [Endpoint(address, ca) for address in addresses]
+        self._clock = ClusterClock()
+        self._endpoints = [Endpoint(address, ca, self._clock) for address in addresses]
         if not self._endpoints:
             raise DynamoError("endpoints is empty; specify one such as http://127.0.0.1:8081", "invalid_argument")
         self._timeout = timeout
@@ -205,22 +207,22 @@ class DynamoClient:
     def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
             ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
             w: int | None = None, pw: int | None = None, timeout: float | None = None,
-            request_id: str | None = None, attempt: int = 1) -> Entry:
+            request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
         """Replaces the siblings in `entry`. Values written since it was read remain as siblings of the new one.
 
         Returns the new entry, which can be used for another put without reading the key again.
         """
         query = {"w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
-        return self._put(entry, value, content_type, query, timeout, request_id, attempt)
+        return self._put(entry, value, content_type, query, timeout, request_id, attempt, first_sent_ms)
 
     def put_blind(self, bucket: Name, key: Key, value: Value, *, content_type: str | None = None,
                   ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
                   w: int | None = None, pw: int | None = None, timeout: float | None = None,
-                  request_id: str | None = None, attempt: int = 1) -> Entry:
+                  request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
         """Writes without a context, so existing values remain as siblings. Use it for keys known to be new."""
         empty = _entry(bucket, key, (), _EMPTY_CONTEXT)
         return self.put(empty, value, content_type=content_type, ttl=ttl, max_age=max_age, w=w, pw=pw,
-                        timeout=timeout, request_id=request_id, attempt=attempt)
+                        timeout=timeout, request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
 
     def renew(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
               r: int | None = None, pr: int | None = None,
@@ -236,20 +238,22 @@ class DynamoClient:
 
     @overload
     def delete(self, entry: Entry, /, *, w: int | None = None, pw: int | None = None, timeout: float | None = None,
-               request_id: str | None = None, attempt: int = 1) -> Entry: ...
+               request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry: ...
     @overload
     def delete(self, bucket: Name, key: Key, /, *, w: int | None = None, pw: int | None = None,
-               timeout: float | None = None, request_id: str | None = None, attempt: int = 1) -> Entry: ...
+               timeout: float | None = None, request_id: str | None = None, attempt: int = 1,
+               first_sent_ms: int | None = None) -> Entry: ...
 
     def delete(self, target: Entry | Name, key: Key = "", /, *, w: int | None = None, pw: int | None = None,
-               timeout: float | None = None, request_id: str | None = None, attempt: int = 1) -> Entry:
+               timeout: float | None = None, request_id: str | None = None, attempt: int = 1,
+               first_sent_ms: int | None = None) -> Entry:
         """Given an entry, deletes only its siblings. Given a bucket and key, deletes all current values."""
         if isinstance(target, Entry) and key != "":
             raise DynamoError("delete takes either an entry, or a bucket and a key", "invalid_argument")
         headers = {"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {}
         bucket, key = (target.bucket, _key_of(target)) if isinstance(target, Entry) else (target, key)
         response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout,
-                              request_id=request_id, attempt=attempt)
+                              request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         return _entry(bucket, key, (), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
 
     def update(self, bucket: Name, key: Key, merge: Callable[[Sequence[Sibling]], Value | _NoChange], *,
@@ -279,8 +283,8 @@ class DynamoClient:
             except DynamoError as error:
                 attempts += 1
                 # If the write may have been applied, another merge could apply the change twice.
-                is_full = error.code in ("too_many_siblings", "record_too_large") and not error.maybe_applied
-                if not is_full or attempts == _MAX_UPDATE_ATTEMPTS:
+                needs_new_read = error.code in ("too_many_siblings", "record_too_large", "context_outdated")
+                if not needs_new_read or error.maybe_applied or attempts == _MAX_UPDATE_ATTEMPTS:
                     raise
             time.sleep(random.uniform(0, 0.1))
 
@@ -308,9 +312,16 @@ class DynamoClient:
 
     def document(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
                  max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
-                 w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Document[Any]:
-        """Returns a handle to the document at a key. Without a `ttl` here or in the bucket, updates keep its expiry."""
-        query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
+                 w: int | None = None, pw: int | None = None, timeout: float | None = None,
+                 if_exists: bool = False, keep_ttl: bool = False) -> Document[Any]:
+        """Returns a handle to the document at a key.
+
+        The bucket's TTL applies only to a new document. An update keeps the expiry and maximum age, unless `ttl` or
+        `max_age` is given; with `keep_ttl`, those too apply only to a new document. With `if_exists`, an update raises
+        `key_not_found` instead of creating the document.
+        """
+        query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age),
+                 "if_exists": "true" if if_exists else None, "keep_ttl": "true" if keep_ttl else None}
         return Document(self, bucket, key, query, timeout)
 
     def items(self, bucket: Name, key: Name) -> Items:
@@ -319,7 +330,7 @@ class DynamoClient:
 
     def batch(self, operations: Sequence[Operation], *, r: int | None = None, w: int | None = None,
               timeout: float | None = None, request_id: str | None = None,
-              attempt: int = 1) -> list[Entry | datetime | DynamoError | None]:
+              attempt: int = 1, first_sent_ms: int | None = None) -> list[Entry | datetime | DynamoError | None]:
         """Sends up to 100 operations in one request. A key may appear only once.
 
         A batch is not a transaction, so its operations succeed or fail independently. For each operation, in
@@ -328,7 +339,7 @@ class DynamoClient:
         passes its own must retry them itself.
         """
         deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
-        results = self._send_batch(operations, {"r": r, "w": w}, timeout, request_id, attempt)
+        results = self._send_batch(operations, {"r": r, "w": w}, timeout, request_id, attempt, first_sent_ms)
         for retry in range(self._retries if request_id is None else 0):
             rejected = [i for i, result in enumerate(results)
                         if isinstance(result, DynamoError) and result.status == 429 and not result.maybe_applied]
@@ -356,20 +367,22 @@ class DynamoClient:
             endpoint.close_idle()
 
     def _put(self, entry: Entry, value: Value, content_type: str | None, query: Mapping[str, int | None],
-             timeout: float | None, request_id: str | None = None, attempt: int = 1) -> Entry:
+             timeout: float | None, request_id: str | None = None, attempt: int = 1,
+             first_sent_ms: int | None = None) -> Entry:
         body, content_type = encode_value(value, content_type)
         headers = {"X-Dynamo-Context": entry.context, "Content-Type": content_type}
         response = self._call("PUT", key_path(entry.bucket, _key_of(entry)), query, headers, body, timeout,
-                              request_id=request_id, attempt=attempt)
+                              request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         written = Sibling(body, content_type, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
         context = response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT)
         return _entry(entry.bucket, _key_of(entry), (written,), context)
 
     def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None], timeout: float | None,
-                    request_id: str | None = None, attempt: int = 1) -> list[Entry | datetime | DynamoError | None]:
+                    request_id: str | None = None, attempt: int = 1,
+                    first_sent_ms: int | None = None) -> list[Entry | datetime | DynamoError | None]:
         body = json.dumps({"operations": [_operation_to_json(operation) for operation in operations]}).encode()
         response = self._call("POST", "/v1/batch", query, {"Content-Type": "application/json"}, body, timeout,
-                              request_id=request_id, attempt=attempt)
+                              request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         try:
             pairs = zip(operations, json.loads(response.body)["results"], strict=True)
             return [_parse_result(operation, result, response.maybe_applied_before) for operation, result in pairs]
@@ -413,9 +426,12 @@ class DynamoClient:
 
     def _call(self, method: str, path: str, query: Mapping[str, int | str | None],
               headers: Mapping[str, str], body: bytes | None, timeout: float | None, *,
-              request_id: str | None = None, attempt: int = 1,
+              request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None,
               wait: float = 0, preferred: Endpoint | None = None, stop: Stop | None = None) -> Response:
         """Sends a request with retries. All attempts share one request ID, so a write is applied only once.
+
+        They also share a stamp, the cluster time at which the first was sent, by which a document knows whether its log
+        reaches back far enough. The stamp may be renewed only while no node can have executed an attempt.
 
         Each attempt gets `wait` more seconds. The first one goes to `preferred`. Only a watch has a `stop`.
         """
@@ -439,9 +455,15 @@ class DynamoClient:
         context: str | None = None
         budget = self._budget if stop is None else self._watch_budget
         budget.call_started()
+        chooses_stamp = is_write and first_sent_ms is None
+        restamps = 0
         while True:
-            if is_write and attempt + len(tried) > 1:
-                all_headers["X-Dynamo-Attempt"] = str(attempt + len(tried))
+            if chooses_stamp and attempt == 1:
+                first_sent_ms = self._clock.now_ms()
+            if first_sent_ms is not None:
+                all_headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
+            if is_write and attempt > 1:
+                all_headers["X-Dynamo-Attempt"] = str(attempt)
                 if context is not None and len(context + all_headers.get("X-Dynamo-Context", "")) <= _MAX_CONTEXT_CHARS:
                     all_headers["X-Dynamo-Failed-Context"] = context
             endpoint = preferred if preferred and not tried else self._pick_endpoint(tried)
@@ -463,14 +485,21 @@ class DynamoClient:
                                                 remaining, wait, stop)
                 return replace(response, maybe_applied_before=maybe_applied, request_id=request_id)
             except DynamoError as error:
+                is_refused = error.code == "stamp_refused"
+                if is_refused and chooses_stamp and restamps < _MAX_RESTAMPS and time.monotonic() < last_start:
+                    restamps += 1
+                    continue
+                # An attempt that was never sent leaves the next one the first.
+                if error.status is not None or error.maybe_applied:
+                    attempt += 1
                 maybe_applied = maybe_applied or (error.maybe_applied and is_write)
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
-                error.request_id = request_id
+                error.request_id, error.first_sent_ms = request_id, first_sent_ms
                 tried.append(endpoint)
                 if error.status is not None:
                     response_error = error
-                delay = self._retry_delay(error, tried, budget)
+                delay = None if is_refused else self._retry_delay(error, tried, budget)
                 if delay is None or time.monotonic() + delay >= last_start:
                     if error.code != "unreachable" or response_error is None:
                         if len(set(tried)) > 1:
@@ -535,7 +564,9 @@ class _RetryBudget:
 
 
 class Document(Generic[T]):
-    """A JSON value whose counters, sets and maps merge automatically. A retried update is applied once.
+    """A JSON value whose counters, sets and maps merge automatically.
+
+    A retried update is applied once, or raises `outcome_unknown`.
 
     `T` is the document's shape, which the client does not check. A path is one name, or up to eight that lead from the
     root to a field; `[]` is the whole document.
@@ -544,7 +575,7 @@ class Document(Generic[T]):
     `wrong_type` if the path holds another type, and `siblings_unresolved` if the key also has a value that is not JSON.
     """
 
-    def __init__(self, client: DynamoClient, bucket: Name, key: Key, query: Mapping[str, int | None],
+    def __init__(self, client: DynamoClient, bucket: Name, key: Key, query: Mapping[str, Any],
                  timeout: float | None) -> None:
         self._client, self._bucket, self._key, self._query, self._timeout = client, bucket, key, query, timeout
         self._path = key_path(bucket, key)
@@ -563,12 +594,13 @@ class Document(Generic[T]):
         query = {name: self._query[name] for name in ("r", "pr")}
         return self._client._watch(self._path, query, self._parse, on_error, self._timeout)
 
-    def delete(self, *, context: str | EllipsisType = ..., request_id: str | None = None, attempt: int = 1) -> None:
+    def delete(self, *, context: str | EllipsisType = ..., request_id: str | None = None, attempt: int = 1,
+               first_sent_ms: int | None = None) -> None:
         """Deletes the document, or with `context` only what that read has shown."""
         seen = _limit(context, "context")
         query = {name: self._query[name] for name in ("w", "pw")}
         self._client._call("DELETE", self._path, query, {} if seen is None else {"X-Dynamo-Context": seen}, None,
-                           self._timeout, request_id=request_id, attempt=attempt)
+                           self._timeout, request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
 
     def set(self, path: str | Sequence[str], value: Any, **options: Any) -> T:
         """Replaces everything at the path with a JSON value."""
@@ -590,16 +622,19 @@ class Document(Generic[T]):
         """Removes strings from a set. A missing member is not an error, and an empty list changes nothing."""
         return self.apply([{"op": "remove", "path": path, "members": members}], **options)
 
-    def apply(self, operations: Iterable[Mapping[str, Any]], *,
-              request_id: str | None = None, attempt: int = 1) -> T | None:
+    def apply(self, operations: Iterable[Mapping[str, Any]], *, context: str | EllipsisType = ...,
+              request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> T | None:
         """Applies 1 to 100 operations, such as `{"op": "increment", "path": "milk", "by": 2}`, together or not at all.
 
-        No path may be a prefix of another.
+        No path may be a prefix of another. If the read or write that returned `context` had a value, the update acts as
+        with `if_exists`. It is not a compare-and-set.
         """
         body, content_type = encode_value({"operations": [_document_operation(each) for each in operations]}, None)
         headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type}
+        if (seen := _limit(context, "context")) is not None:
+            headers["X-Dynamo-Context"] = seen
         response = self._client._call("POST", self._path, self._query, headers, body, self._timeout,
-                                      request_id=request_id, attempt=attempt)
+                                      request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         try:
             return self._parse(response).value
         except DynamoError as error:
@@ -728,6 +763,7 @@ _MAX_CONTEXT_CHARS = 16 * 1024  # combined length of a retry's two contexts, to 
 _MAX_RETRY_TOKENS = 200.0
 _MIN_ATTEMPT_S = 0.05
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
+_MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused update again
 _MAX_UPDATE_ATTEMPTS = 10
 _WAIT_S = 10  # bounds the time to notice a node that has vanished, and is below the timeouts of common proxies
 
@@ -743,7 +779,7 @@ def _key_of(target: Entry | Operation) -> Key:
 
 
 def _limit(argument: Name | EllipsisType | None, name: str) -> Any:
-    """Returns None for an omitted argument that limits what a call destroys. Passing None must not lift the limit."""
+    """Returns None for an omitted argument that limits what a call destroys or revives, but rejects None."""
     if argument is None:
         raise DynamoError(f"{name} is None; pass a value, or omit it", "invalid_argument")
     return None if isinstance(argument, EllipsisType) else argument

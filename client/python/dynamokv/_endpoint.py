@@ -43,14 +43,29 @@ class CaFile:
         return self._context
 
 
+class ClusterClock:
+    """This machine's clock, corrected by the last response that had the cluster time."""
+
+    def __init__(self) -> None:
+        self._offset_ms = 0
+
+    def now_ms(self) -> int:
+        return time.time_ns() // 1_000_000 + self._offset_ms
+
+    def observe(self, response: Response) -> None:
+        cluster_ms = response.headers.get("X-Dynamo-Time-Ms", "")
+        if cluster_ms.isdecimal():
+            self._offset_ms = int(cluster_ms) - time.time_ns() // 1_000_000
+
+
 class Endpoint:
     """A server address with its pool of idle connections and its backoff state."""
 
-    def __init__(self, address: str, ca: CaFile | None) -> None:
+    def __init__(self, address: str, ca: CaFile | None, clock: ClusterClock) -> None:
         url = urlsplit(address if "://" in address else f"http://{address}")
         if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username:
             raise DynamoError(f"invalid endpoint {address!r}: expected http://host:port", "invalid_argument")
-        self._address = address
+        self._address, self._clock = address, clock
         self._is_secure, self._ca = url.scheme == "https", ca
         self._host, self._port, self._path = url.hostname, url.port, url.path.rstrip("/")
         self._idle: dict[int, list[http.client.HTTPConnection]] = {}
@@ -75,6 +90,7 @@ class Endpoint:
             self._back_off()
             raise
         self.failures = 0
+        self._clock.observe(response)
         is_unchanged = response.status == 304 and "If-None-Match" in headers
         is_range = path.startswith("/v1/items/") and path.count("/") == 4
         if is_unchanged or response.status == (200 if method in ("GET", "POST") or is_range else 204):
@@ -155,6 +171,6 @@ class Endpoint:
             maybe_applied = status >= 500
         header = headers.get("Retry-After", "")
         retry_after = float(header) if header.isdecimal() else 0
-        retriable = status == 429 or status >= 500
+        retriable = status == 429 or status >= 500 or code == "stamp_refused"
         context = headers.get("X-Dynamo-Context")
         return DynamoError(message, code, status, maybe_applied, retriable, retry_after, context=context)

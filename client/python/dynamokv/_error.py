@@ -21,6 +21,8 @@ class DynamoError(Exception):
     """Identifies the request in the nodes' logs. Pass it when you retry a write yourself."""
     context: str | None = None
     """If set, a put with this context also replaces the value that the failed write may have stored."""
+    first_sent_ms: int | None = None
+    """When a write was first sent, in Unix milliseconds. Pass it with `request_id` to retry the write yourself."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"

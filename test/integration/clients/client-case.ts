@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import type { DeleteRangeOptions, RangeOptions } from "../../../client/options.ts";
+import type { DeleteRangeOptions, DocumentOptions, RangeOptions } from "../../../client/options.ts";
 import type { JsonObject } from "../../../client/value.ts";
 
 /** One test case from `cases.json`. Each client has a runner for these cases in its own language. */
@@ -62,6 +62,10 @@ export interface Step {
     ...args: unknown[],
   ];
   readonly returns?: unknown;
+  /** Options of the handle of a document. */
+  readonly handle?: Pick<DocumentOptions, "ifExists" | "keepTtl">;
+  /** Repeats the previous step's failed write, with the request ID and the time from its error. */
+  readonly retries?: true;
   /** Further options of a put, a delete or the method of a document, by their names in Node.js. */
   readonly options?: Readonly<Record<string, unknown>>;
   /** The TTL of a put or a renewal, in seconds. */

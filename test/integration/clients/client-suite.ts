@@ -4,7 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { terminateNodes } from "../../faults/harness/node-signals.ts";
-import { ScriptedServer } from "../../unit/client/scripted-server.ts";
+import { errorResponse, noValue, ScriptedServer, written } from "../../unit/client/scripted-server.ts";
 import { reservePorts } from "../free-ports.ts";
 import { expectCode, type LocalClusterHarness } from "../local-cluster-harness.ts";
 import { type Addresses, loadClientCases, type ClientRunner } from "./client-case.ts";
@@ -50,6 +50,55 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
       expect(sentHeader("x-dynamo-failed-context")).to.deep.equal([undefined, "begun", "begun"]);
       expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
+    });
+
+    it("a write corrects its stamp until an attempt may have been executed, and then keeps it", async () => {
+      const clusterMs = Date.now() + 3_600_000;
+      const time = { "X-Dynamo-Time-Ms": String(clusterMs) };
+      const unknown = errorResponse(
+        409,
+        { code: "outcome_unknown", maybeApplied: true },
+        { "X-Dynamo-Time-Ms": "1" },
+      );
+      const node = await ScriptedServer.start((_, count) =>
+        count === 1 ? errorResponse(409, { code: "stamp_refused" }, time) : count === 2 ? "hang_up" : unknown,
+      );
+      const step = {
+        do: "document",
+        key: "k",
+        call: ["increment", [], 1],
+        fails: "outcome_unknown",
+        maybeApplied: true,
+      } as const;
+      const steps = [
+        step,
+        { ...step, retries: true },
+        { ...step, options: { requestId: "r", attempt: 2 } },
+      ] as const;
+      // An attempt at the closed port must not count, whichever endpoint the client tries first.
+      const endpoints = [node.endpoint, ...addresses.closed];
+      await runner
+        .run({ bucket: "b", endpoints, timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
+      const sentHeader = (name: string) => node.requests.map(({ headers }) => headers[name]);
+      expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, undefined, "2", "9", "2"]);
+      const [refused, stamp, ...later] = sentHeader("x-dynamo-first-sent-ms");
+      expect(Number(refused)).to.be.below(clusterMs);
+      expect(Number(stamp)).to.be.at.least(clusterMs);
+      expect(later).to.deep.equal([stamp, stamp, undefined]);
+    });
+
+    it("an update merges again if its context is outdated", async () => {
+      const missing = { siblings: [], context: "c", owners: { responded: 2, total: 3 } };
+      const node = await ScriptedServer.start(({ method, headers }, count) => {
+        if (method === "PUT") return count === 2 ? errorResponse(409, { code: "context_outdated" }) : written;
+        return headers.accept === SIBLINGS_TYPE ? { status: 200, body: JSON.stringify(missing) } : noValue();
+      });
+      const steps = [{ do: "update", key: "k", items: 1 }] as const;
+      await runner
+        .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
+      expect(node.requests.map(({ method }) => method)).to.deep.equal(["GET", "PUT", "GET", "PUT"]);
     });
 
     it("watches that have used up their retries leave those of a write", async () => {

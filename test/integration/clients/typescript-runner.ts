@@ -16,13 +16,15 @@ export class TypeScriptRunner implements ClientRunner {
     this.#clients.set(clientKey, client);
     const savedEntries = new Map<string, Entry>();
     let entry: Entry | undefined;
+    let retry: Step["options"];
     for (const step of steps) {
       const target = step.from === undefined ? entry : savedEntries.get(step.from);
       try {
-        entry = await runStep(step, { client, bucket, target });
+        entry = await runStep(step.retries ? { ...step, options: retry! } : step, { client, bucket, target });
       } catch (error) {
         if (!(error instanceof DynamoError) || step.fails === undefined) throw error;
-        const { code, maybeApplied } = error;
+        const { code, maybeApplied, requestId, firstSentMs } = error;
+        retry = { requestId, firstSentMs, attempt: 9 };
         expect([code, maybeApplied], error.message).to.deep.equal([step.fails, step.maybeApplied ?? false]);
         continue;
       }
@@ -92,7 +94,10 @@ async function runStep(
       expect(await client.items(bucket, key).deleteRange(step.range!)).to.equal(step.count);
       return target!;
     case "document": {
-      const document = client.document(bucket, name, step.ttl === undefined ? {} : { ttlSeconds: step.ttl });
+      const document = client.document(bucket, name, {
+        ...step.handle,
+        ...(step.ttl !== undefined && { ttlSeconds: step.ttl }),
+      });
       const [method, ...args] = step.call!;
       if (method === "read" || method === "watch") {
         const { value: shown, context } =

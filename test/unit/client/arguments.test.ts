@@ -25,6 +25,7 @@ describe("DynamoClient: an argument that is undefined by mistake", () => {
     "the context of an entry in a view": () =>
       client.bucket("b").delete({ bucket: "b", key: "k", context: missing }),
     "the context of a document": () => client.document("b", "k").delete({ context: missing }),
+    "the context of an update": () => client.document("b", "k").set("a", 1, { context: missing }),
     "a bound of a range delete": () => client.items("b", "k").deleteRange({ from: missing, to: "z" }),
     "the request ID of a retry": () =>
       client.document("b", "k").increment("n", 1, { requestId: missing, attempt: 2 }),
