@@ -140,8 +140,11 @@ class PageScan {
     reservation?.grow(bytes);
     if (reservation?.isExceeded === true) return memoryBudgetExceeded;
     const end = findPageEnd(lists, complete, order);
-    const error = await this.#appendRows(mergeLists(lists, { end, r: plan.quorum.r, order }), plan);
-    if (error !== undefined || this.#isFull) return error;
+    const rows = mergeLists(lists, { end, r: plan.quorum.r, order });
+    const error = await this.#appendRows(rows, plan);
+    if (error !== undefined || this.#records.length >= limit) return error;
+    // A page that reaches its size with the last row is not cut short, which a watch would report.
+    if (this.#isFull && this.#after !== rows.at(-1)![order.cursor]) return undefined;
     if (order.compare(end, this.#after) > 0) this.#after = end;
     return complete === span.after ? pageQuorumError(plan) : undefined;
   }

@@ -33,14 +33,14 @@ const numbered = (from: number, to: number): string[] =>
 const bytesOf = (text: string): Uint8Array => Buffer.from(text, "latin1");
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 
-type ItemState = "live" | "expired" | "deleted" | "emptied";
+type ItemState = "live" | "large" | "expired" | "deleted" | "emptied";
 
 /** The record of an item after its put, or after the delete or update that follows it. */
 function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key): IncomingRecord {
   const name = toStoredName({ ...CART, key, sort: bytesOf(sort) });
   const value = {
     tombstone: false,
-    value: bytesOf(sort),
+    value: state === "large" ? new Uint8Array(600_000) : bytesOf(sort),
     contentType: "",
     modifiedMs: NOW_MS,
     requestId: "",
@@ -213,6 +213,12 @@ describe("a range read", () => {
       const { sorts, next } = await cluster.page({ isReverse, limit: 3 });
       expect([sorts.sort(), next]).to.deep.equal([numbered(500, 502), undefined]);
     }
+  });
+
+  it("ends a page at its size limit, with a cursor only if items remain", async () => {
+    await plant(["a", "b", "c"], "large");
+    expect(await cluster.page()).to.deep.equal({ sorts: ["a", "b"], next: bytesOf("b") });
+    expect(await cluster.page({ from: bytesOf("b") })).to.deep.equal({ sorts: ["b", "c"], next: undefined });
   });
 
   it("includes an item that has expired on one owner, which missed its renewal", async () => {
