@@ -1,5 +1,11 @@
 import { MalformedBytes } from "../core/codec/bytes.ts";
-import { MAX_JSON_DEPTH, parseBoundedJson, parseExactJson } from "../core/codec/json.ts";
+import {
+  isExactNumber,
+  MAX_JSON_DEPTH,
+  parseBoundedJson,
+  parseExactJson,
+  withoutZeroFraction,
+} from "../core/codec/json.ts";
 import { quote } from "../core/codec/schema.ts";
 import { isName } from "../core/version/cells.ts";
 import type { DocumentOperation } from "../core/version/document-update.ts";
@@ -63,9 +69,10 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
     return { op, path, value: JSON.stringify(value) };
   }
   if (op === "increment") {
-    if (!Number.isSafeInteger(by))
+    const digits = withoutZeroFraction(JSON.stringify(by));
+    if (!/^-?\d+$/.test(digits) || !Number.isSafeInteger(Number(digits)))
       throw invalid(`${name}.by must be an integer between -(2^53-1) and 2^53-1`);
-    return { op, path, by: BigInt(by as number) };
+    return { op, path, by: BigInt(digits) };
   }
   if (op === "unset") return { op: "remove", path, members: undefined };
   if (op === "remove" && members === undefined)
@@ -94,7 +101,7 @@ function checkDisjoint(operations: readonly DocumentOperation[]): void {
 }
 
 function depthOf(value: unknown): number {
-  if (typeof value !== "object" || value === null) return 0;
+  if (typeof value !== "object" || value === null || isExactNumber(value)) return 0;
   return 1 + Object.values(value).reduce<number>((deepest, child) => Math.max(deepest, depthOf(child)), 0);
 }
 

@@ -37,19 +37,23 @@ const ExactJSON = JSON as unknown as {
 };
 
 /**
- * Like `JSON.parse`, but a number that a double might round, such as a 64-bit ID, becomes an opaque object
- * (`isExactNumber`) that `JSON.stringify` writes with its original digits.
+ * Like `JSON.parse`, but a number that `JSON.stringify` would write differently becomes an opaque object
+ * (`isExactNumber`) that keeps its text. Otherwise a 64-bit ID would be rounded, and the float 1.0 become an integer.
  */
 export function parseExactJson(text: string): unknown {
-  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
+  if (!UNUSUAL_NUMBER.test(text)) return JSON.parse(text);
   return ExactJSON.parse(text, (_, value, { source }) =>
-    typeof value === "number" && LONG_NUMBER.test(source) && String(value) !== source
-      ? ExactJSON.rawJSON(source)
-      : value,
+    typeof value === "number" && String(value) !== source ? ExactJSON.rawJSON(source) : value,
   );
 }
 
-const LONG_NUMBER = /[\d.]{16}|\d[eE][+-]?\d{3}/;
+/** Matches every such number. Parsing is several times faster without a reviver. */
+const UNUSUAL_NUMBER = /[\d.]{16}|\.0{6}|(?:-0|\.\d*0|\d[eE][+-]?\d+)(?![^\s,\]}])/;
+
+/** The plain digits of an integer that is written like 5.0 or -0. Any other JSON text stays no integer. */
+export function withoutZeroFraction(number: string): string {
+  return number.replace(/\.0+$/, "").replace(/^-0$/, "0");
+}
 
 export function isExactNumber(value: unknown): boolean {
   return ExactJSON.isRawJSON(value);

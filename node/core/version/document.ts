@@ -1,5 +1,5 @@
 import { encodeUtf8, toLatin1, tryDecode } from "../codec/bytes.ts";
-import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
+import { isExactNumber, parseBoundedJson, parseExactJson, withoutZeroFraction } from "../codec/json.ts";
 import {
   type Cell,
   childName,
@@ -188,8 +188,7 @@ function convertValue(
   { value, contentType, dot, modifiedMs }: Sibling,
   maxLength: number,
 ): Cell[] | undefined {
-  if (isInteger(value))
-    return [{ kind: "register", path: "", dot, value: formatInteger(BigInt(toLatin1(value))), modifiedMs }];
+  if (isInteger(value)) return [{ kind: "register", path: "", dot, value: toLatin1(value), modifiedMs }];
   if (!isJsonType(contentType) || value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
   const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
   return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs }, maxLength);
@@ -272,7 +271,7 @@ function renderRegister(cells: readonly Cell[]): string {
 /** The value of the counter that the cells of one path form, or undefined if their register is no integer. */
 export function counterValue(cells: readonly Cell[]): bigint | undefined {
   const text = newestRegister(cells)?.value ?? "0";
-  const digits = text.startsWith('"') ? text.slice(1, -1) : text;
+  const digits = text.startsWith('"') ? text.slice(1, -1) : withoutZeroFraction(text);
   if (digits.length > MAX_INTEGER_LENGTH || !INTEGER.test(digits)) return undefined;
   return cells.reduce(
     (sum, cell) => (cell.kind === "counter" ? sum + effectOf(cell).total : sum),

@@ -33,6 +33,17 @@ describe("client port", () => {
     });
   });
 
+  it("keeps the numbers of an update as they were written, and increments only by an integer", async () => {
+    const post = (operation: string) =>
+      send(request("POST", "/v1/kv/numbers/k", [], `{"operations":[${operation}]}`));
+    const increment = (by: string) => post(`{"op":"increment","path":["n"],"by":${by}}`);
+    await post('{"op":"set","path":["price"],"value":[1.0,-0]}');
+    for (const by of ["1.5", "1.00000000000000000001", '"1"', "9007199254740992"])
+      expect(errorCode(await increment(by)), by).to.equal("invalid_operation");
+    await increment("-0");
+    expect((await increment("2.0")).body.toString()).to.equal('{"n":2,"price":[1.0,-0]}');
+  });
+
   it("lists a bucket's keys, percent-encoded as in a path", async () => {
     const lister = new HttpHarness();
     await lister.start();

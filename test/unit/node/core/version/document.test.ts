@@ -259,6 +259,26 @@ describe("documents", () => {
       expect(shown(update(putBlind(EMPTY, `{${numbers}}`), [set(["c"], 1)]))).to.equal(`{${numbers},"c":1}`);
     });
 
+    it("keeps the text of every number, by which other languages tell a float from an integer", () => {
+      const number = fc.stringMatching(/^-?(0|[1-9]\d{0,20})(\.0{0,8}\d{1,9})?([eE][+-]?\d{1,3})?$/);
+      const examples = ["1.0", "-0", "2.50", "1e+16", "0.0000001", "9007199254740993"].map(
+        (each): [string] => [each],
+      );
+      const readsBack = (text: string): void => {
+        for (const value of [text, `[${text},1]`, `{"a":${text}}`]) {
+          expect(shown(update(EMPTY, [{ op: "set", path: [], value }]))).to.equal(value);
+          expect(shown(update(putBlind(EMPTY, value), [add(["other"])]))).to.equal(value);
+        }
+      };
+      fc.assert(fc.property(number, readsBack), { examples });
+    });
+
+    it("increments an integer that is written like a float", () => {
+      const value = putBlind(EMPTY, '{"a":5.0,"b":-0,"c":-0.0}');
+      const increments = ["a", "b", "c"].map((name) => increment([name]));
+      expect(shown(update(value, increments))).to.equal('{"a":6,"b":1,"c":1}');
+    });
+
     it("counts an integer exactly beyond 2^53", () => {
       const counter = update(putBlind(EMPTY, "9007199254740993", "text/plain"), [increment([])]);
       expect(shown(counter)).to.equal('"9007199254740994"');
