@@ -12,9 +12,10 @@ import { encodeValue, type Value } from "./value.ts";
 /** Builds the call. All attempts share one request ID, so each write in the batch is applied at most once. */
 export function buildBatchCall(
   operations: readonly BatchOperation[],
-  { r, w, pr, pw, signal, attempt = 1, firstSentMs, requestId = randomUUID() }: BatchOptions,
+  { r, w, pr, pw, signal, attempt = 1, firstSentMs, requestId: ownId }: BatchOptions,
   timeoutMs: number,
 ): Call {
+  const requestId = ownId ?? randomUUID();
   const quorum = Object.entries({ r, w, pr, pw }).filter(([, count]) => count !== undefined);
   return {
     method: "POST",
@@ -28,6 +29,7 @@ export function buildBatchCall(
     writes: true,
     firstAttempt: attempt,
     firstSentMs,
+    isRepeat: attempt > 1 && ownId !== undefined,
     expected: [200],
     preferred: [],
   };
@@ -56,7 +58,7 @@ function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
  * operations.
  */
 export function parseBatchResults(
-  { response, endpoint, maybeAppliedBefore }: CallResult,
+  { response, endpoint, maybeAppliedBefore, firstSentMs }: CallResult,
   operations: readonly BatchOperation[],
   requestId: string,
 ): BatchResult[] {
@@ -67,7 +69,8 @@ export function parseBatchResults(
     throw new DynamoError(message, { code: "invalid_response", requestId, endpoint });
   }
   return operations.map((operation, i) => {
-    const meta = { endpoint, requestId: `${requestId}.${i}`, writes: operation.op !== "get" };
+    const id = (operation.op === "put" ? operation.requestId : undefined) ?? `${requestId}.${i}`;
+    const meta = { endpoint, requestId: id, firstSentMs, writes: operation.op !== "get" };
     return parseResult(operation, results[i] as Fields, meta, maybeAppliedBefore);
   });
 }
@@ -81,7 +84,7 @@ function isResult(op: BatchOperation["op"], result: unknown): boolean {
 function parseResult(
   operation: BatchOperation,
   result: Fields,
-  meta: RequestMeta,
+  meta: RequestMeta & Pick<CallResult, "firstSentMs">,
   maybeAppliedBefore: boolean,
 ): BatchResult {
   const { bucket, key, sort, op } = operation;

@@ -524,7 +524,7 @@ export class DynamoClient {
   #send(call: Call): Promise<CallResult> {
     // Many calls can share one signal, and Node.js warns about a leak above ten listeners.
     if (call.signal !== undefined) setMaxListeners(0, call.signal);
-    return this.#queue.run(() => this.#caller.call(call), call.signal);
+    return this.#queue.run(() => this.#caller.call(call), call);
   }
 
   #watch<T>(name: BucketKey, parse: (entry: Entry) => T, options: WatchOptions): Watch<T> {
@@ -583,6 +583,7 @@ export class DynamoClient {
       writes: true,
       firstAttempt,
       firstSentMs,
+      isRepeat: firstAttempt > 1,
       headers: { ...call.headers, ...headers },
     };
   }

@@ -54,6 +54,8 @@ export interface Call {
   readonly firstAttempt: number;
   /** The stamp of a write that the application has sent before, if it knows that. */
   readonly firstSentMs?: number | undefined;
+  /** Whether the application repeats a write, whose earlier attempts may have been applied however this call ends. */
+  readonly isRepeat?: boolean;
   /** Status codes that count as success. */
   readonly expected: readonly number[];
   /** Endpoints to try first: the key's owners, if known. */
@@ -65,6 +67,7 @@ export interface CallResult {
   readonly endpoint: string;
   /** Whether an earlier attempt of the call may have been applied. */
   readonly maybeAppliedBefore: boolean;
+  readonly firstSentMs: number | undefined;
 }
 
 export interface RetryingCallerDeps {
@@ -111,7 +114,7 @@ export class RetryingCaller {
     // An attempt with less time would only replace the last real error with a timeout.
     const lastStartMs = deadlineMs - Math.min(MIN_ATTEMPT_MS, call.timeoutMs / 10);
     const tried: string[] = [];
-    let maybeApplied = false;
+    let maybeApplied = call.isRepeat === true;
     let context: string | undefined;
     let serverError: DynamoError | undefined;
     let { firstAttempt: attempt, firstSentMs } = call;
@@ -132,7 +135,7 @@ export class RetryingCaller {
         },
       );
       if (!(result instanceof DynamoError))
-        return { response: result, endpoint, maybeAppliedBefore: maybeApplied };
+        return { response: result, endpoint, maybeAppliedBefore: maybeApplied, firstSentMs };
       const isRefused = result.code === "stamp_refused";
       if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
       // An attempt that was never sent leaves the next one the first.
@@ -340,7 +343,7 @@ export function backoffMs(retry: number, limits: RetryLimits, random: () => numb
 
 /** Resolves early if the signal is aborted, in which case the next attempt fails as aborted. */
 export function pause(durationMs: number, signal: AbortSignal | undefined): Promise<void> {
-  if (durationMs <= 0) return Promise.resolve();
+  if (durationMs <= 0 || signal?.aborted) return Promise.resolve();
   return new Promise((resolve) => {
     const done = (): void => {
       clearTimeout(timer);
@@ -368,6 +371,8 @@ function attemptTimeoutMs({
 
 export const MIN_ATTEMPT_MS = 50;
 
+type QueuedRequest = Partial<Pick<Call, "signal" | "requestId" | "firstSentMs" | "isRepeat">>;
+
 /**
  * A FIFO queue that limits the number of concurrent calls. Without it, a burst of thousands of calls would
  * wait inside the connection pool and time out there as if the node were unresponsive.
@@ -389,10 +394,11 @@ export class CallQueue {
 
   /**
    * Rejects with DynamoError client_busy or aborted if the call never left the queue; nothing was sent then.
+   * The error has the fields of `request`, so that the application can repeat it.
    */
-  async run<T>(call: () => Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  async run<T>(call: () => Promise<T>, request: QueuedRequest): Promise<T> {
     if (this.#running < this.#maxConcurrency) this.#running += 1;
-    else await this.#waitForSlot(signal);
+    else await this.#waitForSlot(request);
     try {
       return await call();
     } finally {
@@ -400,7 +406,7 @@ export class CallQueue {
     }
   }
 
-  #waitForSlot(signal: AbortSignal | undefined): Promise<void> {
+  #waitForSlot({ signal, requestId = "", firstSentMs, isRepeat = false }: QueuedRequest): Promise<void> {
     return new Promise((resolve, reject) => {
       const ticket = this.#newestTicket++;
       const dequeue = (): void => {
@@ -410,7 +416,8 @@ export class CallQueue {
       };
       const fail = (code: "client_busy" | "aborted", message: string): void => {
         dequeue();
-        reject(new DynamoError(message, { code, retriable: code === "client_busy" }));
+        const retriable = code === "client_busy";
+        reject(new DynamoError(message, { code, retriable, requestId, firstSentMs, maybeApplied: isRepeat }));
       };
       const abort = (): void => fail("aborted", "aborted by the caller while queued");
       const timer = setTimeout(() => fail("client_busy", this.#busyMessage()), this.#queueTimeoutMs);

@@ -40,6 +40,14 @@ expect_rejected(client.document("arguments", "k").increment, "n", context=None)
 assert not client.update("arguments", "k", lambda siblings: NO_CHANGE)
 assert not client.get("arguments", "k")
 
+[failed] = client.batch([Operation("put", "arguments", "k", "v", context="AAAA")], request_id="batch")
+assert failed.request_id == "batch.0" and failed.first_sent_ms, failed
+try:
+    client.document("arguments", "k", if_exists=True).increment("n", request_id="repeated", attempt=2)
+    raise AssertionError("the document was created")
+except DynamoError as error:
+    assert error.maybe_applied, error
+
 with mock.patch("time.time_ns", return_value=time.time_ns() - 3600 * 10**9):
     assert client.document("arguments", "wrong clock").increment([]) == 1
 

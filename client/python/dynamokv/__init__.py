@@ -385,7 +385,7 @@ class DynamoClient:
                               request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         try:
             pairs = zip(operations, json.loads(response.body)["results"], strict=True)
-            return [_parse_result(operation, result, response.maybe_applied_before) for operation, result in pairs]
+            return [_parse_result(operation, result, response, i) for i, (operation, result) in enumerate(pairs)]
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 
@@ -435,8 +435,11 @@ class DynamoClient:
 
         Each attempt gets `wait` more seconds. The first one goes to `preferred`. Only a watch has a `stop`.
         """
+        # The earlier attempts of a write that the application repeats may have been applied, however this call ends.
+        maybe_applied = attempt > 1
         if self._is_closed:
-            raise DynamoError("the client is closed", "aborted")
+            raise DynamoError("the client is closed", "aborted", maybe_applied=maybe_applied,
+                              request_id=request_id or "", first_sent_ms=first_sent_ms)
         if attempt > 1 and not request_id:
             # Under a new request ID, the retry would be applied again.
             raise DynamoError("attempt needs the request_id of the first attempt", "invalid_argument")
@@ -451,7 +454,6 @@ class DynamoClient:
         is_write = method in ("PUT", "DELETE", "POST")
         tried: list[Endpoint] = []
         response_error: DynamoError | None = None
-        maybe_applied = False
         context: str | None = None
         budget = self._budget if stop is None else self._watch_budget
         budget.call_started()
@@ -483,7 +485,8 @@ class DynamoClient:
                     remaining = max(0.001, min(attempt_timeout, deadline - time.monotonic()))
                     response = endpoint.request(method, target, credentials[1] | all_headers, body,
                                                 remaining, wait, stop)
-                return replace(response, maybe_applied_before=maybe_applied, request_id=request_id)
+                return replace(response, maybe_applied_before=maybe_applied, request_id=request_id,
+                               first_sent_ms=first_sent_ms)
             except DynamoError as error:
                 is_refused = error.code == "stamp_refused"
                 if is_refused and chooses_stamp and restamps < _MAX_RESTAMPS and time.monotonic() < last_start:
@@ -833,14 +836,15 @@ def _operation_to_json(operation: Operation) -> dict[str, Any]:
     return {name: field for name, field in fields.items() if field is not None}
 
 
-def _parse_result(operation: Operation, result: Mapping[str, Any],
-                  maybe_applied_before: bool) -> Entry | datetime | DynamoError | None:
+def _parse_result(operation: Operation, result: Mapping[str, Any], response: Response,
+                  index: int) -> Entry | datetime | DynamoError | None:
     status = int(result["status"])
     if "error" in result:
         error = result["error"]
-        maybe_applied = bool(error.get("maybeApplied")) or (maybe_applied_before and operation.op != "get")
+        maybe_applied = bool(error.get("maybeApplied")) or (response.maybe_applied_before and operation.op != "get")
         return DynamoError(str(error["message"]), str(error["code"]), status, maybe_applied,
-                           status == 429 or status >= 500, context=result.get("context"))
+                           status == 429 or status >= 500, request_id=f"{response.request_id}.{index}",
+                           context=result.get("context"), first_sent_ms=response.first_sent_ms)
     expires = _parse_time(result.get("expires"))
     if operation.op == "renew":
         return expires

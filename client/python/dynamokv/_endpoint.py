@@ -23,6 +23,7 @@ class Response:
     maybe_applied_before: bool = False
     """Whether an earlier attempt of the same call may have been applied."""
     request_id: str = ""
+    first_sent_ms: int | None = None
 
 
 class CaFile:

@@ -68,6 +68,20 @@ describe("DynamoClient.batch", () => {
     expect(server.requests).to.have.length(2);
   });
 
+  it("gives the error of an operation the request ID and time with which it can be repeated", async () => {
+    const failed = { status: 503, error: { code: "quorum_unreachable", message: "", maybeApplied: true } };
+    const [server, client] = await connect(() => json({ results: [failed, failed] }));
+    const put = { op: "put", bucket: "b", key: "k", value: 1 } as const;
+    const results = await client.batch([put, { ...put, key: "other", requestId: "own" }], {
+      requestId: "all",
+    });
+    const sentMs = Number(server.requests[0]!.headers["x-dynamo-first-sent-ms"]);
+    expect(results.map(({ error }) => [error!.requestId, error!.firstSentMs])).to.deep.equal([
+      ["all.0", sentMs],
+      ["own", sentMs],
+    ]);
+  });
+
   it("retries with the same request ID after a lost response, and rejects a malformed response", async () => {
     const [server, client] = await connect((_, count) => (count === 1 ? "hang_up" : json({ results: [] })));
     const thrown = await client

@@ -219,6 +219,24 @@ describe("DynamoClient: retries", () => {
     expect(error.status).to.equal(undefined);
   });
 
+  it("reports that a write which the application repeats may have been applied, even if this call was not", async () => {
+    const client = connect({ retries: 0 }, await refusedEndpoint());
+    const retry = { requestId: "mine", firstSentMs: 5 };
+    const error = await expectError(client.document("b", "k").increment("n", 1, { ...retry, attempt: 2 }));
+    expect(error).to.include({ code: "unreachable", maybeApplied: true, ...retry });
+  });
+
+  it("says how to repeat a write that timed out in the queue", async () => {
+    const server = await serve(() => new Promise(() => undefined));
+    const client = connect({ maxConcurrency: 1, queueTimeoutMs: 1 }, server.endpoint);
+    client.get("b", "k").catch(() => undefined);
+    const first = await expectError(client.putBlind("b", "k", "v"));
+    expect(first).to.include({ code: "client_busy", maybeApplied: false });
+    const retry = { requestId: first.requestId, firstSentMs: 5 };
+    const second = await expectError(client.putBlind("b", "k", "v", { ...retry, attempt: 2 }));
+    expect(second).to.include({ code: "client_busy", maybeApplied: true, ...retry });
+  });
+
   it("treats a proxy's 502 as maybe applied for a put, but never for a get", async () => {
     const server = await serve(() => ({ status: 502, body: "bad gateway" }));
     const client = connect({ retries: 0 }, server.endpoint);

@@ -30,7 +30,9 @@ describe("CallQueue", () => {
     const started: string[] = [];
     const calls = ["a", "b", "c", "d", "e"].map((name) => pendingCall(name, started));
     const controller = new AbortController();
-    const runs = calls.map(({ call }, i) => codeOf(queue.run(call, i === 2 ? controller.signal : undefined)));
+    const runs = calls.map(({ call }, i) =>
+      codeOf(queue.run(call, i === 2 ? { signal: controller.signal } : {})),
+    );
     expect(started).to.deep.equal(["a", "b"]);
     controller.abort();
     expect(await runs[2]).to.equal("aborted");
@@ -39,17 +41,17 @@ describe("CallQueue", () => {
     expect(started).to.deep.equal(["a", "b", "d"]);
     for (const { finish } of calls) finish();
     expect(await Promise.all(runs)).to.deep.equal(["ok", "ok", "aborted", "ok", "ok"]);
-    expect(
-      await codeOf(queue.run(() => Promise.reject(new DynamoError("", { code: "x" })), undefined)),
-    ).to.equal("x");
-    expect(await codeOf(queue.run(() => Promise.resolve(), undefined))).to.equal("ok");
+    expect(await codeOf(queue.run(() => Promise.reject(new DynamoError("", { code: "x" })), {}))).to.equal(
+      "x",
+    );
+    expect(await codeOf(queue.run(() => Promise.resolve(), {}))).to.equal("ok");
   });
 
   it("rejects with client_busy, without an endpoint, if a call is queued too long", async () => {
     const queue = new CallQueue({ maxConcurrency: 1, queueTimeoutMs: 20 });
     const first = pendingCall("first", []);
-    const run = queue.run(first.call, undefined);
-    const late = queue.run(() => Promise.resolve(), undefined);
+    const run = queue.run(first.call, {});
+    const late = queue.run(() => Promise.resolve(), {});
     const error = (await late.catch((reason: unknown) => reason)) as DynamoError;
     expect(error).to.include({
       code: "client_busy",
