@@ -321,7 +321,7 @@ class DynamoClient:
         `key_not_found` instead of creating the document.
         """
         query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age),
-                 "if_exists": "true" if if_exists else None, "keep_ttl": "true" if keep_ttl else None}
+                 "if_exists": _flag(if_exists, "if_exists"), "keep_ttl": _flag(keep_ttl, "keep_ttl")}
         return Document(self, bucket, key, query, timeout)
 
     def items(self, bucket: Name, key: Name) -> Items:
@@ -701,7 +701,7 @@ class Items:
 
         An item that exists throughout is returned exactly once, but the result is not a snapshot.
         """
-        query = {**_range_query(start, stop, prefix, after), "reverse": "true" if reverse else None, "r": r}
+        query = {**_range_query(start, stop, prefix, after), "reverse": _flag(reverse, "reverse"), "r": r}
         while True:
             query["limit"] = None if limit is None else min(limit, _MAX_PAGE_ITEMS)
             entries, query["after"] = self._parse_page(self._client._call("GET", self._path, query, {}, None, timeout))
@@ -722,7 +722,7 @@ class Items:
             entries, after = self._parse_page(response)
             return WatchedRange(entries, truncated=after is not None and len(entries) < limit)
 
-        query = {**_range_query(start, stop, prefix, after), "reverse": "true" if reverse else None,
+        query = {**_range_query(start, stop, prefix, after), "reverse": _flag(reverse, "reverse"),
                  "limit": limit, "r": r}
         return self._client._watch(self._path, query, parse, on_error, timeout)
 
@@ -735,7 +735,7 @@ class Items:
         error with `maybe_applied`, some items may be gone.
         """
         bounds = _range_query(_limit(start, "start"), _limit(stop, "stop"), _limit(prefix, "prefix"), None)
-        query = {**bounds, "all": "true" if all else None, "r": r, "w": w, "pw": pw}
+        query = {**bounds, "all": _flag(all, "all"), "r": r, "w": w, "pw": pw}
         count = 0
         while True:
             try:
@@ -786,6 +786,13 @@ def _limit(argument: Name | EllipsisType | None, name: str) -> Any:
     if argument is None:
         raise DynamoError(f"{name} is None; pass a value, or omit it", "invalid_argument")
     return None if isinstance(argument, EllipsisType) else argument
+
+
+def _flag(argument: bool, name: str) -> str | None:
+    """Rejects other types, because the string "false" would be true, and None would turn off `if_exists`."""
+    if not isinstance(argument, bool):
+        raise DynamoError(f"{name} must be True or False, got {argument!r}", "invalid_argument")
+    return "true" if argument else None
 
 
 def _range_query(start: Name | None, stop: Name | None, prefix: Name | None,

@@ -14,6 +14,8 @@ Key: TypeAlias = Name | tuple[Name, Name]
 
 def key_path(bucket: Name, key: Key) -> str:
     if isinstance(key, tuple):
+        if len(key) != 2:
+            raise DynamoError(f"an item is named by (key, sort), got {len(key)} elements", "invalid_argument")
         return f"{range_path(bucket, key[0])}/{encode_segment(key[1], 'sort key')}"
     return f"/v1/kv/{encode_segment(bucket, 'bucket')}/{encode_segment(key, 'key')}"
 
