@@ -38,3 +38,9 @@ async def main():
 
 asyncio.run(main())
 assert list(client.watch("config", "idle")) == []
+
+# A watch whose task is never canceled must not keep the process from exiting.
+abandoned = DynamoClient(sys.argv[1], timeout=20).watch("config", "idle")
+next(abandoned)
+loop = asyncio.new_event_loop()
+loop.run_until_complete(asyncio.wait([loop.create_task(abandoned.__anext__())], timeout=0.2))

@@ -6,7 +6,7 @@ import os
 import socket
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from typing import Generic, TypeVar
 
@@ -86,15 +86,22 @@ class Watch(Generic[T]):
         """Canceling the task closes the watch."""
         import asyncio  # It takes longer to import than the rest of the client.
 
-        # In the loop's default executor, a few dozen watches would occupy every thread.
-        executor = ThreadPoolExecutor(1)
+        future: Future[T | None] = Future()
+        future.set_running_or_notify_cancel()
+
+        def wait() -> None:
+            try:
+                future.set_result(next(self, None))
+            except BaseException as error:
+                future.set_exception(error)
+
+        # An executor has few threads, and the interpreter would wait for them at exit until the key changes.
+        threading.Thread(target=wait, daemon=True).start()
         try:
-            state = await asyncio.get_running_loop().run_in_executor(executor, lambda: next(self, None))
+            state = await asyncio.wrap_future(future)
         except asyncio.CancelledError:
             self.close()
             raise
-        finally:
-            executor.shutdown(wait=False)
         if state is None:
             raise StopAsyncIteration
         return state
