@@ -63,6 +63,7 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
   if (value === undefined) throw reject("undefined", USE_NULL);
   if (typeof value === "bigint") throw reject("a BigInt", "Convert it to a string.");
   if (typeof value !== "object") throw reject(`a ${typeof value}`, "Remove it.");
+  if (isRawJSON?.(value)) return JSON.stringify(value);
   if (ancestors.has(value)) throw reject("a circular reference", "Remove it.");
   if (
     Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))
@@ -88,6 +89,9 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
   ancestors.delete(value);
   return json;
 }
+
+/** Node.js 20 lacks it. What JSON.rawJSON returns would otherwise pass for an object with the field rawJSON. */
+const { isRawJSON } = JSON as { isRawJSON?: (value: unknown) => boolean };
 
 function hasToJson(value: unknown): value is { toJSON(): unknown } {
   return typeof (value as { toJSON?: unknown } | null | undefined)?.toJSON === "function";

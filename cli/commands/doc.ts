@@ -5,7 +5,7 @@ import { findRoundedNumber } from "../../client/value.ts";
 import { parseTtl } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { parseQuorum, sortOption } from "./get.ts";
+import { parseExactJson, parseQuorum, sortOption } from "./get.ts";
 
 interface DocOptions {
   readonly sort?: string;
@@ -75,7 +75,7 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
   addOperation("set", "replace everything at a path", (path, json: string) => ({
     op: "set",
     path,
-    value: JSON.parse(json),
+    value: parseExactJson(json),
   })).argument("<json>", "the new value", checkJson);
   addOperation("unset", "remove everything at a path", (path) => ({ op: "unset", path }));
   addOperation("increment", "add to a counter", (path, by: number) => ({

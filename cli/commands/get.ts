@@ -112,7 +112,7 @@ export function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>>
 }
 
 /** Parses JSON so that `JSON.stringify` reproduces each number digit for digit instead of rounding it. */
-function parseExactJson(text: string): unknown {
+export function parseExactJson(text: string): unknown {
   // TypeScript has no declarations for JSON source text access (ES2026).
   const { rawJSON } = JSON as unknown as { rawJSON: (source: string) => unknown };
   return JSON.parse(text, (_name, value: unknown, context?: { source: string }) =>

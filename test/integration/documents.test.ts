@@ -360,6 +360,8 @@ describe("cluster: documents on four nodes", () => {
     const { cells } = await fetchAdmin<AdminReplica>(nodes[0]!, `replica/carts/cli?node=${owners[0]!.id}`);
     // An update that has failed over to a second coordinator leaves a cell for each execution.
     expect(cells).to.be.at.least(3);
+    await doc("set", "price", "1.0");
+    expect((await client.get("carts", "cli")).text()).to.include('"price":1.0');
     expectCode(await run("doc", "unset", "carts", "cli", ""), 2);
     expectCode(await run("doc", "remove", "carts", "cli", "tags"), 2);
     expect(await doc("unset", "/")).to.equal("");

@@ -35,6 +35,11 @@ describe("Value", () => {
     expect(store([runInNewContext("({ a: [1] })"), Object.create(null)]).text()).to.equal('[{"a":[1]},{}]');
   });
 
+  it("writes a number from JSON.rawJSON as its text", () => {
+    const { rawJSON } = JSON as unknown as { rawJSON: (text: string) => object };
+    expect(store({ price: rawJSON("1.0") }).text()).to.equal('{"price":1.0}');
+  });
+
   it("rejects values that it cannot store exactly, and says where and what to do", () => {
     const cycle: unknown[] = [];
     cycle.push(cycle);
