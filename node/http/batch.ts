@@ -306,9 +306,9 @@ function parsePut(
   const value = typeof text === "string" ? decodeBase64(text) : undefined;
   if (value === undefined) throw invalid("value must be a padded base64 string");
   if (value.length > maxValueBytes) throw valueTooLarge(maxValueBytes);
-  checkNotSiblingsBody(value);
   if (typeof type !== "string") throw invalid("contentType must be a string");
   const contentType = parseContentType({ headers: { "content-type": type }, rawHeaders: [] });
+  checkNotSiblingsBody(value, contentType);
   const timeToLive = parseExpiry(item) ?? parseTtl(item);
   const modifiedMs = parseTime(item, "modified");
   if (modifiedMs !== undefined && target.context.length === 0)

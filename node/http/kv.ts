@@ -130,7 +130,7 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     if ("waitMs" in operation && operation.waitMs !== undefined && ctx.isAlone)
       return await watch(ctx, principal, reservation, { ...operation, waitMs: operation.waitMs }, deps);
     const value = hasBody ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
-    checkNotSiblingsBody(value);
+    checkNotSiblingsBody(value, request.headers["content-type"]);
 
     // Waiting for earlier pipelined requests counts against the client's timeout. If the client specified
     // none, the wait is bounded by the maximum timeout.

@@ -28,6 +28,7 @@ import type {
   WriteResult,
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
+import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { toClientName } from "../core/version/item-name.ts";
 import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
 import type { RequestContext } from "./request-context.ts";
@@ -319,7 +320,9 @@ const SIBLINGS_PREFIX = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
 const MAX_PREFIX_BYTES = 32;
 
 /** Throws HttpError if a client tries to store a siblings response as a value. */
-export function checkNotSiblingsBody(value: Uint8Array): void {
+export function checkNotSiblingsBody(value: Uint8Array, contentType: string | undefined): void {
+  // Updates can give a document any fields, and it must be possible to restore it.
+  if (contentType === DOCUMENT_CONTENT_TYPE) return;
   if (value[0] !== 0x7b || !SIBLINGS_PREFIX.test(asBuffer(value).toString("latin1", 0, MAX_PREFIX_BYTES)))
     return;
   const message = "the value is an unmerged GET response: merge its siblings and put the result";

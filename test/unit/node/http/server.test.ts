@@ -44,6 +44,12 @@ describe("client port", () => {
     expect((await increment("2.0")).body.toString()).to.equal('{"n":2,"price":[1.0,-0]}');
   });
 
+  it("accepts the copy of a document that starts like a response with siblings", async () => {
+    const type = "Content-Type: application/vnd.dynamokv.document+json";
+    const written = await send(request("PUT", "/v1/kv/copies/k", [type], '{"dynamokv":"siblings"}'));
+    expect(written.status).to.equal(204);
+  });
+
   it("lists a bucket's keys, percent-encoded as in a path", async () => {
     const lister = new HttpHarness();
     await lister.start();
