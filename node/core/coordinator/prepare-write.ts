@@ -145,12 +145,14 @@ async function supersedeOlder(
       ? await readBeforeDelete(request, lastWriteWins, plan, deps)
       : await readBeforeWrite(request, previousAttemptContext, plan, deps);
   if ("kind" in superseded) return superseded;
-  const { untilMs, newestMs, originMs } = superseded.context;
+  const { untilMs, newestMs, originMs, hasValue, isDocument } = superseded.context;
+  // With a time before the value that it replaces, a put would lose against a concurrent update of that value.
+  const earliestMs = hasValue === true && (isDocument === true || mayConvert(request)) ? newestMs : 0;
   const version = {
     // A delete may defeat a write that its read could not see, such as a hint behind a network partition. Then no
     // expiry time is safe for the tombstone, and it is left to tombstone GC.
     seenUntilMs: tombstone && !quorumsOverlap(plan, bucket) ? Infinity : untilMs,
-    timestampMs: request.timestampMs ?? Math.max(deps.clusterTimeMs(), newestMs + 1),
+    timestampMs: Math.max(earliestMs, request.timestampMs ?? Math.max(deps.clusterTimeMs(), newestMs + 1)),
     originMs: isBlind || tombstone ? undefined : originMs,
     sparesUpdates: tombstone && !isBlind,
   };

@@ -4,14 +4,14 @@ import type { MergeResult, StoreResult, StoreError } from "../ports/replica-stor
 import { isPartlySeen } from "../version/cells.ts";
 import { decodeRecord, encodeVectorClock } from "../version/codec.ts";
 import { signContext, type CausalContext } from "../version/context.ts";
-import { canReplaceExactly } from "../version/document-update.ts";
+import { canReplaceExactly, discardsUpdates } from "../version/document-update.ts";
 import {
   type ConflictPolicy,
   type Expiry,
   recordVisibleUntil,
   siblingVisibleUntil,
 } from "../version/record.ts";
-import { type VectorClock, type Dot, sameDot, withDot } from "../version/vector-clock.ts";
+import { type VectorClock, covers, type Dot, sameDot, withDot } from "../version/vector-clock.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import { beforeDeadline, requestError, formatOwnerCount, type RequestPlan, toExpiry } from "./plan.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
@@ -139,6 +139,8 @@ export async function coordinatePut(
  * Coordinates a write whose context is that of a document. A counter's cell can hold increments that the client
  * has seen together with later ones, and a replica that lacks the later ones would remove it entirely. The write
  * therefore reads first, brings this node's replica up to date, and fails if the two cannot be told apart.
+ * If the last write wins, it also fails if its timestamp would discard updates. A write that another node has
+ * already executed is only replicated.
  */
 export async function coordinateReplacement(
   write: Write,
@@ -147,18 +149,25 @@ export async function coordinateReplacement(
 ): Promise<WriteResult> {
   const read = await readMerged(write, plan, deps);
   if (isError(read)) return read;
-  const document = read.found?.decode().document;
-  if (document === undefined) return coordinatePut(write, read.plan, deps);
-  if (!canReplaceExactly(document, write.seen, deps.clusterTimeMs(), deps.settings)) return contextOutdated;
-  if (document.cells.some((cell) => isPartlySeen(cell, write.seen)))
+  const record = read.found?.decode();
+  if (record?.document === undefined) return coordinatePut(write, read.plan, deps);
+  const { seen, timestampMs, assigned } = write;
+  const nowMs = deps.clusterTimeMs();
+  const isStored = assigned !== undefined && covers(record.vectorClock, assigned.dot);
+  const isRefused = (): boolean =>
+    !canReplaceExactly(record.document!, seen, nowMs, deps.settings) ||
+    (timestampMs !== undefined &&
+      discardsUpdates(record, { ...write, value: { ...write, modifiedMs: timestampMs } }, nowMs));
+  if (!isStored && isRefused()) return contextOutdated;
+  if (isStored || record.document.cells.some((cell) => isPartlySeen(cell, seen)))
     await storeAndReplicate(read.found!.bytes, read.plan, deps);
   return coordinatePut(write, read.plan, deps);
 }
 
 const contextOutdated = requestError(
   "context_outdated",
-  "nothing was written: a counter of the document has changed so often since this context was read that the " +
-    "write would also remove later increments. Read the key again.",
+  "nothing was written: the document has changed since this context was read, and the write would also " +
+    "discard later updates. Read the key again.",
 );
 
 /** The context that a write returns if it has this dot. See `CausalContext` for `untilMs`. */

@@ -2,6 +2,7 @@ import { generateId, type Random } from "../ports/runtime.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
 import { mayConvert } from "../version/document.ts";
+import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   keepSiblings,
   recordVisibleUntil,
@@ -108,7 +109,8 @@ async function assignRetryDot(
   const mayMerge = seenFrom === "client" && mayConvert(write);
   const found =
     attempt === 2 || maySupersedeFirst || mayMerge ? await readCurrent(write, plan, deps) : undefined;
-  const current = seenFrom === "read" ? prepared.found : mayMerge ? found : undefined;
+  const mayUndo = mayMerge || write.policy === lastWriteWins;
+  const current = seenFrom === "read" ? prepared.found : mayUndo ? found : undefined;
   const result = current && (await settleOnDocument(write, prepared, current, plan, deps));
   if (result !== undefined) return result;
   const first =
@@ -129,8 +131,9 @@ async function assignRetryDot(
 
 /**
  * Returns the result of a retry that must not be executed, because it could undo later updates of a document: a
- * value would merge into it, and a write that has read first would supersede it. It succeeds if `record` shows an
- * earlier attempt, and fails if one may have been forgotten. Returns undefined if the retry is safe to execute.
+ * value would merge into it, a write that has read first would supersede it, and a new timestamp would win over it.
+ * It succeeds if `record` shows an earlier attempt, and fails if one may have been forgotten. Returns undefined if
+ * the retry is safe to execute.
  */
 async function settleOnDocument(
   write: Write,

@@ -175,6 +175,8 @@ function withoutSeenIncrements(
   requests: readonly LoggedRequest[],
 ): Counter | undefined {
   const { actor } = cell.dot;
+  // An earlier write has removed all that this one has seen, perhaps as another attempt of it.
+  if (cell.removed !== undefined && !covers(seen, { actor, n: cell.removed.last + 1 })) return cell;
   let { total, count, last } = cell;
   for (; last > (cell.removed?.last ?? 0); last--) {
     const dot = { actor, n: last };

@@ -9,6 +9,7 @@ import {
   type Cell,
   compareCells,
   type Counter,
+  currentCells,
   effectOf,
   emptyDocument,
   findFirst,
@@ -22,10 +23,12 @@ import {
 import { bigintCodec, MAX_RECORD_BYTES } from "./codec.ts";
 import {
   counterValue,
+  type DocumentView,
   MAX_DOCUMENT_ELEMENTS,
   MAX_PATH_NAMES,
   MAX_STORED_LENGTH,
   newestRegister,
+  readDocument,
   storedLength,
   toCells,
   typeOfCells,
@@ -37,7 +40,9 @@ import {
   lifeOf,
   NO_EXPIRY,
   put,
+  type Put,
   recordVisibleUntil,
+  retryDot,
   type Sibling,
   withDocument,
 } from "./record.ts";
@@ -48,6 +53,7 @@ import {
   emptyVectorClock,
   join,
   onlyActors,
+  sameDot,
   type VectorClock,
   withDot,
 } from "./vector-clock.ts";
@@ -382,6 +388,50 @@ export function canReplaceExactly(
   );
 }
 
+/**
+ * Whether a put or delete with a context would discard updates through the timestamps of a last-write-wins bucket,
+ * although it or another writer has kept them. That happens in three ways:
+ *
+ * - it hides a put that has replaced updates which it has not seen;
+ * - it is hidden itself, and still removes the cells that it has seen;
+ * - its value cannot merge, and hides the cells that it has not seen.
+ */
+export function discardsUpdates(
+  record: KeyRecord,
+  { seen, value, policy }: Pick<Put, "seen" | "value"> & { readonly policy: ConflictPolicy },
+  nowMs: number,
+): boolean {
+  // No stored write has this dot, because a retry needs a request ID.
+  const dot = retryDot({ ...value, value: EMPTY, requestId: "" });
+  const written = put(record, { seen, dot, value, policy });
+  const [before, after] = [readDocument(record, nowMs, policy), readDocument(written, nowMs, policy)];
+  const puts = ({ sources, others }: DocumentView): Dot[] =>
+    [...sources, ...others].flatMap((each) => (each.head === undefined ? each.dot : []));
+  const isHidden = (write: Dot): boolean => !puts(after).some((each) => sameDot(each, write));
+  const hasHead = ({ sources }: DocumentView): boolean => sources.some(({ head }) => head !== undefined);
+
+  const hidesPut = puts(before).some((each) => !covers(seen, each) && isHidden(each));
+  if (hidesPut && hasReplacedUnseen(record.document ?? emptyDocument, seen)) return true;
+  if (value.tombstone) return false;
+  if (isHidden(dot)) return before.cells.some((cell) => isLive(cell) && covers(seen, cell.dot));
+  const remaining = currentCells(written.document ?? emptyDocument, policy.visible(written, nowMs));
+  return hasHead(before) && !hasHead(after) && remaining.some(isLive);
+}
+
+/** Whether there may be an update that `seen` does not cover, and of which no cell is left. */
+function hasReplacedUnseen(document: StoredDocument, seen: VectorClock): boolean {
+  const hasCell = ({ actor, n }: Dot): boolean =>
+    document.cells.some((cell) =>
+      cell.kind === "counter"
+        ? cell.dot.actor === actor && Math.max(cell.dot.n - 1, cell.removed?.last ?? 0) < n && n <= cell.last
+        : sameDot(cell.dot, { actor, n }),
+    );
+  return (
+    hasDroppedUnseen(document, seen) ||
+    document.requests.some(({ dot }) => !covers(seen, dot) && !hasCell(dot))
+  );
+}
+
 /** The result of an update. */
 export interface DocumentVersion {
   readonly cells: readonly Cell[];
@@ -429,7 +479,10 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyR
     life: continuedLife(version),
   };
   const entry = request && { ...request, dot, executedMs: nowMs, absorbed: toAbsorbed(superseded) };
-  const log = appendToLog(document, entry, nowMs, settings);
+  // Without an entry, as for a Redis command, the superseded puts and deletes count as dropped from the log.
+  const unlogged = entry ? [] : superseded.filter(({ requestId }) => requestId !== "");
+  const trimmedMs = Math.max(document.trimmedMs, ...unlogged.map((each) => each.modifiedMs));
+  const log = appendToLog({ ...document, trimmedMs }, entry, nowMs, settings);
   const upToDot = { ...emptyVectorClock, vector: new Map([[dot.actor, dot.n]]) };
   const requestClock =
     log.requests.length === 0 ? document.requestClock : join(document.requestClock, upToDot);

@@ -99,9 +99,9 @@ function undeletedVersions({ siblings }: Pick<KeyRecord, "siblings">): {
 function plainValues(versions: readonly Sibling[]): Sibling[] {
   const deletedMs = latest(versions, (each) => each.deletedMs);
   const putMs = latest(versions, (each) => each.putMs);
-  return versions.filter(
-    (each) => isPlainValue(each) && each.modifiedMs >= putMs && originOf(each) >= deletedMs,
-  );
+  // A restored value has an old timestamp, but its origin shows that it follows the value that its read missed.
+  const isNewest = (each: Sibling): boolean => Math.max(each.modifiedMs, originOf(each)) >= putMs;
+  return versions.filter((each) => isPlainValue(each) && isNewest(each) && originOf(each) >= deletedMs);
 }
 
 function isPlainValue({ tombstone, head }: Sibling): boolean {
