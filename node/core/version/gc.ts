@@ -2,7 +2,15 @@ import { byteString, list, md5, type Codec, struct, text, varint } from "../code
 import type { GcEpoch } from "../ports/database.ts";
 import { vectorClockCodec, dotCodec } from "./codec.ts";
 import { finalExpiry, isRemovedByExpiry, type KeyRecord, timeCodec } from "./record.ts";
-import { type ActorId, type VectorClock, type Dot, includes, onlyActors, sameDot } from "./vector-clock.ts";
+import {
+  type ActorId,
+  type VectorClock,
+  type Dot,
+  includes,
+  isRetryDot,
+  onlyActors,
+  sameDot,
+} from "./vector-clock.ts";
 
 /**
  * The per-record rules of tombstone GC: which records are collectable, and when a replica may purge or prune
@@ -109,7 +117,10 @@ function pruneVectorClock(record: KeyRecord): KeyRecord {
 }
 
 function liveActors({ siblings, document }: KeyRecord): Set<ActorId> {
-  const parts = [...siblings, ...(document?.cells ?? []), ...(document?.requests ?? [])];
+  const { cells = [], requests = [] } = document ?? {};
+  // A context must cover a logged retry, or a new write with its ID, as in a second restore, would pass for it.
+  const retries = requests.flatMap(({ absorbed }) => absorbed).filter(({ dot }) => isRetryDot(dot));
+  const parts = [...siblings, ...cells, ...requests, ...retries];
   return new Set(parts.map(({ dot }) => dot.actor));
 }
 

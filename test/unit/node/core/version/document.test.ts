@@ -560,6 +560,18 @@ describe("documents", () => {
       expect(shown(decodeRecord(encodeRecord(pruned)))).to.equal('{"kept":1,"x":49}');
     });
 
+    it("keeps the dot of a logged retry, so that a later context covers it", () => {
+      const value = plain('{"x":0}', "restore");
+      let record = put(EMPTY, { seen: emptyVectorClock, dot: retryDot(value), value });
+      record = update(record, [set(["x"], 1)]);
+      for (let node = 10; node < 50; node++) record = deleteSeen(record, node);
+      record = update(record, [set(["x"], 2)]);
+      const pruned = applyGc(record, toGcCandidate(record, 1)!, 1) as KeyRecord;
+      expect([...pruned.vectorClock.vector.keys()])
+        .to.include(retryDot(value).actor)
+        .and.have.length(2);
+    });
+
     it("does not prune while a copy has a cell that a concurrent update removed", () => {
       let base = update(EMPTY, [set(["removed"], 1)]);
       for (let node = 10; node < 50; node++)
