@@ -26,7 +26,7 @@ import { deleteRange, readRange } from "./range.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal } from "./renew.ts";
 import { MissedWrites } from "./replication.ts";
-import { deduplicateRetry, DotAllocator } from "./retry.ts";
+import { deduplicateRetry, DotAllocator, outcomeUnknown } from "./retry.ts";
 import { readScanPage } from "./scan.ts";
 import type {
   DeleteRequest,
@@ -153,7 +153,11 @@ export class Coordinator {
       // A retry must resolve to the same write as its first attempt, or a deleted value could reappear.
       const write = await deduplicateRetry(prepared, plan, this.#deps);
       if ("kind" in write) return write;
-      return this.#execute("written", { operation: "write", request: write }, plan);
+      const result = await this.#execute("written", { operation: "write", request: write }, plan);
+
+      // This error says that nothing was written, but another attempt may be on a replica that was not read.
+      const isOutdated = result.kind === "failed" && result.code === "context_outdated";
+      return isOutdated && (request.attempt > 1 || result.maybeApplied) ? outcomeUnknown : result;
     });
   }
 

@@ -139,8 +139,7 @@ export async function coordinatePut(
  * Coordinates a write whose context is that of a document. A counter's cell can hold increments that the client
  * has seen together with later ones, and a replica that lacks the later ones would remove it entirely. The write
  * therefore reads first, brings this node's replica up to date, and fails if the two cannot be told apart.
- * If the last write wins, it also fails if its timestamp would discard updates. A write that another node has
- * already executed is only replicated.
+ * It also fails if it would hide later updates. A write that another node has already executed is only replicated.
  */
 export async function coordinateReplacement(
   write: Write,
@@ -151,14 +150,16 @@ export async function coordinateReplacement(
   if (isError(read)) return read;
   const record = read.found?.decode();
   if (record?.document === undefined) return coordinatePut(write, read.plan, deps);
-  const { seen, timestampMs, assigned } = write;
+  const { seen, policy, assigned } = write;
   const nowMs = deps.clusterTimeMs();
+  const value = { ...write, modifiedMs: write.timestampMs ?? assigned?.modifiedMs ?? nowMs };
   const isStored = assigned !== undefined && covers(record.vectorClock, assigned.dot);
-  const isRefused = (): boolean =>
-    !canReplaceExactly(record.document!, seen, nowMs, deps.settings) ||
-    (timestampMs !== undefined &&
-      discardsUpdates(record, { ...write, value: { ...write, modifiedMs: timestampMs } }, nowMs));
-  if (!isStored && isRefused()) return contextOutdated;
+  if (
+    !isStored &&
+    (!canReplaceExactly(record.document, seen, nowMs, deps.settings) ||
+      discardsUpdates(record, { seen, value, policy }, nowMs))
+  )
+    return contextOutdated;
   if (isStored || record.document.cells.some((cell) => isPartlySeen(cell, seen)))
     await storeAndReplicate(read.found!.bytes, read.plan, deps);
   return coordinatePut(write, read.plan, deps);

@@ -9,11 +9,11 @@ import {
   type Cell,
   compareCells,
   type Counter,
-  currentCells,
   effectOf,
   emptyDocument,
   findFirst,
   isLive,
+  isPartlySeen,
   type LoggedRequest,
   type Path,
   type StoredDocument,
@@ -51,6 +51,7 @@ import {
   covers,
   type Dot,
   emptyVectorClock,
+  includes,
   join,
   onlyActors,
   sameDot,
@@ -389,33 +390,51 @@ export function canReplaceExactly(
 }
 
 /**
- * Whether a put or delete with a context would discard updates through the timestamps of a last-write-wins bucket,
- * although it or another writer has kept them. That happens in three ways:
+ * Whether a put or delete with a context would discard updates in another way than by replacing what its read showed:
  *
- * - it hides a put that has replaced updates which it has not seen;
- * - it is hidden itself, and still removes the cells that it has seen;
- * - its value cannot merge, and hides the cells that it has not seen.
+ * - its value hides a cell that it has not seen, by being later or of another type;
+ * - it wins over a put that has replaced updates which it has not seen;
+ * - it loses against another put or a delete, but still removes the cells that those have kept.
+ *
+ * The last two happen only if the last write wins.
  */
 export function discardsUpdates(
   record: KeyRecord,
   { seen, value, policy }: Pick<Put, "seen" | "value"> & { readonly policy: ConflictPolicy },
   nowMs: number,
 ): boolean {
+  if (includes(seen, record.vectorClock)) return false;
   // No stored write has this dot, because a retry needs a request ID.
   const dot = retryDot({ ...value, value: EMPTY, requestId: "" });
   const written = put(record, { seen, dot, value, policy });
   const [before, after] = [readDocument(record, nowMs, policy), readDocument(written, nowMs, policy)];
-  const puts = ({ sources, others }: DocumentView): Dot[] =>
-    [...sources, ...others].flatMap((each) => (each.head === undefined ? each.dot : []));
-  const isHidden = (write: Dot): boolean => !puts(after).some((each) => sameDot(each, write));
-  const hasHead = ({ sources }: DocumentView): boolean => sources.some(({ head }) => head !== undefined);
+  const [oldPuts, newPuts] = [putsOf(before), putsOf(after)];
+  const has = (puts: readonly Dot[], write: Dot): boolean => puts.some((each) => sameDot(each, write));
 
-  const hidesPut = puts(before).some((each) => !covers(seen, each) && isHidden(each));
+  const isUnseen = (cell: Cell): boolean =>
+    (!covers(seen, cell.dot) || isPartlySeen(cell, seen)) && !has(oldPuts, cell.dot);
+  const isLost = (cell: Cell): boolean =>
+    isLive(cell) && isUnseen(cell) && isShown(cell, before.cells) && !isShown(cell, after.cells);
+  if (!value.tombstone && before.cells.some(isLost)) return true;
+  const hidesPut = oldPuts.some((each) => !covers(seen, each) && !has(newPuts, each));
   if (hidesPut && hasReplacedUnseen(record.document ?? emptyDocument, seen)) return true;
-  if (value.tombstone) return false;
-  if (isHidden(dot)) return before.cells.some((cell) => isLive(cell) && covers(seen, cell.dot));
-  const remaining = currentCells(written.document ?? emptyDocument, policy.visible(written, nowMs));
-  return hasHead(before) && !hasHead(after) && remaining.some(isLive);
+  const isHidden = !value.tombstone && !has(newPuts, dot);
+  return isHidden && before.cells.some((cell) => isLive(cell) && covers(seen, cell.dot));
+}
+
+function putsOf({ sources, others }: DocumentView): Dot[] {
+  return [...sources, ...others].flatMap(({ head, dot }) => (head === undefined ? dot : []));
+}
+
+/** Whether the path of `cell` has its type in the JSON of `cells`, and for a register also its value. */
+function isShown(cell: Cell, cells: readonly Cell[]): boolean {
+  const found = cellsAt(cells, cell.path);
+  const type = typeOfCells(found, cell.path);
+  if (cell.kind === "member") return type === "set";
+  if (type !== "register") return false;
+  return cell.kind === "counter"
+    ? counterValue(found) !== undefined
+    : newestRegister(found)?.value === cell.value;
 }
 
 /** Whether there may be an update that `seen` does not cover, and of which no cell is left. */

@@ -75,20 +75,32 @@ async function connect(bucket: string, sort?: string): Promise<Client> {
 describe("documents on a cluster", () => {
   for (const bucket of ["carts", LWW])
     for (const attempt of [2, 3])
-      it(`accepts attempt ${attempt} of a delete with a context after many updates in ${bucket}`, async () => {
+      it(`keeps 200 updates after attempt ${attempt} of a delete with a context in ${bucket}`, async () => {
         const client = await connect(bucket, "item");
         await client.increment("milk", 20);
         const { context } = await client.get();
         await client.increment("milk", 5);
         expect(await client.delete({ context, requestId: "a" })).to.equal("ok");
         await client.increment("milk", 200);
-        // The error context_outdated would tell the client that nothing was deleted.
-        expect(await client.delete({ context, requestId: "a", attempt })).to.be.oneOf([
-          "ok",
-          "outcome_unknown",
-        ]);
+        // If the last write wins, the retry would get a new timestamp.
+        const expected = bucket === LWW ? "outcome_unknown" : "ok";
+        expect(await client.delete({ context, requestId: "a", attempt })).to.equal(expected);
         expect((await client.get()).text).to.equal('{"milk":205}');
       });
+
+  for (const bucket of ["carts", LWW])
+    it(`refuses a put that would hide what was written after its read in ${bucket}`, async () => {
+      const client = await connect(bucket);
+      await client.increment("milk");
+      const { context } = await client.get();
+      await client.increment("milk");
+      await client.increment("", 1, { operations: [{ op: "set", path: ["status"], value: '"paid"' }] });
+      for (const text of ['{"status":"open"}', '{"status":{"a":1}}', '{"milk":null}'])
+        expect(await client.put(text, { context })).to.equal("context_outdated");
+      expect(await client.put('{"status":"open"}', { context, attempt: 2 })).to.equal("outcome_unknown");
+      expect(await client.put('{"milk":5,"status":"paid","tea":1}', { context })).to.equal("ok");
+      expect((await client.get()).text).to.equal('{"milk":6,"status":"paid","tea":1}');
+    });
 
   describe("if the last write wins", () => {
     it("refuses a write that would hide the put which has replaced updates after its read", async () => {
