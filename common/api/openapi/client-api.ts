@@ -252,7 +252,7 @@ const QUOTA_EXCEEDED =
 
 const OUTCOME_UNKNOWN =
   "`outcome_unknown`: a retry was not executed, because the document cannot tell whether an earlier attempt was.";
-const REPLACEMENT_CONFLICT = `\`context_outdated\`: the write would remove increments that its context has not seen. ${OUTCOME_UNKNOWN}`;
+const REPLACEMENT_CONFLICT = `\`context_outdated\`: the write would discard updates that its context has not seen. ${OUTCOME_UNKNOWN}`;
 const TIME = responseHeader(TIME_HEADER, `Cluster time in Unix milliseconds, for \`${FIRST_SENT_HEADER}\`.`);
 
 const put: Operation = {
