@@ -407,7 +407,7 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
     readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
     // Small limits make counters busy and requests forgotten within a short run.
     busyCounterIncrements: random.fork("busy").pick([2, 4, 16]),
-    maxDocumentRequests: random.fork("requests").pick([8, 128, 128]),
+    maxDocumentRequests: random.fork("requests").pick([3, 8, 128, 128]),
   };
 }
 
