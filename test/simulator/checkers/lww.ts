@@ -73,9 +73,18 @@ export function checkLwwKey(
     winner === undefined
       ? writes.filter(({ kind, ttlMs }) => kind === "delete" || ttlMs !== undefined)
       : [winner];
+  // An attempt that is delayed beyond its acknowledged retry, and cannot read that, replaces what it finds. Both are
+  // gone if the retry has been superseded (docs/concepts/guarantees.md).
+  const mayBeReplacedLate = (write: LwwWrite): boolean =>
+    !history.quorumsOverlap &&
+    writes.some(
+      ({ ackedMs, lastRunMs }) => ackedMs < write.ackedMs && ackedMs < lastRunMs && write.startMs < lastRunMs,
+    );
   const effectiveWrites = writes.filter(
-    ({ ackedMs, ttlMs, startMs }) =>
-      ackedMs < Infinity && (ttlMs === undefined || nowMs - startMs < MIN_RETENTION_MS),
+    (write) =>
+      write.ackedMs < Infinity &&
+      (write.ttlMs === undefined || nowMs - write.startMs < MIN_RETENTION_MS) &&
+      !mayBeReplacedLate(write),
   );
   const mayBeDeleted = (write: LwwWrite): boolean =>
     write.context !== undefined &&
