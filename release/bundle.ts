@@ -28,6 +28,7 @@ async function bundle(): Promise<void> {
   const { outputFiles, metafile } = await build({
     absWorkingDir: ROOT,
     entryPoints: ["dist/node/process.js"],
+    outfile: BUNDLE,
     bundle: true,
     platform: "node",
     format: "esm",
@@ -37,14 +38,19 @@ async function bundle(): Promise<void> {
     banner: { js: 'const require = process.getBuiltinModule("node:module").createRequire(import.meta.url);' },
     plugins: [keepModuleUrls],
     legalComments: "none",
+    // For debuggers. It continues the compiler's maps, so it leads to the TypeScript files.
+    sourcemap: true,
+    sourcesContent: false,
     metafile: true,
     write: false,
   });
   writeFileSync(`${BUNDLE}.LICENSES.txt`, licenses(Object.keys(metafile.inputs)));
-  // A node may be starting at this moment.
-  const temporary = `${BUNDLE}.${process.pid}`;
-  writeFileSync(temporary, outputFiles[0]!.contents);
-  renameSync(temporary, BUNDLE);
+  for (const { path: file, contents } of outputFiles) {
+    // A node may be starting at this moment.
+    const temporary = `${file}.${process.pid}`;
+    writeFileSync(temporary, contents);
+    renameSync(temporary, file);
+  }
 }
 
 /** The licenses of the packages that these files belong to, which must accompany copies of their code. */
