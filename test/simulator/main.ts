@@ -86,6 +86,10 @@ const { values } = parseArgs({
 });
 
 const workloads = namesOption("only-workloads", WORKLOAD_NAMES);
+if (workloads?.every((name) => ["scans", "watches", "quotas"].includes(name)) === true) {
+  process.stderr.write("--only-workloads: these only observe keys; add one that writes, such as registers\n");
+  process.exit(2);
+}
 
 process.exitCode = await main();
 
@@ -107,7 +111,12 @@ async function main(): Promise<number> {
 }
 
 async function shrinkSeed(seed: number): Promise<number> {
-  if (values.only !== undefined) return shrinkMutant(values.only, seed, values.out);
+  if (values.only !== undefined) {
+    const options = (["only-workloads", "violation"] as const).flatMap((name) =>
+      values[name] === undefined ? [] : `--${name}=${values[name]}`,
+    );
+    return shrinkMutant(values.only, seed, { out: values.out, options });
+  }
   const progress = (steps: number, runs: number): void =>
     void process.stderr.write(`${steps} operations and faults remain after ${runs} runs\n`);
   const shrunk = await shrink(generateScenario(seed, workloads), {

@@ -17,7 +17,8 @@ describe("simulator: mutant detection", () => {
     it(`detects ${mutant.name} with its saved schedule`, async () => {
       const build = await buildMutant(mutant);
       try {
-        expect(await replaySchedule(mutant.name, build)).to.not.equal(undefined);
+        // A mutant that no longer fits the code may just throw, which would show nothing about the checkers.
+        expect(await replaySchedule(mutant.name, build)).to.not.be.oneOf([undefined, "core_threw"]);
       } finally {
         build.remove();
       }

@@ -5,6 +5,7 @@ import { DOCUMENT_MUTANTS } from "./document-mutants.ts";
 import { EXPIRY_MUTANTS } from "./expiry-mutants.ts";
 import { type Mutant, needing } from "./mutant.ts";
 import { LWW_MUTANTS } from "./lww-mutants.ts";
+import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { RING_MUTANTS } from "./ring-mutants.ts";
 import { SCAN_MUTANTS } from "./scan-mutants.ts";
 import { METADATA_MUTANTS } from "./metadata-mutants.ts";
@@ -361,4 +362,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...needing(["last_write_wins"], LWW_MUTANTS),
   ...needing(["documents"], DOCUMENT_MUTANTS),
   ...needing(["contested_counters"], CONDITIONAL_WRITE_MUTANTS),
+  ...needing(["registers", "quotas"], QUOTA_MUTANTS),
 ];

@@ -5,9 +5,13 @@ import { MUTANTS } from "./mutants.ts";
 
 /**
  * Shrinks a seed that fails under a mutant by running the shrinker in the mutated build. Returns its exit
- * status.
+ * status. `options` are further arguments for it.
  */
-export async function shrinkMutant(name: string, seed: number, out: string | undefined): Promise<number> {
+export async function shrinkMutant(
+  name: string,
+  seed: number,
+  { out, options }: { out: string | undefined; options: readonly string[] },
+): Promise<number> {
   const mutant = MUTANTS.find((each) => each.name === name);
   if (mutant === undefined) {
     process.stderr.write(`unknown mutant: ${name}\n`);
@@ -15,7 +19,13 @@ export async function shrinkMutant(name: string, seed: number, out: string | und
   }
   const build = await buildMutant(mutant);
   try {
-    const args = [build.main, "--shrink", String(seed), ...(out === undefined ? [] : ["--out", out])];
+    const args = [
+      build.main,
+      "--shrink",
+      String(seed),
+      ...options,
+      ...(out === undefined ? [] : ["--out", out]),
+    ];
     const status = spawnSync(process.execPath, args, { stdio: "inherit" }).status ?? 1;
     if (status === 0 && out !== undefined) writeRegression(out, { ...readRegression(out), mutant: name });
     return status;

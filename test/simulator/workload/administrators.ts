@@ -3,8 +3,9 @@ import type { DynamoNode } from "../../../node/core/node.ts";
 import type { BucketSettings } from "../../../node/core/ring/ring.ts";
 import { toClientName } from "../../../node/core/version/item-name.ts";
 import type { Cluster } from "../cluster.ts";
+import { type FaultKind, LOSSLESS_FAULTS } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { bucketAndKey } from "./bucket.ts";
+import { BUCKET, bucketAndKey } from "./bucket.ts";
 import { callNode } from "./client-link.ts";
 import { inBursts, type Workload } from "./workload.ts";
 
@@ -110,9 +111,21 @@ function mayWrite({ buckets }: AccessUser): boolean {
 
 /** A count skips an unreadable row, and the next one follows after 50 times its duration, which faults lengthen. */
 const USAGE_LIMIT_MS = 500_000;
+/** A few refreshes of the usage, and well below the interval between counts. */
+const EXACT_USAGE_LIMIT_MS = 20_000;
+/** These leave no row unreadable, and change none behind the writer's back. */
+const HARMLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
+  ...LOSSLESS_FAULTS,
+  "kill",
+  "power_loss",
+  "power_loss_everywhere",
+  "crash_in_commit",
+]);
 const USAGE_POLL_MS = 5_000;
 const CONFIGURE_ATTEMPTS = 5;
 const QUOTA_KEYS = 1_000_000;
+/** Its values have TTLs only with the expiry workload. */
+const BUCKET_NAME = new TextDecoder().decode(BUCKET);
 
 /**
  * Gives the buckets of all workloads a quota, so that nodes count their keys during the faults. In the end, every
@@ -144,16 +157,20 @@ export class Quotas implements Workload {
   async check(): Promise<void> {
     const cluster = this.#cluster;
     let problem = await this.#findWrongUsage();
-    for (let waitedMs = 0; problem !== undefined && waitedMs < USAGE_LIMIT_MS; waitedMs += USAGE_POLL_MS) {
+    for (let waitedMs = 0; problem !== undefined && waitedMs < problem.limitMs; waitedMs += USAGE_POLL_MS) {
       await cluster.sleep(USAGE_POLL_MS);
       problem = await this.#findWrongUsage();
     }
     if (problem !== undefined && cluster.expiry.isClusterTimeReliable)
-      cluster.reportViolation("usage_miscounted", problem);
+      cluster.reportViolation("usage_miscounted", problem.detail);
   }
 
-  async #findWrongUsage(): Promise<string | undefined> {
-    const { members, keys, marks } = this.#cluster;
+  /** `limitMs` is how long the usage may stay wrong. */
+  async #findWrongUsage(): Promise<{ detail: string; limitMs: number } | undefined> {
+    const { members, keys, marks, scenario } = this.#cluster;
+    // A finished count follows every write exactly, so the next count must not get to hide an error in that.
+    const isExact =
+      scenario.expiry === undefined && [...scenario.faults].every((kind) => HARMLESS_FAULTS.has(kind));
     const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: 8_000 };
     if (members[0]!.node!.quotas.status().length === 0) return undefined;
     const visible: string[] = [];
@@ -168,7 +185,11 @@ export class Quotas implements Workload {
         const expected = visible.filter((key) => bucketOf(key) === usage.name);
         if (usage.complete && usage.keys === expected.length) continue;
         const counted = `${usage.complete ? "" : "at least "}${usage.keys} keys in ${usage.name}`;
-        return `${id.slice(-2)} counts ${counted}, but clients see ${expected.length}: ${expected.join(" ")}`;
+        return {
+          detail: `${id.slice(-2)} counts ${counted}, but clients see ${expected.length}: ${expected.join(" ")}`,
+          limitMs:
+            isExact && usage.complete && usage.name === BUCKET_NAME ? EXACT_USAGE_LIMIT_MS : USAGE_LIMIT_MS,
+        };
       }
     return undefined;
   }
