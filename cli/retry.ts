@@ -1,6 +1,7 @@
 import { DynamoError } from "../client/errors.ts";
 import { backoffMs, defaultRetryLimits, pause } from "../client/retry.ts";
 import type { CliIo } from "./io.ts";
+import { scaled } from "./timeout-scale.ts";
 
 /** Retries for long-running commands, which must outlast a restart of a node or a short outage of S3. */
 
@@ -15,7 +16,7 @@ interface RetryOptions {
   readonly onFirstRetry?: (error: Error) => void;
 }
 
-/** Retries `call` with backoff for up to a minute while its errors are transient. It must be idempotent. */
+/** Retries `call` with backoff for up to RETRY_TIMEOUT_MS while its errors are transient. It must be idempotent. */
 export async function withRetries<T>(
   call: () => Promise<T>,
   { signal, isTransient = isRetriable, onFirstRetry }: RetryOptions = {},
@@ -25,7 +26,7 @@ export async function withRetries<T>(
     try {
       return await call();
     } catch (error) {
-      deadlineMs ??= performance.now() + RETRY_TIMEOUT_MS;
+      deadlineMs ??= performance.now() + scaled(RETRY_TIMEOUT_MS);
       if (!isTransient(error) || signal?.aborted === true || performance.now() >= deadlineMs) throw error;
       if (retry === 0) onFirstRetry?.(error as Error);
       const retryAfterMs = error instanceof DynamoError ? error.retryAfterMs : undefined;
@@ -44,6 +45,6 @@ function isRetriable(error: unknown): boolean {
  */
 export function awaitCluster<T>(call: () => Promise<T>, io: CliIo): Promise<T> {
   const onFirstRetry = ({ message }: Error): void =>
-    io.err(`Waiting up to ${RETRY_TIMEOUT_MS / 1_000} s for the cluster: ${message}\n`);
+    io.err(`Waiting up to ${scaled(RETRY_TIMEOUT_MS) / 1_000} s for the cluster: ${message}\n`);
   return withRetries(call, { onFirstRetry });
 }

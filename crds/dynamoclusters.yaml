@@ -760,8 +760,7 @@ spec:
                 pod:
                   type: object
                   description: Customization of the node pods. Names that the operator reserves are rejected.
-                  default:
-                    terminationGracePeriodSeconds: 30
+                  default: {}
                   properties:
                     labels:
                       type: object
@@ -831,8 +830,7 @@ spec:
                       description: Whether to omit the default fsGroup, on platforms that assign one, such as OpenShift.
                     terminationGracePeriodSeconds:
                       type: integer
-                      description: Termination grace period, as in a pod spec.
-                      default: 30
+                      description: Termination grace period, as in a pod spec. Defaults to 30 times `settings.timeoutScale`.
                       minimum: 10
                       maximum: 600
                     env:

@@ -138,8 +138,11 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
           node.ring.current() === undefined || node.recovery.staleData.isStaleOrOutvoted
             ? 0
             : config.shutdownDelayMs,
-        stopClients: async () =>
-          void (await Promise.all([clients.stop(STOP_GRACE_MS), redis.stop(STOP_GRACE_MS)])),
+        stopClients: async () => {
+          // It must outlast the default timeout of the requests in flight.
+          const graceMs = STOP_GRACE_MS * config.settings.timeoutScale;
+          await Promise.all([clients.stop(graceMs), redis.stop(graceMs)]);
+        },
         closeRemaining: async () => {
           await node.stop();
           await transport.close();

@@ -12,6 +12,7 @@ import type { AdminCluster } from "../../common/api/cluster.ts";
 import { clusterViewCacheMs } from "../../common/api/deployment.ts";
 import { encodeEntryLines, scanProgress, initialCursors, scanSegments } from "../export/export.ts";
 import { withRetries } from "../retry.ts";
+import { scaled } from "../timeout-scale.ts";
 import { BackupCipher } from "./crypto.ts";
 import { ACCESS_NAME, type BackupFile, dataDirectory, type Manifest, writeManifest } from "./manifest.ts";
 import type { BackupSigner } from "./signature.ts";
@@ -183,7 +184,7 @@ export class PageReader {
   constructor(
     scan: (options: ScanOptions) => Promise<Page<Entry>>,
     { replicas, writeQuorum }: { replicas: number; writeQuorum: number },
-    degradeAfterMs = DEGRADE_AFTER_MS,
+    degradeAfterMs = scaled(DEGRADE_AFTER_MS),
   ) {
     this.#scan = scan;
     this.#replicas = replicas;
@@ -271,13 +272,13 @@ const PAUSE_MS = 1_000;
 /**
  * Waits until all hints that were written before this call for members that are up have been delivered. A
  * scan reads only owners, so it would miss a write that only fallback nodes have. Returns a warning for each
- * pair of nodes that still has hints after a minute without progress.
+ * pair of nodes that still has hints after `maxWaitMs` without progress.
  *
  * @param fetchCluster fetches the cluster view from a node
  */
 export async function awaitHints(
   fetchCluster: () => Promise<AdminCluster>,
-  { maxWaitMs = MAX_WAIT_MS, pauseMs = PAUSE_MS } = {},
+  { maxWaitMs = scaled(MAX_WAIT_MS), pauseMs = PAUSE_MS } = {},
 ): Promise<string[]> {
   let deadlineMs = performance.now() + maxWaitMs;
   /** The fewest hints that each pair has had so far. */

@@ -41,7 +41,8 @@ export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitC
     )
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ repairTimeoutMs: number }>() };
-      const { repairTimeoutMs } = options;
+      const isDefault = command.getOptionValueSource("repairTimeoutMs") === "default";
+      const repairTimeoutMs = isDefault ? scaled(options.repairTimeoutMs) : options.repairTimeoutMs;
       const token = await readAdminToken(options);
       const admins = await openAdmins(options, token);
       const repairAdmins = await openAdmins(

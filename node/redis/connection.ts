@@ -65,7 +65,7 @@ const REPLY_OVERHEAD_BYTES = 512;
 /** An incomplete command is charged to the memory budget once it exceeds this size. */
 const MAX_UNCOUNTED_BYTES = 16 * 1024;
 
-/** A single-key command always finishes within this time, so anything slower is long-running. */
+/** A slower command gets keepalives. They must precede the client's own timeout, so this is not scaled. */
 const LONG_RUNNING_MS = 2_500;
 
 const TRANSACTION_COMMANDS: ReadonlySet<string> = new Set(["MULTI", "EXEC", "DISCARD"]);

@@ -98,9 +98,11 @@ export function podSecurity(cluster: DynamoCluster): V1PodSecurityContext {
 
 /** Makes `kubectl logs` and `kubectl exec` default to the node container even if the user adds sidecars. */
 const DEFAULT_CONTAINER = { "kubectl.kubernetes.io/default-container": NODE_CONTAINER };
+/** Exceeds a node's shutdown delay plus its waits for clients and storage. */
+const TERMINATION_GRACE_SECONDS = 30;
 
 export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1PodTemplateSpec {
-  const { pod } = cluster.spec;
+  const { pod, settings } = cluster.spec;
   const overrides = podOverrides(cluster);
   const template: V1PodTemplateSpec = {
     metadata: withInherited(cluster, {
@@ -115,7 +117,8 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       serviceAccountName: serviceAccountName(cluster),
       automountServiceAccountToken: false,
       enableServiceLinks: false,
-      terminationGracePeriodSeconds: pod.terminationGracePeriodSeconds,
+      terminationGracePeriodSeconds:
+        pod.terminationGracePeriodSeconds ?? TERMINATION_GRACE_SECONDS * (settings.timeoutScale ?? 1),
       securityContext: podSecurity(cluster),
       topologySpreadConstraints: spreadConstraints(cluster),
       ...(overrides.initContainers === undefined ? {} : { initContainers: overrides.initContainers }),

@@ -55,11 +55,11 @@ export class ClusterClock {
   }
 
   /**
-   * Resolves once there is a sample from every member, or after one second. Await it before serving clients:
-   * until then only the local clock counts, and if that is wrong, values would expire at the wrong time.
+   * Resolves once there is a sample from every member, or after `timeoutScale` seconds. Await it before serving
+   * clients: until then only the local clock counts, and if that is wrong, values would expire at the wrong time.
    */
   async settled(timers: Pick<Runtime["timers"], "after">): Promise<void> {
-    for (let polls = SETTLE_MS / POLL_INTERVAL_MS; polls > 0; polls--) {
+    for (let polls = (SETTLE_MS * this.#deps.timeoutScale) / POLL_INTERVAL_MS; polls > 0; polls--) {
       if (this.hasAllSamples()) return;
       await sleep(POLL_INTERVAL_MS, timers);
     }

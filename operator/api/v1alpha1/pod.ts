@@ -166,7 +166,7 @@ const passthroughList = (key: string, description: string): Schema => ({
 export const podSchema = {
   type: "object",
   description: "Customization of the node pods. Names that the operator reserves are rejected.",
-  default: { terminationGracePeriodSeconds: 30 },
+  default: {},
   properties: {
     labels: labelMap("Labels added to the pods."),
     annotations: stringMap("Annotations added to the pods."),
@@ -202,8 +202,8 @@ export const podSchema = {
     },
     terminationGracePeriodSeconds: {
       type: "integer",
-      description: "Termination grace period, as in a pod spec.",
-      default: 30,
+      description:
+        "Termination grace period, as in a pod spec. Defaults to 30 times `settings.timeoutScale`.",
       minimum: 10,
       maximum: 600,
     },

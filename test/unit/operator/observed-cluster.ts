@@ -39,7 +39,7 @@ export function makeCluster(spec: Partial<DynamoClusterSpec> = {}): DynamoCluste
       network: { policy: true },
       tls: {},
       service: { type: "ClusterIP" },
-      pod: { terminationGracePeriodSeconds: 30 },
+      pod: {},
       ...spec,
     },
   };

@@ -89,8 +89,7 @@ describe("operator: desired objects", () => {
   });
 
   it("keep the rest of the security context if part of it is overridden", () => {
-    const securityOf = (pod: object) =>
-      podSecurity(makeCluster({ pod: { terminationGracePeriodSeconds: 30, ...pod } }));
+    const securityOf = (pod: object) => podSecurity(makeCluster({ pod }));
     const { fsGroup, ...defaults } = securityOf({});
     expect(securityOf({ securityContext: { runAsUser: 7 } })).to.deep.equal({
       ...defaults,
@@ -112,7 +111,7 @@ describe("operator: desired objects", () => {
       ],
     };
     const cluster = makeCluster({
-      pod: { terminationGracePeriodSeconds: 30, ...additions },
+      pod: additions,
       service: { type: "LoadBalancer", annotations: { "example.org/scheme": "internal" } },
     });
     const { spec, metadata } = podTemplate(cluster, { zone: "", image: IMAGE });
@@ -183,9 +182,11 @@ describe("operator: pod templates", () => {
     expect(hash(makeCluster({ size: 5 }))).to.equal(before);
   });
 
-  it("multiply the timeouts of the probes by the timeout scale", () => {
+  it("multiply the timeouts of the probes and the termination grace period by the timeout scale", () => {
     const cluster = makeCluster({ settings: { logLevel: "info", timeoutScale: 3 } });
-    const [node] = statefulSet(cluster, { share, image: IMAGE, live }).spec!.template.spec!.containers;
+    const pod = statefulSet(cluster, { share, image: IMAGE, live }).spec!.template.spec!;
+    expect(pod.terminationGracePeriodSeconds).to.equal(90);
+    const [node] = pod.containers;
     expect([node!.livenessProbe!.timeoutSeconds, node!.readinessProbe!.timeoutSeconds]).to.deep.equal([
       15, 6,
     ]);

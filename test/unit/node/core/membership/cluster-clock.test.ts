@@ -9,12 +9,13 @@ const DAY_MS = 86_400_000;
 const START_MS = Date.UTC(2026, 0, 1);
 
 /** Creates the cluster clock of node 1 in a ring of `count` members. Time moves only through `advance`. */
-function createClock(count: number) {
+function createClock(count: number, timeoutScale = 1) {
   const events: CoreEvent[] = [];
   const local = { monotonicMs: 1_000, wallMs: START_MS };
   const members = Array.from({ length: count }, (_, i) => ({ id: nodeId(i + 1) }));
   const clock = new ClusterClock({
     ...idleRuntime,
+    timeoutScale,
     self: nodeId(1),
     clock: { monotonicMs: () => local.monotonicMs, wallMs: () => local.wallMs },
     observer: { event: (event) => void events.push(event) },
@@ -120,8 +121,8 @@ describe("cluster clock", () => {
     expect(advanceMinute(30 * DAY_MS)).to.equal(true);
   });
 
-  it("settles once it has a sample from every member, or after one second", async () => {
-    const { clock, sample } = createClock(3);
+  it("settles once it has a sample from every member, or after a second times the timeout scale", async () => {
+    const { clock, sample } = createClock(3, 4);
     let waitedMs = 0;
     const after = (delayMs: number, run: () => void): (() => void) => {
       waitedMs += delayMs;
@@ -130,10 +131,10 @@ describe("cluster clock", () => {
       return () => undefined;
     };
     await clock.settled({ after });
-    expect(waitedMs).to.equal(1_000);
+    expect(waitedMs).to.equal(4_000);
     sample(2);
     await clock.settled({ after });
-    expect(waitedMs).to.equal(1_000);
+    expect(waitedMs).to.equal(4_000);
   });
 
   it("discards readings of a wrong local clock from before the first peer samples", () => {
