@@ -18,7 +18,14 @@ import {
   stringsOf,
   toPath,
 } from "./cells.ts";
-import { type ConflictPolicy, type KeyRecord, mergeLifetimes, retryDot, type Sibling } from "./record.ts";
+import {
+  type ConflictPolicy,
+  isSameWrite,
+  type KeyRecord,
+  mergeLifetimes,
+  retryDot,
+  type Sibling,
+} from "./record.ts";
 import { withoutAbsorbedRetries } from "./request-log.ts";
 import type { Dot } from "./vector-clock.ts";
 
@@ -104,7 +111,7 @@ export function readDocument(record: KeyRecord, nowMs: number, policy: ConflictP
   const puts = policy.visible(versions, 0).filter(isPlain);
   const visible = policy
     .visible(versions, nowMs)
-    .map((each) => (isPlain(each) ? each : puts.reduce(limitToPut, each)))
+    .map((each) => (isPlain(each) ? withRenewals(each, record) : puts.reduce(limitToPut, each)))
     .filter(({ lifetime }) => lifetime.expiresAtMs > nowMs);
   let cells = currentCells(record.document ?? emptyDocument, visible);
   let sources = visible.filter(({ head }) => head !== undefined && hasLiveCell(head, cells));
@@ -124,6 +131,16 @@ export function readDocument(record: KeyRecord, nowMs: number, policy: ConflictP
     if (winner !== "document") others.push(value);
   }
   return { cells, sources, others };
+}
+
+/** Only one attempt of a put is converted, but a renewal may have reached only another. */
+function withRenewals(value: Sibling, { siblings }: KeyRecord): Sibling {
+  const attempts = siblings.filter((each) => each !== value && isSameWrite(each, value));
+  if (attempts.length === 0) return value;
+  return {
+    ...value,
+    lifetime: attempts.map(({ lifetime }) => lifetime).reduce(mergeLifetimes, value.lifetime),
+  };
 }
 
 /**
