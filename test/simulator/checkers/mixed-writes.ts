@@ -332,7 +332,9 @@ class ReadChecker {
       attempts.every(
         ({ outcome, endMs }, i) => outcome !== "unknown" && endMs <= (attempts[i + 1]?.startMs ?? endMs),
       );
-    return !isSequential && this.#writes.length > this.#history.maxDocumentRequests;
+    // The log also drops what is older than a day, which a clock that jumps can make of anything.
+    const { maxDocumentRequests, clockErrorMs } = this.#history;
+    return !isSequential && (this.#writes.length > maxDocumentRequests || clockErrorMs === Infinity);
   }
 
   /** Whether the write replaces whatever its coordinator finds. */
