@@ -10,9 +10,19 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     edits: [{ file: STALE_DATA_FILE, search: "const [, second = 0] =", replace: "const [second = 0] =" }],
   },
   {
+    name: "hints_quarantined_on_one_claim",
+    breaks: "a recovering node discards its hints because of one peer's false GC epoch",
+    edits: [
+      {
+        file: "node/core/repair/recovery/stale-data.ts",
+        search: "(this.isStale && isSingleClaim)",
+        replace: "(!this.isStale && isSingleClaim)",
+      },
+    ],
+  },
+  {
     name: "one_peer_outvotes",
     breaks: "a node stops serving because a single peer is behind it",
-    needs: ["registers", "pre_gc_restore"],
     edits: [
       {
         file: STALE_DATA_FILE,

@@ -31,7 +31,7 @@ import { sleep } from "../../scheduling.ts";
  *    *stale*, and it stops serving. A node that is ahead of a majority of the members is *outvoted*: it also
  *    stops serving, but keeps its data.
  * 3. A stale data.db is quarantined only after enough of the replicas that will refill it have confirmed that
- *    they reached the round.
+ *    they reached the round. So is a stale hints.db, unless two witnesses have passed the round.
  *
  * Invariants: no row is sent to or accepted from a peer until its epochs have been received and this node is
  * not behind them. A witness never adopts `passed` from a single peer, so one wrong epoch cannot become two.
@@ -368,12 +368,18 @@ export class StaleDataDetector {
   async #quarantine(): Promise<void> {
     const { timers, quarantineData: quarantine } = this.#deps;
     this.#isQuarantining = true;
-    while (this.#staleDatabases.includes("data") && !(await this.#isRefillConfirmed()))
+    while (this.#needsConfirmation() && !(await this.#isRefillConfirmed()))
       await sleep(CONFIRM_RETRY_MS, timers);
     this.#isQuarantining = false;
     // Most likely the entire volume was restored, so the ring store has lost its Paxos promises too.
     const ring = this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
     if (this.isStale) quarantine([...this.#staleDatabases, ...ring], "stale");
+  }
+
+  /** Hints are not refilled, but one may be a copy of an acknowledged write, so a single claim does not suffice. */
+  #needsConfirmation(): boolean {
+    const isSingleClaim = this.#missedRound > this.#accepted.passed;
+    return this.#staleDatabases.includes("data") || (this.isStale && isSingleClaim);
   }
 
   async #isRefillConfirmed(): Promise<boolean> {
