@@ -17,8 +17,8 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
  * A renewal is not a write and gets no dot, so it never resurrects a value that a delete or put has
  * superseded. A concurrent update inherits it when the two merge (version/record.ts). It can be repeated, and several nodes may execute it.
  *
- * It fails with "not_renewable" if the value needs more time and can get none. The limit must be fixed by the
- * put, because a delete keeps its tombstone only until then (version/record.ts).
+ * It fails with "not_renewable", and extends nothing, if a value needs more time and can get none. The limit must
+ * be fixed by the put, because a delete keeps its tombstone only until then (version/record.ts).
  *
  * Nothing is written if W owners already have enough time left. Otherwise the TTL is extended by an extra
  * sixteenth, so that a session in constant use is written sixteen times per TTL rather than on every request.
@@ -44,8 +44,8 @@ export async function coordinateRenewal(
   const isExtended = renewedSiblings.some((sibling, i) => sibling !== siblings[i]);
   const isAtLimit = !isLongEnough && earliestExpiry(renewedSiblings) === earliestExpiry(siblings);
   const result = isAtLimit ? notRenewable(earliestExpiry(siblings) - nowMs) : toRenewResult(renewedSiblings);
-  if (!isExtended && isOnWriteQuorum(holders, plan)) return result;
-  const tracker = await storeAndReplicate(encodeRecord(renewedRecord), plan, deps);
+  if ((isAtLimit || !isExtended) && isOnWriteQuorum(holders, plan)) return result;
+  const tracker = await storeAndReplicate(encodeRecord(isAtLimit ? record : renewedRecord), plan, deps);
   if (tracker.reached) return result;
   const { w, pw } = plan.quorum;
   return {

@@ -265,8 +265,8 @@ function increment(
   if (BigInt.asIntN(64, result) !== result && result * by > 0n)
     return coreError("out_of_range", `cannot increment ${formatPath(names)}: ${result} exceeds 64 bits`);
   const counters = old.filter((cell) => cell.kind === "counter");
-  const isBusy =
-    isCrowded || counters.reduce((sum, { count }) => sum + count, 0) >= settings.busyCounterIncrements;
+  const increments = counters.reduce((sum, { count, removed }) => sum + count - (removed?.count ?? 0), 0);
+  const isBusy = isCrowded || increments >= settings.busyCounterIncrements;
   const own = counters.findLast((cell) => cell.dot.actor === dot.actor);
   const isContinued =
     own !== undefined &&

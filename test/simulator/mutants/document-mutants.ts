@@ -242,4 +242,32 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     needs: ["mixed_writes"],
     edits: [{ file: LWW, search: "version.tombstone && !sparesUpdates", replace: "version.tombstone" }],
   },
+  {
+    name: "removed_increments_keep_counter_busy",
+    breaks: "a counter stays busy after a put or delete has removed most of its increments",
+    edits: [
+      {
+        file: "node/core/version/document-update.ts",
+        search: "count - (removed?.count ?? 0)",
+        replace: "count + 0 * (removed?.count ?? 0)",
+      },
+    ],
+  },
+  {
+    name: "failed_renewal_extends",
+    breaks: "a renewal that fails for one part of a document extends the others",
+    needs: ["mixed_writes"],
+    edits: [
+      {
+        file: "node/core/coordinator/renew.ts",
+        search: "(isAtLimit || !isExtended)",
+        replace: "!isExtended",
+      },
+      {
+        file: "node/core/coordinator/renew.ts",
+        search: "isAtLimit ? record : renewedRecord",
+        replace: "renewedRecord",
+      },
+    ],
+  },
 ];

@@ -73,6 +73,17 @@ async function connect(bucket: string, sort?: string): Promise<Client> {
 }
 
 describe("documents on a cluster", () => {
+  it("extends no part of a document if its renewal fails", async () => {
+    const client = await connect("carts");
+    await client.increment("views", 1, { timeToLive: { ttlMs: 60_000 } });
+    await client.put('{"user":7}', { timeToLive: { ttlMs: 60_000, maxAgeMs: 3_600_000 } });
+    const lifetimes = async () => (await client.get()).siblings.map(({ lifetime }) => lifetime);
+    const before = await lifetimes();
+    const renewal = client.cluster.nodes[0]!.core.renew({ ...client.request(), ttlMs: 600_000 });
+    expect(await client.run(renewal)).to.include({ code: "not_renewable" });
+    expect(await lifetimes()).to.deep.equal(before);
+  });
+
   for (const bucket of ["carts", LWW])
     for (const attempt of [2, 3])
       it(`keeps 200 updates after attempt ${attempt} of a delete with a context in ${bucket}`, async () => {

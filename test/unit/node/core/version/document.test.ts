@@ -405,6 +405,12 @@ describe("documents", () => {
         expect(read(repeat(1, deleted, { policy, nowMs: 3 }))).to.equal("6");
         expect(read(merge(deleted, replace(later, busy, undefined, { policy, node: 9 })))).to.equal("5");
       });
+
+      it("no longer treats a counter as busy after a delete has removed most of its increments", () => {
+        const deleted = replace(later, busy, undefined, { policy, nowMs: 2 });
+        const removed = replace(deleted, deleted, undefined, { policy, node: 9, nowMs: 3 });
+        expect(read(merge(removed, repeat(1, deleted, { policy, nowMs: 3 })))).to.equal("1");
+      });
     });
 
   describe("in a last-write-wins bucket", () => {
