@@ -1,4 +1,4 @@
-import { departedOf, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
+import { departedOf, type Ring, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/core/storage/merkle/leaves.ts";
 import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
@@ -65,13 +65,19 @@ function findUnsettledRing(cluster: Cluster): string | undefined {
  */
 function findUnadmittedRingStore(cluster: Cluster): string | undefined {
   const ring = cluster.hostsByActiveRing()[0]?.node?.ring.current();
-  if (ring === undefined) return undefined;
-  const isListed = (member: RingMember): boolean =>
-    cluster.host(member.id).node?.ring.ringStore() === member.ringStore;
-  const voters = votersOf(ring);
-  if (2 * voters.filter(isListed).length <= voters.length) return undefined;
-  const unlistedMember = ring.members.find((member) => !isListed(member));
+  if (ring === undefined || !hasVotingMajority(cluster, ring)) return undefined;
+  const unlistedMember = ring.members.find((member) => !isListed(cluster, member));
   return unlistedMember && `the ring store of ${unlistedMember.id.slice(-2)} has not been admitted`;
+}
+
+/** Whether most voters still have the ring store with which the ring lists them. */
+export function hasVotingMajority(cluster: Cluster, ring: Ring): boolean {
+  const voters = votersOf(ring);
+  return 2 * voters.filter((voter) => isListed(cluster, voter)).length > voters.length;
+}
+
+function isListed(cluster: Cluster, { id, ringStore }: RingMember): boolean {
+  return cluster.host(id).node?.ring.ringStore() === ringStore;
 }
 
 /**

@@ -1,3 +1,4 @@
+import { TOMBSTONE_GC_GRACE_MS } from "../scenario.ts";
 import type { Violation } from "../violation.ts";
 
 /**
@@ -191,7 +192,7 @@ class ReadChecker {
   /** An acknowledged renewal holds, unless a write that may follow it ends the value or sets another TTL. */
   *#checkRenewals(): Iterable<Finding> {
     const { expiresAtMs, endMs } = this.#read;
-    const { clockErrorMs, writes } = this.#history;
+    const { clockErrorMs, quorumsOverlap, writes } = this.#history;
     for (const renewal of this.#writes.filter(({ kind }) => kind === "renew"))
       for (const attempt of renewal.attempts) {
         const promisedMs = attempt.expiresAtMs;
@@ -200,7 +201,12 @@ class ReadChecker {
           setsLifetime(write) &&
           !this.#precedes(write, renewal) &&
           // Whatever the renewal found, the key's first write did not replace it.
-          !(write === writes[0] && appliedMs(write) <= writes[1]!.startMs);
+          // It may have found only a retry, though, which an update of the first attempt supersedes (limit 2).
+          !(
+            write === writes[0] &&
+            appliedMs(write) <= writes[1]!.startMs &&
+            (quorumsOverlap || write.attempts.length === 1)
+          );
         if (promisedMs <= endMs + clockErrorMs || this.#writes.some(mayOverride)) continue;
         const detail = `it expires at ${expiresAtMs}, but ${nameOf(renewal)} promised ${promisedMs}`;
         yield { kind: "lifetime_altered", detail };
@@ -327,6 +333,9 @@ class ReadChecker {
       i > 0 &&
       (each.number === 1 || each.startMs + 2 * this.#history.clockErrorMs > startMs + MAX_RETRY_DELAY_MS);
     if (!isStamped && attempts.some(isAgeUnknown)) return true;
+    // Tombstone GC purges the log together with a deleted or emptied document.
+    if (this.#mayBeDeleted && attempts.some((each) => each.startMs > startMs + TOMBSTONE_GC_GRACE_MS))
+      return true;
     const isSequential =
       this.#history.quorumsOverlap &&
       attempts.every(

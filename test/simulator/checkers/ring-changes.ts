@@ -38,7 +38,7 @@ export class RingChangeChecker {
    */
   onAcknowledged(key: string, knownDot: KnownDot, owners: readonly NodeId[]): void {
     const { readQuorum, writeQuorum } = this.#deps;
-    if (readQuorum + writeQuorum <= owners.length) return;
+    if (this.#isDisabled || readQuorum + writeQuorum <= owners.length) return;
     const keyDots = this.#ackedDots.get(key) ?? new Map<string, KnownDot>();
     this.#ackedDots.set(key, keyDots);
     keyDots.set(formatDot(knownDot.dot), knownDot);
@@ -82,7 +82,7 @@ export class RingChangeChecker {
   ): void {
     const { host, hasLostData, readQuorum, writeQuorum, reportViolation } = this.#deps;
     const n = Math.max(before.length, after.length);
-    if (this.#isDisabled || readQuorum + writeQuorum <= n || [...before, ...after].some(hasLostData)) return;
+    if (readQuorum + writeQuorum <= n || [...before, ...after].some(hasLostData)) return;
     const holders = after.filter((owner) => {
       const record = readDurableRecords(host(owner), key).data;
       return record !== undefined && covers(record.vectorClock, knownDot.dot);

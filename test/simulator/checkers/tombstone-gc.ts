@@ -90,7 +90,11 @@ export class TombstoneGcChecker {
       const members = host.node?.ring.current()?.members ?? [];
       const countsAsPurge = !this.#deps.changesRing() || (members.length === 1 && members[0]!.id === host.id);
       const isDeleted = row === undefined && record !== undefined && !this.#deps.isPurgeable(record);
-      if (countsAsPurge && isDeleted && isDeletedOrEmpty(record))
+      if (
+        countsAsPurge &&
+        isDeleted &&
+        (isDeletedOrEmpty(record) || finalExpiry(record) <= this.#deps.timeMs())
+      )
         this.#recordPurge(rowKey, record.vectorClock, listDeleteIds(record));
       this.#checkRow(host, rowKey, row);
     }

@@ -1,8 +1,14 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
+import { votersOf } from "../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, finalExpiry } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
-import { findReplicaDifference, findDivergence, findInconsistentLeaf } from "../checkers/convergence.ts";
+import {
+  findReplicaDifference,
+  findDivergence,
+  findInconsistentLeaf,
+  hasVotingMajority,
+} from "../checkers/convergence.ts";
 import { findUnindexedRow } from "../checkers/expiry.ts";
 import { findOutdatedEntry } from "../checkers/gossip.ts";
 import { countPendingHints } from "../checkers/hints.ts";
@@ -19,6 +25,7 @@ import { settle } from "./settle.ts";
 
 /** The interval between convergence checks. */
 const POLL_INTERVAL_MS = 50;
+const RECOVERY_EVERY_POLLS = 200;
 /** Enough gossip rounds for an update to reach seven nodes, with a margin. */
 const GOSSIP_ROUNDS = 12;
 const UNLIMITED_HINT_BYTES = 2 ** 30;
@@ -81,6 +88,7 @@ export async function converge(cluster: Cluster): Promise<number> {
       expectsHandoffOnly = false;
       checkHandoffComplete(cluster);
     }
+    if (poll % RECOVERY_EVERY_POLLS === 0 && cluster.changesRing) recoverRingIfStuck(cluster);
     await loop.runUntil(loop.nowMs + POLL_INTERVAL_MS);
     problem = findDivergence(cluster);
   }
@@ -89,6 +97,20 @@ export async function converge(cluster: Cluster): Promise<number> {
     cluster.reportViolation("not_converged", `${problem}, ${elapsedMs.toFixed(0)} ms after the last fault`);
   else if (scenario.awaitsGc) await checkTombstonesPurged(cluster);
   return elapsedMs;
+}
+
+/**
+ * A quarantine takes the ring store with it, which can leave the voters without a majority. An administrator then
+ * recovers the ring with all members (docs/how-to/recovery.md).
+ */
+function recoverRingIfStuck(cluster: Cluster): void {
+  const [latest] = cluster.hostsByActiveRing();
+  const ring = latest?.node?.ring.current();
+  if (ring === undefined || hasVotingMajority(cluster, ring)) return;
+  const survivors = votersOf(ring).map(({ id }) => id);
+  const { generation, epoch } = ring;
+  cluster.onRingRecovered();
+  void cluster.host(survivors[0]!).node?.ringChanges.recover({ survivors, generation, epoch });
 }
 
 /** Waits until the replicas have converged after the faults of a phase. `when` completes the violation's message. */
