@@ -407,7 +407,8 @@ describe("documents", () => {
       });
 
       it("no longer treats a counter as busy after a delete has removed most of its increments", () => {
-        const deleted = replace(later, busy, undefined, { policy, nowMs: 2 });
+        const seen = repeat(20, busy, { policy });
+        const deleted = replace(repeat(1, seen, { policy }), seen, undefined, { policy, nowMs: 2 });
         const removed = replace(deleted, deleted, undefined, { policy, node: 9, nowMs: 3 });
         expect(read(merge(removed, repeat(1, deleted, { policy, nowMs: 3 })))).to.equal("1");
       });
