@@ -17,7 +17,14 @@ import {
 import { runMutants } from "./mutants/runner.ts";
 import { ROOT } from "./mutants/mutated-build.ts";
 import { shrinkMutant } from "./mutants/shrink-mutant.ts";
-import { describe, FEATURE_NAMES, generateScenario, type Scenario, WORKLOAD_NAMES } from "./scenario.ts";
+import {
+  describe,
+  FEATURE_NAMES,
+  generateScenario,
+  type Scenario,
+  TRAIT_NAMES,
+  WORKLOAD_NAMES,
+} from "./scenario.ts";
 import { describeRegression, readRegression, writeRegression } from "./regression.ts";
 import type { Schedule } from "./schedule.ts";
 import { shrink } from "./shrink.ts";
@@ -31,7 +38,7 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
   npm run sim -- --seeds COUNT        explore seeds; exit with 1 if a seed fails, the run is interrupted,
                                       or a run of ${SEEDS_FOR_MARKS} seeds or more misses a required coverage mark
                                       or never combines some workload with another or with a fault
-      [--with A,B]                      only seeds that have these workloads, phases or faults, or "idle"
+      [--with A,B]                      only seeds that have these workloads, phases, faults or traits
       [--from N] [--jobs J]             first seed (1), number of processes (1)
       [--write]                         save the summary in test/simulator/exploration.json
   npm run sim -- --mutants            apply each mutant to a copy of the sources; all must be detected
@@ -49,6 +56,7 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
 On SIGINT or SIGTERM, --seeds and --mutants finish the running seeds and report the results so far.
 
 Workloads: ${WORKLOAD_NAMES.join(", ")}
+Traits: ${TRAIT_NAMES.join(", ")}
 `;
 
 /** The maximum number of failed seeds that are listed individually. */

@@ -301,17 +301,32 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
   };
 }
 
-/** Whether the scenario has the workload, phase or fault kind of this name, or `idle` for an idle period. */
-export function hasFeature({ workloads, phases, faults, idleMs }: Scenario, name: string): boolean {
-  return [...workloads, ...phases, ...faults, idleMs !== undefined && "idle"].includes(name);
+/** What a search for seeds can ask for, besides workloads, phases and faults. */
+const TRAITS = {
+  idle: ({ idleMs }: Scenario) => idleMs !== undefined,
+  three_replicas: ({ nodes, replicas }: Scenario) => Math.min(nodes.length, replicas) >= 3,
+  fallback_nodes: ({ nodes, unjoinedNodes = [], replicas }: Scenario) =>
+    nodes.length - unjoinedNodes.length > replicas,
+  read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
+  overlapping_quorums: ({ readQuorum, writeQuorum, replicas }: Scenario) =>
+    readQuorum + writeQuorum > replicas,
+};
+
+/** Whether the scenario has the trait, workload or phase of this name, or can inject this fault. */
+export function hasFeature(scenario: Scenario, name: string): boolean {
+  const { workloads, phases, faults, dataLossNodes } = scenario;
+  if (name in TRAITS) return TRAITS[name as keyof typeof TRAITS](scenario);
+  const possible = [...faults].filter((kind) => dataLossNodes.size > 0 || !DESTRUCTIVE_FAULTS.has(kind));
+  return [...workloads, ...phases, ...possible].some((each) => each === name);
 }
 
+export const TRAIT_NAMES = Object.keys(TRAITS) as readonly (keyof typeof TRAITS)[];
 export const FEATURE_NAMES = [
   ...WORKLOAD_NAMES,
   ...PHASE_NAMES,
   ...FAULT_KINDS,
   ...RARE_FAULT_KINDS,
-  "idle",
+  ...TRAIT_NAMES,
 ] as const;
 export type FeatureName = (typeof FEATURE_NAMES)[number];
 

@@ -198,7 +198,7 @@ export function findRemainingTombstone(
         if (record === undefined) continue;
         const isDeleted = isDeletedOrEmpty(record) && finalExpiry(record) === Infinity;
         if (!isDeleted && finalExpiry(record) > endedBeforeMs) continue;
-        if (isRemovedByExpiry(record)) continue;
+        if (!isDeleted && isRemovedByExpiry(record)) continue;
         return `${id.slice(-2)} still has a record without a value for ${keyText(record)}`;
       }
   }

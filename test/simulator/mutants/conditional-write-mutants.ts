@@ -28,6 +28,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "create_overwrites_concurrent_create",
     breaks: "a create discards the value that another node has just created",
+    needs: ["create_races", "three_replicas"],
+    workloads: ["locks"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -132,6 +134,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "incremented_create_repeated",
     breaks: "a create that met a rival starts over, although its increments have been applied",
+    needs: ["contested_counters", "three_replicas"],
+    workloads: ["counters"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -157,6 +161,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "superseded_create_not_withdrawn",
     breaks: "a create that lost leaves its integer in place if the winner has changed the expiry since",
+    needs: ["contested_counters", "three_replicas"],
+    workloads: ["counters"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",

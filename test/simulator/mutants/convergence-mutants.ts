@@ -179,7 +179,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "recovering_replica_counts_for_r",
     breaks: 'a "not found" from a node that lost its data counts toward R',
-    needs: ["registers", "lost_database"],
+    needs: ["three_replicas", "lost_database", "read_quorum_1"],
+    workloads: ["registers"],
     edits: [
       {
         file: "node/core/replica.ts",

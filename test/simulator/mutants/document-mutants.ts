@@ -172,6 +172,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     name: "forgotten_retry_applied_again",
     breaks: "a retry is executed although the log may have dropped its first attempt",
     needs: ["mixed_writes"],
+    workloads: ["mixed_writes"],
     edits: [
       {
         file: LOG,
@@ -184,12 +185,14 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     name: "converted_put_forgotten",
     breaks: "the retry of a put merges into the document that its first attempt became",
     needs: ["mixed_writes"],
+    workloads: ["mixed_writes"],
     edits: [{ file: OPERATIONS, search: "absorbed: toAbsorbed(superseded)", replace: "absorbed: []" }],
   },
   {
     name: "update_cancels_renewal",
     breaks: "an update supersedes a renewal that it has not read",
-    needs: ["mixed_writes"],
+    needs: ["three_replicas"],
+    workloads: ["mixed_writes"],
     edits: [{ file: OPERATIONS, search: "life: continuedLife(version)", replace: "life: undefined" }],
   },
   {

@@ -5,7 +5,8 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "time_from_one_clock",
     breaks: "a node expires values by its own wall clock instead of the median of all clocks",
-    needs: ["expiry", "wall_jump"],
+    needs: ["three_replicas", "wall_jump"],
+    workloads: ["registers", "expiry", "scans"],
     edits: [
       {
         file: "node/core/membership/cluster-clock.ts",

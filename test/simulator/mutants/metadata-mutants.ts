@@ -23,6 +23,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   {
     name: "one_peer_outvotes",
     breaks: "a node stops serving because a single peer is behind it",
+    needs: ["pre_gc_restore"],
     edits: [
       {
         file: STALE_DATA_FILE,

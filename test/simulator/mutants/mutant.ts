@@ -1,4 +1,4 @@
-import type { FeatureName } from "../scenario.ts";
+import type { FeatureName, WorkloadName } from "../scenario.ts";
 
 /**
  * A deliberate bug, expressed as exact text edits to the sources. A checker that has never failed proves
@@ -11,6 +11,8 @@ export interface Mutant {
   readonly breaks: string;
   /** What a seed must have to detect it. The search skips other seeds. */
   readonly needs?: readonly FeatureName[];
+  /** Replaces the workloads of each seed, which speeds up the search for a mutant that few seeds detect. */
+  readonly workloads?: readonly WorkloadName[];
   readonly edits: readonly Edit[];
 }
 

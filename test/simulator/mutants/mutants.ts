@@ -127,7 +127,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "merge_ignores_dot_cloud",
     breaks: "a merge ignores the dot clouds of both records",
-    needs: ["registers"],
+    needs: ["three_replicas"],
+    workloads: ["registers"],
     edits: [
       {
         file: "node/core/version/record.ts",
@@ -272,7 +273,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "delete_acked_on_fallback_misses",
     breaks: "a delete is acknowledged because fallback nodes do not have the key",
-    needs: ["registers"],
+    needs: ["fallback_nodes", "read_quorum_1", "isolation"],
+    workloads: ["registers"],
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",

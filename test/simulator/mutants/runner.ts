@@ -35,7 +35,14 @@ export async function runMutant(
       count: number,
       features?: Mutant["needs"],
     ): ReturnType<typeof exploreInChild> =>
-      exploreInChild(build.main, { from, count, features, stopAtFirst: true, signal });
+      exploreInChild(build.main, {
+        from,
+        count,
+        features,
+        workloads: mutant.workloads,
+        stopAtFirst: true,
+        signal,
+      });
     const previousSeed = readDetections().find(({ name }) => name === mutant.name)?.seed ?? undefined;
     let result = previousSeed === undefined ? undefined : await run(previousSeed, 1);
     if (result === undefined || result.failed.length === 0) result = await run(1, maxSeeds, mutant.needs);
@@ -58,13 +65,17 @@ export async function replaySchedule(name: string, build: MutatedBuild): Promise
   return /^VIOLATED at \S+ ms (\w+)/m.exec(await readText(child.stdout))?.[1];
 }
 
-/** By seed. Many mutants are detected by the same few. */
-const unmodifiedRuns = new Map<number, ReturnType<typeof exploreInChild>>();
+/** By seed and workloads. Many mutants are detected by the same few. */
+const unmodifiedRuns = new Map<string, ReturnType<typeof exploreInChild>>();
 
-async function assertPassesUnmodified(seed: number, { name }: Mutant): Promise<void> {
-  if (!unmodifiedRuns.has(seed))
-    unmodifiedRuns.set(seed, exploreInChild(UNMODIFIED_MAIN, { from: seed, count: 1, stopAtFirst: true }));
-  const { failed } = await unmodifiedRuns.get(seed)!;
+async function assertPassesUnmodified(seed: number, { name, workloads }: Mutant): Promise<void> {
+  const key = [seed, workloads].join();
+  if (!unmodifiedRuns.has(key))
+    unmodifiedRuns.set(
+      key,
+      exploreInChild(UNMODIFIED_MAIN, { from: seed, count: 1, workloads, stopAtFirst: true }),
+    );
+  const { failed } = await unmodifiedRuns.get(key)!;
   const violation = failed[0]?.violations[0];
   if (violation !== undefined) {
     throw new Error(`seed ${seed} also fails without the mutant ${name}: ${violation.detail}`);
