@@ -1,6 +1,7 @@
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
+import { ENV } from "../../common/api/deployment.ts";
 import { Redis } from "ioredis";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
@@ -120,7 +121,14 @@ describe("cluster: features while nodes of three are down", () => {
   it("an incomplete backup is stored, exits with code 7, and does not displace the complete one", async () => {
     const { id } = JSON.parse(await run("backup", "--to", location, "-o", "json")) as { id: string };
     for (const name of ["node-2", "node-3"]) expectCode(await harness.local("stop", name), 0);
-    expectCode(await harness.cli(3, ["backup", "--to", location, "--keep", "1"]), 7);
+    // The backup first waits for the missing owners, for 30 s times the scale.
+    const scale = process.env[ENV.timeoutScale];
+    process.env[ENV.timeoutScale] = "2";
+    try {
+      expectCode(await harness.cli(3, ["backup", "--to", location, "--keep", "1"]), 7);
+    } finally {
+      process.env[ENV.timeoutScale] = scale;
+    }
     expect(await run("backup", "list", "--from", location))
       .to.match(/ no +trusted$/m)
       .and.to.match(new RegExp(`^${id} .* yes +trusted$`, "m"));

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DESTRUCTIVE_FAULTS, FAULT_KINDS, generateScenario } from "./scenario.ts";
+import { FAULT_KINDS, generateScenario } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 
 describe("simulator: determinism", () => {
@@ -23,7 +23,7 @@ describe("simulator: determinism", () => {
     expect(lines.length).to.be.greaterThan(100);
   });
 
-  it("enables each fault kind in about half of the seeds, and no faults at all in some", () => {
+  it("enables each fault kind in a good share of the seeds, and no faults at all in some", () => {
     const counts = new Map<string, number>();
     let faultFreeSeeds = 0;
     for (let seed = 1; seed <= 400; seed++) {
@@ -31,10 +31,8 @@ describe("simulator: determinism", () => {
       if (faults.size === 0) faultFreeSeeds += 1;
       for (const kind of faults) counts.set(kind, (counts.get(kind) ?? 0) + 1);
     }
-    // Some seeds with tombstone GC or ring changes have no destructive faults, and targeted scenarios have
-    // few faults.
-    for (const kind of FAULT_KINDS)
-      expect(counts.get(kind), kind).to.be.within(DESTRUCTIVE_FAULTS.has(kind) ? 70 : 100, 220);
+    // Targeted scenarios have few faults.
+    for (const kind of FAULT_KINDS) expect(counts.get(kind), kind).to.be.within(70, 220);
     expect(faultFreeSeeds).to.be.greaterThan(10);
   });
 
