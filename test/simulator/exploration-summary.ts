@@ -29,6 +29,8 @@ export interface ExplorationSummary {
   readonly events: number;
   /** The seeds that violated an invariant. */
   readonly violated: readonly number[];
+  /** The seeds that violated one at `commit` but pass at a later one. `violated` omits them. */
+  readonly rechecked?: { readonly commit: string; readonly seeds: readonly number[] };
   /** The number of seeds that showed each kind in `KNOWN_VIOLATIONS`. */
   readonly known: Readonly<Record<string, number>>;
   readonly marksNeverHit: readonly Mark[];
