@@ -43,7 +43,6 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     breaks: "a page of a range extends beyond the point at which one owner's list stopped",
     needs: ["three_replicas", "overlapping_quorums"],
     workloads: ["items"],
-    needs: ["three_replicas", "overlapping_quorums", "fallback_nodes", "isolation"],
     edits: [
       {
         file: "node/core/coordinator/page.ts",
