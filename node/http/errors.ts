@@ -90,9 +90,14 @@ export function toErrorResponse(
   return {
     status,
     code,
-    message,
+    message: status === 503 && isWrite && maybeApplied ? withRetryAdvice(message) : message,
     ...((status === 503 || isAboutStamp(code)) && { maybeApplied: isWrite && maybeApplied }),
   };
+}
+
+/** The core's messages also go to Redis clients, which have no request IDs. */
+function withRetryAdvice(message: string): string {
+  return `${message.replace(/\.$/, "")}. To retry safely, send the same request ID with a higher attempt number.`;
 }
 
 export function isAboutStamp(code: RequestErrorCode): boolean {

@@ -270,14 +270,16 @@ export class Keyspace {
   /** Redis clients do not retry, so a rejected command is retried here until its deadline. */
   async #acquire(requestClass: RequestClass, deadlineMs: number): Promise<Slot> {
     const { admission } = this.node;
+    let cause = "the command used up its time before it could start: retry, or send fewer keys at once";
     for (;;) {
       const timeoutMs = deadlineMs - performance.now();
-      if (timeoutMs <= 0) throw retryableError("node overloaded: timed out waiting for admission");
+      if (timeoutMs <= 0) throw retryableError(cause);
       try {
         admission.check(requestClass, this.#user);
         return await admission.acquire(requestClass, this.#user, timeoutMs);
       } catch (error) {
         if (!(error instanceof OverloadedError)) throw error;
+        cause = error.message;
       }
       await pause(ADMISSION_RETRY_MS);
     }

@@ -196,6 +196,8 @@ class FailoverRequest {
   readonly #allCandidates: NodeId[];
   readonly #unresponsive = new Set<NodeId>();
   #error: RequestError | undefined;
+  /** Why this node could not coordinate. */
+  #localError: RequestError | undefined;
   /** Whether a node may have received the write without reporting a result. */
   #mayBeApplied = false;
   /** The number of the latest attempt, and how many attempts are in flight. */
@@ -210,7 +212,7 @@ class FailoverRequest {
     this.#plan = plan;
     this.#deps = deps;
     this.#local = local;
-    this.#error = local.error;
+    this.#error = this.#localError = local.error;
     this.#candidates = listCandidates(plan, deps, local);
     this.#allCandidates = [...this.#candidates];
   }
@@ -240,7 +242,7 @@ class FailoverRequest {
       this.#forwarded = { operation: "update", request: { ...this.#forwarded.request, isRetry: true } };
     this.#inFlight += 1;
     const pending = node === this.#deps.self ? this.#coordinateLocally() : this.#forward(node, attempt);
-    void pending.then((result) => this.#onAttemptFinished(attempt, result), this.#reject);
+    void pending.then((result) => this.#onAttemptFinished(attempt, node, result), this.#reject);
   }
 
   /** After two unresponsive nodes, prefers this node over waiting for a third. */
@@ -268,7 +270,7 @@ class FailoverRequest {
     return this.#local.coordinate(this.#forwarded, { ...this.#plan, unresponsive: this.#unresponsive });
   }
 
-  #onAttemptFinished(attempt: number, result: AttemptResult): void {
+  #onAttemptFinished(attempt: number, node: NodeId, result: AttemptResult): void {
     this.#inFlight -= 1;
     if (this.#finish === undefined) return;
     let shouldFailOver = true;
@@ -281,6 +283,7 @@ class FailoverRequest {
       // Failing over is safe even if the write may have been applied, because the next node uses the same
       // dot.
       shouldFailOver = NODE_LOCAL_ERRORS.includes(result.code);
+      if (shouldFailOver && node === this.#deps.self) this.#localError = result;
       if (shouldFailOver && result.code !== "overloaded") this.#addFallback();
     }
     if (shouldFailOver && attempt === this.#latestAttempt) this.#tryNext();
@@ -340,8 +343,10 @@ class FailoverRequest {
   #finalError(): RequestError {
     const error = this.#error;
     if (error !== undefined && (error.maybeApplied || !this.#mayBeApplied))
-      return this.#markIfMaybeApplied(error);
-    return this.#markIfMaybeApplied(this.#mayBeApplied ? coordinatorLost : noCoordinator);
+      return this.#markIfMaybeApplied(withOrigin(error, this.#localError));
+    return this.#markIfMaybeApplied(
+      withOrigin(this.#mayBeApplied ? coordinatorLost : noCoordinator, this.#localError),
+    );
   }
 
   /**
@@ -365,6 +370,18 @@ class FailoverRequest {
   #mayBeOnOtherNode(): boolean {
     return this.#mayBeApplied || this.#inFlight > 0 || this.#error?.maybeApplied === true;
   }
+}
+
+/**
+ * Says which node the last error of a request is about. If this node could not coordinate, that is the cause,
+ * and the failover is only its consequence.
+ */
+function withOrigin(last: RequestError, local: RequestError | undefined): RequestError {
+  if (last === local) return last;
+  if (local !== undefined)
+    return { ...last, message: `${local.message} (failing over did not help: ${last.message})` };
+  if (!NODE_LOCAL_ERRORS.includes(last.code)) return last;
+  return { ...last, message: `the key's coordinator reported: ${last.message}` };
 }
 
 /**
@@ -433,8 +450,7 @@ const coordinatorLost: RequestError = {
   kind: "failed",
   code: "coordinator_lost",
   message:
-    "the node coordinating this write disconnected or did not respond. The write may have been " +
-    "applied; retry with the same request ID.",
+    "the node coordinating this write disconnected or did not respond, so the write may have been applied",
   maybeApplied: true,
   context: EMPTY,
 };

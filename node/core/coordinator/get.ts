@@ -1,13 +1,8 @@
 import type { NodeId } from "../node-id.ts";
 import { type EncodedRecord, emptyContext, signMiss } from "../version/context.ts";
 import { compareBytes, keepSiblings } from "../version/record.ts";
-import {
-  type CoordinatorDeps,
-  requestError,
-  memoryBudgetExceeded,
-  formatOwnerCount,
-  type RequestPlan,
-} from "./plan.ts";
+import { type CoordinatorDeps, requestError, memoryBudgetExceeded, type RequestPlan } from "./plan.ts";
+import { explainFailures } from "./quorum-failure.ts";
 import { readReplicas, type ReadRoundResult } from "./quorum-read.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
 import type { ReadRepair } from "./read-repair.ts";
@@ -79,9 +74,7 @@ export async function readMerged(
     const { r, pr } = plan.quorum;
     return requestError(
       "quorum_unreachable",
-      `read quorum not reached: ${round.responded} of r=${r} ` +
-        `replicas${formatOwnerCount("pr", round.ownersResponded, pr)} responded before the timeout; retry, or use ` +
-        "a smaller r and accept a possibly stale value",
+      `read quorum not reached (r=${r}${pr === 0 ? "" : `, pr=${pr}`}). ${explainFailures(round.ownerFailures)}`,
     );
   }
   deps.readRepair.repairStale(round, plan);

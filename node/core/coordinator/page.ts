@@ -19,6 +19,7 @@ import {
   policyOf,
   type RequestPlan,
 } from "./plan.ts";
+import { explainFailures, FAILURE_CAUSES } from "./quorum-failure.ts";
 import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "./types.ts";
 
 /**
@@ -146,7 +147,7 @@ class PageScan {
     // A page that reaches its size with the last row is not cut short, which a watch would report.
     if (this.#isFull && this.#after !== rows.at(-1)![order.cursor]) return undefined;
     if (order.compare(end, this.#after) > 0) this.#after = end;
-    return complete === span.after ? pageQuorumError(plan) : undefined;
+    return complete === span.after ? pageQuorumError(plan, this.#deps) : undefined;
   }
 
   async #appendRows(rows: readonly MergedRow[], plan: RequestPlan): Promise<RequestError | undefined> {
@@ -213,11 +214,18 @@ class PageScan {
 
 const EMPTY = new Uint8Array(0);
 
-function pageQuorumError({ quorum: { r } }: RequestPlan): RequestError {
+/** A page may span partitions, so the error describes all members instead of the owners of one key. */
+function pageQuorumError({ quorum: { r }, ring }: RequestPlan, deps: CoordinatorDeps): RequestError {
+  const causes = ring.members.map(({ id }) => {
+    if (!deps.isHealthy(id)) return FAILURE_CAUSES.unreachable;
+    return deps.countsForQuorum(id) ? undefined : FAILURE_CAUSES.recovering;
+  });
+  const isExplained = causes.some((cause) => cause !== undefined);
   return requestError(
     "quorum_unreachable",
-    `read quorum not reached: fewer than r=${r} owners of the next keys responded before the timeout; ` +
-      "retry, or use a smaller r and accept that keys may be missed",
+    `read quorum not reached: fewer than r=${r} owners of the next keys listed them` +
+      `${isExplained ? "" : ", because they were too slow or overloaded"}. ` +
+      explainFailures(causes, "cluster", "nodes"),
   );
 }
 

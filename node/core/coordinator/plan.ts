@@ -327,9 +327,9 @@ export function resolveTtlMs(requestedMs: number | undefined, settings: BucketSe
 
 const invalidMaxAge = requestError(
   "invalid_ttl",
-  "max_age_s requires a positive ttl_s (from the request or the bucket) and must be at least ttl_s",
+  "a maximum age requires a positive TTL (from the request or the bucket) and must be at least that TTL",
 );
 export const ttlMissing = requestError(
   "invalid_ttl",
-  "PATCH requires a positive ttl_s, from the request or the bucket",
+  "a renewal requires a positive TTL, from the request or the bucket",
 );

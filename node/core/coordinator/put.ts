@@ -14,6 +14,7 @@ import {
 import { type VectorClock, covers, type Dot, sameDot, withDot } from "../version/vector-clock.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import { beforeDeadline, requestError, formatOwnerCount, type RequestPlan, toExpiry } from "./plan.ts";
+import { explainFailures } from "./quorum-failure.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
 import { replicate, type ReplicationDeps } from "./replication.ts";
 import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
@@ -194,8 +195,8 @@ export function writeQuorumError(
     code: "quorum_unreachable",
     message:
       `write quorum not reached: ${tracker.ackedCount} of w=${w} ` +
-      `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged before the timeout. The write ` +
-      "may have been applied; retry with the same request ID.",
+      `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged, so the write ` +
+      `may have been applied. ${explainFailures(tracker.ownerFailures)}`,
     maybeApplied: true,
     context,
   };
@@ -261,9 +262,7 @@ const diskOverloaded = requestError("overloaded", "node overloaded: the disk wri
 const diskTimedOut: RequestError = {
   kind: "failed",
   code: "storage_failed",
-  message:
-    "timed out waiting for this node's disk. The write may have been applied; retry with the same " +
-    "request ID.",
+  message: "timed out waiting for this node's disk, so the write may have been applied",
   maybeApplied: true,
   context: new Uint8Array(0),
 };

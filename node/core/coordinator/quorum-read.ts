@@ -16,6 +16,7 @@ import {
   replan,
   type RequestPlan,
 } from "./plan.ts";
+import { causeOfSilence, FAILURE_CAUSES } from "./quorum-failure.ts";
 import { ReadQuorumTracker, type ReadResponse } from "./quorum.ts";
 import { selectSloppyQuorum } from "./sloppy-quorum.ts";
 import type { BucketKey } from "./types.ts";
@@ -32,7 +33,8 @@ export interface ReadRoundResult {
   readonly replanned: RequestPlan | undefined;
   /** Whether the records exceeded this node's memory budget. */
   readonly isOverBudget: boolean;
-  readonly responded: number;
+  /** If the quorum was not reached: for each owner, why it did not count (quorum-failure.ts). */
+  readonly ownerFailures: readonly (string | undefined)[];
   readonly ownersResponded: number;
   readonly responses: ReadonlyMap<NodeId, ReadResponse>;
   /** Nodes whose replica is corrupt. They do not count toward R, but need repair. */
@@ -77,6 +79,7 @@ class ReadRound {
    */
   #hasUnlistedFallbacks = false;
   readonly #corrupt = new Set<NodeId>();
+  #failures: Map<NodeId, string> | undefined;
   #started = false;
   #timer: CancelTimer | undefined;
   #finish: ((reached: boolean) => void) | undefined;
@@ -148,7 +151,7 @@ class ReadRound {
   async #onStaleRing(node: NodeId, peerRing: RingVersion): Promise<void> {
     await this.#deps.ring.catchUp(node, peerRing);
     this.#replanned ??= replan(this.#plan, this.#deps);
-    this.#count(node, { status: "failed", message: "stale ring" });
+    this.#count(node, { status: "failed", message: FAILURE_CAUSES.ringChange });
     this.#check();
   }
 
@@ -167,6 +170,12 @@ class ReadRound {
       this.#tracker.dropUnhealthyOwners(this.#deps.isHealthy);
     }
     if (read.status === "corrupt") this.#corrupt.add(node);
+    if (this.#tracker.responses.has(node)) return;
+    const cause =
+      read.status === "failed"
+        ? read.message
+        : FAILURE_CAUSES[read.status === "corrupt" ? "corrupt" : "recovering"];
+    (this.#failures ??= new Map()).set(node, cause);
   }
 
   #read(node: NodeId, want: "record" | "digest"): Promise<ReplicaRead | StaleRing> {
@@ -187,17 +196,20 @@ class ReadRound {
       { ringVersion: this.#plan.ring, body },
       { timeoutMs },
     );
-    if (read === undefined) return { status: "failed", message: status };
+    if (read === undefined) {
+      const isBusy = status === "not_sent" && timeoutMs > 0 && this.#deps.isHealthy(node);
+      return { status: "failed", message: isBusy ? FAILURE_CAUSES.busy : causeOfSilence(node, this.#deps) };
+    }
     if (read.status !== "found") return read;
     if ((read.record === undefined) !== (body.want === "digest"))
-      return { status: "failed", message: "malformed" };
+      return { status: "failed", message: FAILURE_CAUSES.corrupt };
     if (read.record === undefined || compareBytes(hash.md5(read.record), read.digest) === 0) return read;
     observer.event({
       kind: "peer_message_rejected",
       peerId: node,
       reason: "record does not match its digest",
     });
-    return { status: "failed", message: "corrupt" };
+    return { status: "failed", message: FAILURE_CAUSES.corrupt };
   }
 
   #check(): void {
@@ -295,12 +307,17 @@ class ReadRound {
       reached,
       replanned: this.#replanned,
       isOverBudget: this.#isOverBudget,
-      responded: responses.size,
+      ownerFailures: reached ? [] : this.#plan.routes.read.owners.map((node) => this.#failureOf(node)),
       ownersResponded,
       responses,
       corrupt: this.#corrupt,
       merged: reached ? this.#merged() : undefined,
     };
+  }
+
+  #failureOf(node: NodeId): string | undefined {
+    if (this.#tracker.responses.has(node)) return undefined;
+    return this.#failures?.get(node) ?? causeOfSilence(node, this.#deps);
   }
 
   #merged(): ReadRoundResult["merged"] {

@@ -250,6 +250,8 @@ export class WriteQuorumTracker {
   readonly #quorum: Pick<Quorum, "w" | "pw">;
   readonly #sets: readonly ReplicaSet[];
   readonly #stored: Copy[] = [];
+  /** Set when the write has failed: for each owner, why it did not acknowledge (quorum-failure.ts). */
+  ownerFailures: readonly (string | undefined)[] = [];
 
   constructor(quorum: Pick<Quorum, "w" | "pw">, sets: readonly ReplicaSet[]) {
     this.#quorum = quorum;

@@ -3,6 +3,7 @@ import { visibleVersions } from "../version/document.ts";
 import { keepSiblings, renewRecord } from "../version/record.ts";
 import { isOnWriteQuorum, readMerged } from "./get.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
+import { explainFailures } from "./quorum-failure.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
 import type { RenewResult, RequestError, RenewRequest, VisibleSibling } from "./types.ts";
 
@@ -52,7 +53,8 @@ export async function coordinateRenewal(
     ...requestError(
       "quorum_unreachable",
       `renewal quorum not reached: ${tracker.ackedCount} of w=${w} ` +
-        `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged before the timeout; retry`,
+        `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged. ` +
+        explainFailures(tracker.ownerFailures),
     ),
     maybeApplied: true,
   };
@@ -74,7 +76,7 @@ function notRenewable(remainingMs: number): RequestError {
   return requestError(
     "not_renewable",
     `the value expires in ${Math.ceil(remainingMs / 1_000)} s and cannot be renewed, because it has no ` +
-      "maximum age or has reached it: put it again with a max_age_s above its ttl_s",
+      "maximum age or has reached it: put it again with a maximum age above its TTL",
   );
 }
 

@@ -13,6 +13,7 @@ import {
   replan,
   type RequestPlan,
 } from "./plan.ts";
+import { causeOfSilence, FAILURE_CAUSES } from "./quorum-failure.ts";
 import { belongsTo, type Copy, matchCopies, WriteQuorumTracker } from "./quorum.ts";
 import type { QuorumMember } from "./sloppy-quorum.ts";
 
@@ -65,6 +66,8 @@ interface Attempt extends Copy {
    * - failed: the node rejected the record or did not respond. It may have stored it nevertheless.
    */
   state: "pending" | "overdue" | "unsent" | "failed" | "stored";
+  /** Why the node rejected the record, if it has said so. */
+  cause?: string;
 }
 
 function isInFlight({ state }: Attempt): boolean {
@@ -100,6 +103,8 @@ class Replication {
       this.#finish = () => {
         this.#timer?.();
         this.#finish = undefined;
+        if (!this.#tracker.reached)
+          this.#tracker.ownerFailures = this.#plan.routes.writeOwners.map((owner) => this.#failureOf(owner));
         resolve(this.#replanned ?? this.#tracker);
         if (this.#replanned === undefined) this.#recordMissedOwners();
       };
@@ -109,6 +114,13 @@ class Replication {
       if (unresponsive.size > 0) this.#hedge((node) => unresponsive.has(node));
       this.#scheduleHedge();
     });
+  }
+
+  #failureOf(owner: NodeId): string | undefined {
+    const attempt = this.#attempts.find((each) => each.node === owner && each.owner === owner);
+    if (attempt?.state === "stored") return undefined;
+    if (attempt?.state === "unsent") return FAILURE_CAUSES.busy;
+    return attempt?.cause ?? causeOfSilence(owner, this.#deps);
   }
 
   #start(node: NodeId, owner: NodeId): void {
@@ -137,6 +149,7 @@ class Replication {
       { timeoutMs: remainingMs(plan, deps) },
     );
     void call.then(({ status, response: result }) => {
+      if (result !== undefined && "message" in result) attempt.cause = result.message;
       if (result === undefined)
         this.#settle(attempt, status === "not_sent" && deps.isHealthy(node) ? "unsent" : "failed");
       else if (isStale(result)) this.#onStaleRing(attempt, result.replicaRing);
@@ -146,6 +159,7 @@ class Replication {
 
   #awaitDisk(attempt: Attempt, durable: Promise<StoreResult>): void {
     void durable.then((result) => {
+      if (!result.ok) attempt.cause = result.message;
       if (!result.ok || !this.#deps.ring.mayAcknowledge()) this.#settle(attempt, "failed");
       else if (isFencedLocally(this.#plan, this.#deps)) this.#onStaleRing(attempt, this.#plan.ring);
       else this.#settle(attempt, "stored");
@@ -157,6 +171,7 @@ class Replication {
    * replanned, so that no owner is recorded as having missed the abandoned plan.
    */
   #onStaleRing(attempt: Attempt, peerRing: RingVersion): void {
+    attempt.cause = FAILURE_CAUSES.ringChange;
     void this.#deps.ring.catchUp(attempt.node, peerRing).then(() => {
       if (this.#finish !== undefined) this.#replanned = replan(this.#plan, this.#deps);
       if (this.#replanned === undefined) this.#settle(attempt, "failed");

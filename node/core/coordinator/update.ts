@@ -353,9 +353,6 @@ const timedOut = requestError(
 );
 
 const resultUnknown: RequestError = {
-  ...requestError(
-    "quorum_unreachable",
-    "the update timed out and may have been applied; retry with the same request ID.",
-  ),
+  ...requestError("quorum_unreachable", "the update timed out and may have been applied"),
   maybeApplied: true,
 };
