@@ -112,7 +112,7 @@ export class Ranges {
     parse: (result: CallResult & RequestMeta) => Page<T>,
   ): AsyncGenerator<T, void, undefined> {
     const parameters = { ...rangeParameters(options), ...extra };
-    let { after } = parameters;
+    let after: string | undefined;
     let remaining = options.limit ?? Infinity;
     do {
       const limit = remaining === Infinity ? DEFAULT_PAGE_ITEMS : Math.min(remaining, MAX_PAGE_ITEMS);
@@ -126,12 +126,12 @@ export class Ranges {
   }
 }
 
-/** The query parameters of the first page, except for its limit. */
+/** The query parameters of every page, except for its cursor and limit. */
 function rangeParameters(options: RangeOptions) {
   const { after, reverse, r } = options;
   return {
     ...encodeBounds(options),
-    after: after === undefined ? undefined : pathSegment(after, "sort key"),
+    start_after: after === undefined ? undefined : pathSegment(after, "sort key"),
     reverse: reverse === undefined ? undefined : String(reverse),
     r,
   };

@@ -140,6 +140,8 @@ export class RetryingCaller {
       if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
       // An attempt that was never sent leaves the next one the first.
       if (!isRefused && (result.status !== undefined || result.maybeApplied)) attempt += 1;
+      // Every attempt has the same size, so none can have been applied.
+      if (result.code === "value_too_large" || result.code === "batch_too_large") maybeApplied = false;
       maybeApplied ||= result.maybeApplied;
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;

@@ -3,11 +3,11 @@ import {
   EMPTY_CONTEXT_TOKEN,
   REQUEST_ID_HEADER,
   MAX_REQUEST_ID_LENGTH,
-  SIBLINGS_TYPE,
   MAX_TTL_SECONDS,
 } from "../../common/api/http.ts";
 import type { Principal } from "../core/auth/acl.ts";
-import { parseBoundedJson } from "../core/codec/json.ts";
+import { MalformedBytes } from "../core/codec/bytes.ts";
+import { parseBoundedJson, withoutNulls } from "../core/codec/json.ts";
 import type {
   RequestedTimeToLive,
   RequestError,
@@ -39,6 +39,7 @@ import {
   checkNotSiblingsBody,
   isoTime,
   MAX_BUFFERED_VALUE_BYTES,
+  prefersSiblings,
   type SiblingsBody,
   serializeSiblings,
 } from "./responses.ts";
@@ -204,7 +205,7 @@ function parseBatch(body: Uint8Array, maxValueBytes: number): readonly (BatchOpe
   const list = parseOperationList(body);
   if (list === undefined || list.length < 1 || list.length > MAX_BATCH_OPERATIONS) {
     const expectedForm = `{"operations": […]} with 1 to ${MAX_BATCH_OPERATIONS} operations`;
-    throw new HttpError(400, "invalid_batch", `the body must be UTF-8 JSON of the form ${expectedForm}`);
+    throw new HttpError(400, "invalid_batch", `the body must have the form ${expectedForm}`);
   }
   const operations = list.map((item) => {
     try {
@@ -237,8 +238,9 @@ function parseOperationList(body: Uint8Array): readonly unknown[] | undefined {
     const batch = parseBoundedJson(body, MAX_JSON_ELEMENTS);
     const list = isJsonObject(batch) ? batch["operations"] : undefined;
     return Array.isArray(list) ? list : undefined;
-  } catch {
-    return undefined;
+  } catch (error) {
+    if (!(error instanceof MalformedBytes)) throw error;
+    throw new HttpError(400, "invalid_batch", `the body is not usable: ${error.message}`);
   }
 }
 
@@ -266,8 +268,9 @@ const FIELDS = {
   renew: ["ttlSeconds"],
 } as const;
 
-function parseOperation(item: unknown, maxValueBytes: number): BatchOperation {
-  if (!isJsonObject(item)) throw invalid("an operation must be a JSON object");
+function parseOperation(fields: unknown, maxValueBytes: number): BatchOperation {
+  if (!isJsonObject(fields)) throw invalid("an operation must be a JSON object");
+  const item = withoutNulls(fields);
   const { op, bucket, key, sort } = item;
   if (op !== "get" && op !== "put" && op !== "delete" && op !== "renew")
     throw invalid("op must be get, put, delete or renew");
@@ -304,7 +307,7 @@ function parsePut(
 ): BatchOperation {
   const { value: text, contentType: type = "" } = item;
   const value = typeof text === "string" ? decodeBase64(text) : undefined;
-  if (value === undefined) throw invalid("value must be a padded base64 string");
+  if (value === undefined) throw invalid("value must be a base64 string");
   if (value.length > maxValueBytes) throw valueTooLarge(maxValueBytes);
   if (typeof type !== "string") throw invalid("contentType must be a string");
   const contentType = parseContentType({ headers: { "content-type": type }, rawHeaders: [] });
@@ -337,20 +340,26 @@ function parseExpiry(item: JsonObject): RequestedTimeToLive | undefined {
 function parseTime(item: JsonObject, name: string): number | undefined {
   const text = item[name];
   if (text === undefined) return undefined;
-  const timeMs = typeof text === "string" ? Date.parse(text) : Number.NaN;
-  if (timeMs > 0 && timeMs <= MAX_TIME_MS && isoTime(timeMs) === text) return timeMs;
-  throw invalid(
-    `${name} must be a time from 1970 to 9999 as a scan returns it, such as 2030-01-31T10:00:00.000Z`,
-  );
+  const [time, day] = (typeof text === "string" && DATE_TIME.exec(text)) || [""];
+  const timeMs = Date.parse(time);
+  // Date.parse would read February 30 as a day in March.
+  if (timeMs > 0 && timeMs <= MAX_TIME_MS && isoTime(Date.parse(day!)).startsWith(day!)) return timeMs;
+  throw invalid(`${name} must be a time from 1970 to 9999 with a time zone, such as 2030-01-31T10:00:00Z`);
 }
 
+/** RFC 3339, and Java's variant that omits zero seconds. */
+const DATE_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(?::\d\d(?:\.\d{1,9})?)?(?:Z|[+-]\d\d:\d\d)$/;
+
 /**
- * Node.js silently skips invalid characters, so they are detected by comparing the input and output lengths.
+ * Accepts either alphabet, line breaks and missing padding. Node.js silently skips invalid characters, so they
+ * are detected by comparing the input and output lengths.
  */
-function decodeBase64(text: string): Uint8Array | undefined {
+function decodeBase64(wrapped: string): Uint8Array | undefined {
+  const text = wrapped.includes("\n") ? wrapped.replace(/\r?\n/g, "") : wrapped;
   const bytes = Buffer.from(text, "base64");
   const padding = text.endsWith("==") ? 2 : text.endsWith("=") ? 1 : 0;
-  return 4 * (bytes.length + padding) === 3 * text.length ? bytes : undefined;
+  if (padding > 0 && text.length % 4 !== 0) return undefined;
+  return Math.ceil((4 * bytes.length) / 3) === text.length - padding ? bytes : undefined;
 }
 
 function parseContextField({ context }: JsonObject): Uint8Array | undefined {
@@ -419,8 +428,7 @@ class BatchResponse {
       return this.setError(i, { status: 503, code: "response_too_large", message, maybeApplied: false });
     }
     this.#valueBytes += bytes;
-    const { accept = "" } = this.#ctx.request.headers;
-    const withText = accept.toLowerCase().includes(SIBLINGS_TYPE);
+    const withText = prefersSiblings(this.#ctx.request.headers);
     const context = base64url(result.context) || EMPTY_CONTEXT_TOKEN;
     this.#results[i] = { siblings, context, ownersResponded, ownersTotal, withText };
   }

@@ -179,9 +179,10 @@ function waitingForClientSinceMs({
   if (abortBody !== undefined) return lastActiveMs;
   const [unflushedSinceMs] = unflushed.values();
   if (unflushedSinceMs !== undefined) return unflushedSinceMs;
-  const isUnflushed =
-    isFastPathBusy || (last !== undefined && last.response.writableEnded && !last.response.writableFinished);
-  return isUnflushed ? lastActiveMs : Infinity;
+  if (isFastPathBusy) return lastActiveMs;
+  if (last === undefined || last.response.writableFinished) return Infinity;
+  const isLingering = last.response.headersSent && !last.request.complete;
+  return last.response.writableEnded || isLingering ? lastActiveMs : Infinity;
 }
 
 /**

@@ -41,6 +41,7 @@ import {
   declaredLength,
   isSafeMethod,
   RequestAborted,
+  unexpectedBody,
   valueTooLarge,
 } from "./request.ts";
 import {
@@ -123,13 +124,15 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     if (operation.type === "deleteRange" || operation.type === "update") authorize(principal, "read", bucket);
 
     const hasBody = operation.type === "put" || operation.type === "update";
-    if (!hasBody) checkNoBody(request);
-    const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
+    // Some libraries send DELETE and PATCH with an empty chunked body.
+    const isChunkedWrite = requestClass === "write" && request.headers["transfer-encoding"] !== undefined;
+    if (!hasBody && !isChunkedWrite) checkNoBody(request);
+    const tooLarge = (): HttpError => (hasBody ? valueTooLarge(maxValueBytes) : unexpectedBody(request));
     const bodyBytes = hasBody ? declaredLength(request, maxValueBytes, tooLarge) : 0;
     const reservation = ctx.admit(requestClass, principal.name, bodyBytes);
     if ("waitMs" in operation && operation.waitMs !== undefined && ctx.isAlone)
       return await watch(ctx, principal, reservation, { ...operation, waitMs: operation.waitMs }, deps);
-    const value = hasBody ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
+    const value = hasBody || isChunkedWrite ? await ctx.readBody(bodyBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value, request.headers["content-type"]);
 
     // Waiting for earlier pipelined requests counts against the client's timeout. If the client specified

@@ -27,6 +27,9 @@ export interface HttpLimits {
 /** A rejected request's body is read and discarded up to this size, so that the connection can stay open. */
 export const MAX_DRAINED_BYTES = 64 * 1024;
 
+/** A longer body is discarded up to this size before the connection closes, so that the client gets its error. */
+export const MAX_DISCARDED_BYTES = 128 * 1024 * 1024;
+
 /** Requests with more headers than this are rejected. */
 export const MAX_HEADERS = 256;
 

@@ -1,4 +1,5 @@
 import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
+import { unescape } from "node:querystring";
 import {
   ATTEMPT_HEADER,
   MAX_BUCKET_BYTES,
@@ -199,16 +200,16 @@ type Writable<T> = { -readonly [K in keyof T]: T[K] };
 
 /** The timeout is clamped to `maxTimeoutMs`. */
 export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
-  if (query === "") return EMPTY_QUERY;
+  return query === "" ? EMPTY_QUERY : parseKvParameters(splitQuery(query), maxTimeoutMs);
+}
+
+function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxTimeoutMs: number): KvQuery {
   const options: Writable<RequestOptions> = { ...EMPTY_QUERY.options };
   const timeToLive: Writable<QueryTimeToLive> = {};
   let modifiedMs: number | undefined;
   let waitMs: number | undefined;
   let updateFlags: KvQuery["updateFlags"];
-  for (const part of query.split("&")) {
-    const equals = part.indexOf("=");
-    const name = equals === -1 ? part : part.slice(0, equals);
-    const text = equals === -1 ? "" : part.slice(equals + 1);
+  for (const [name, text] of parameters) {
     const ttlParameter = TTL_PARAMETERS.get(name);
     if (ttlParameter !== undefined) {
       const { field, unitMs, min, max } = ttlParameter;
@@ -221,9 +222,8 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     }
     if (name === "if_exists" || name === "keep_ttl") {
       const flag = name === "if_exists" ? "ifExists" : "keepsTtl";
-      if (updateFlags?.[flag] !== undefined || (text !== "true" && text !== "false"))
-        throw invalid(`${name} must be specified once, as true or false`);
-      updateFlags = { ...updateFlags, [flag]: text === "true" };
+      if (updateFlags?.[flag] !== undefined) throw invalid(`${name} is specified more than once`);
+      updateFlags = { ...updateFlags, [flag]: toBoolean(name, text) };
       continue;
     }
     if (name === "modified_ms") {
@@ -303,6 +303,33 @@ function optionName(name: string): keyof RequestOptions | undefined {
     default:
       return undefined;
   }
+}
+
+/** The parameters whose values are names, which need not be UTF-8. */
+const NAME_PARAMETERS: ReadonlySet<string> = new Set(["bucket", "from", "to", "prefix", "start_after"]);
+
+/**
+ * Splits and decodes a query as HTTP libraries encode it (application/x-www-form-urlencoded), where a plus is a
+ * space. The values of NAME_PARAMETERS stay percent-encoded, as in a path.
+ */
+function splitQuery(query: string): [name: string, value: string][] {
+  const decode = (text: string): string => (text.includes("%") ? unescape(text) : text);
+  const parameters: [string, string][] = [];
+  for (const part of query.replaceAll("+", "%20").split("&")) {
+    if (part === "") continue;
+    const equals = part.indexOf("=");
+    const name = decode(equals === -1 ? part : part.slice(0, equals));
+    const value = equals === -1 ? "" : part.slice(equals + 1);
+    parameters.push([name, NAME_PARAMETERS.has(name) ? value : decode(value)]);
+  }
+  return parameters;
+}
+
+/** Python's encoder writes `True`, and PHP's writes `1`. */
+function toBoolean(name: string, text: string): boolean {
+  if (/^(?:true|1)$/i.test(text)) return true;
+  if (/^(?:false|0)$/i.test(text)) return false;
+  throw invalid(`${name} must be true or false`);
 }
 
 /** Accepts only digits, with no sign, space or exponent. The limit of 15 keeps the number exact. */
@@ -434,6 +461,7 @@ const SCAN_PARAMETERS = [
 const BOUNDS = ["from", "to", "prefix"] as const;
 const RANGE_PARAMETERS = [
   ...BOUNDS,
+  "start_after",
   "after",
   "reverse",
   "limit",
@@ -497,10 +525,10 @@ export function parseRangeTarget(
   const [, bucketText, keyText, query = ""] = RANGE.exec(target)!;
   const [bucket, key] = [decodeSegment(bucketText!, bucketRules), decodeSegment(keyText!, keyRules)];
   const params = parseParameters(query, isDelete ? RANGE_DELETE_PARAMETERS : RANGE_PARAMETERS);
-  const [from, to, prefix, after] = ([...BOUNDS, "after"] as const).map((name) => {
+  const [from, to, prefix, startAfter] = ([...BOUNDS, "start_after"] as const).map((name) => {
     const text = params.get(name);
     // In a delete, an empty bound is more likely an unset variable than a wish to delete more.
-    const isUnbounded = text === "" && !isDelete && (name === "from" || name === "prefix");
+    const isUnbounded = text === "" && !isDelete && name !== "to";
     if (text === undefined || isUnbounded) return undefined;
     return decodeSegment(text, { ...prefixRules, name: `parameter ${name}` });
   });
@@ -518,7 +546,7 @@ export function parseRangeTarget(
     from,
     to,
     prefix,
-    after,
+    after: parseRangeCursor(params.get("after")) ?? startAfter,
     isReverse: parseBoolean(params, "reverse") ?? false,
     limit: limit ?? DEFAULT_RANGE_LIMIT,
     projection: parseBoolean(params, "values") === false ? "metadata" : "records",
@@ -527,35 +555,46 @@ export function parseRangeTarget(
   };
 }
 
+/**
+ * A range's cursor is its last sort key, in characters that no encoder changes. The prefix keeps a sort key
+ * from being mistaken for one.
+ */
+const RANGE_CURSOR_PREFIX = "c1_";
+
+export function encodeRangeCursor(sort: Uint8Array): string {
+  return RANGE_CURSOR_PREFIX + Buffer.from(sort).toString("base64url");
+}
+
+function parseRangeCursor(token: string | undefined): Uint8Array | undefined {
+  if (token === undefined || token === "") return undefined;
+  const sort = Buffer.from(token.slice(RANGE_CURSOR_PREFIX.length), "base64url");
+  if (sort.length > 0 && sort.length <= MAX_KEY_BYTES && encodeRangeCursor(sort) === token) return sort;
+  throw invalid(
+    "after must be the `next` value of an earlier page; to read behind a sort key, use start_after",
+  );
+}
+
 function parseOptions(params: ReadonlyMap<Parameter, string>, maxTimeoutMs: number): RequestOptions {
-  const parts = [...params].filter(([name]) => optionName(name) !== undefined).map((part) => part.join("="));
-  return parseKvQuery(parts.join("&"), maxTimeoutMs).options;
+  const options = [...params].filter(([name]) => optionName(name) !== undefined);
+  return parseKvParameters(options, maxTimeoutMs).options;
 }
 
 function parseBoolean(params: ReadonlyMap<Parameter, string>, name: Parameter): boolean | undefined {
   const text = params.get(name);
-  if (text !== undefined && text !== "true" && text !== "false")
-    throw invalid(`${name} must be true or false`);
-  return text === undefined ? undefined : text === "true";
+  return text === undefined ? undefined : toBoolean(name, text);
 }
 
 /**
- * Returns the raw values by name. Unknown names are rejected, because ignoring a typo would change the
+ * Returns the values by name. Unknown names are rejected, because ignoring a typo would change the
  * results.
  */
 function parseParameters(query: string, known: readonly Parameter[]): Map<Parameter, string> {
   const params = new Map<Parameter, string>();
-  for (const part of query === "" ? [] : query.split("&")) {
-    const equals = part.indexOf("=");
-    const text = equals === -1 ? part : part.slice(0, equals);
+  for (const [text, value] of splitQuery(query)) {
     const name = known.find((each) => each === text);
     if (name === undefined)
       throw invalid(`unknown query parameter ${quoted(text)}; valid parameters are ${known.join(", ")}`);
     if (params.has(name)) throw invalid(`${name} is specified more than once`);
-    const value = equals === -1 ? "" : part.slice(equals + 1);
-    // A plus is ambiguous: it means a space in a form, but a literal plus in a path.
-    if (value.includes("+"))
-      throw invalid(`${name} contains an ambiguous +: use %20 for a space, or %2B for a plus`);
     params.set(name, value);
   }
   return params;
@@ -568,7 +607,7 @@ function parseCursor(params: ReadonlyMap<Parameter, string>): Pick<PageRequest, 
   const index = parseIntegerParam(params, "segment", { min: 0, max: (of ?? 1) - 1 });
   const segment = of === undefined || index === undefined ? undefined : { index, of };
   const token = params.get("after");
-  if (token === undefined) return { after: undefined, segment };
+  if (token === undefined || token === "") return { after: undefined, segment };
   if (!CURSOR.test(token)) throw invalid("after must be the `next` value of an earlier page");
   const after = Buffer.from(token, "hex");
   if (segment !== undefined && !isInSegment(segment, after))

@@ -7,7 +7,7 @@ import type { Access, Principal } from "../core/auth/acl.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { OverloadedError } from "../server/admission.ts";
 import { HttpError } from "./errors.ts";
-import { MAX_DRAINED_BYTES, MAX_HEADERS } from "./limits.ts";
+import { MAX_DISCARDED_BYTES, MAX_HEADERS } from "./limits.ts";
 
 /**
  * Request handling shared by both HTTP ports: per-connection state, the ordering of pipelined requests,
@@ -289,10 +289,9 @@ export function checkSupported(
       "Content-Encoding is not supported: omit the header, or indicate the encoding in Content-Type";
     throw new HttpError(415, "encoding_unsupported", message);
   }
-  // An upgrade to HTTP/2 (offered by curl --http2 and Java) can be ignored. Any other protocol must be
-  // rejected.
+  // These are only offers: HTTP/2 by curl --http2 and Java's HttpClient, and TLS by Apache HttpClient.
   const upgrade = headers.upgrade;
-  if (upgrade !== undefined && upgrade.toLowerCase() !== "h2c") {
+  if (upgrade !== undefined && !/^(?:h2c$|TLS\/)/i.test(upgrade)) {
     throw new HttpError(400, "invalid_request", "Upgrade is not supported: use HTTP/1.1");
   }
 }
@@ -350,8 +349,12 @@ export function hasBody({ headers }: Pick<IncomingMessage, "headers">): boolean 
 }
 
 export function checkNoBody(request: Pick<IncomingMessage, "method" | "headers">): void {
-  if (hasBody(request))
-    throw new HttpError(400, "invalid_request", `this ${request.method} request must not have a body`);
+  if (hasBody(request)) throw unexpectedBody(request);
+}
+
+export function unexpectedBody({ method }: Pick<IncomingMessage, "method">): HttpError {
+  const advice = method === "PATCH" ? "; PATCH extends a TTL, and POST updates a document" : "";
+  return new HttpError(400, "invalid_request", `this ${method} request must not have a body${advice}`);
 }
 
 /** The client disconnected or sent a malformed body. The handler must not respond. */
@@ -416,12 +419,13 @@ export function readBody(
 }
 
 /** How long the client has to read the response. Closing with unread input would reset the connection. */
-export const LINGER_MS = 500;
+export const LINGER_MS = 1_000;
 
 /**
  * Sends a response while the client may still be sending, followed by a lingering close (RFC 9112, section
- * 9.6). The connection closes after LINGER_MS, or earlier if the client finishes or sends too much. The
- * headers must include `Connection: close`.
+ * 9.6). Many clients read nothing until they have sent the whole body, so the rest is discarded as it arrives.
+ * The connection closes when the client finishes, pauses for LINGER_MS, exceeds MAX_DISCARDED_BYTES, or uses up
+ * the time allowed for a request. The headers must include `Connection: close`.
  */
 export function endAndLinger(
   request: IncomingMessage,
@@ -429,7 +433,7 @@ export function endAndLinger(
   text: string,
 ): void {
   response.write(text);
-  let remainingBytes = MAX_DRAINED_BYTES * 16;
+  let remainingBytes = MAX_DISCARDED_BYTES;
   const close = (): void => {
     clearTimeout(timer);
     response.end();
@@ -438,6 +442,7 @@ export function endAndLinger(
   request.on("data", (chunk: Buffer) => {
     remainingBytes -= chunk.length;
     if (remainingBytes < 0) close();
+    else timer.refresh();
   });
   request.once("end", close);
   request.once("close", close);

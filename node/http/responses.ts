@@ -4,6 +4,7 @@ import type { IncomingHttpHeaders } from "node:http";
 import { StringDecoder } from "node:string_decoder";
 import {
   CONTEXT_HEADER,
+  DEFAULT_CONTENT_TYPE,
   EXPIRES_HEADER,
   MODIFIED_HEADER,
   EMPTY_CONTEXT_TOKEN,
@@ -31,6 +32,7 @@ import type { Snapshot } from "../core/coordinator/watches.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { toClientName } from "../core/version/item-name.ts";
 import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
+import { encodeRangeCursor } from "./params.ts";
 import type { RequestContext } from "./request-context.ts";
 
 /**
@@ -41,7 +43,7 @@ import type { RequestContext } from "./request-context.ts";
 
 /**
  * Responds with 200 for one value, 300 for several and 404 for none. The 404 for a deleted key carries a
- * context. A client that accepts SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
+ * context. A client that prefers SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
  * client whose If-None-Match matches gets 304. An update has the same response, but 204 in place of 404, and
  * it passes `nowMs` to tell its client the cluster time.
  */
@@ -52,8 +54,7 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult, nowMs?: 
     return;
   }
   const { siblings, ownersResponded, ownersTotal } = result;
-  const { accept } = ctx.request.headers;
-  const withText = accept !== undefined && accept.toLowerCase().includes(SIBLINGS_TYPE);
+  const withText = prefersSiblings(ctx.request.headers);
   const context = result.context.length > 0 ? base64url(result.context) : withText ? EMPTY_CONTEXT_TOKEN : "";
   const etag = computeEtag(siblings);
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
@@ -87,6 +88,21 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult, nowMs?: 
   } else {
     sendValue(ctx, headers, first);
   }
+}
+
+/**
+ * Whether Accept asks for the siblings format. A client that lists the type of a plain value too, as generated
+ * clients list every type, cannot be assumed to tell the two apart, so it must rank the siblings format higher.
+ */
+export function prefersSiblings({ accept = "" }: IncomingHttpHeaders): boolean {
+  if (accept === SIBLINGS_TYPE) return true;
+  const text = accept.toLowerCase();
+  if (!text.includes(SIBLINGS_TYPE)) return false;
+  const weightOf = (type: string): number => {
+    const range = text.split(",").find((each) => each.split(";", 1)[0]!.trim() === type);
+    return range === undefined ? 0 : Number(/;\s*q=([\d.]+)/.exec(range)?.[1] ?? 1);
+  };
+  return weightOf(SIBLINGS_TYPE) > Math.max(weightOf(DEFAULT_CONTENT_TYPE), weightOf(DOCUMENT_CONTENT_TYPE));
 }
 
 /** Whether If-None-Match lists the tag. Proxies may strip its "W/" prefix. */
@@ -210,7 +226,7 @@ export function sendRange(
     sort: encodeName(item.sort),
     ...versionsToJson(item, projection === "records"),
   });
-  ctx.endStreaming(200, headers, serializePage("items", items, toJson, next && encodeName(next)));
+  ctx.endStreaming(200, headers, serializePage("items", items, toJson, next && encodeRangeCursor(next)));
 }
 
 /** Describes a range read to a watch. */
@@ -230,7 +246,10 @@ export function sendRangeDeleteResult(ctx: RequestContext, result: RangeDeleteRe
     sendFailure(ctx, result, true);
     return;
   }
-  const text = JSON.stringify({ deleted: result.deleted, next: result.next && encodeName(result.next) });
+  const text = JSON.stringify({
+    deleted: result.deleted,
+    next: result.next && encodeRangeCursor(result.next),
+  });
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   headers.push("Content-Type", "application/json", "Content-Length", String(text.length));
   ctx.end(200, headers, text);

@@ -4,6 +4,7 @@ import {
   MAX_JSON_DEPTH,
   parseBoundedJson,
   parseExactJson,
+  withoutNulls,
   withoutZeroFraction,
 } from "../core/codec/json.ts";
 import { quote } from "../core/codec/schema.ts";
@@ -55,10 +56,13 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
   if (!isObject(fields) || typeof fields["op"] !== "string" || !Object.hasOwn(FIELDS, fields["op"]))
     throw invalid(`${name}.op must be one of ${Object.keys(FIELDS).join(", ")}`);
   const op = fields["op"] as keyof typeof FIELDS;
-  const unknown = Object.keys(fields).find((field) => !FIELDS[op].includes(field));
+  const given = withoutNulls(fields);
+  const unknown = Object.keys(given).find((field) => !FIELDS[op].includes(field));
   if (unknown !== undefined)
     throw invalid(`${name} has the unknown field ${quote(unknown)}; ${op} takes ${FIELDS[op].join(", ")}`);
-  const { path, value, by = 1, members } = fields;
+  const { path, members } = given;
+  // A null amount is not taken for the default, because JavaScript encodes NaN as null.
+  const { value, by = 1 } = fields;
   if (!isNameList(path) || path.length > MAX_PATH_NAMES)
     throw invalid(`${name}.path must be an array of 0 to ${MAX_PATH_NAMES} Unicode strings`);
   if (op === "set") {

@@ -78,11 +78,9 @@ describe("cluster: items on four real nodes", () => {
     const batch = (operations: object[]) => send("POST", "batch", { body: JSON.stringify({ operations }) });
     expect((await batch([put("1"), put("1")])).body.error?.code).to.equal("duplicate_key");
     await batch(Array.from({ length: 50 }, (_, i) => put(String(10 + i))));
-    expect((await send("DELETE", "items/queue/k?to=58&limit=3")).body).to.deep.equal({
-      deleted: 3,
-      next: "12",
-    });
-    const rest = await send("DELETE", "items/queue/k?to=58&after=12&timeout_ms=30000");
+    const { body: first } = await send("DELETE", "items/queue/k?to=58&limit=3");
+    expect(first).to.include({ deleted: 3 });
+    const rest = await send("DELETE", `items/queue/k?to=58&after=${first.next}&timeout_ms=30000`);
     expect(rest.body).to.deep.equal({ deleted: 45 });
     expect(await sortsOf("queue/k")).to.deep.equal(["58", "59"]);
     expect((await send("DELETE", "items/queue/k?all=true")).body).to.deep.equal({ deleted: 2 });

@@ -1,4 +1,5 @@
 import { Errors } from "typebox/schema";
+import { SIBLINGS_TYPE } from "../../common/api/http.ts";
 
 /** An HTTP response, with the method and target of its request. */
 export interface RecordedResponse {
@@ -47,6 +48,8 @@ export class OpenApiValidator {
     const documented = operation.responses[status] ?? operation.responses[`${Math.floor(status / 100)}XX`];
     if (documented === undefined) return [`status ${status} is not documented`];
     const type = contentType.split(";")[0]!;
+    // The document does not list this type, so that generated clients do not ask for it.
+    if (type === SIBLINGS_TYPE) return this.validateJson(this.#document.components.schemas["Siblings"], text);
     const content = documented.content?.[type];
     // Stored values can have any content type.
     if (content === undefined && documented.content?.["*/*"] !== undefined) return [];

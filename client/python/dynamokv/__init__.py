@@ -495,7 +495,9 @@ class DynamoClient:
                 # An attempt that was never sent leaves the next one the first.
                 if error.status is not None or error.maybe_applied:
                     attempt += 1
-                maybe_applied = maybe_applied or (error.maybe_applied and is_write)
+                # Every attempt has the same size, so none can have been applied if it is too large.
+                is_too_large = error.code in ("value_too_large", "batch_too_large")
+                maybe_applied = not is_too_large and (maybe_applied or (error.maybe_applied and is_write))
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
@@ -798,7 +800,7 @@ def _flag(argument: bool, name: str) -> str | None:
 def _range_query(start: Name | None, stop: Name | None, prefix: Name | None,
                  after: Name | None) -> dict[str, int | str | None]:
     """An empty bound is sent as it is, because the node accepts it in a read and rejects it in a delete."""
-    bounds = {"from": start, "to": stop, "prefix": prefix, "after": after}
+    bounds = {"from": start, "to": stop, "prefix": prefix, "start_after": after}
     return {name: encode_segment(bound, "sort key") if len(bound) else ""
             for name, bound in bounds.items() if bound is not None}
 

@@ -202,6 +202,12 @@ const BYTES = Type.Unsafe<Uint8Array>({
 /** Any media type is stored and returned as is, but client generators use only the first one listed. */
 export const VALUE: Content = { "application/octet-stream": { schema: BYTES }, "*/*": { schema: BYTES } };
 
+/**
+ * No response lists SIBLINGS_TYPE. Generated clients would send it in Accept, and then mistake the siblings
+ * format for the value.
+ */
+const SIBLINGS: Content = { "*/*": { schema: Siblings } };
+
 const get: Operation = {
   operationId: "get",
   summary: "Read a value",
@@ -221,7 +227,7 @@ const get: Operation = {
   ],
   responses: {
     200: {
-      description: "The value, or all values in the siblings format if the client requested it.",
+      description: "The value, or all values in the `Siblings` format if the client requested it.",
       headers: {
         ...READ_HEADERS,
         ...responseHeader(
@@ -230,12 +236,12 @@ const get: Operation = {
         ),
         ...responseHeader(MODIFIED_HEADER, "When the value was written (ISO 8601)."),
       },
-      content: { ...VALUE, [SIBLINGS_TYPE]: { schema: Siblings } },
+      content: VALUE,
     },
     300: {
       description: "Several concurrently written values. Merge them and put the result.",
       headers: READ_HEADERS,
-      content: { [SIBLINGS_TYPE]: { schema: Siblings } },
+      content: SIBLINGS,
     },
     304: { description: "Not modified. After a wait, only the ETag is included.", headers: READ_HEADERS },
     404: {
@@ -323,7 +329,6 @@ const update: Operation = {
       headers: { ...get.responses[200]!.headers, ...TIME },
       content: {
         "application/vnd.dynamokv.document+json": { schema: Type.Unknown({ description: "The document." }) },
-        [SIBLINGS_TYPE]: { schema: Siblings },
       },
     },
     204: {
@@ -384,7 +389,7 @@ export const LIST_KEYS: Operation = {
   description:
     "Intended for interactive use and small tools, because a complete listing reads every row in " +
     "the store, whatever the bucket or prefix. Request pages until `next` is absent; a page may " +
-    "be empty before that. Percent-encode `prefix` as in a path, where `+` is not a space.",
+    "be empty before that.",
   parameters: [
     BUCKET,
     stringQuery("prefix", "Return only keys that start with these bytes."),
@@ -441,7 +446,7 @@ const RANGE = [
   stringQuery("from", "The inclusive lower bound of the sort keys."),
   stringQuery("to", "The exclusive upper bound of the sort keys."),
   stringQuery("prefix", "Select only sort keys that start with these bytes."),
-  stringQuery("after", "Start behind this sort key, such as the `next` of the previous page."),
+  AFTER,
 ];
 const PAGE_ETAG = responseHeader(
   "ETag",
@@ -454,10 +459,13 @@ export const READ_RANGE: Operation = {
   description:
     "Every item that exists throughout is returned exactly once, but the pages are not a snapshot. " +
     "Fallback nodes do not count toward `r`. A page ends early at 1 MiB or half of the timeout and may " +
-    "be empty, so request pages until `next` is absent. Percent-encode the bounds as in a path, where " +
-    "`+` is not a space.",
+    "be empty, so request pages until `next` is absent.",
   parameters: [
     ...RANGE,
+    stringQuery(
+      "start_after",
+      "Start behind this sort key, in the direction of reading. `after` overrides it.",
+    ),
     booleanQuery("reverse", "Set to `true` for descending order. `from` and `to` keep their meaning."),
     query("limit", "Maximum number of items per page. Defaults to 100.", { minimum: 1, maximum: 1_000 }),
     booleanQuery("values", "Set to `false` to omit the values."),

@@ -7,7 +7,7 @@ import { closed, type Infer } from "../schema.ts";
  * JSON schemas of the client API. They are for documentation only: the data path uses its own, faster code
  * instead of validating against them. Tests check them against real responses.
  */
-export const ClientError = Type.Object({ error: ErrorBody.properties.error }, { title: "Error" });
+export const ClientError = Type.Object({ error: ErrorBody.properties.error }, { title: "ErrorResponse" });
 
 const time = (description: string) => Type.String({ format: "date-time", description });
 
@@ -82,7 +82,7 @@ export const ScanPage = Type.Object(
           context: Type.String(),
           siblings: Type.Array(Sibling),
         },
-        { title: "Record" },
+        { title: "ScanRecord" },
       ),
     ),
     next,
@@ -204,35 +204,34 @@ export const UpdateRequest = Type.Object(
   { title: "UpdateRequest", ...closed },
 );
 
-const status = Type.Integer({
-  description: "The HTTP status that the equivalent single request would return.",
-});
-
-export const BatchResponse = Type.Object(
+/** One type for all results, because generated clients cannot tell the members of a union apart. */
+const BatchResult = Type.Object(
   {
-    results: Type.Array(
-      Type.Union([
-        Type.Object({ ...Siblings.properties, status }, { title: "BatchRead" }),
-        Type.Object(
-          {
-            status,
-            context: Type.Optional(Type.String()),
-            expires: Type.Optional(time("When the value expires.")),
-            error: Type.Optional(
-              Type.Object({
-                code: Type.String(),
-                message: Type.String(),
-                maybeApplied: Type.Optional(Type.Boolean()),
-              }),
-            ),
-          },
-          { title: "BatchResult" },
-        ),
-      ]),
+    status: Type.Integer({
+      format: "int32",
+      description:
+        "The HTTP status that the equivalent single request would return, but 200 for every successful get.",
+    }),
+    dynamokv: Type.Optional(Siblings.properties.dynamokv),
+    siblings: Type.Optional(
+      Type.Array(Sibling, { description: "Of a get. Empty if the key does not exist." }),
+    ),
+    context: Type.Optional(Siblings.properties.context),
+    owners: Type.Optional(Siblings.properties.owners),
+    expires: Type.Optional(time("Of a put or renewal: when the value expires.")),
+    error: Type.Optional(
+      Type.Object({
+        code: Type.String(),
+        message: Type.String(),
+        maybeApplied: Type.Optional(Type.Boolean()),
+      }),
     ),
   },
-  { title: "BatchResponse" },
+  { title: "BatchResult" },
 );
+
+/** The title is not `BatchResponse`, which Go generators use for the HTTP response of the operation. */
+export const BatchResponse = Type.Object({ results: Type.Array(BatchResult) }, { title: "BatchResults" });
 
 export const RoutingTableSchema = Type.Object(
   {

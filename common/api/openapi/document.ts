@@ -113,7 +113,7 @@ const USER = {
 
 /**
  * Moves each titled schema into `schemas` and replaces it with a `$ref`, so that generated clients get named
- * types.
+ * types, and gives each number a format.
  */
 function extractSchemas(value: unknown, schemas: Record<string, unknown>): unknown {
   if (Array.isArray(value)) return value.map((item) => extractSchemas(item, schemas));
@@ -121,8 +121,15 @@ function extractSchemas(value: unknown, schemas: Record<string, unknown>): unkno
   const fields = Object.fromEntries(
     Object.entries(value).map(([name, field]) => [name, extractSchemas(field, schemas)]),
   );
+  if (fields["type"] === "integer" || fields["type"] === "number") fields["format"] ??= formatOf(fields);
   const { title } = fields;
   if (typeof title !== "string") return fields;
   schemas[title] ??= fields;
   return { $ref: `#/components/schemas/${title}` };
+}
+
+/** Without a format, generators choose 32 bits, which fit neither a time in milliseconds nor a size in bytes. */
+function formatOf({ type, minimum = -Infinity, maximum = Infinity }: Record<string, unknown>): string {
+  if (type === "number") return "double";
+  return Number(minimum) >= -(2 ** 31) && Number(maximum) < 2 ** 31 ? "int32" : "int64";
 }

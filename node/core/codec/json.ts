@@ -21,12 +21,18 @@ export function parseBoundedJson(
 ): unknown {
   checkSize(bytes, maxElements);
   try {
-    return parse(decodeUtf8(bytes));
+    // Some encoders write a byte order mark, which a parser may ignore (RFC 8259, section 8.1).
+    return parse(decodeUtf8(bytes).replace(/^\uFEFF/, ""));
   } catch (error) {
     throw new MalformedBytes(
       `invalid JSON or UTF-8 (${error instanceof Error ? error.message : "unreadable"})`,
     );
   }
+}
+
+/** Many JSON encoders write null for an optional field that is not set. */
+export function withoutNulls(fields: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== null));
 }
 
 /** Node.js 22 has these, but TypeScript's ES2023 library does not. */

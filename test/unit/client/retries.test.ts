@@ -213,6 +213,16 @@ describe("DynamoClient: retries", () => {
     expect(error.message).to.match(/after 3 attempts/);
   });
 
+  it("reports that a value which is too large was not applied, even if an earlier attempt had no result", async () => {
+    const server = await serve((_, count) =>
+      count === 1
+        ? errorResponse(502, { code: "server_error", maybeApplied: true })
+        : errorResponse(413, { code: "value_too_large" }),
+    );
+    const error = await expectError(connect({ retries: 2 }, server.endpoint).putBlind("b", "k", "v"));
+    expect(error).to.include({ code: "value_too_large", maybeApplied: false });
+  });
+
   it("reports that nothing was applied if no connection was made", async () => {
     const error = await expectError(connect({ retries: 1 }, await refusedEndpoint()).putBlind("b", "k", "v"));
     expect(error).to.include({ code: "unreachable", maybeApplied: false, retriable: true });

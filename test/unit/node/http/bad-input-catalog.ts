@@ -197,7 +197,7 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
       "",
       "2x",
       "+2",
-      "%32",
+      "%2532",
       "8",
       "99999999999999999999",
     ]) {
@@ -226,7 +226,7 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
     for (const value of ["0", "-1", "1.5", "1e12", "", "forever"]) {
       await expectRejected(request("GET", `${KEY_PREFIX}k?timeout_ms=${value}`), 400, "invalid_timeout");
     }
-    for (const query of ["R=1", "rr=1", "x", "&", "r=1&", "r=1;w=1".replace("r=1;", "z;")]) {
+    for (const query of ["R=1", "rr=1", "x", "=", "r=1;w=1".replace("r=1;", "z;")]) {
       await expectRejected(request("GET", `${KEY_PREFIX}k?${query}`), 400, "invalid_query");
     }
     for (const value of ["0", "-1", "60001", "1.5", "", "1&wait_ms=1"]) {
@@ -326,7 +326,7 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
         400,
         "invalid_attempt",
       );
-    for (const query of ["if_exists", "if_exists=1", "keep_ttl=true&keep_ttl=true"])
+    for (const query of ["if_exists", "if_exists=yes", "keep_ttl=true&keep_ttl=true"])
       await expectRejected(request("POST", `${KEY_PREFIX}k?${query}`, [], "{}"), 400, "invalid_query");
     await expectRejected(request("PUT", `${KEY_PREFIX}k?if_exists=true`, [], "v"), 400, "invalid_query");
   });

@@ -125,7 +125,6 @@ describe("client port", () => {
       "segment=0&segments=1025",
       "after=abc",
       `after=${token}&segment=1&segments=2`,
-      "bucket=a+b",
       "w=2",
       "prefix=a",
     ])
