@@ -1,12 +1,9 @@
 import { AclReplicator } from "./auth/acl-replicator.ts";
 import type { Anonymous } from "./auth/acl.ts";
-import type {
-  ClientKeyOperation,
-  ConditionalWriteRequest,
-  ConditionalWriteResult,
-} from "./coordinator/conditional-write.ts";
+import { ACCEPT, Acceptor, PREPARE, type Vote } from "./coordinator/acceptor.ts";
+import type { AppliedOperations } from "./coordinator/conditional-request.ts";
 import { Coordinator } from "./coordinator/coordinator.ts";
-import { addsData } from "./coordinator/key-operations.ts";
+import { addsData, type ConditionalWriteRequest } from "./coordinator/key-operations.ts";
 import { requestError } from "./coordinator/plan.ts";
 import { Quotas } from "./coordinator/quotas.ts";
 import type {
@@ -195,6 +192,7 @@ export class DynamoNode {
       about: { ...ports.description, zone },
       condition: () => this.#condition(),
       holdsData: () => this.#holdsData(),
+      isSettled: () => this.transfers.misplaced().keys === 0,
     });
     const { departedNodeTimeoutMs, writeQuorum } = settings;
     this.ringChanges = new RingChanges({
@@ -204,8 +202,23 @@ export class DynamoNode {
       membership: this.membership,
       departedNodeTimeoutMs,
     });
+    const acceptor = new Acceptor({
+      settings,
+      rpc,
+      ring,
+      onCorrupt,
+      store: this.cache,
+      identity: store,
+      mayVote: () => !this.recovery.isRecovering && ring.mayAcknowledge(),
+    });
+    const onVote = (vote: Vote, from: NodeId): void => {
+      if (vote.status === "granted") this.recovery.acknowledged(from, vote.at);
+    };
+    rpc.onResponse(PREPARE, onVote);
+    rpc.onResponse(ACCEPT, onVote);
     this.recovery = new Recovery({
       ...runtime,
+      promises: acceptor,
       rpc,
       ring,
       store,
@@ -237,6 +250,8 @@ export class DynamoNode {
       isHealthy,
       countsForQuorum,
       store: this.cache,
+      acceptor,
+      isRingSettled: (current) => this.membership.isRingSettled(current),
       allHealthyMs: () => this.membership.allHealthyMs(),
       isSlow: (node) => this.membership.isSlow(node),
       probe: (node) => this.membership.probe(node),
@@ -420,7 +435,7 @@ export class DynamoNode {
     return this.#rejectIfStale() ?? this.#coordinator.renew(request);
   }
 
-  conditionalWrite(request: ConditionalWriteRequest<ClientKeyOperation>): Promise<ConditionalWriteResult> {
+  conditionalWrite(request: ConditionalWriteRequest): Promise<AppliedOperations | RequestError> {
     this.#throttle.recordRequest();
     return (
       this.#rejectIfStale() ??
@@ -445,6 +460,7 @@ export class DynamoNode {
 
   #onPeerConnected(peer: NodeId): void {
     this.#health.detector.connected(peer);
+    this.#coordinator.peerConnected(peer);
     this.recovery.peerConnected(peer);
     this.ring.peerConnected(peer);
     this.membership.peerConnected(peer);

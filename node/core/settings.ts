@@ -26,8 +26,12 @@ export interface NodeSettings {
   readonly maxRecordBytes: number;
   /** An update cannot grow the paths and values of a document beyond this size. */
   readonly maxDocumentBytes: number;
-  /** How many first attempts a document remembers in order to recognize their retries, and how many retries. */
-  readonly maxDocumentRequests: number;
+  /** How many first attempts a key's request log holds, and how many retries (version/request-log.ts). */
+  readonly maxLoggedRequests: number;
+  /** An acceptor remembers the promises for at least this many keys, and at most twice as many. */
+  readonly maxPromises: number;
+  /** How many ballots an acceptor can promise before it writes to its disk again (coordinator/acceptor.ts). */
+  readonly ballotBoundStep: number;
   /** After this many increments, a counter's increments share cells (version/document-update.ts). */
   readonly busyCounterIncrements: number;
   /**
@@ -108,7 +112,9 @@ export const defaultSettings: NodeSettings = {
   maxSiblings: 100,
   maxRecordBytes: 16 * 1024 * 1024,
   maxDocumentBytes: 512 * 1024,
-  maxDocumentRequests: 128,
+  maxLoggedRequests: 128,
+  maxPromises: 8_192,
+  ballotBoundStep: 1_000_000,
   busyCounterIncrements: 16,
   documentIdleMs: 86_400_000,
   minHedgeDelayMs: 20,

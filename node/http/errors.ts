@@ -125,6 +125,8 @@ function httpStatusFor(code: RequestErrorCode): number {
       return 403;
     case "key_not_found":
       return 404;
+    case "precondition_failed":
+      return 412;
     case "record_too_large":
       return 413;
     case "no_ring":

@@ -29,6 +29,7 @@ import type {
   WriteResult,
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
+import { entityTag } from "../core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { toClientName } from "../core/version/item-name.ts";
 import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
@@ -135,16 +136,8 @@ const SIBLINGS_MESSAGE =
   "This key has several values (siblings), because it was written concurrently or without a context. " +
   `Choose or merge them, then PUT the result with the context below in the ${CONTEXT_HEADER} header.`;
 
-/**
- * An entity tag that changes exactly when the visible versions change. In the common case of a single version
- * the tag is its dot, which saves a hash on every read.
- */
 function computeEtag(siblings: readonly VisibleSibling[]): string {
-  const [first] = siblings;
-  if (first === undefined) return 'W/"none"';
-  if (siblings.length === 1) return `W/"${first.dot.actor}.${first.dot.n}"`;
-  const dots = siblings.map(({ dot }) => `${dot.actor}.${dot.n}`).join();
-  return `W/"${hash("md5", dots, "base64url")}"`;
+  return `W/"${entityTag(siblings)}"`;
 }
 
 /** A stored value is untrusted user data, so a browser must neither sniff its type nor execute it. */

@@ -1,13 +1,12 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_CONTENT_TYPE, MAX_KEY_BYTES } from "../../common/api/http.ts";
+import type { AppliedOperations } from "../core/coordinator/conditional-request.ts";
 import {
   type ClientKeyOperation,
   type ConditionalWriteRequest,
-  type ConditionalWriteResult,
-  isRepeatable,
-} from "../core/coordinator/conditional-write.ts";
-import { NO_EFFECT } from "../core/coordinator/key-operations.ts";
+  NO_EFFECT,
+} from "../core/coordinator/key-operations.ts";
 import type {
   RequestedTimeToLive,
   RequestError,
@@ -29,9 +28,7 @@ import { BUFFER_OVERHEAD_BYTES, type ErrorCode, RedisError, type Reply } from ".
 /** The parts of the node that the Redis listener uses. */
 export interface RedisBackend {
   readonly service: KeyValueService;
-  readonly conditionalWrite: (
-    request: ConditionalWriteRequest<ClientKeyOperation>,
-  ) => Promise<ConditionalWriteResult>;
+  readonly conditionalWrite: (request: ConditionalWriteRequest) => Promise<AppliedOperations | RequestError>;
   /** See `Quotas.check`. */
   readonly checkQuota: (bucket: Uint8Array) => RequestError | undefined;
   /** Shared with the HTTP ports. */
@@ -186,19 +183,13 @@ export class Keyspace {
     key: Uint8Array,
     operations: readonly ClientKeyOperation[],
     isNonIdempotent: boolean,
-  ): Promise<Exclude<ConditionalWriteResult, RequestError>> {
+  ): Promise<AppliedOperations> {
     if (!isStorable(key)) {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
-    // A write that fails over from an unresponsive owner needs as much time again for the next.
-    const timeoutMs = this.node.keyTimeoutMs * (isRepeatable(operations) ? 2 : 1);
-    return retryTransient(timeoutMs, (deadlineMs) =>
-      this.#call("write", { key, deadlineMs }, async ({ options, ...request }) => {
-        const result = await this.node.conditionalWrite({
-          ...request,
-          timeoutMs: options.timeoutMs!,
-          operations,
-        });
+    return retryTransient(this.node.keyTimeoutMs, (deadlineMs) =>
+      this.#call("write", { key, deadlineMs }, async (request) => {
+        const result = await this.node.conditionalWrite({ ...request, operations });
         if (result.kind === "failed" && result.maybeApplied && isNonIdempotent)
           throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
         return result;

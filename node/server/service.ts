@@ -34,11 +34,11 @@ export interface KeyValueService {
 }
 
 /**
- * Makes every put and update in a Redis database reach at least `minOwners()` owners, as the Redis listener's own do. A
+ * Makes every put in a Redis database reach at least `minOwners()` owners, as the Redis listener's own do. A
  * GET or DEL reads only owners, so it would miss a value that fallback nodes had acknowledged.
  */
 export function withRedisWriteQuorum(service: KeyValueService, minOwners: () => number): KeyValueService {
-  const withQuorum = <R extends PutRequest | UpdateRequest>(request: R): R => {
+  const withQuorum = (request: PutRequest): PutRequest => {
     if (!isRedisBucket(toLatin1(toClientName(request).bucket))) return request;
     return {
       ...request,
@@ -47,7 +47,7 @@ export function withRedisWriteQuorum(service: KeyValueService, minOwners: () => 
   };
   return {
     put: (request) => service.put(withQuorum(request)),
-    update: (request) => service.update(withQuorum(request)),
+    update: (request) => service.update(request),
     get: (request) => service.get(request),
     delete: (request) => service.delete(request),
     renew: (request) => service.renew(request),

@@ -73,6 +73,7 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
     }),
   },
   hedge_sent: { count: ({ hedges }, { operation }) => hedges.inc({ operation }) },
+  conditional_round_finished: { count: ({ rounds }, { result }) => rounds.inc({ result }) },
   read_repaired: { count: ({ repairs }, { ok }) => repairs.inc({ result: ok ? "repaired" : "failed" }) },
   read_repair_dropped: {
     count: ({ repairs }) => repairs.inc({ result: "dropped" }),
@@ -150,6 +151,11 @@ export function requestMetrics(registry: Registry) {
       "dynamokv_coordinator_hedges_total",
       "hedged requests sent to an additional replica because one was slow to respond",
       "operation",
+    ),
+    rounds: counter(
+      "dynamokv_coordinator_conditional_rounds_total",
+      "rounds of Paxos that this node has run for conditional requests",
+      "result",
     ),
     repairs: counter("dynamokv_coordinator_read_repairs_total", "read repairs of stale replicas", "result"),
   };

@@ -148,7 +148,7 @@ export type ScenarioSettings = Pick<
 > &
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
-  Partial<Pick<NodeSettings, "busyCounterIncrements" | "maxDocumentRequests">>;
+  Partial<Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests">>;
 
 export interface Scenario {
   readonly seed: number;
@@ -422,7 +422,7 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
     readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
     // Small limits make counters busy and requests forgotten within a short run.
     busyCounterIncrements: random.fork("busy").pick([2, 4, 16]),
-    maxDocumentRequests: random.fork("requests").pick([3, 8, 128, 128]),
+    maxLoggedRequests: random.fork("requests").pick([3, 8, 128, 128]),
   };
 }
 

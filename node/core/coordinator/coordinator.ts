@@ -1,15 +1,13 @@
+import { toLatin1 } from "../codec/bytes.ts";
 import { isError } from "../errors.ts";
+import type { NodeId } from "../node-id.ts";
 import type { CoreEvent } from "../ports/events.ts";
-import { type BucketSettings, BucketTable } from "../ring/ring.ts";
-import {
-  type ClientKeyOperation,
-  type ConditionalWriteRequest,
-  type ConditionalWriteResult,
-  ConditionalWrites,
-} from "./conditional-write.ts";
+import { type BucketSettings, BucketTable, isRedisBucket } from "../ring/ring.ts";
+import { toStamp } from "../version/request-log.ts";
+import { type AppliedOperations, canWrite, type Command, type Decision } from "./conditional-request.ts";
 import { canFailOver, type ForwardedRequest, Forwarder, type OperationResult } from "./forward.ts";
 import { coordinateGet } from "./get.ts";
-import type { KeyOperation } from "./key-operations.ts";
+import { applyOperations, type ConditionalWriteRequest, type KeyOperation } from "./key-operations.ts";
 import type { PageDeps } from "./page.ts";
 import {
   requestError,
@@ -21,6 +19,7 @@ import {
   resolveTtlMs,
 } from "./plan.ts";
 import { prepareWrite, type WriteRequest } from "./prepare-write.ts";
+import { Proposer, type ProposerDeps } from "./proposer.ts";
 import { coordinatePut, coordinateReplacement, type Write } from "./put.ts";
 import { deleteRange, readRange } from "./range.ts";
 import { ReadRepair } from "./read-repair.ts";
@@ -54,12 +53,12 @@ import { prepareUpdate, type UpdateDeps, Updates } from "./update.ts";
  */
 export class Coordinator {
   readonly forwarder: Forwarder;
-  readonly #conditionalWrites: ConditionalWrites;
+  readonly #proposer: Proposer;
   readonly #updates: Updates;
   readonly #deps: PageDeps & UpdateDeps;
   readonly #buckets = new BucketTable();
 
-  constructor(deps: PageDeps) {
+  constructor(deps: PageDeps & Pick<ProposerDeps, "acceptor" | "isRingSettled">) {
     const shared = {
       ...deps,
       readRepair: new ReadRepair(deps),
@@ -69,7 +68,7 @@ export class Coordinator {
     this.#deps = shared;
     this.#updates = new Updates(shared);
     this.forwarder = new Forwarder(shared, (operation, plan) => this.#coordinate(operation, plan));
-    this.#conditionalWrites = new ConditionalWrites(shared, this.forwarder);
+    this.#proposer = new Proposer(shared);
   }
 
   put(request: PutRequest): Promise<WriteResult> {
@@ -86,6 +85,10 @@ export class Coordinator {
 
   get(request: GetRequest): Promise<ReadResult> {
     return this.#withPlan("get_finished", request, (plan, bucket) => {
+      if (request.isConsistent === true)
+        return this.#decide(request, { kind: "get" }, plan, bucket).then((read) =>
+          checkKind("read", false, read),
+        );
       return this.#execute(
         "read",
         { operation: "get", request: { ...request, policy: policyOf(bucket) } },
@@ -108,7 +111,12 @@ export class Coordinator {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
       const update = prepareUpdate(request, bucket, plan, this.#deps);
       if (isError(update)) return update;
-      return this.#execute("read", { operation: "update", request: update }, plan);
+      const { precondition } = request;
+      // Redis commands replace a hash or set as a whole, and would hide an update that they have not seen.
+      if (precondition === undefined && !isRedisBucket(toLatin1(request.bucket)))
+        return this.#execute("read", { operation: "update", request: update }, plan);
+      const command = { ...update, kind: "update", precondition } as const;
+      return checkKind("read", true, await this.#decide(request, command, plan, bucket));
     });
   }
 
@@ -126,26 +134,64 @@ export class Coordinator {
     return deleteRange(request, this, this.#deps);
   }
 
-  /** Applies operations to one key atomically, on the owner that serializes them (conditional-write.ts). */
-  async conditionalWrite(
-    request: ConditionalWriteRequest<ClientKeyOperation>,
-  ): Promise<ConditionalWriteResult> {
-    const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
-    if (isError(plan)) return plan;
-    const bucket = this.#buckets.find(request, plan.ring.buckets);
-    const operations: KeyOperation[] = [];
-    for (const operation of request.operations) {
-      if ("timeToLive" in operation) {
-        const timeToLive = resolveTimeToLive(operation.timeToLive, bucket, this.#deps.ttlMarginMs());
-        if (isError(timeToLive)) return timeToLive;
-        operations.push({ ...operation, timeToLive });
-      } else operations.push(operation);
-    }
-    return this.#conditionalWrites.submit({ ...request, operations }, plan);
+  /** Applies operations to one key atomically (key-operations.ts). */
+  conditionalWrite(request: ConditionalWriteRequest): Promise<AppliedOperations | RequestError> {
+    return this.#withPlan("put_finished", request, async (plan, bucket) => {
+      const operations: KeyOperation[] = [];
+      for (const operation of request.operations) {
+        if ("timeToLive" in operation) {
+          const timeToLive = resolveTimeToLive(operation.timeToLive, bucket, this.#deps.ttlMarginMs());
+          if (isError(timeToLive)) return timeToLive;
+          operations.push({ ...operation, timeToLive });
+        } else operations.push(operation);
+      }
+      const result = await this.#decide(request, { kind: "operations", operations }, plan, bucket);
+      if (result.kind !== "found") return checkKind("applied", true, result);
+      const { value, nowMs, maxDocumentBytes } = result;
+      return {
+        kind: "applied",
+        nowMs,
+        outcomes: applyOperations(operations, value, nowMs, maxDocumentBytes),
+      };
+    });
+  }
+
+  peerConnected(peer: NodeId): void {
+    this.#proposer.peerConnected(peer);
+  }
+
+  /** Has an owner decide a conditional request by Paxos (proposer.ts). */
+  async #decide(
+    request: GetRequest & Partial<Pick<PutRequest, "attempt" | "firstSentMs">>,
+    command: Command,
+    plan: RequestPlan,
+    settings: BucketSettings | undefined,
+  ): Promise<Decision["result"]> {
+    const { bucket, key, requestId, options, attempt = 1, firstSentMs } = request;
+    const stamp = toStamp({ attempt, firstSentMs }, this.#deps.clusterTimeMs());
+    const conditional = { bucket, key, requestId, options, ...stamp, policy: policyOf(settings), command };
+    const response = await this.forwarder.forward(
+      { operation: "conditional", request: conditional },
+      plan,
+      undefined,
+    );
+    const decision = checkKind("decided", canWrite(command), response);
+    return isError(decision) ? decision : decision.result;
   }
 
   #write(request: WriteRequest): Promise<WriteResult> {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
+      const { precondition } = request;
+      if (precondition !== undefined) {
+        const timeToLive = resolveTimeToLive(request.timeToLive, bucket, this.#deps.ttlMarginMs());
+        if (isError(timeToLive)) return timeToLive;
+        const { value, contentType } = request;
+        const command: Command = request.tombstone
+          ? { kind: "delete", precondition }
+          : { kind: "put", precondition, value, contentType, timeToLive };
+        return checkKind("written", true, await this.#decide(request, command, plan, bucket));
+      }
+
       // Apply the bucket's TTL and conflict policy, and determine which versions the write supersedes.
       const prepared = await prepareWrite(request, bucket, plan, this.#deps);
       if (prepared.kind !== "ready") return prepared; // invalid, or nothing left to write
@@ -166,16 +212,17 @@ export class Coordinator {
     expected: K,
     operation: Operation,
     plan: RequestPlan,
-  ): Promise<Extract<OperationResult, { kind: K }> | RequestError> {
+  ): Promise<Extract<AnyResult, { kind: K }> | RequestError> {
+    const isWrite = operation.operation === "write" || operation.operation === "update";
     let localError: RequestError | undefined;
     if (plan.routes.read.owners.includes(this.#deps.self)) {
       const result = await this.#coordinate(operation, plan);
-      if (!canFailOver(result)) return checkKind(expected, operation, result);
+      if (!canFailOver(result)) return checkKind(expected, isWrite, result);
       localError = result;
     }
     return checkKind(
       expected,
-      operation,
+      isWrite,
       await this.forwarder.forward(this.#assignDot(operation), plan, localError),
     );
   }
@@ -192,6 +239,8 @@ export class Coordinator {
         return coordinateGet(request, plan, this.#deps);
       case "update":
         return this.#updates.coordinate(request, plan);
+      case "conditional":
+        return this.#proposer.propose(request, plan);
       case "renew":
         return coordinateRenewal(request, plan, this.#deps);
     }
@@ -212,7 +261,7 @@ export class Coordinator {
   }
 
   /** Resolves the preference list, quorum, deadline and bucket settings of a request, and runs it. */
-  #withPlan<R extends OperationResult>(
+  #withPlan<R extends OperationResult | AppliedOperations>(
     event: FinishedEvent["kind"],
     request: GetRequest,
     run: (plan: RequestPlan, bucket: BucketSettings | undefined) => Promise<R>,
@@ -223,7 +272,7 @@ export class Coordinator {
     });
   }
 
-  async #timed<R extends OperationResult | PageResult | RangeResult>(
+  async #timed<R extends OperationResult | AppliedOperations | PageResult | RangeResult>(
     event: FinishedEvent["kind"],
     run: () => R | Promise<R>,
   ): Promise<R> {
@@ -247,7 +296,7 @@ type FinishedEvent = Extract<
 
 function finishedEvent(
   kind: FinishedEvent["kind"],
-  result: OperationResult | PageResult | RangeResult,
+  result: OperationResult | AppliedOperations | PageResult | RangeResult,
   durationMs: number,
 ): FinishedEvent {
   const code = result.kind === "failed" ? result.code : "ok";
@@ -268,17 +317,16 @@ function finishedEvent(
   }
 }
 
+type AnyResult = OperationResult | Decision["result"];
+
 /** A peer's response can be well-formed and still be the result of another kind of operation. */
-function checkKind<K extends OperationResult["kind"]>(
+function checkKind<K extends AnyResult["kind"]>(
   expected: K,
-  { operation }: Operation,
-  result: OperationResult,
-): Extract<OperationResult, { kind: K }> | RequestError {
-  if (result.kind === "failed") return result;
-  if (result.kind === expected) return result as Extract<OperationResult, { kind: K }>;
+  isWrite: boolean,
+  result: AnyResult,
+): Extract<AnyResult, { kind: K }> | RequestError {
+  if (result.kind === "failed" || result.kind === expected)
+    return result as Extract<AnyResult, { kind: K }> | RequestError;
   const message = `unexpected response from a peer: got "${result.kind}", expected "${expected}"`;
-  return {
-    ...requestError("coordinator_lost", message),
-    maybeApplied: operation === "write" || operation === "update",
-  };
+  return { ...requestError("coordinator_lost", message), maybeApplied: isWrite };
 }

@@ -18,10 +18,18 @@ import { endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { vectorClockCodec, dotCodec } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
-import { documentOperationCodec } from "../version/document-update.ts";
 import { policyCodec } from "../version/last-write-wins.ts";
 import { timeCodec } from "../version/record.ts";
 import {
+  appliedCodec,
+  canWrite,
+  commandCodec,
+  type ConditionalRequest,
+  type Decision,
+  foundCodec,
+} from "./conditional-request.ts";
+import {
+  errorCodec,
   rankNodes,
   catchUpWithSender,
   type CoordinatorDeps,
@@ -44,14 +52,14 @@ import type {
   RenewResult,
   WriteResult,
 } from "./types.ts";
-import type { Update } from "./update.ts";
+import { documentChangeFields, type Update } from "./update.ts";
 
 /**
  * Request forwarding (Dynamo §5): finds a coordinator for a request that this node cannot coordinate, fails
  * over when that node is unresponsive, and accepts the requests that other nodes forward.
  */
 
-export type OperationResult = WriteResult | ReadResult | RenewResult;
+export type OperationResult = WriteResult | ReadResult | RenewResult | Decision;
 
 /** Executes a request on this node. */
 type Coordinate = (request: ForwardedRequest, plan: RequestPlan) => Promise<OperationResult>;
@@ -90,18 +98,19 @@ export class Forwarder {
     const { sentAtMs, failoverAfterMs } = forwarded.timing;
     const nowMs = this.#deps.clock.monotonicMs();
     const ageMs = this.#ages.observe(from, sentAtMs, nowMs);
-    // The sender may have failed over to another node by now. A write that started this late could be applied
+    // The sender may have failed over to another node by now. A plain write that started this late could be applied
     // after a delete that never saw it.
-    if (isWrite(forwarded) && ageMs > failoverAfterMs + AGE_TOLERANCE_MS) return writeTooLate(ageMs);
+    const mustStartSoon = isWrite(forwarded) && forwarded.operation !== "conditional";
+    if (mustStartSoon && ageMs > failoverAfterMs + AGE_TOLERANCE_MS) return writeTooLate(ageMs);
     const waitedMs = await catchUpWithSender(from, senderRing, this.#deps);
     const plan = planRequest({ ...forwarded.request, reservation }, this.#deps);
     if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
-    if (isWrite(forwarded)) {
+    if (mustStartSoon) {
       const startDeadlineMs = Math.floor(nowMs - ageMs + MAX_START_DELAY_MS * this.#deps.timeoutScale);
       return this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs });
     }
-    // Gets and renewals may run twice, so they are rejected only if their client has stopped waiting.
+    // The other requests may run twice, so they are rejected only if their client has stopped waiting.
     if (deadlineMs - ageMs <= nowMs + waitedMs) return requestTooLate(ageMs + waitedMs);
     return this.#coordinate(forwarded, { ...plan, deadlineMs: deadlineMs - ageMs });
   }
@@ -131,8 +140,12 @@ export function canFailOver(result: OperationResult): result is RequestError {
 }
 
 /** Whether the request must not run after its client has moved on. */
-function isWrite({ operation }: ForwardedRequest): boolean {
-  return operation === "write" || operation === "update";
+function isWrite(forwarded: ForwardedRequest): boolean {
+  return forwarded.operation !== "renew" && !isRead(forwarded);
+}
+
+function isRead({ operation, request }: ForwardedRequest): boolean {
+  return operation === "get" || (operation === "conditional" && !canWrite(request.command));
 }
 
 /** Allowance for the drift of two nodes' clocks since the last measurement. */
@@ -175,6 +188,9 @@ type AttemptResult = OperationResult | "not_started" | "lost";
  * 0007). A node that receives the write late rejects it. Two executions of an update have different dots, and
  * are recognized when they merge (version/cells.ts).
  *
+ * A conditional request goes only to owners, and in the same order on every node, so that its rounds rarely
+ * conflict. It also fails over from an owner that cannot reach a majority.
+ *
  * Worst-case latency of a put when a network partition drops packets but leaves connections open:
  *
  * - 3 × 75 ms for failover. That is one delay more than there are unresponsive nodes, because the first owner
@@ -213,7 +229,8 @@ class FailoverRequest {
     this.#deps = deps;
     this.#local = local;
     this.#error = this.#localError = local.error;
-    this.#candidates = listCandidates(plan, deps, local);
+    this.#candidates =
+      forwarded.operation === "conditional" ? listProposers(plan, deps) : listCandidates(plan, deps, local);
     this.#allCandidates = [...this.#candidates];
   }
 
@@ -223,7 +240,8 @@ class FailoverRequest {
       this.#finish = (result) => {
         this.#timer?.();
         this.#finish = undefined;
-        resolve(result);
+        if (!this.#mayStillBeDecided(result)) return resolve(result);
+        this.#deps.timers.after(Math.max(0, remainingMs(this.#plan, this.#deps)), () => resolve(result));
       };
       this.#tryNext();
     });
@@ -238,8 +256,7 @@ class FailoverRequest {
       return;
     }
     const attempt = ++this.#latestAttempt;
-    if (this.#mayBeOnOtherNode() && this.#forwarded.operation === "update")
-      this.#forwarded = { operation: "update", request: { ...this.#forwarded.request, isRetry: true } };
+    if (this.#mayBeOnOtherNode()) this.#forwarded = asRetry(this.#forwarded);
     this.#inFlight += 1;
     const pending = node === this.#deps.self ? this.#coordinateLocally() : this.#forward(node, attempt);
     void pending.then((result) => this.#onAttemptFinished(attempt, node, result), this.#reject);
@@ -275,7 +292,7 @@ class FailoverRequest {
     if (this.#finish === undefined) return;
     let shouldFailOver = true;
     if (result === "lost") this.#mayBeApplied = true;
-    else if (result !== "not_started") {
+    else if (result !== "not_started" && !this.#isOvertaken(attempt, result)) {
       if (result.kind !== "failed") return this.#finish(result);
       if (result === memoryBudgetExceeded || NON_RETRYABLE_ERRORS.includes(result.code))
         return this.#finish(this.#markIfMaybeApplied(result));
@@ -284,10 +301,30 @@ class FailoverRequest {
       // dot.
       shouldFailOver = NODE_LOCAL_ERRORS.includes(result.code);
       if (shouldFailOver && node === this.#deps.self) this.#localError = result;
-      if (shouldFailOver && result.code !== "overloaded") this.#addFallback();
+      if (this.#forwarded.operation === "conditional") shouldFailOver = true;
+      else if (shouldFailOver && result.code !== "overloaded") this.#addFallback();
     }
     if (shouldFailOver && attempt === this.#latestAttempt) this.#tryNext();
     else if (this.#inFlight === 0) this.#finish(this.#finalError());
+  }
+
+  /** A condition that has failed may still hold for a later attempt. */
+  #isOvertaken(attempt: number, result: OperationResult): boolean {
+    return result.kind === "decided" && !result.isFinal && attempt !== this.#latestAttempt;
+  }
+
+  /**
+   * An owner that has not responded may propose a conditional write until its deadline. The error waits for that,
+   * so that the client's next conditional request settles whether the write takes effect.
+   */
+  #mayStillBeDecided({ kind }: OperationResult): boolean {
+    const isUnanswered = this.#mayBeApplied || this.#inFlight > 0;
+    return (
+      kind === "failed" &&
+      isUnanswered &&
+      this.#forwarded.operation === "conditional" &&
+      isWrite(this.#forwarded)
+    );
   }
 
   async #forward(node: NodeId, attempt: number): Promise<AttemptResult> {
@@ -305,7 +342,7 @@ class FailoverRequest {
     this.#scheduleFailover(node, attempt, { delayMs, sentAtMs });
     const result = await call;
     if (result.status !== "ok")
-      return result.status !== "not_sent" && operation !== "get" ? "lost" : "not_started";
+      return result.status !== "not_sent" && !isRead(this.#forwarded) ? "lost" : "not_started";
     const { reservation } = this.#plan;
     reservation?.grow(result.responseBytes);
     return reservation?.isExceeded === true && !isWrite(this.#forwarded)
@@ -335,9 +372,13 @@ class FailoverRequest {
     const quietMs = timing.delayMs * PROBE_AFTER;
     this.#timer = timers.after(quietMs, () => {
       if (isSuperseded()) return;
-      if (isWrite(this.#forwarded) && !rpc.hasRespondedSince(node, checkedAtMs)) this.#deps.probe(node);
+      if (this.#isWorthProbing() && !rpc.hasRespondedSince(node, checkedAtMs)) this.#deps.probe(node);
       this.#timer = timers.after(timing.delayMs - quietMs, check);
     });
+  }
+
+  #isWorthProbing(): boolean {
+    return isWrite(this.#forwarded) || this.#forwarded.operation === "conditional";
   }
 
   #finalError(): RequestError {
@@ -355,7 +396,7 @@ class FailoverRequest {
    * stored.
    */
   #markIfMaybeApplied(error: RequestError): RequestError {
-    if (this.#forwarded.operation === "get") return error;
+    if (isRead(this.#forwarded)) return error;
     if (!error.maybeApplied && !this.#mayBeOnOtherNode()) return error;
     // The client would take a new stamp, which is safe only if nothing was executed.
     if (error.code === "stamp_refused") return outcomeUnknown;
@@ -394,6 +435,17 @@ function listCandidates(plan: RequestPlan, deps: CoordinatorDeps, local: LocalAt
   if (local.error === undefined) others.push(deps.self);
   const fallback = fallbacks.find((node) => node !== deps.self && deps.isHealthy(node));
   return fallback === undefined ? others : [...others, fallback];
+}
+
+/** The owners that can vote, in the order of the preference list. */
+function listProposers({ routes }: RequestPlan, { isHealthy, countsForQuorum }: CoordinatorDeps): NodeId[] {
+  return routes.read.owners.filter((node) => isHealthy(node) && countsForQuorum(node));
+}
+
+/** Tells the next node that it may find the request in a log. */
+function asRetry(forwarded: ForwardedRequest): ForwardedRequest {
+  if (forwarded.operation !== "update" && forwarded.operation !== "conditional") return forwarded;
+  return { ...forwarded, request: { ...forwarded.request, isRetry: true } } as ForwardedRequest;
 }
 
 const NODE_LOCAL_ERRORS: readonly RequestErrorCode[] = [
@@ -435,7 +487,7 @@ const MAX_BUSY_MS = MAX_START_DELAY_MS + 300;
 const MAX_RETURN_MS = 50;
 
 /** How much shorter a forwarded request's timeout is, so that even a last-moment response arrives in time. */
-export function responseAllowanceMs(timeoutMs: number): number {
+function responseAllowanceMs(timeoutMs: number): number {
   return Math.min(MAX_RETURN_MS, Math.ceil(timeoutMs / 10));
 }
 
@@ -443,7 +495,7 @@ const EMPTY = new Uint8Array(0);
 
 const noCoordinator = requestError(
   "quorum_unreachable",
-  "no coordinator available: no owner or fallback node for this key responded in time; retry",
+  "no coordinator available: no node that can serve this key responded in time; retry",
 );
 
 const coordinatorLost: RequestError = {
@@ -463,7 +515,8 @@ export type ForwardedRequest =
   | { readonly operation: "get"; readonly request: GetRequest }
   | { readonly operation: "renew"; readonly request: Renewal }
   | { readonly operation: "write"; readonly request: AssignedWrite }
-  | { readonly operation: "update"; readonly request: Update };
+  | { readonly operation: "update"; readonly request: Update }
+  | { readonly operation: "conditional"; readonly request: ConditionalRequest };
 
 /** Tells the receiver by when it must start, because the sender fails over after that. */
 export interface ForwardTiming {
@@ -494,6 +547,8 @@ const requestFields = {
     timeoutMs: optionalNumber,
   }),
 };
+
+const stampFields = { isRetry: bool, firstSentMs: optionalNumber, receivedMs: varint, sinceMs: varint };
 
 const writeCodec = struct({
   ...requestFields,
@@ -526,18 +581,12 @@ const messageCodec = oneOf(
     update: struct({
       operation: literal("update"),
       timing: timingCodec,
-      request: struct({
-        ...requestFields,
-        isRetry: bool,
-        timeToLive: timeToLiveCodec,
-        restartsExpiry: bool,
-        restartsMaxAge: bool,
-        ifExists: bool,
-        firstSentMs: optionalNumber,
-        receivedMs: varint,
-        sinceMs: varint,
-        operations: list(documentOperationCodec, Infinity),
-      }),
+      request: struct({ ...requestFields, ...stampFields, ...documentChangeFields }),
+    }),
+    conditional: struct({
+      operation: literal("conditional"),
+      timing: timingCodec,
+      request: struct({ ...requestFields, ...stampFields, command: commandCodec }),
     }),
   },
   ({ operation }) => operation,
@@ -551,24 +600,32 @@ const siblingCodec = struct({
   lifetime: struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec }),
 });
 
+const plainResults = {
+  failed: errorCodec,
+  written: struct({
+    kind: literal("written"),
+    context: payload,
+    expiresAtMs: optional(timeCodec),
+    etag: optional(text(MAX_NAME_BYTES)),
+  }),
+  read: struct({
+    kind: literal("read"),
+    context: payload,
+    ownersResponded: varint,
+    ownersTotal: varint,
+    siblings: list(siblingCodec, Infinity),
+  }),
+};
+
 const resultCodec = oneOf(
   {
-    failed: struct({
-      kind: literal("failed"),
-      code: text<RequestErrorCode>(MAX_NAME_BYTES),
-      message: text(MAX_NAME_BYTES),
-      maybeApplied: bool,
-      context: payload,
-    }),
-    written: struct({ kind: literal("written"), context: payload, expiresAtMs: optional(timeCodec) }),
-    read: struct({
-      kind: literal("read"),
-      context: payload,
-      ownersResponded: varint,
-      ownersTotal: varint,
-      siblings: list(siblingCodec, Infinity),
-    }),
+    ...plainResults,
     renewed: struct({ kind: literal("renewed"), expiresAtMs: optional(timeCodec) }),
+    decided: struct({
+      kind: literal("decided"),
+      isFinal: bool,
+      result: oneOf({ ...plainResults, applied: appliedCodec, found: foundCodec }, ({ kind }) => kind),
+    }),
   },
   ({ kind }) => kind,
 );

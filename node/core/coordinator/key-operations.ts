@@ -10,21 +10,21 @@ import {
   optional,
   struct,
   text,
+  varint,
 } from "../codec/codec.ts";
 import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
-import type { DocumentOperation } from "../version/document-update.ts";
 import {
   DOCUMENT_CONTENT_TYPE,
   formatInteger,
   MAX_DOCUMENT_ELEMENTS,
   MAX_JSON_ELEMENTS,
 } from "../version/document.ts";
-import { type Expiry, NO_EXPIRY } from "../version/record.ts";
+import { compareBytes, type Expiry, NO_EXPIRY, timeCodec } from "../version/record.ts";
 import { timeToLiveCodec, toExpiry } from "./plan.ts";
-import type { TimeToLive } from "./types.ts";
+import type { GetRequest, RequestedTimeToLive, TimeToLive } from "./types.ts";
 
 /**
- * The operations that a conditional write (conditional-write.ts) applies to the value of one key, as a pure
+ * The operations that a conditional write (conditional-request.ts) applies to the value of one key, as a pure
  * function of that value and one point in time.
  */
 
@@ -46,6 +46,8 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       readonly type: KeyType | undefined;
       readonly value: Uint8Array;
       readonly condition: "always" | "ifAbsent" | "ifPresent";
+      /** If set, it is applied only if the key has this string. */
+      readonly ifEqual?: Uint8Array | undefined;
       readonly timeToLive: Ttl;
       /** Whether `timeToLive` applies only if the key has no value. */
       readonly keepsExpiry: boolean;
@@ -53,7 +55,7 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
   /** Removes the value, and also earlier writes that the conditional write could not read. */
   | { readonly kind: "delete" }
   /** Removes only the value that it read, so that it never discards a value that no client has received. */
-  | { readonly kind: "take"; readonly type: "string" }
+  | { readonly kind: "take"; readonly type: "string"; readonly ifEqual?: Uint8Array | undefined }
   /** Adds to a 64-bit decimal integer (0 if absent) and keeps its expiry. */
   | { readonly kind: "increment"; readonly type: "string"; readonly amount: string }
   /** Changes the expiry of an existing value if all conditions hold. */
@@ -87,6 +89,15 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       readonly timeToLive: Ttl;
     };
 
+/** Applies operations to the value of one key, in order and atomically. It is a conditional request. */
+export interface ConditionalWriteRequest extends Omit<GetRequest, "isConsistent"> {
+  /** At least one. */
+  readonly operations: readonly ClientKeyOperation[];
+}
+
+/** An operation as the client sent it, before the bucket's TTL defaults are applied. */
+export type ClientKeyOperation = KeyOperation<RequestedTimeToLive | undefined>;
+
 const EXPIRY_CONDITIONS = {
   ifPersistent: (oldMs: number) => oldMs === Infinity,
   ifExpiring: (oldMs: number) => oldMs < Infinity,
@@ -106,7 +117,7 @@ export interface StoredValue {
 /** A value without its elements. */
 export interface TypedValue {
   readonly type: KeyType;
-  /** Empty unless it is a string. */
+  /** Empty unless it is a string. See also `toBriefOutcome`. */
   readonly value: Uint8Array;
   /** The number of elements. */
   readonly size: number;
@@ -144,12 +155,30 @@ export function isRead(operation: KeyOperation<unknown>): operation is ReadOpera
   return operation.kind === "read" || operation.kind === "readElements";
 }
 
-export function isCreate(operation: KeyOperation): boolean {
-  return operation.kind === "put" && operation.condition === "ifAbsent";
-}
-
-export function isIncrement({ kind }: KeyOperation): boolean {
-  return kind === "increment" || kind === "incrementField";
+/**
+ * Omits the values that the operation does not return, so that most outcomes fit in the request log. An operation
+ * returns the old string if it reads it or requires the type "string", and only an increment returns the new one.
+ */
+export function toBriefOutcome(operation: KeyOperation, outcome: Outcome): Outcome {
+  const { kind } = operation;
+  const { before, after, elements } = outcome;
+  const hasOld =
+    kind === "read" || ("type" in operation && operation.type === "string" && kind !== "increment");
+  // A comparison returns only whether it held.
+  const isComparison = kind === "take" && operation.ifEqual !== undefined;
+  const brief = (value: TypedValue | undefined): TypedValue | undefined =>
+    value && { ...value, value: EMPTY, lifetime: NO_EXPIRY };
+  return {
+    ...outcome,
+    before: hasOld && !isComparison ? before : brief(before),
+    after: kind === "increment" && after ? { ...after, lifetime: NO_EXPIRY } : brief(after),
+    elements:
+      kind === "putElements"
+        ? NO_ELEMENTS
+        : kind === "removeElements"
+          ? new Map([...elements.keys()].map((name) => [name, ""]))
+          : elements,
+  };
 }
 
 /** Whether the operation can create a key or add to its value. */
@@ -172,7 +201,7 @@ export function applyOperations(
 
 type Effect = "applied" | "unchanged" | OperationError;
 
-/** The value of one key while operations are applied to it, and their combined change. */
+/** The value of one key while operations are applied to it. */
 export class KeyState {
   readonly #nowMs: number;
   readonly #maxElementBytes: number;
@@ -183,17 +212,8 @@ export class KeyState {
   #elementBytes: number | undefined;
   /** The encoding of the value. Undefined after a change. */
   #content: Omit<StoredValue, "lifetime"> | undefined;
-  /** The type of the document that the changes apply to. */
-  #documentType: KeyType | undefined;
-  /** The integer with which a create has started a counter. */
-  #initialCount: bigint | undefined;
-  /** What was added to the whole value, if it is a counter. */
-  #increment: bigint | undefined;
-  /** The last value that each element was given, or undefined if it was removed. */
-  readonly #written = new Map<string, string | undefined>();
-  /** The amounts added to fields since then. They are kept apart so that they merge with those of other owners. */
-  readonly #added = new Map<string, bigint>();
-  #isReplaced = false;
+  /** See `parseValue`. Writing another field must not turn these into strings. */
+  #jsonFields = new Map<string, string>();
 
   /**
    * All operations are applied at cluster time `nowMs`, so a value cannot expire between them. A hash or set
@@ -204,45 +224,18 @@ export class KeyState {
     this.#maxElementBytes = maxElementBytes;
     this.#content = initial;
     if (initial === undefined) return;
-    const { type, value, elements = this.#elements } = parseValue(initial);
+    const { type, value, elements = this.#elements, jsonFields = this.#jsonFields } = parseValue(initial);
     this.#current = { type, value, size: elements.size, lifetime: initial.lifetime };
     this.#elements = elements;
-    this.#documentType = type;
+    this.#jsonFields = jsonFields;
   }
 
   /** The current value. Undefined if there is none. */
   get stored(): StoredValue | undefined {
     if (this.#current === undefined) return undefined;
-    this.#content ??= encodeValue(this.#current, this.#elements);
+    this.#content ??= encodeValue(this.#current, this.#elements, this.#jsonFields);
     const { value, contentType } = this.#content;
     return { value, contentType, lifetime: this.#current.lifetime };
-  }
-
-  /**
-   * The document operations that turn the initial value into the current one, apart from its expiry. Undefined
-   * if the value was replaced as a whole.
-   */
-  toDocumentOperations(): DocumentOperation[] | undefined {
-    if (this.#isReplaced) return undefined;
-    const operations: DocumentOperation[] = [];
-    if (this.#initialCount !== undefined)
-      operations.push({ op: "set", path: [], value: formatInteger(this.#initialCount) });
-    if (this.#increment !== undefined) operations.push({ op: "increment", path: [], by: this.#increment });
-    if (this.#documentType === "set" && this.#written.size > 0) {
-      const members = [...this.#written.keys()];
-      return [
-        { op: "remove", path: [], members },
-        { op: "add", path: [], members: members.filter((member) => this.#elements.has(member)) },
-      ];
-    }
-    for (const [name, value] of this.#written)
-      operations.push(
-        value === undefined
-          ? { op: "remove", path: [name], members: undefined }
-          : { op: "set", path: [name], value: JSON.stringify(value) },
-      );
-    for (const [name, by] of this.#added) operations.push({ op: "increment", path: [name], by });
-    return operations;
   }
 
   apply(operation: KeyOperation): Outcome {
@@ -276,26 +269,23 @@ export class KeyState {
         return "unchanged";
       case "put": {
         const { value, condition, timeToLive, keepsExpiry } = operation;
+        if (!this.#equals(operation.ifEqual)) return "unchanged";
         if (condition === (current === undefined ? "ifPresent" : "ifAbsent")) return "unchanged";
-        // A new integer is a counter from the start. As a plain value, it would hide the increments of another
-        // owner that has created the same counter.
-        const count = condition === "ifAbsent" ? parseInt64(value) : undefined;
-        if (count !== undefined) {
-          this.#initialCount = count;
-          return this.#update("string", value, timeToLive);
-        }
         const lifetime = (keepsExpiry ? current?.lifetime : undefined) ?? this.#toLifetime(timeToLive);
         return this.#replace({ type: "string", value, size: 0, lifetime });
       }
       case "delete":
         return this.#replace(undefined);
       case "take":
-        return current === undefined ? "unchanged" : this.#replace(undefined);
+        return current === undefined || !this.#equals(operation.ifEqual)
+          ? "unchanged"
+          : this.#replace(undefined);
       case "increment": {
         const sum = addInt64(current?.value, operation.amount);
         if (typeof sum !== "bigint") return sum;
-        this.#increment = (this.#increment ?? 0n) + BigInt(operation.amount);
-        return this.#update("string", fromLatin1(String(sum)), undefined);
+        this.#update("string", fromLatin1(String(sum)), undefined);
+        this.#content = { value: encodeUtf8(formatInteger(sum)), contentType: DOCUMENT_CONTENT_TYPE };
+        return "applied";
       }
       case "expire": {
         if (current === undefined) return "unchanged";
@@ -310,31 +300,28 @@ export class KeyState {
         if (operation.isIfAbsent && found.size > 0) return "unchanged";
         const elements = new Map(operation.elements.map(({ name, value }) => [name, value]));
         if (!this.#putIfFits(elements, found)) return "too_large";
-        for (const [name, value] of elements) this.#overwrite(name, value);
+        for (const name of elements.keys()) this.#jsonFields.delete(name);
         return this.#update(operation.type, EMPTY, operation.timeToLive);
       }
       case "removeElements":
         if (found.size === 0) return "unchanged";
         if (this.#elementBytes !== undefined) this.#elementBytes -= countBytes(found);
-        for (const name of found.keys()) {
-          this.#elements.delete(name);
-          this.#overwrite(name, undefined);
-        }
+        for (const name of found.keys()) this.#elements.delete(name);
         return this.#update(operation.type, EMPTY, undefined);
       case "incrementField": {
         const { name, amount, timeToLive } = operation;
         const sum = addInt64(found.has(name) ? encodeUtf8(found.get(name)!) : undefined, amount);
         if (typeof sum !== "bigint") return sum === "overflow" ? sum : "field_not_an_integer";
         if (!this.#putIfFits(new Map([[name, String(sum)]]), found)) return "too_large";
-        this.#added.set(name, (this.#added.get(name) ?? 0n) + BigInt(amount));
+        this.#jsonFields.set(name, formatInteger(sum));
         return this.#update("hash", EMPTY, timeToLive);
       }
     }
   }
 
-  #overwrite(name: string, value: string | undefined): void {
-    this.#written.set(name, value);
-    this.#added.delete(name);
+  #equals(expected: Uint8Array | undefined): boolean {
+    if (expected === undefined) return true;
+    return this.#current?.type === "string" && compareBytes(this.#current.value, expected) === 0;
   }
 
   /** A merge can exceed the limits, so a write fails only if it also grows the value. */
@@ -354,8 +341,6 @@ export class KeyState {
     const lifetime = this.#current?.lifetime ?? this.#toLifetime(timeToLive);
     this.#current = type !== "string" && size === 0 ? undefined : { type, value, size, lifetime };
     this.#content = undefined;
-    // A hash or set that was emptied can be followed by a value of another type.
-    if ((this.#documentType ??= type) !== type) this.#isReplaced = true;
     return "applied";
   }
 
@@ -364,7 +349,6 @@ export class KeyState {
     this.#elements.clear();
     this.#elementBytes = 0;
     this.#content = undefined;
-    this.#isReplaced = true;
     return "applied";
   }
 
@@ -387,6 +371,8 @@ export function parseValue({ value, contentType }: Omit<StoredValue, "lifetime">
   readonly type: KeyType;
   readonly value: Uint8Array;
   readonly elements?: Map<string, string>;
+  /** The JSON text of the fields that are not strings. */
+  readonly jsonFields?: Map<string, string>;
 } {
   if (contentType !== DOCUMENT_CONTENT_TYPE) return { type: "string", value };
   // A put can store anything with this content type.
@@ -401,18 +387,28 @@ export function parseValue({ value, contentType }: Omit<StoredValue, "lifetime">
     return { type: "set", value: EMPTY, elements: new Map(json.map((member) => [member, ""])) };
   }
   const elements = new Map<string, string>();
-  for (const [name, each] of Object.entries(json))
+  const jsonFields = new Map<string, string>();
+  for (const [name, each] of Object.entries(json)) {
     elements.set(name, typeof each === "string" ? each : JSON.stringify(each));
-  return elements.size === 0 ? { type: "string", value } : { type: "hash", value: EMPTY, elements };
+    if (typeof each !== "string") jsonFields.set(name, elements.get(name)!);
+  }
+  return elements.size === 0
+    ? { type: "string", value }
+    : { type: "hash", value: EMPTY, elements, jsonFields };
 }
 
+/** Like a document, a hash or set is sorted. */
 function encodeValue(
   { type, value }: TypedValue,
   elements: ReadonlyMap<string, string>,
+  jsonFields: ReadonlyMap<string, string>,
 ): Omit<StoredValue, "lifetime"> {
   if (type === "string") return { value, contentType: STRING_CONTENT_TYPE };
-  const json = type === "hash" ? Object.fromEntries(elements) : [...elements.keys()];
-  return { value: encodeUtf8(JSON.stringify(json)), contentType: DOCUMENT_CONTENT_TYPE };
+  const names = [...elements.keys()].sort();
+  const toField = (name: string): string =>
+    `${JSON.stringify(name)}:${jsonFields.get(name) ?? JSON.stringify(elements.get(name))}`;
+  const json = type === "hash" ? `{${names.map(toField).join()}}` : JSON.stringify(names);
+  return { value: encodeUtf8(json), contentType: DOCUMENT_CONTENT_TYPE };
 }
 
 /** A missing value counts as 0. */
@@ -447,7 +443,35 @@ const typeCodec = optional(text<KeyType>(16));
 const collectionTypeCodec = text<CollectionType>(16);
 const amountCodec = checked(text(MAX_INTEGER_BYTES), (amount) => /^-?\d+$/.test(amount), "invalid increment");
 
-export const keyOperationCodec: Codec<KeyOperation> = oneOf(
+const expiryCodec = struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec });
+
+export const storedValueCodec: Codec<StoredValue> = struct({
+  value: valueCodec,
+  contentType: elementText,
+  lifetime: expiryCodec,
+});
+
+const typedValueCodec = optional(
+  struct({ type: text<KeyType>(16), value: valueCodec, size: varint, lifetime: expiryCodec }),
+);
+const elementListCodec = list(struct({ name: elementText, value: elementText }), Infinity);
+const toElementList = (elements: ReadonlyMap<string, string>): { name: string; value: string }[] =>
+  Array.from(elements, ([name, value]) => ({ name, value }));
+
+export const outcomeCodec: Codec<Outcome> = struct({
+  isApplied: bool,
+  error: optional(text<OperationError>(32)),
+  before: typedValueCodec,
+  after: typedValueCodec,
+  elements: {
+    write: (writer, elements) => elementListCodec.write(writer, toElementList(elements)),
+    read: (reader) => new Map(elementListCodec.read(reader).map(({ name, value }) => [name, value])),
+    maxBytes: (elements) => elementListCodec.maxBytes(toElementList(elements)),
+  } satisfies Codec<ReadonlyMap<string, string>> as Codec<ReadonlyMap<string, string>>,
+});
+
+// The cast allows `ifEqual` to be absent.
+export const keyOperationCodec = oneOf(
   {
     read: struct({ kind: literal("read"), type: typeCodec }),
     put: struct({
@@ -455,11 +479,12 @@ export const keyOperationCodec: Codec<KeyOperation> = oneOf(
       type: typeCodec,
       value: valueCodec,
       condition: text<"always" | "ifAbsent" | "ifPresent">(16),
+      ifEqual: optional(valueCodec),
       timeToLive: timeToLiveCodec,
       keepsExpiry: bool,
     }),
     delete: struct({ kind: literal("delete") }),
-    take: struct({ kind: literal("take"), type: literal("string") }),
+    take: struct({ kind: literal("take"), type: literal("string"), ifEqual: optional(valueCodec) }),
     increment: struct({ kind: literal("increment"), type: literal("string"), amount: amountCodec }),
     expire: struct({
       kind: literal("expire"),
@@ -482,7 +507,7 @@ export const keyOperationCodec: Codec<KeyOperation> = oneOf(
     putElements: struct({
       kind: literal("putElements"),
       type: collectionTypeCodec,
-      elements: list(struct({ name: elementText, value: elementText }), Infinity),
+      elements: elementListCodec,
       isIfAbsent: bool,
       timeToLive: timeToLiveCodec,
     }),
@@ -496,4 +521,4 @@ export const keyOperationCodec: Codec<KeyOperation> = oneOf(
     }),
   },
   ({ kind }) => kind,
-);
+) satisfies Pick<Codec<KeyOperation>, "read"> as Codec<KeyOperation>;

@@ -1,4 +1,22 @@
+import { toLatin1 } from "../codec/bytes.ts";
+import type { ConflictPolicy } from "../version/record.ts";
+import { beforeDeadline, type CoordinatorDeps, type RequestPlan } from "./plan.ts";
 import type { BucketKey } from "./types.ts";
+
+export interface QueuedRequest extends BucketKey {
+  readonly plan: RequestPlan;
+  readonly policy: ConflictPolicy;
+}
+
+/**
+ * Returns one result for each request. The batch runs under the plan of `latest`, which has the latest deadline,
+ * so that a request that is out of time does not fail the others. Such a request must not be applied, because its
+ * client may have retried since, or written something that it must not overwrite.
+ */
+type ExecuteBatch<Request, Result> = (
+  batch: readonly Request[],
+  latest: Request,
+) => Promise<readonly Result[]>;
 
 /** Requests for one key that are executed together. It accepts more requests until it starts. */
 interface Batch<Request, Result> {
@@ -8,29 +26,36 @@ interface Batch<Request, Result> {
   readonly results: Promise<readonly Result[]>;
 }
 
+/** A batch is computed without yielding to other requests, and the cost of each request grows with the value. */
+const MAX_BATCH_REQUESTS = 64;
+
 /**
  * Serializes the read-modify-writes of each key. The requests that arrive while one batch runs form the next,
  * so that a hot key costs one read and one write for many of them.
+ *
+ * Updates and conditional requests have a queue each, because an update must not wait for a majority.
  */
-export class KeyQueue<Request extends BucketKey, Result> {
-  readonly #execute: (requests: readonly Request[]) => Promise<readonly Result[]>;
-  readonly #canJoin: (batch: readonly Request[], request: Request) => boolean;
+export class KeyQueue<Request extends QueuedRequest, Result> {
+  readonly #execute: ExecuteBatch<Request, Result>;
+  readonly #deps: CoordinatorDeps;
   /** The latest batch of each key that has requests in flight. */
   readonly #batches = new Map<string, Batch<Request, Result>>();
 
-  /** `execute` returns one result for each request. */
-  constructor(
-    execute: (requests: readonly Request[]) => Promise<readonly Result[]>,
-    canJoin: (batch: readonly Request[], request: Request) => boolean = () => true,
-  ) {
+  constructor(execute: ExecuteBatch<Request, Result>, deps: CoordinatorDeps) {
     this.#execute = execute;
-    this.#canJoin = canJoin;
+    this.#deps = deps;
   }
 
-  async enqueue(request: Request): Promise<Result> {
-    const name = `${request.bucket.join()} ${request.key.join()}`;
+  /** Resolves to undefined if the request's deadline passes first. */
+  enqueue(request: Request): Promise<Result | undefined> {
+    // If the batch has the same deadline, its own error is more precise.
+    return beforeDeadline(this.#run(request), { deadlineMs: request.plan.deadlineMs + 1 }, this.#deps);
+  }
+
+  async #run(request: Request): Promise<Result> {
+    const name = toLatin1(request.plan.position) + toLatin1(request.key);
     const latest = this.#batches.get(name);
-    const isOpen = latest?.hasStarted === false && this.#canJoin(latest.requests, request);
+    const isOpen = latest?.hasStarted === false && canJoin(latest.requests, request);
     const batch = isOpen ? latest : this.#createBatch(latest);
     this.#batches.set(name, batch);
     const index = batch.requests.push(request) - 1;
@@ -44,10 +69,24 @@ export class KeyQueue<Request extends BucketKey, Result> {
   #createBatch(previous: Batch<Request, Result> | undefined): Batch<Request, Result> {
     const start = (): Promise<readonly Result[]> => {
       batch.hasStarted = true;
-      return this.#execute(batch.requests);
+      const latest = batch.requests.reduce((a, b) => (b.plan.deadlineMs > a.plan.deadlineMs ? b : a));
+      return this.#execute(batch.requests, latest);
     };
     const results = Promise.resolve(previous?.results).then(start, start);
     const batch: Batch<Request, Result> = { requests: [], hasStarted: false, results };
     return batch;
   }
+}
+
+function canJoin(batch: readonly QueuedRequest[], { plan, policy }: QueuedRequest): boolean {
+  const first = batch[0]!;
+  const hasSameQuorum = (["r", "w", "pr", "pw"] as const).every(
+    (name) => plan.quorum[name] === first.plan.quorum[name],
+  );
+  return (
+    batch.length < MAX_BATCH_REQUESTS &&
+    hasSameQuorum &&
+    plan.ring === first.plan.ring &&
+    policy === first.policy
+  );
 }

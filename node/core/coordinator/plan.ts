@@ -1,4 +1,14 @@
-import { type Codec, literal, oneOf, struct, varint } from "../codec/codec.ts";
+import {
+  bool,
+  byteString,
+  type Codec,
+  literal,
+  oneOf,
+  optional,
+  struct,
+  text,
+  varint,
+} from "../codec/codec.ts";
 import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
@@ -270,6 +280,18 @@ export function formatOwnerCount(name: "r" | "pr" | "pw", actual: number, requir
 export function requestError(code: RequestErrorCode, message: string): RequestError {
   return { kind: "failed", code, message, maybeApplied: false, context: new Uint8Array(0) };
 }
+
+const MAX_ERROR_BYTES = 64 * 1024;
+
+// The cast allows the ETag to be absent.
+export const errorCodec = struct({
+  kind: literal("failed"),
+  code: text<RequestErrorCode>(MAX_ERROR_BYTES),
+  message: text(MAX_ERROR_BYTES),
+  maybeApplied: bool,
+  context: byteString(MAX_ERROR_BYTES),
+  etag: optional(text(MAX_ERROR_BYTES)),
+}) satisfies Pick<Codec<RequestError>, "read"> as Codec<RequestError>;
 
 export function policyOf(settings: BucketSettings | undefined): ConflictPolicy {
   return settings?.conflicts === "last-write-wins" ? lastWriteWins : keepSiblings;

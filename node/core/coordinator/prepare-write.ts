@@ -173,7 +173,7 @@ function fromContext(
  * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
  * earlier writers, which is known only for Redis databases: every client port sets it (node/server/service.ts).
  */
-function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, bucket: string): boolean {
+export function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, bucket: string): boolean {
   return ring.members.length > n ? isRedisBucket(bucket) && pr + pw > n : r + w > n;
 }
 

@@ -77,10 +77,12 @@ export function resolveQuorumFor(
   return resolveQuorum(overrides, defaults, read.owners.length, writeN);
 }
 
-/** The smallest quorum of conditional writes: a majority of the owners. */
-export function majorityQuorum({ read }: PartitionRoutes): Omit<Quorum, "n"> {
-  const majority = Math.floor(read.owners.length / 2) + 1;
-  return { r: majority, w: majority, pr: majority, pw: majority };
+/**
+ * How many of these owners a conditional request needs. That includes R and W, so that it overlaps with plain requests
+ * wherever those overlap with each other.
+ */
+export function majorityOf(owners: readonly NodeId[], { r, w }: Pick<Quorum, "r" | "w">): number {
+  return Math.min(owners.length, Math.max(Math.floor(owners.length / 2) + 1, r, w));
 }
 
 function checkRange(name: string, value: number | undefined, min: number, n: number): string | undefined {

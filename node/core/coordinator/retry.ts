@@ -1,10 +1,11 @@
 import { generateId, type Random } from "../ports/runtime.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
-import { mayConvert } from "../version/document.ts";
+import { DOCUMENT_CONTENT_TYPE, mayConvert } from "../version/document.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   keepSiblings,
+  MAX_CLOCK_SKEW_MS,
   recordVisibleUntil,
   retryDot,
   type KeyRecord,
@@ -16,7 +17,10 @@ import {
   findAbsorbed,
   isPlausibleStamp,
   mayBeCreatedSince,
+  mayHaveDropped,
   mayHaveForgottenWrite,
+  type Stamp,
+  type TrimTimes,
   UNSTAMPED_RETRY_MS,
 } from "../version/request-log.ts";
 import { stripSuperseded } from "../version/superseded.ts";
@@ -143,6 +147,9 @@ async function settleOnDocument(
   deps: WriteDeps,
 ): Promise<WriteResult | undefined> {
   const { document } = record;
+  const nowMs = deps.clusterTimeMs();
+  const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
+  if (mayBeInCounterOrCollection(record, write, sinceMs)) return outcomeUnknown;
   // A retry that supersedes its own first attempt would remove the cells that another node has made of it.
   if (document === undefined && !(seenFrom === "read" && mayConvert(write))) return undefined;
   const seen = seenFrom === "read" ? emptyVectorClock : write.seen;
@@ -154,8 +161,6 @@ async function settleOnDocument(
   const first = attempts.find(({ dot }) => !covers(seen, dot));
   if (first === undefined) {
     if (document === undefined) return undefined;
-    const nowMs = deps.clusterTimeMs();
-    const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
     const isTrusted = firstSentMs === undefined || isPlausibleStamp(firstSentMs, nowMs);
     // With siblings, a delete that finds nothing writes nothing.
     const mayHaveMissed =
@@ -172,11 +177,44 @@ async function settleOnDocument(
   return { kind: "written", context: signContext(context, plan, deps.hash), expiresAtMs };
 }
 
+/** Redis commands store their results as plain values, which do not record the put that they have built on. */
+function mayBeInCounterOrCollection(record: KeyRecord, write: Write, sinceMs: number): boolean {
+  return (
+    (record.consensus?.proposedMs ?? -Infinity) >= sinceMs - MAX_CLOCK_SKEW_MS &&
+    record.siblings.some(
+      ({ contentType, requestId }) => contentType === DOCUMENT_CONTENT_TYPE && requestId === "",
+    ) &&
+    findAttempt(record, write) === undefined
+  );
+}
+
+/** Returns an error unless a request that is not in the log is certainly new (version/request-log.ts). */
+export function checkStamp(log: TrimTimes, stamp: Stamp, nowMs: number): RequestError | undefined {
+  const { isRetry, firstSentMs } = stamp;
+  if (
+    mayHaveDropped(log, stamp, nowMs) ||
+    (firstSentMs !== undefined && !isPlausibleStamp(firstSentMs, nowMs))
+  )
+    return isRetry ? outcomeUnknown : firstSentMs === undefined ? overtaken : stampRefused;
+  return undefined;
+}
+
+const overtaken = requestError(
+  "overloaded",
+  "nothing was changed, because too many later requests for this key have overtaken this one: retry",
+);
+
+const stampRefused = requestError(
+  "stamp_refused",
+  "nothing was changed, because the time of the first attempt is too far from cluster time: correct the clock, " +
+    "and send the request with a new time unless another attempt of it was sent",
+);
+
 export const outcomeUnknown: RequestError = {
   ...requestError(
     "outcome_unknown",
-    "the request was not executed again, because the document cannot tell whether an earlier attempt was " +
-      "applied: read the key to find out",
+    "the request was not executed again, because the result of an earlier attempt is no longer known: " +
+      "read the key to find out",
   ),
   maybeApplied: true,
 };

@@ -3,7 +3,7 @@ import type { NodeId } from "../node-id.ts";
 import type { PartitionRoutes } from "../ring/preference-list.ts";
 import type { PreferenceList } from "../ring/ring.ts";
 import {
-  majorityQuorum,
+  majorityOf,
   type QuorumDefaults,
   type QuorumOverrides,
   resolveQuorumFor,
@@ -102,17 +102,15 @@ export function predictWrites(
   const result = { w: 0, failingPartitions: 0, failingConditionalPartitions: 0 };
   for (const routes of partitions) {
     const targets = writeTargets(routes.writeSets, { isHealthy: isWritable });
-    const dryRun = (overrides: QuorumOverrides) => {
-      const resolved = resolveQuorumFor(routes, overrides, defaults);
-      invariant(resolved.ok, "a default or majority quorum is out of range");
-      const tracker = new WriteQuorumTracker(resolved.quorum, routes.writeSets);
-      for (const { node, fallbackFor } of targets) tracker.recordAck(node, fallbackFor);
-      return { w: resolved.quorum.w, succeeds: tracker.reached };
-    };
-    const put = dryRun(NO_OVERRIDES);
-    result.w = Math.max(result.w, put.w);
-    if (!put.succeeds) result.failingPartitions += 1;
-    if (!dryRun(majorityQuorum(routes)).succeeds) result.failingConditionalPartitions += 1;
+    const resolved = resolveQuorumFor(routes, NO_OVERRIDES, defaults);
+    invariant(resolved.ok, "a default quorum is out of range");
+    const tracker = new WriteQuorumTracker(resolved.quorum, routes.writeSets);
+    for (const { node, fallbackFor } of targets) tracker.recordAck(node, fallbackFor);
+    result.w = Math.max(result.w, resolved.quorum.w);
+    if (!tracker.reached) result.failingPartitions += 1;
+    const hasMajority = ({ owners }: PreferenceList): boolean =>
+      owners.filter(isWritable).length >= majorityOf(owners, resolved.quorum);
+    if (!routes.writeSets.every(hasMajority)) result.failingConditionalPartitions += 1;
   }
   return result;
 }

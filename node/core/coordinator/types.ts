@@ -50,7 +50,18 @@ interface ClientRequest extends BucketKey {
   readonly reservation?: Reservation | undefined;
 }
 
+/**
+ * Makes a write a conditional request (conditional-request.ts), which fails with "precondition_failed" unless a get
+ * would return no value, any value, or one of these entity tags (`entityTag` in version/context.ts). Such a write
+ * supersedes all siblings, so it has no context.
+ */
+export type Precondition =
+  | { readonly kind: "absent" }
+  | { readonly kind: "present" }
+  | { readonly kind: "matches"; readonly etags: readonly string[] };
+
 export interface PutRequest extends ClientRequest {
+  readonly precondition?: Precondition | undefined;
   /** The signed context (version/context.ts), or empty if the client sent none. */
   readonly context: Uint8Array;
   readonly value: Uint8Array;
@@ -72,10 +83,14 @@ export interface PutRequest extends ClientRequest {
   readonly previousAttemptContext?: Uint8Array | undefined;
 }
 
-export type GetRequest = ClientRequest;
+export interface GetRequest extends ClientRequest {
+  /** Makes it a conditional request, and so linearizable with conditional writes. */
+  readonly isConsistent?: boolean | undefined;
+}
 
 /** Changes the document at a key. Its result is that of a get directly afterwards. */
 export interface UpdateRequest extends ClientRequest {
+  readonly precondition?: Precondition | undefined;
   /**
    * At least one. No path may be a prefix of another, with a member as the last name of its path, because
    * duplicates are recognized by the cells that each execution leaves (version/cells.ts).
@@ -155,6 +170,7 @@ export interface RangeDeleteRequest extends RangeSelection {
 }
 
 export interface DeleteRequest extends ClientRequest {
+  readonly precondition?: Precondition | undefined;
   /** If undefined, the node first reads the key with R and deletes the versions that it finds. */
   readonly context: Uint8Array | undefined;
   /** See `PutRequest`. */
@@ -179,6 +195,8 @@ export type WriteResult =
       readonly context: Uint8Array;
       /** When the written value expires. Undefined for a delete or a value without a TTL. */
       readonly expiresAtMs?: number | undefined;
+      /** The entity tag after a conditional write. Its context is empty if it has been superseded since. */
+      readonly etag?: string | undefined;
     }
   | RequestError;
 
@@ -255,9 +273,10 @@ export type RequestErrorCode =
   | "quota_exceeded"
   | "key_not_found"
   | "not_renewable"
-  /** These five concern only documents. */
+  | "precondition_failed"
   | "outcome_unknown"
   | "stamp_refused"
+  /** These three concern only documents. */
   | "context_outdated"
   | "wrong_type"
   | "out_of_range"
@@ -273,4 +292,6 @@ export interface RequestError extends CoreError<RequestErrorCode> {
   readonly maybeApplied: boolean;
   /** If the write was assigned a dot, a context that covers it, with which the client can overwrite it. */
   readonly context: Uint8Array;
+  /** With "precondition_failed", the entity tag that the key had. */
+  readonly etag?: string | undefined;
 }

@@ -1,8 +1,8 @@
-import { encode, list, struct, text } from "../codec/codec.ts";
+import { bool, encode, list, struct, text } from "../codec/codec.ts";
 import { isError } from "../errors.ts";
 import type { Hash } from "../ports/runtime.ts";
 import type { BucketSettings } from "../ring/ring.ts";
-import { emptyDocument, toPath } from "../version/cells.ts";
+import { emptyDocument, type LoggedRequest, toPath } from "../version/cells.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { viewRecord } from "../version/context.ts";
 import {
@@ -21,42 +21,46 @@ import {
   mergeLifetimes,
   type Sibling,
 } from "../version/record.ts";
-import { isPlausibleStamp, mayHaveDropped, UNSTAMPED_RETRY_MS } from "../version/request-log.ts";
+import { type Stamp, toStamp } from "../version/request-log.ts";
+import { stripSuperseded } from "../version/superseded.ts";
 import { readMerged } from "./get.ts";
 import { KeyQueue } from "./key-queue.ts";
 import {
-  beforeDeadline,
   formatOwnerCount,
   policyOf,
   remainingMs,
   requestError,
   type RequestPlan,
   resolveTimeToLive,
+  timeToLiveCodec,
   toExpiry,
   verifyRequestContext,
 } from "./plan.ts";
 import { checkDiskQueue, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
-import { type DotAllocator, outcomeUnknown } from "./retry.ts";
+import { checkStamp, type DotAllocator } from "./retry.ts";
 import type { BucketKey, ReadResult, RequestError, TimeToLive, UpdateRequest } from "./types.ts";
 
-/** An update whose bucket settings have been resolved. */
-export interface Update extends Pick<
-  UpdateRequest,
-  keyof BucketKey | "requestId" | "options" | "operations" | "firstSentMs"
-> {
-  readonly policy: ConflictPolicy;
-  /** Whether another node may have executed the request, for an earlier attempt or before a failover. */
-  readonly isRetry: boolean;
-  /** The cluster time at which a node received this attempt. It is the stamp if the client sent none. */
-  readonly receivedMs: number;
-  /** No attempt was sent before this cluster time. */
-  readonly sinceMs: number;
+/** What an update does, once its bucket's settings have been resolved. */
+export interface DocumentChange extends Pick<UpdateRequest, "operations"> {
   readonly ifExists: boolean;
   /** The TTL of a new document. Undefined means no expiry. */
   readonly timeToLive: TimeToLive | Expiry | undefined;
   /** Which of the two limits of `timeToLive` also apply to an existing document. */
   readonly restartsExpiry: boolean;
   readonly restartsMaxAge: boolean;
+}
+
+export const documentChangeFields = {
+  operations: list(documentOperationCodec, Infinity),
+  ifExists: bool,
+  timeToLive: timeToLiveCodec,
+  restartsExpiry: bool,
+  restartsMaxAge: bool,
+};
+
+export interface Update
+  extends DocumentChange, Stamp, Pick<UpdateRequest, keyof BucketKey | "requestId" | "options"> {
+  readonly policy: ConflictPolicy;
 }
 
 /** Runs on the node that received the request, so that all nodes that execute the update agree on these. */
@@ -71,14 +75,10 @@ export function prepareUpdate(
   const context = verifyRequestContext(request.context ?? new Uint8Array(0), plan, deps);
   if (isError(context)) return context;
   const { ttlMs, maxAgeMs, expiry } = (request.keepsTtl === true ? undefined : request.timeToLive) ?? {};
-  const isRetry = request.attempt > 1;
-  const receivedMs = deps.clusterTimeMs();
   return {
     ...request,
+    ...toStamp(request, deps.clusterTimeMs()),
     policy: policyOf(settings),
-    isRetry,
-    receivedMs,
-    sinceMs: request.firstSentMs ?? Math.max(0, receivedMs - (isRetry ? UNSTAMPED_RETRY_MS : 0)),
     ifExists: request.ifExists === true || context.hasValue === true,
     timeToLive,
     restartsExpiry: expiry !== undefined || ttlMs !== undefined,
@@ -93,9 +93,6 @@ interface QueuedUpdate extends Update {
   readonly plan: RequestPlan;
 }
 
-/** A batch is computed without yielding to other requests, and the cost of each update grows with the document. */
-const MAX_BATCH_UPDATES = 64;
-
 /**
  * Coordinates the updates of documents on this node. An update reads the record with R, applies its operations
  * (version/document-update.ts), and replicates the resulting record like a put.
@@ -105,27 +102,20 @@ const MAX_BATCH_UPDATES = 64;
  */
 export class Updates {
   readonly #deps: UpdateDeps;
-  readonly #queue = new KeyQueue<QueuedUpdate, ReadResult>((batch) => this.#execute(batch), canJoin);
+  readonly #queue: KeyQueue<QueuedUpdate, ReadResult>;
 
   constructor(deps: UpdateDeps) {
     this.#deps = deps;
+    this.#queue = new KeyQueue((batch, latest) => this.#execute(batch, latest), deps);
   }
 
   /** Returns what a get would return directly after the update. */
   async coordinate(update: Update, plan: RequestPlan): Promise<ReadResult> {
-    const diskError = checkDisk(plan, this.#deps);
-    if (diskError !== undefined) return diskError;
-    // The batch may run under a later deadline, and its own error is more precise if it has the same one.
-    const limit = { deadlineMs: plan.deadlineMs + 1 };
-    return (
-      (await beforeDeadline(this.#queue.enqueue({ ...update, plan }), limit, this.#deps)) ?? resultUnknown
-    );
+    return checkDisk(plan, this.#deps) ?? (await this.#queue.enqueue({ ...update, plan })) ?? resultUnknown;
   }
 
-  async #execute(batch: readonly QueuedUpdate[]): Promise<ReadResult[]> {
+  async #execute(batch: readonly QueuedUpdate[], latest: QueuedUpdate): Promise<ReadResult[]> {
     const deps = this.#deps;
-    // The batch runs under the latest deadline, so that an update that is out of time does not fail the others.
-    const latest = batch.reduce((a, b) => (b.plan.deadlineMs > a.plan.deadlineMs ? b : a));
     if (remainingMs(latest.plan, deps) <= 0) return batch.map(() => timedOut);
     // The time is taken before the read, so that a put after the read gets a later timestamp.
     const nowMs = deps.clusterTimeMs();
@@ -135,7 +125,6 @@ export class Updates {
     let record = read.record ?? emptyRecord(latest);
     const modifiedMs = Math.max(nowMs, latest.policy.timestamps(record).newestMs + 1);
     const results = batch.map((update): ReadResult => {
-      // Its client may have retried since, or written something that this update must not overwrite.
       if (remainingMs(update.plan, deps) <= 0) return timedOut;
       const updated = applyUpdate(record, update, { ...read, nowMs, modifiedMs }, deps);
       if (isError(updated)) return updated;
@@ -152,25 +141,15 @@ export class Updates {
     });
     // A record that a retry has left unchanged is written too, because it may not have reached W replicas.
     if (record.siblings.length === 0 || results.every(isError)) return results;
-    const error = await storeDocument(record, plan, deps);
-    return error === undefined ? results : results.map((result) => (isError(result) ? result : error));
+    const tracker = await storeAndReplicate(encodeRecord(stripSuperseded(record)), plan, deps);
+    if (tracker.reached) return results;
+    return results.map((result) =>
+      isError(result) ? result : writeQuorumError(tracker, plan, new Uint8Array(0)),
+    );
   }
 }
 
-function canJoin(batch: readonly QueuedUpdate[], { plan, policy }: QueuedUpdate): boolean {
-  const first = batch[0]!;
-  const hasSameQuorum = (["r", "w", "pr", "pw"] as const).every(
-    (name) => plan.quorum[name] === first.plan.quorum[name],
-  );
-  return (
-    batch.length < MAX_BATCH_UPDATES &&
-    hasSameQuorum &&
-    plan.ring === first.plan.ring &&
-    policy === first.policy
-  );
-}
-
-export interface UpdateRead {
+interface UpdateRead {
   /** Undefined if no replica that responded has the key. */
   readonly record: KeyRecord | undefined;
   /** See `MergedRead`. */
@@ -187,7 +166,7 @@ export interface UpdateRead {
  * This is the only rule of documents that assumes timing: hints are delivered within an hour of all members
  * being up.
  */
-export async function readForUpdate(
+async function readForUpdate(
   key: BucketKey,
   initialPlan: RequestPlan,
   deps: WriteDeps,
@@ -196,16 +175,9 @@ export async function readForUpdate(
   if (isError(read)) return read;
   const { plan, ownersResponded } = read;
   const record = read.found?.decode();
-  const cells = record?.document?.cells ?? [];
-  const { settings, clock } = deps;
-  const isWorthwhile = compactCounters(cells, deps.clusterTimeMs(), settings) !== cells;
-  if (
-    isWorthwhile &&
-    plan.routes.writeSets.length === 1 &&
-    deps.allHealthyMs() >= settings.documentIdleMs / 24
-  ) {
+  if (record !== undefined && shouldCompact(record, plan, deps)) {
     const n = plan.routes.read.owners.length;
-    const deadlineMs = clock.monotonicMs() + remainingMs(plan, deps) / 4;
+    const deadlineMs = deps.clock.monotonicMs() + remainingMs(plan, deps) / 4;
     const all = await readMerged(key, { ...plan, quorum: { ...plan.quorum, r: n, pr: n }, deadlineMs }, deps);
     if (!isError(all) && all.plan.ring === plan.ring && all.holders.length === n && all.ownersResponded === n)
       return { record: all.found?.decode(), plan, ownersResponded: n, canCompact: true };
@@ -213,8 +185,19 @@ export async function readForUpdate(
   return { record, plan, ownersResponded, canCompact: false };
 }
 
+/** Whether the record has counters to compact, provided that all owners have identical copies (`readForUpdate`). */
+export function shouldCompact({ document }: KeyRecord, plan: RequestPlan, deps: WriteDeps): boolean {
+  const { settings } = deps;
+  return (
+    document !== undefined &&
+    compactCounters(document.cells, deps.clusterTimeMs(), settings) !== document.cells &&
+    plan.routes.writeSets.length === 1 &&
+    deps.allHealthyMs() >= settings.documentIdleMs / 24
+  );
+}
+
 /**
- * Returns an error if this node should not store a document now. `storeDocument` sends it to all replicas at once,
+ * Returns an error if this node should not store a merged record now. That is sent to all replicas at once,
  * after which a full disk could no longer be reported as a definite failure.
  */
 export function checkDisk(plan: RequestPlan, deps: WriteDeps): RequestError | undefined {
@@ -222,60 +205,76 @@ export function checkDisk(plan: RequestPlan, deps: WriteDeps): RequestError | un
   return error?.code === "read_only" ? requestError(error.code, error.message) : checkDiskQueue(plan, deps);
 }
 
-/** Returns an error unless W replicas have stored the record. */
-export async function storeDocument(
-  record: KeyRecord,
-  plan: RequestPlan,
-  deps: WriteDeps,
-): Promise<RequestError | undefined> {
-  const { superseded: _, ...withoutHintFields } = record;
-  const tracker = await storeAndReplicate(encodeRecord(withoutHintFields), plan, deps);
-  return tracker.reached ? undefined : writeQuorumError(tracker, plan, new Uint8Array(0));
-}
-
-/** Returns `record` itself if it already has the request, or if the key is unknown and nothing is added. */
+/** Returns `record` itself if it already has the request. */
 function applyUpdate(
   record: KeyRecord,
   update: Update,
   batch: Omit<UpdateRead, "record"> & { readonly nowMs: number; readonly modifiedMs: number },
-  { dots, hash, settings }: UpdateDeps,
+  deps: UpdateDeps,
 ): KeyRecord | RequestError {
-  const { operations, policy, isRetry } = update;
-  const { nowMs, modifiedMs } = batch;
-  const id = requestHash(update, hash);
+  const id = requestHash(update, deps.hash);
   const log = record.document ?? emptyDocument;
   if (log.requests.some((request) => request.id === id)) return record;
-  const { firstSentMs } = update;
-  if (
-    mayHaveDropped(log, update, nowMs) ||
-    (firstSentMs !== undefined && !isPlausibleStamp(firstSentMs, nowMs))
-  )
-    return isRetry ? outcomeUnknown : firstSentMs === undefined ? timedOut : stampRefused;
+  const request = { id, stampMs: update.firstSentMs ?? update.receivedMs, isRetry: update.isRetry };
+  const { ownersResponded, plan } = batch;
+  const shortfall = ownersResponded < plan.quorum.r ? { ownersResponded, r: plan.quorum.r } : undefined;
+  return (
+    checkStamp(log, update, batch.nowMs) ??
+    writeUpdate(record, update, { ...batch, policy: update.policy, request, shortfall }, deps)
+  );
+}
 
+interface UpdateContext extends Pick<UpdateRead, "canCompact"> {
+  /** The cluster time before the record was read, and the timestamp of the write. */
+  readonly nowMs: number;
+  readonly modifiedMs: number;
+  readonly policy: ConflictPolicy;
+  /** The entry for the document's log. A conditional update gets one that no retry matches, as it has its own log. */
+  readonly request?: Pick<LoggedRequest, "id" | "stampMs" | "isRetry">;
+  /** Set if fewer than R owners have responded. */
+  readonly shortfall?: OwnerShortfall | undefined;
+}
+
+interface OwnerShortfall {
+  readonly ownersResponded: number;
+  readonly r: number;
+}
+
+/** Returns the record after the change, which is `record` itself if the key is unknown and nothing is added. */
+export function writeUpdate(
+  record: KeyRecord,
+  update: DocumentChange,
+  batch: UpdateContext,
+  { dots, hash, settings }: UpdateDeps,
+): KeyRecord | RequestError {
+  const { operations } = update;
+  const { nowMs, modifiedMs, policy, shortfall } = batch;
+  const log = record.document ?? emptyDocument;
   const { cells: found, sources, others } = readDocument(record, nowMs, policy);
   if (sources.length === 0 && others.length > 0) return notConvertible;
-  const { r } = batch.plan.quorum;
   if (sources.length === 0 && update.ifExists)
-    return batch.ownersResponded < r ? tooFewOwners("the document", batch.ownersResponded, r) : notFound;
+    return shortfall ? tooFewOwners("the document", shortfall) : notFound;
   const before = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
   // An actor continues only if this log has had its latest request.
   const dot = dots.peek(log.requestClock);
   const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
   if (isError(applied)) return requestError(applied.code, applied.message);
-  if (
-    batch.ownersResponded < r &&
-    operations.some((each, i) => isIncompleteRemove(each, applied.results[i]!))
-  )
-    return tooFewOwners("what the update removes", batch.ownersResponded, r);
+  if (shortfall && operations.some((each, i) => isIncompleteRemove(each, applied.results[i]!)))
+    return tooFewOwners("what the update removes", shortfall);
   if (record.siblings.length === 0 && applied.cells.length === 0) return record;
 
   dots.take(dot);
   const increments = operations.flatMap((each) =>
     each.op === "increment" ? { path: toPath(each.path), by: each.by } : [],
   );
+  const request = batch.request ?? {
+    id: requestHash({ requestId: `${dot.actor}.${dot.n}`, operations: [] }, hash),
+    stampMs: nowMs,
+    isRetry: false,
+  };
   return writeDocument(record, {
     cells: applied.cells,
-    request: { id, stampMs: firstSentMs ?? update.receivedMs, isRetry, increments },
+    request: { ...request, increments },
     sources,
     others,
     dot,
@@ -307,7 +306,7 @@ function isIncompleteRemove(operation: DocumentOperation, removed: bigint): bool
 
 /** An existing document keeps each limit that the update does not name, as far as the other one allows. */
 function expiryAfter(
-  { timeToLive, restartsExpiry, restartsMaxAge }: Update,
+  { timeToLive, restartsExpiry, restartsMaxAge }: DocumentChange,
   sources: readonly Sibling[],
   nowMs: number,
 ): Expiry | undefined {
@@ -325,7 +324,7 @@ function expiryAfter(
   return { expiresAtMs, renewableUntilMs };
 }
 
-function tooFewOwners(missing: string, ownersResponded: number, r: number): RequestError {
+function tooFewOwners(missing: string, { ownersResponded, r }: OwnerShortfall): RequestError {
   return requestError(
     "quorum_unreachable",
     `nothing was changed: ${missing} was not found${formatOwnerCount("r", ownersResponded, r)}, ` +
@@ -334,12 +333,6 @@ function tooFewOwners(missing: string, ownersResponded: number, r: number): Requ
 }
 
 const notFound = requestError("key_not_found", "no value is stored under this key, so nothing was changed");
-
-const stampRefused = requestError(
-  "stamp_refused",
-  "nothing was changed, because the time of the first attempt is too far from cluster time: correct the clock, " +
-    "and send the request with a new time unless another attempt of it was sent",
-);
 
 const notConvertible = requestError(
   "wrong_type",

@@ -51,6 +51,8 @@ export interface MemberEntry {
   readonly ring?: RingVersion | undefined;
   /** For a non-member, true if it has data or hints or does not know yet. Undefined for members. */
   readonly holdsData?: boolean | undefined;
+  /** True if it has found that it has no rows in partitions that it does not own in `ring`. */
+  readonly isSettled?: boolean | undefined;
   /** The version of the ACL that it enforces, if it has one. */
   readonly access?: AccessVersion | undefined;
 }
@@ -227,6 +229,7 @@ export const entrySchema = Type.Unsafe<MemberEntry>(
       ringStore: Type.Optional(shortText),
       ring: Type.Optional(Type.Object({ generation: integer(0), epoch: integer(0) })),
       holdsData: Type.Optional(Type.Boolean()),
+      isSettled: Type.Optional(Type.Boolean()),
       access: Type.Optional(Type.Object({ version: counter, hash: shortText })),
     }),
     // Unknown fields are stored and relayed, so they need a bound too.

@@ -39,6 +39,8 @@ interface MembershipDeps extends Runtime {
   readonly condition: () => MemberCondition;
   /** True if this node has data or hints, or does not know yet. Called only while it is not a member. */
   readonly holdsData: () => boolean;
+  /** See `MemberEntry`. Called only while this node has a ring. */
+  readonly isSettled: () => boolean;
   readonly ring: RingView & { peerConnected(id: NodeId): void; ringStore(): string | undefined };
   /** This node's ACL replicator. */
   readonly access: { version(): AccessVersion | undefined; onGossip(): void };
@@ -138,6 +140,19 @@ export class Membership {
     return ring !== undefined && compareRings(ring, version) >= 0;
   }
 
+  /** Whether the ring is stable, and every node has reported that it has only the rows that it owns in that ring. */
+  isRingSettled(ring: Ring): boolean {
+    const isSettled = (id: NodeId): boolean => {
+      const entry = this.#table.get(id);
+      return entry?.isSettled === true && entry.ring !== undefined && compareRings(entry.ring, ring) === 0;
+    };
+    return (
+      ring.change === null &&
+      ring.members.every(({ id }) => isSettled(id)) &&
+      departedOf(ring).every(isSettled)
+    );
+  }
+
   /**
    * How long this process has had the node marked down, or 0 if it is healthy. The real downtime may be
    * longer if the node was already down when this process started. Also 0 unless every healthy member reports
@@ -219,6 +234,7 @@ export class Membership {
       ringStore: this.#deps.ring.ringStore(),
       ring: ring && { generation: ring.generation, epoch: ring.epoch },
       holdsData: this.isMember(this.#deps.self) ? undefined : this.#deps.holdsData(),
+      isSettled: ring && this.#deps.isSettled(),
       access: this.#deps.access.version(),
     };
   }

@@ -1,4 +1,5 @@
 import type { CommitPoint } from "../codec/codec.ts";
+import type { Ballot } from "../version/consensus.ts";
 import type { RowDigest, StoreResult } from "./replica-store.ts";
 
 /** The storage engine's interface to a database file, and the types of the rows and metadata stored in it. */
@@ -152,6 +153,8 @@ export interface StoreIdentity extends PersistedIdentity {
   /** The number of non-empty commits so far. */
   readonly sequence: number;
   readonly gcEpoch: GcEpoch;
+  /** data.db only: higher than every ballot that this node has promised. Absent before the first. */
+  readonly ballotBound?: Ballot | undefined;
   /** data.db only: true until the first `saveIdentity`, and absent afterwards. See `OpenedStore`. */
   readonly isNew?: boolean | undefined;
   /** data.db only: a commit that hints.db is known to have reached (storage/writer/identity.ts). */
@@ -261,6 +264,8 @@ export interface IdentityStore {
   acceptHintsLoss(): Promise<StoreResult>;
   /** Advances the GC epoch of both databases, which never moves backwards. Resolves when it is durable. */
   advanceGcEpoch(gcEpoch: GcEpoch): Promise<StoreResult>;
+  /** Raises `ballotBound`, which never moves backwards. Resolves when it is durable. */
+  raiseBallotBound(bound: Ballot): Promise<StoreResult>;
   /** The row counts that the writer last reported. */
   rows(): Readonly<Record<DatabaseName, number>>;
 }
@@ -328,6 +333,8 @@ export interface OpenedStore extends CommitPoint, PersistedIdentity {
   /** Set if hints.db is not the file that data.db expects. It is also "missing" if both files are new. */
   readonly hintsLost: HintsLoss | undefined;
   readonly gcEpoch: Readonly<Record<DatabaseName, GcEpoch>>;
+  /** See `StoreIdentity`. */
+  readonly ballotBound?: Ballot | undefined;
 }
 
 /** hints.db does not exist, is a different file, or lacks commits that it once had. */

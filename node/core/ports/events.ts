@@ -57,6 +57,11 @@ export type RequestEvent =
   /** A fallback node, possibly this one, durably stored a hint for the owner `peerId`. */
   | { readonly kind: "fallback_used"; readonly peerId: string; readonly fallbackId: string }
   | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" | "range" }
+  /** "unchanged" needed no write, and "conflict" lost to another round or to a new ring (coordinator/proposer.ts). */
+  | {
+      readonly kind: "conditional_round_finished";
+      readonly result: "committed" | "unchanged" | "conflict" | "unreachable";
+    }
   | { readonly kind: "read_repaired"; readonly peerId: string; readonly ok: boolean }
   | { readonly kind: "read_repair_dropped" }
   /** Emitted by a replica that has too many subscriptions to accept another (coordinator/watches.ts). */

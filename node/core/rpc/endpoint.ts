@@ -34,7 +34,7 @@ export const ENDPOINT_IDS = {
   read: 2,
   forward: 3,
   page: 4,
-  conditionalWrite: 5,
+  "conditional.prepare": 5,
   tombstone_gc: 6,
   "anti_entropy.roots": 7,
   "anti_entropy.leaves": 8,
@@ -59,6 +59,7 @@ export const ENDPOINT_IDS = {
   "watch.subscribe": 27,
   "watch.notify": 28,
   "quota.usage": 29,
+  "conditional.accept": 40,
 } as const;
 
 export type EndpointName = keyof typeof ENDPOINT_IDS;

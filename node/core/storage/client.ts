@@ -49,6 +49,7 @@ import {
   type UsageStore,
 } from "../ports/usage.ts";
 import type { Throttle } from "../scheduling.ts";
+import type { Ballot } from "../version/consensus.ts";
 import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import {
   type BatchStats,
@@ -339,6 +340,10 @@ export class StoreClient implements NodeStore, UsageStore {
 
   advanceGcEpoch(gcEpoch: GcEpoch): Promise<StoreResult> {
     return this.#executeWithTimeout({ kind: "advance_gc_epoch", gcEpoch });
+  }
+
+  raiseBallotBound(bound: Ballot): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "raise_ballot_bound", bound });
   }
 
   /** The bytes in use in hints.db, as last reported by the writer. */

@@ -34,6 +34,7 @@ import type {
 import { pageQueryCodec, type PageRead, pageReadCodec, rangeQueryCodec } from "../ports/scan.ts";
 import { usageCountCodec, usageQueryCodec } from "../ports/usage.ts";
 import { dotCodec, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
+import { ballotCodec } from "../version/consensus.ts";
 import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import { keepSiblings, type Expiry, timeCodec } from "../version/record.ts";
@@ -186,6 +187,7 @@ export const commandCodec = oneOf(
     reindex: struct({ kind: literal("reindex"), positions: list(md5, Infinity) }),
     identity: struct({ kind: literal("identity"), identity: identityCodec }),
     advance_gc_epoch: struct({ kind: literal("advance_gc_epoch"), gcEpoch: gcEpochCodec }),
+    raise_ballot_bound: struct({ kind: literal("raise_ballot_bound"), bound: ballotCodec }),
     check_candidates: struct({
       kind: literal("check_candidates"),
       request: struct({ rows: gcCandidates, since: optional(watchMarkCodec) }),

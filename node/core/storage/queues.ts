@@ -347,7 +347,8 @@ interface Entry extends PendingWrite {
  *
  * - those that free space, and the steps of a GC round that lead up to that;
  * - `repair_hint`, without which readers would keep reporting the same corrupt hint;
- * - `identity`, which records this node's data losses.
+ * - `identity`, which records this node's data losses;
+ * - `raise_ballot_bound`, without which the node could not take part in consistent reads.
  *
  * They need some space for the WAL, which deleting the ballast file has freed
  * (node/adapters/sqlite/disk-space.ts).
@@ -358,6 +359,7 @@ export const ALLOWED_WHEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set
   "drop",
   "identity",
   "advance_gc_epoch",
+  "raise_ballot_bound",
   "check_candidates",
   "purge",
   "sweep",

@@ -1,12 +1,14 @@
 import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "../codec/bytes.ts";
-import { bool, type Codec, decode, encode } from "../codec/codec.ts";
+import { bool, byteString, type Codec, decode, encode, optional, struct, varint } from "../codec/codec.ts";
 import { type Cell, compareCells, type LoggedRequest, type StoredDocument } from "./cells.ts";
+import { ballotCodec, type Consensus } from "./consensus.ts";
 import {
   NO_EXPIRY,
   type KeyRecord,
   type Lifetime,
   type SupersededAttempt,
   type Sibling,
+  timeCodec,
   type UnknownField,
 } from "./record.ts";
 import {
@@ -69,25 +71,39 @@ const TAG = {
   putMs: 14,
 } as const;
 
-/** The known fields of a record: a sequence of (retry dot, time) pairs, and the document. */
+/** The known fields of a record: a sequence of (retry dot, time) pairs, the document, and the state of Paxos. */
 const SUPERSEDED_TAG = 1;
 const DOCUMENT_TAG = 2;
+const CONSENSUS_TAG = 3;
+
+const consensusCodec: Codec<Consensus> = struct({
+  ballot: ballotCodec,
+  proposedMs: varint,
+  retainUntilMs: timeCodec,
+  log: byteString(MAX_RECORD_BYTES),
+  proposal: optional(byteString(MAX_RECORD_BYTES)),
+});
 
 export function encodeRecord(record: KeyRecord): Uint8Array {
   let size = 64 + record.bucket.length + record.key.length + 24 * record.vectorClock.vector.size;
   for (const sibling of record.siblings) size += 128 + sibling.value.length;
   const document = record.document && encodeDocument(record.document);
-  const writer = new ByteWriter(size + (document?.length ?? 0));
+  const consensus = record.consensus && encode(consensusCodec, record.consensus);
+  const writer = new ByteWriter(size + (document?.length ?? 0) + (consensus?.length ?? 0));
   writer.u8(RECORD_VERSION).bytes(record.bucket).bytes(record.key);
   writeVectorClock(writer, record.vectorClock);
   writer.varint(record.siblings.length);
   for (const sibling of record.siblings) writeSibling(writer, sibling);
   writer.varint(
-    Number(record.superseded !== undefined) + Number(document !== undefined) + record.unknownFields.length,
+    Number(record.superseded !== undefined) +
+      Number(document !== undefined) +
+      Number(consensus !== undefined) +
+      record.unknownFields.length,
   );
   if (record.superseded !== undefined)
     writer.varint(SUPERSEDED_TAG).bytes(encodeSuperseded(record.superseded));
   if (document !== undefined) writer.varint(DOCUMENT_TAG).bytes(document);
+  if (consensus !== undefined) writer.varint(CONSENSUS_TAG).bytes(consensus);
   writeFields(writer, record.unknownFields);
   return writer.finish();
 }
@@ -118,7 +134,7 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const fields = readFields(reader);
   reader.end();
   if (fields.length === 0) return { bucket, key, vectorClock, siblings, unknownFields: fields };
-  const [superseded, document] = [SUPERSEDED_TAG, DOCUMENT_TAG].map((known) =>
+  const [superseded, document, consensus] = [SUPERSEDED_TAG, DOCUMENT_TAG, CONSENSUS_TAG].map((known) =>
     fields.find(({ tag }) => tag === known),
   );
   return {
@@ -126,9 +142,10 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
     key,
     vectorClock,
     siblings,
-    unknownFields: fields.filter(({ tag }) => tag > DOCUMENT_TAG),
+    unknownFields: fields.filter(({ tag }) => tag > CONSENSUS_TAG),
     ...(superseded && { superseded: decodeSuperseded(superseded.bytes) }),
     ...(document && { document: decodeDocument(document.bytes, vectorClock) }),
+    ...(consensus && { consensus: decode(consensusCodec, consensus.bytes) }),
   };
 }
 

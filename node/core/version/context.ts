@@ -7,6 +7,7 @@ import {
   keepSiblings,
   recordVisibleUntil,
   retryDot,
+  shortHash,
   type KeyRecord,
   type WriteIdentity,
   type Sibling,
@@ -197,6 +198,16 @@ function equalInConstantTime(left: Uint8Array, right: Uint8Array): boolean {
 export interface RecordView {
   readonly siblings: readonly Pick<Sibling, "dot" | "value" | "contentType" | "modifiedMs" | "lifetime">[];
   readonly context: Uint8Array;
+}
+
+/**
+ * The entity tag of a read (RFC 9110 §8.8.3), without quotes. It changes exactly when the visible versions change.
+ * In the common case of a single version it is the dot, which saves a hash on every read.
+ */
+export function entityTag(siblings: readonly Pick<Sibling, "dot">[]): string {
+  if (siblings.length === 0) return "none";
+  if (siblings.length > 1) return shortHash(siblings.map((each) => entityTag([each])).join());
+  return `${siblings[0]!.dot.actor}.${siblings[0]!.dot.n}`;
 }
 
 /**

@@ -80,7 +80,7 @@ export type DocumentOperation =
 
 export type DocumentSettings = Pick<
   NodeSettings,
-  "maxDocumentBytes" | "maxDocumentRequests" | "documentIdleMs" | "busyCounterIncrements"
+  "maxDocumentBytes" | "maxLoggedRequests" | "documentIdleMs" | "busyCounterIncrements"
 >;
 
 export interface Execution {
@@ -454,8 +454,8 @@ function hasReplacedUnseen(document: StoredDocument, seen: VectorClock): boolean
 /** The result of an update. */
 export interface DocumentVersion {
   readonly cells: readonly Cell[];
-  /** The entry for the log, if the update has a request ID. */
-  readonly request?: Pick<LoggedRequest, "id" | "stampMs" | "isRetry" | "increments">;
+  /** The entry for the log. */
+  readonly request: Pick<LoggedRequest, "id" | "stampMs" | "isRetry" | "increments">;
   /** See `DocumentView`. */
   readonly sources: readonly Sibling[];
   readonly others: readonly Sibling[];
@@ -467,8 +467,6 @@ export interface DocumentVersion {
   readonly originMs?: number | undefined;
   readonly expiry: Expiry | undefined;
   readonly policy: ConflictPolicy;
-  /** See `Put`. Defaults to the latest time of the superseded siblings. */
-  readonly seenUntilMs?: number | undefined;
   readonly settings: DocumentSettings;
 }
 
@@ -484,7 +482,7 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyR
       ),
   );
   const seen = superseded.reduce((clock, sibling) => withDot(clock, sibling.dot), emptyVectorClock);
-  const seenUntilMs = version.seenUntilMs ?? recordVisibleUntil({ ...record, siblings: superseded });
+  const seenUntilMs = recordVisibleUntil({ ...record, siblings: superseded });
   const head = onlyActors(withDot(record.vectorClock, dot), new Set(cells.map((cell) => cell.dot.actor)));
   const value = {
     tombstone: false,
@@ -497,14 +495,12 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyR
     head,
     life: continuedLife(version),
   };
-  const entry = request && { ...request, dot, executedMs: nowMs, absorbed: toAbsorbed(superseded) };
-  // Without an entry, as for a Redis command, the superseded puts and deletes count as dropped from the log.
-  const unlogged = entry ? [] : superseded.filter(({ requestId }) => requestId !== "");
-  const trimmedMs = Math.max(document.trimmedMs, ...unlogged.map((each) => each.modifiedMs));
-  const log = appendToLog({ ...document, trimmedMs }, entry, nowMs, settings);
-  const upToDot = { ...emptyVectorClock, vector: new Map([[dot.actor, dot.n]]) };
-  const requestClock =
-    log.requests.length === 0 ? document.requestClock : join(document.requestClock, upToDot);
+  const entry = { ...request, dot, executedMs: nowMs, absorbed: toAbsorbed(superseded) };
+  const log = appendToLog(document, entry, nowMs, settings);
+  const requestClock = join(document.requestClock, {
+    ...emptyVectorClock,
+    vector: new Map([[dot.actor, dot.n]]),
+  });
   return withDocument(put(plain, { seen, seenUntilMs, dot, value, policy }), { cells, ...log, requestClock });
 }
 

@@ -1,7 +1,14 @@
-import { byteString, list, md5, type Codec, struct, text, varint } from "../codec/codec.ts";
+import { byteString, list, md5, optional, type Codec, struct, text, varint } from "../codec/codec.ts";
 import type { GcEpoch } from "../ports/database.ts";
 import { vectorClockCodec, dotCodec } from "./codec.ts";
-import { finalExpiry, isRemovedByExpiry, type KeyRecord, timeCodec } from "./record.ts";
+import { compareConsensus, type ConsensusSummary, summarize } from "./consensus.ts";
+import {
+  consensusSummaryCodec,
+  finalExpiry,
+  isRemovedByExpiry,
+  type KeyRecord,
+  timeCodec,
+} from "./record.ts";
 import {
   type ActorId,
   type VectorClock,
@@ -30,6 +37,7 @@ export interface GcCandidate {
   readonly dots: readonly Dot[];
   /** When the last value expired, 0 if all were deleted, or Infinity if the record is live. */
   readonly endedMs: number;
+  readonly consensus: ConsensusSummary | undefined;
 }
 
 export interface GcCandidateRow extends GcCandidate {
@@ -46,6 +54,8 @@ export const MIN_PRUNED_ENTRIES = 32;
 export function isCollectable(record: KeyRecord, expiredBeforeMs: number): boolean {
   const { vector, dotCloud } = record.vectorClock;
   if (finalExpiry(record) <= expiredBeforeMs && !isRemovedByExpiry(record)) return true;
+  // Without the entries, the next round would take a superseded value in the proposal for a concurrent one.
+  if (record.consensus?.proposal !== undefined) return false;
   return vector.size + dotCloud.size >= MIN_PRUNED_ENTRIES && countIdleActors(record) >= MIN_PRUNED_ENTRIES;
 }
 
@@ -55,7 +65,15 @@ export function toGcCandidate(record: KeyRecord, expiredBeforeMs: number): GcCan
   const { bucket, key, vectorClock, siblings } = record;
   const endedMs = finalExpiry(record);
   const dots = siblings.map(({ dot }) => dot);
-  return { bucket, key, vectorClock, dots, endedMs: endedMs <= expiredBeforeMs ? endedMs : Infinity };
+  const consensus = summarize(record.consensus);
+  return {
+    bucket,
+    key,
+    vectorClock,
+    dots,
+    endedMs: endedMs <= expiredBeforeMs ? endedMs : Infinity,
+    consensus,
+  };
 }
 
 /**
@@ -67,7 +85,7 @@ export function toGcCandidate(record: KeyRecord, expiredBeforeMs: number): GcCan
  * cannot cause a purge.
  */
 export function isCovered(
-  local: Pick<KeyRecord, "vectorClock" | "siblings" | "document"> | undefined,
+  local: Pick<KeyRecord, "vectorClock" | "siblings" | "document" | "consensus"> | undefined,
   candidate: GcCandidate,
   expiredBeforeMs: number,
 ): boolean {
@@ -80,6 +98,12 @@ export function isCovered(
     return false;
   // A copy that is behind may have cells that the candidate has removed.
   if (local.document !== undefined && !includes(local.vectorClock, candidate.vectorClock)) return false;
+  const consensus = summarize(local.consensus);
+  const order = compareConsensus(consensus, candidate.consensus);
+  if (order > 0) return false;
+  // If this copy misses the purge, its proposal wins, with every value that the copy has not seen superseded.
+  if (consensus?.isCommitted === false && (order < 0 || !includes(local.vectorClock, candidate.vectorClock)))
+    return false;
   return local.siblings.every(({ dot }) => candidate.dots.some((each) => sameDot(each, dot)));
 }
 
@@ -139,6 +163,7 @@ export const gcCandidateRowCodec: Codec<GcCandidateRow> = struct({
   vectorClock: vectorClockCodec,
   dots: list(dotCodec, Infinity),
   endedMs: timeCodec,
+  consensus: optional(consensusSummaryCodec),
 });
 
 /** A logical time on a storage writer, from which on it detects every write to a watched row. */

@@ -1,5 +1,5 @@
 import { encodeUtf8 } from "../codec/bytes.ts";
-import { type Codec, struct } from "../codec/codec.ts";
+import { bool, type Codec, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import {
   coveredCells,
@@ -9,6 +9,7 @@ import {
   type StoredDocument,
   unseenCells,
 } from "./cells.ts";
+import { type Consensus, type ConsensusSummary, ballotCodec, mergeConsensus } from "./consensus.ts";
 import {
   type ActorId,
   compareDots,
@@ -33,7 +34,8 @@ import {
  *
  * - `siblings`: the concurrently written values, each with its dot;
  * - `document`: the cells of a document, if the key has been updated as one;
- * - `vectorClock`: every write that this record contains or has superseded.
+ * - `vectorClock`: every write that this record contains or has superseded;
+ * - `consensus`: the state of Paxos, if the key has had a conditional write.
  *
  * Replicas always exchange entire records rather than single values. A vector clock without its siblings
  * would claim to have superseded values that the receiver has never seen.
@@ -46,6 +48,7 @@ export interface KeyRecord {
   readonly siblings: readonly Sibling[];
   /** Never empty. */
   readonly document?: StoredDocument;
+  readonly consensus?: Consensus;
   /** Present only in hints, which carry it to their owners, and never empty. `merge` and `put` omit it. */
   readonly superseded?: readonly SupersededAttempt[];
   /** Fields written by a newer release, which are preserved and replicated unchanged. */
@@ -119,13 +122,14 @@ export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Arr
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
   const vectorClock = join(left.vectorClock, right.vectorClock);
   const survivors = withoutSupersededAttempts(mergeSiblings(left, right), vectorClock);
-  const merged = {
+  const versions = {
     bucket: left.bucket,
     key: left.key,
     vectorClock,
     siblings: survivors.length > 0 ? survivors : newestOfCycle(left, right, vectorClock),
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
+  const merged = withConsensus(versions, mergeConsensus(left.consensus, right.consensus));
   if (left.document === undefined && right.document === undefined) return merged;
   const renewed = withRenewals(merged.siblings, [...left.siblings, ...right.siblings]);
   return withDocument({ ...merged, siblings: renewed }, mergeDocuments(left, right));
@@ -156,6 +160,13 @@ export function lifeOf({ dot, life = dot }: Sibling): Dot {
 /** Adds a document to a record that has none, unless it is empty, so that a record has one encoding. */
 export function withDocument(record: KeyRecord, document: StoredDocument): KeyRecord {
   return document.cells.length + document.requests.length === 0 ? record : { ...record, document };
+}
+
+/** Replaces the field, or removes it if `consensus` is undefined. */
+export function withConsensus(record: KeyRecord, consensus: Consensus | undefined): KeyRecord {
+  if (consensus === record.consensus) return record;
+  const { consensus: _, ...versions } = record;
+  return consensus === undefined ? versions : { ...versions, consensus };
 }
 
 /**
@@ -356,15 +367,12 @@ export function put(record: KeyRecord, write: Put): KeyRecord {
   const siblings = concurrent.filter((sibling) => siblingVisibleUntil(sibling) > expiredBeforeMs);
   siblings.push(version);
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
-  const { bucket, key, document, unknownFields } = record;
+  const { bucket, key, document, consensus, unknownFields } = record;
   const survivors = withoutSupersededAttempts(siblings, vectorClock);
-  const after = {
-    bucket,
-    key,
-    vectorClock,
-    siblings: inheritRetention(record, survivors, dot),
-    unknownFields,
-  };
+  const after = withConsensus(
+    { bucket, key, vectorClock, siblings: inheritRetention(record, survivors, dot), unknownFields },
+    consensus,
+  );
   if (document === undefined) return after;
   return withDocument(after, { ...document, cells: coveredCells(unseenCells(document, seen), survivors) });
 }
@@ -523,14 +531,22 @@ export function recordVisibleUntil({
 }
 
 /** When the record can be deleted. If another node holds a later renewal, the record correctly reappears. */
-export function removableAt({ siblings }: Pick<KeyRecord, "siblings">): number {
-  if (siblings.length === 0) return Infinity;
-  return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs), 0);
+export function removableAt({ siblings, vectorClock, consensus }: KeyRecord): number {
+  // The proposal may have been chosen.
+  if (consensus?.proposal !== undefined) return Infinity;
+  if (siblings.length === 0 && !isEmptyVectorClock(vectorClock)) return Infinity;
+  return siblings.reduce(
+    (latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs),
+    consensus?.retainUntilMs ?? 0,
+  );
 }
 
-/** When the last of the record's own values expires on every replica, even with all possible renewals. */
-export function finalExpiry(record: Pick<KeyRecord, "siblings" | "document">): number {
-  let latest = 0;
+/**
+ * When the last of the record's own values expires on every replica, even with all possible renewals. The last
+ * conditional write counts as one that expired at once, so that its log outlives the retries of its request.
+ */
+export function finalExpiry(record: Pick<KeyRecord, "siblings" | "document" | "consensus">): number {
+  let latest = record.consensus?.proposedMs ?? 0;
   for (const sibling of record.siblings)
     if (!isEmptyHead(sibling, record)) latest = Math.max(latest, sibling.lifetime.renewableUntilMs);
   return latest;
@@ -552,7 +568,7 @@ function isEmptyHead(
  * that it needs no tombstone GC. That is preferable, because restoring a backup can resurrect only values
  * whose tombstones GC has purged.
  */
-export function isRemovedByExpiry(record: Pick<KeyRecord, "siblings" | "document">): boolean {
+export function isRemovedByExpiry(record: KeyRecord): boolean {
   const endedMs = record.siblings.reduce(
     (latest, { tombstone, head, modifiedMs }) =>
       tombstone || head !== undefined ? Math.max(latest, modifiedMs) : latest,
@@ -598,6 +614,12 @@ export const lifetimeCodec: Codec<Lifetime> = struct({
   retainUntilMs: timeCodec,
 });
 
+export const consensusSummaryCodec: Codec<ConsensusSummary> = struct({
+  ballot: ballotCodec,
+  isCommitted: bool,
+  retainUntilMs: timeCodec,
+});
+
 /** The latest timestamp in the record, or 0 without siblings. */
 export function newestTimestamp({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
@@ -618,6 +640,13 @@ export function retryDot(write: WriteIdentity): Dot {
   hash.add(encodeUtf8(`${write.requestId}\n${write.tombstone ? "delete" : "put"}\n${write.contentType}\n`));
   hash.add(write.value);
   return { actor: `${hash.hex()}${RETRY_SUFFIX}` as ActorId, n: 1 };
+}
+
+/** Hashes text to 16 hex digits. */
+export function shortHash(text: string): string {
+  const hash = new TwoLaneHash();
+  hash.add(encodeUtf8(text));
+  return hash.hex();
 }
 
 /**

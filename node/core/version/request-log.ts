@@ -13,7 +13,7 @@ import {
 } from "./vector-clock.ts";
 
 /**
- * The log by which a document recognizes retries. It is bounded, so every request has a *stamp*: the cluster time
+ * The logs by which documents and conditional writes recognize retries. They are bounded, so every request has a *stamp*: the cluster time
  * at which its first attempt was sent. A retry that is not in the log is executed only if its stamp is later than
  * that of every request that the log has dropped. A wrong clock can thus get a retry refused, but never repeated.
  */
@@ -26,17 +26,42 @@ export const MAX_STAMP_AGE_MS = 50_000;
 /** A retry without a stamp is taken to come at most this long after its first attempt. */
 export const UNSTAMPED_RETRY_MS = 60_000;
 
+/** When a request was first sent, as far as the node that received this attempt knows. */
+export interface Stamp {
+  /** Whether another node may have executed the request, for an earlier attempt or before a failover. */
+  readonly isRetry: boolean;
+  /** The stamp that the client sent. */
+  readonly firstSentMs: number | undefined;
+  /** The cluster time at which a node received this attempt. It is the stamp if the client sent none. */
+  readonly receivedMs: number;
+  /** No attempt was sent before this cluster time. */
+  readonly sinceMs: number;
+}
+
+/** `attempt` starts at 1. */
+export function toStamp(
+  { attempt, firstSentMs }: { readonly attempt: number; readonly firstSentMs?: number | undefined },
+  receivedMs: number,
+): Stamp {
+  const isRetry = attempt > 1;
+  const sinceMs = firstSentMs ?? Math.max(0, receivedMs - (isRetry ? UNSTAMPED_RETRY_MS : 0));
+  return { isRetry, firstSentMs, receivedMs, sinceMs };
+}
+
+/** The latest stamps that a log has dropped: of any request, and of a retry. */
+export type TrimTimes = Pick<RequestLog, "trimmedMs" | "trimmedRetryMs">;
+
 /** A stamp that is far ahead would keep the log from vouching for any retry until that time. */
 export function isPlausibleStamp(stampMs: number, nowMs: number): boolean {
   return stampMs >= nowMs - MAX_STAMP_AGE_MS && stampMs <= nowMs + MAX_CLOCK_SKEW_MS;
 }
 
 /**
- * Whether the log may have dropped another execution of an update that was first sent at or after `sinceMs`. For
+ * Whether the log may have dropped another execution of a request that was first sent at or after `sinceMs`. For
  * a first attempt, that can only be a retry which overtook it.
  */
 export function mayHaveDropped(
-  { trimmedMs, trimmedRetryMs }: RequestLog,
+  { trimmedMs, trimmedRetryMs }: TrimTimes,
   { sinceMs, isRetry }: { readonly sinceMs: number; readonly isRetry: boolean },
   nowMs: number,
 ): boolean {
@@ -46,40 +71,55 @@ export function mayHaveDropped(
 }
 
 /**
- * Adds a request, if any, and drops the oldest. Retries are kept apart from first attempts, so that a busy key
- * still remembers a retry when the node that executed its first attempt returns.
+ * Keeps the first `maxLoggedRequests` first attempts and as many retries, as far as they pass `fits`. They are counted
+ * apart, so that a busy key still remembers a retry when the node that executed its first attempt returns.
  */
+export function trimLog<Request extends Pick<LoggedRequest, "stampMs" | "isRetry">>(
+  { trimmedMs, trimmedRetryMs }: TrimTimes,
+  newestFirst: readonly Request[],
+  { maxLoggedRequests }: Pick<NodeSettings, "maxLoggedRequests">,
+  fits: (request: Request) => boolean,
+): TrimTimes & { readonly requests: Request[] } {
+  const counts = { first: 0, retry: 0 };
+  const requests: Request[] = [];
+  for (const each of newestFirst) {
+    if (++counts[each.isRetry ? "retry" : "first"] <= maxLoggedRequests && fits(each)) requests.push(each);
+    else {
+      trimmedMs = Math.max(trimmedMs, each.stampMs);
+      if (each.isRetry) trimmedRetryMs = Math.max(trimmedRetryMs, each.stampMs);
+    }
+  }
+  return { requests, trimmedMs, trimmedRetryMs };
+}
+
+/** Adds a request to the log of a document, and drops the oldest. */
 export function appendToLog(
   log: RequestLog,
-  request: LoggedRequest | undefined,
+  request: LoggedRequest,
   nowMs: number,
-  settings: Pick<NodeSettings, "maxDocumentRequests" | "documentIdleMs">,
+  settings: Pick<NodeSettings, "maxLoggedRequests" | "documentIdleMs">,
 ): Omit<RequestLog, "requestClock"> {
   const earlier = log.requests.toSorted((a, b) => b.executedMs - a.executedMs || b.dot.n - a.dot.n);
   const groups = [
-    { requests: 0, parts: 0, pathLength: 0 },
-    { requests: 0, parts: 0, pathLength: 0 },
+    { parts: 0, pathLength: 0 },
+    { parts: 0, pathLength: 0 },
   ];
-  const requests: LoggedRequest[] = [];
-  let { trimmedMs, trimmedRetryMs } = log;
-  for (const each of request === undefined ? earlier : [request, ...earlier]) {
+  const { requests, ...times } = trimLog(log, [request, ...earlier], settings, (each) => {
     const group = groups[Number(each.isRetry)]!;
-    group.requests += 1;
     group.parts += each.increments.length + each.absorbed.length;
     for (const { path } of each.increments) group.pathLength += path.length;
     const fits =
-      group.requests <= settings.maxDocumentRequests &&
       group.parts <= MAX_LOGGED_PARTS &&
       group.pathLength <= MAX_LOGGED_PATH_LENGTH &&
       // A request must not outlast the compaction of its cell, or its duplicate would count as removed.
       each.executedMs >= nowMs - settings.documentIdleMs;
-    if (each === request || fits) requests.push(each);
-    else {
-      trimmedMs = Math.max(trimmedMs, each.stampMs, ...each.absorbed.map(({ modifiedMs }) => modifiedMs));
-      if (each.isRetry) trimmedRetryMs = Math.max(trimmedRetryMs, each.stampMs);
-    }
-  }
-  return { requests: requests.sort((a, b) => compareDots(a.dot, b.dot)), trimmedMs, trimmedRetryMs };
+    return each === request || fits;
+  });
+  const dropped = earlier.flatMap((each) =>
+    each.absorbed.length > 0 && !requests.includes(each) ? each.absorbed : [],
+  );
+  const trimmedMs = Math.max(times.trimmedMs, ...dropped.map(({ modifiedMs }) => modifiedMs));
+  return { ...times, trimmedMs, requests: requests.sort((a, b) => compareDots(a.dot, b.dot)) };
 }
 
 /** These bound the size of each group of the log. A part is an increment, or an absorbed put or delete. */

@@ -1,5 +1,10 @@
-import type { ClientKeyOperation } from "../../core/coordinator/conditional-write.ts";
-import { isInt64, type KeyType, type Outcome, parseInt64 } from "../../core/coordinator/key-operations.ts";
+import {
+  type ClientKeyOperation,
+  isInt64,
+  type KeyType,
+  type Outcome,
+  parseInt64,
+} from "../../core/coordinator/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";

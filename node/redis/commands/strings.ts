@@ -1,5 +1,9 @@
-import type { ClientKeyOperation } from "../../core/coordinator/conditional-write.ts";
-import { isInt64, type KeyType, parseInt64 } from "../../core/coordinator/key-operations.ts";
+import {
+  type ClientKeyOperation,
+  isInt64,
+  type KeyType,
+  parseInt64,
+} from "../../core/coordinator/key-operations.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {

@@ -61,7 +61,7 @@ export interface DocumentRead {
   readonly latestMs: number;
 }
 
-type Rules = Pick<NodeSettings, "busyCounterIncrements" | "maxDocumentRequests" | "documentIdleMs"> & {
+type Rules = Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests" | "documentIdleMs"> & {
   readonly isLww: boolean;
 };
 
@@ -202,7 +202,7 @@ function findCarriers(
 function isOutOfWindow(execution: Execution, past: Past, rules: Rules): boolean {
   const later = [...past].filter((each) => each !== execution && each.atMs >= execution.atMs);
   return (
-    later.filter(({ isRetry }) => isRetry === execution.isRetry).length >= rules.maxDocumentRequests ||
+    later.filter(({ isRetry }) => isRetry === execution.isRetry).length >= rules.maxLoggedRequests ||
     later.some(({ atMs }) => atMs >= execution.atMs + rules.documentIdleMs)
   );
 }

@@ -13,7 +13,7 @@ export interface KeyHistory {
   readonly clockErrorMs: number;
   /** The node settings on which the limits in docs/concepts/documents.md depend. */
   readonly busyCounterIncrements: number;
-  readonly maxDocumentRequests: number;
+  readonly maxLoggedRequests: number;
   /** In the order in which they started. */
   readonly writes: readonly Write[];
   readonly reads: readonly Read[];
@@ -342,8 +342,8 @@ class ReadChecker {
         ({ outcome, endMs }, i) => outcome !== "unknown" && endMs <= (attempts[i + 1]?.startMs ?? endMs),
       );
     // The log also drops what is older than a day, which a clock that jumps can make of anything.
-    const { maxDocumentRequests, clockErrorMs } = this.#history;
-    return !isSequential && (this.#writes.length > maxDocumentRequests || clockErrorMs === Infinity);
+    const { maxLoggedRequests, clockErrorMs } = this.#history;
+    return !isSequential && (this.#writes.length > maxLoggedRequests || clockErrorMs === Infinity);
   }
 
   /** Whether the write replaces whatever its coordinator finds. */

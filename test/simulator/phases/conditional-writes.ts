@@ -1,7 +1,4 @@
-import type {
-  ClientKeyOperation,
-  ConditionalWriteResult,
-} from "../../../node/core/coordinator/conditional-write.ts";
+import type { ClientKeyOperation } from "../../../node/core/coordinator/key-operations.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { partitionOf, positionOf, redisBucket } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
@@ -399,9 +396,18 @@ async function sendConditionalWrite(
       label: "change",
       timeoutMs: TIMEOUT_MS,
       clientTimeoutMs: 3 * TIMEOUT_MS,
-      invoke: (node) => node.conditionalWrite({ ...request, operations: [operations].flat() }),
+      invoke: (node) =>
+        node.conditionalWrite({
+          ...request,
+          options: { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: TIMEOUT_MS },
+          operations: [operations].flat(),
+        }),
     },
     rng.fork("link"),
   );
   return response.kind === "response" ? response.result : undefined;
 }
+
+type ConditionalWriteResult = Awaited<
+  ReturnType<NonNullable<Cluster["hosts"][number]["node"]>["conditionalWrite"]>
+>;

@@ -1,7 +1,4 @@
-import type {
-  ClientKeyOperation,
-  ConditionalWriteResult,
-} from "../../../node/core/coordinator/conditional-write.ts";
+import type { ClientKeyOperation } from "../../../node/core/coordinator/key-operations.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
@@ -46,7 +43,7 @@ export class RedisCounter implements Workload {
     const result = await this.#cluster.members[0]!.node!.conditionalWrite({
       ...bucketAndKey(COUNTER),
       requestId: `${COUNTER}.read`,
-      timeoutMs: FINAL_TIMEOUT_MS,
+      options: { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: FINAL_TIMEOUT_MS },
       operations: [{ kind: "read", type: "string" }],
     });
     if (result.kind !== "applied") return;
@@ -181,7 +178,12 @@ async function send(
   const { hosts, loop, scenario, trace } = cluster;
   const timeoutMs = scenario.requestTimeoutMs;
   const invoke = (node: DynamoNode): Promise<ConditionalWriteResult> =>
-    node.conditionalWrite({ ...bucketAndKey(key), requestId: id, timeoutMs, operations: [operation] });
+    node.conditionalWrite({
+      ...bucketAndKey(key),
+      requestId: id,
+      options: { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs },
+      operations: [operation],
+    });
   const call = { label: id, timeoutMs, clientTimeoutMs: 3 * timeoutMs + 5_000, invoke };
   const host = random.pick(hosts);
   const response = await callNode(cluster, host, call, random);
@@ -196,3 +198,7 @@ async function send(
 function toInteger(value: Uint8Array | undefined): bigint {
   return BigInt(new TextDecoder().decode(value));
 }
+
+type ConditionalWriteResult = Awaited<
+  ReturnType<NonNullable<Cluster["hosts"][number]["node"]>["conditionalWrite"]>
+>;

@@ -1,6 +1,7 @@
 import type { NodeId } from "../../node-id.ts";
 import { LEAF_COUNT, type LeafHash, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import type { RingView } from "../../ring/preference-list.ts";
+import { compareConsensus, type ConsensusSummary } from "../../version/consensus.ts";
 import { compareBytes, isWithin, type Sibling } from "../../version/record.ts";
 import { type VectorClock, covers, includes, sameDot } from "../../version/vector-clock.ts";
 
@@ -37,6 +38,7 @@ export interface Versions {
   readonly vectorClock: VectorClock;
   /** In any order. */
   readonly siblings: readonly Pick<Sibling, "dot" | "lifetime">[];
+  readonly consensus: ConsensusSummary | undefined;
 }
 
 export type Direction = "pull" | "push" | "both";
@@ -59,6 +61,8 @@ export function chooseDirection(ours: Versions, theirs: Versions): Direction {
 /** Whether merging `other` into `record` would change nothing. */
 function subsumes(record: Versions, other: Versions): boolean {
   if (!includes(record.vectorClock, other.vectorClock)) return false;
+  if (compareConsensus(record.consensus, other.consensus) < 0) return false;
+  if ((record.consensus?.retainUntilMs ?? 0) < (other.consensus?.retainUntilMs ?? 0)) return false;
   // Siblings that `other` has superseded must be gone, and those it has renewed must live at least as long.
   return record.siblings.every(({ dot, lifetime }) => {
     if (!covers(other.vectorClock, dot)) return true;

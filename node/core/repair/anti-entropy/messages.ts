@@ -17,7 +17,7 @@ import {
 import { LEAF_COUNT, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import { type Endpoint, endpoint } from "../../rpc/endpoint.ts";
 import { vectorClockCodec, dotCodec, MAX_RECORD_BYTES } from "../../version/codec.ts";
-import { compareBytes, lifetimeCodec } from "../../version/record.ts";
+import { compareBytes, consensusSummaryCodec, lifetimeCodec } from "../../version/record.ts";
 
 /**
  * The requests and responses of an anti-entropy exchange. Every list is bounded, and all except the lists of
@@ -107,7 +107,13 @@ const bodies = {
     ),
     next: optional(md5),
   }),
-  versions: lookupResponse(struct({ vectorClock: vectorClockCodec, siblings: list(siblingCodec, Infinity) })),
+  versions: lookupResponse(
+    struct({
+      vectorClock: vectorClockCodec,
+      siblings: list(siblingCodec, Infinity),
+      consensus: optional(consensusSummaryCodec),
+    }),
+  ),
   records: lookupResponse(struct({ digest: md5, record: byteString(MAX_RECORD_BYTES) })),
 };
 export type RequestKind = keyof typeof bodies;

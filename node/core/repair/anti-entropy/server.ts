@@ -8,6 +8,7 @@ import { partitionOf } from "../../ring/ring.ts";
 import type { Endpoint } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { decodeRecord } from "../../version/codec.ts";
+import { summarize } from "../../version/consensus.ts";
 import { compareBytes } from "../../version/record.ts";
 import { partitionOfLeaf, sharedPartitions, type Versions } from "./diff.ts";
 import {
@@ -248,8 +249,12 @@ export class ExchangeServer {
 /** Extracts a record's version metadata, or returns undefined if the record cannot be decoded. */
 export function decodeVersions(bytes: Uint8Array): Versions | undefined {
   try {
-    const { vectorClock, siblings } = decodeRecord(bytes);
-    return { vectorClock, siblings: siblings.map(({ dot, lifetime }) => ({ dot, lifetime })) };
+    const { vectorClock, siblings, consensus } = decodeRecord(bytes);
+    return {
+      vectorClock,
+      siblings: siblings.map(({ dot, lifetime }) => ({ dot, lifetime })),
+      consensus: summarize(consensus),
+    };
   } catch (error) {
     if (error instanceof MalformedBytes) return undefined;
     throw error;

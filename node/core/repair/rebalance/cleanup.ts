@@ -92,7 +92,8 @@ export class MisplacedCleanup {
   }
 
   state(): MisplacedState {
-    return { keys: this.#keys, waitingFor: [...this.#waitingFor].sort() };
+    const keys = this.#ring === this.#deps.ring.current() ? this.#keys : undefined;
+    return { keys, waitingFor: [...this.#waitingFor].sort() };
   }
 
   /** Resolves once no delete is in flight. */

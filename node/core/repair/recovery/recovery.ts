@@ -1,20 +1,16 @@
 import * as Type from "typebox/type";
 import type { CommitPoint } from "../../codec/codec.ts";
-import type { Infer } from "../../codec/schema.ts";
+import { type Infer, integer } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { AckLogStore, Runtime } from "../../ports/runtime.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
+import type { Ballot } from "../../version/consensus.ts";
 import { AckLog, decodeAckLog, encodeAckLog, storePointSchema, storePointsSchema } from "./ack-log.ts";
 import { CorruptDatabases, type CorruptDatabasesDeps } from "./corrupt-databases.ts";
 import { LocalRecovery, type LocalRecoveryDeps } from "./data-loss.ts";
-import {
-  type GcEpochReport,
-  StaleDataDetector,
-  type StaleDataDetectorDeps,
-  parseGcEpochReport,
-} from "./stale-data.ts";
+import { StaleDataDetector, type StaleDataDetectorDeps, parseGcEpochReport } from "./stale-data.ts";
 
 /**
  * Detects data loss (amnesia). A node whose disk was lost, restored from an old backup or rolled back does
@@ -31,21 +27,31 @@ export interface RecoveryDeps
   readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"] & CorruptDatabasesDeps["store"];
   readonly ackLog: AckLogStore;
   readonly isConnected: (peer: NodeId) => boolean;
+  /** The promises of this node's acceptor, which it may have lost with its disk (coordinator/acceptor.ts). */
+  readonly promises: { highest(): Ballot; raiseFloor(ballot: Ballot): void };
 }
 
 const SAVE_INTERVAL_MS = 1_000;
 
-// `gc` is a GcEpochReport. It is validated separately, because an invalid one must close the stale-data gate.
-const checkAcksRequestSchema = Type.Object({ points: storePointsSchema, gc: Type.Optional(Type.Unknown()) });
+/** What both sides tell each other. Until a peer's report has arrived, no record is exchanged with it. */
+const reportSchema = Type.Object({
+  // A GcEpochReport. It is validated separately, because an invalid one must close the stale-data gate.
+  gc: Type.Optional(Type.Unknown()),
+  // The highest that the node has promised.
+  ballot: Type.Object({ generation: integer(0), epoch: integer(0), counter: integer(0), member: integer(0) }),
+});
+type Report = Infer<typeof reportSchema>;
+
+const checkAcksRequestSchema = Type.Object({ points: storePointsSchema, ...reportSchema.properties });
 const checkAcksResponseSchema = Type.Object({
   recovering: Type.Boolean(),
   now: storePointSchema,
-  gc: Type.Optional(Type.Unknown()),
+  ...reportSchema.properties,
   // Set while recovering: the digest of a ring in which the node has all the partitions that it owns.
   ownedDataRing: Type.Optional(Type.String()),
 });
 
-/** Sends a peer the record of what it has acknowledged to this node, and exchanges GC epochs with it. */
+/** Sends a peer the record of what it has acknowledged to this node, and exchanges reports with it. */
 export const CHECK_ACKS = endpoint(
   "recovery.check_acks",
   json(checkAcksRequestSchema),
@@ -62,6 +68,7 @@ export class Recovery {
   readonly #peers: PeerStores;
   /** The peers whose record of this node's acks this process has already checked. */
   readonly #checkedPeers = new Set<NodeId>();
+  readonly #reportedPeers = new Set<NodeId>();
   #log = new AckLog();
   #savedChanges = 0;
   #saving: Promise<void> = Promise.resolve();
@@ -75,8 +82,8 @@ export class Recovery {
     this.#peers = new PeerStores({
       ...deps,
       ackLog: () => this.#log,
-      reportTo: (peer) => this.staleData.reportTo(peer),
-      onGcReport: (peer, gc) => this.#onGcReport(peer, gc),
+      reportTo: (peer) => ({ gc: this.staleData.reportTo(peer), ballot: deps.promises.highest() }),
+      onReport: (peer, report) => this.#onReport(peer, report),
     });
     deps.rpc.handle(CHECK_ACKS, (request, from) => this.#handleCheckAcks(request, from));
     deps.rpc.onResponse(REPLICATE, (stored, from) => {
@@ -174,17 +181,26 @@ export class Recovery {
     // Data is lost only between incarnations, so a correct peer already knows of it at the first contact.
     if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, "peer");
     this.#checkedPeers.add(from);
-    this.#onGcReport(from, request.gc);
+    this.#onReport(from, request);
     const gc = this.staleData.reportTo(from);
     const mayBeStale = gc.isBehind || this.staleData.isStale;
     // A peer drops its record once this node reports itself recovered, so that state must be persisted first.
     const recovering = this.isRecovering || !this.#local.isPersisted || mayBeStale;
-    const response = { recovering, now: this.#deps.store.commitPoint(), gc };
+    const response = {
+      recovering,
+      now: this.#deps.store.commitPoint(),
+      gc,
+      ballot: this.#deps.promises.highest(),
+    };
     const hasOwnedData = this.#local.hasOwnedData && !mayBeStale;
     return recovering && hasOwnedData ? { ...response, ownedDataRing: this.#deps.ring.hash() } : response;
   }
 
-  #onGcReport(peer: NodeId, gc: unknown): void {
+  #onReport(peer: NodeId, { gc, ballot }: Report): void {
+    // A proposer promises its ballot to itself first, and a recovery needs every other owner. By its end, the floor
+    // therefore covers every ballot that this node may have forgotten.
+    if (!this.#reportedPeers.has(peer)) this.#deps.promises.raiseFloor(ballot);
+    this.#reportedPeers.add(peer);
     const report = parseGcEpochReport(gc);
     this.staleData.recordReport(peer, report);
     if (report === undefined)
@@ -243,9 +259,8 @@ export interface PeerStoresDeps extends Runtime {
   readonly rpc: Rpc;
   readonly ackLog: () => AckLog;
   readonly isConnected: (peer: NodeId) => boolean;
-  readonly reportTo: (peer: NodeId) => GcEpochReport;
-  /** Receives the peer's unvalidated GC epoch report. */
-  readonly onGcReport: (peer: NodeId, gc: unknown) => void;
+  readonly reportTo: (peer: NodeId) => Report;
+  readonly onReport: (peer: NodeId, report: Report) => void;
 }
 
 const RESPONSE_TIMEOUT_MS = 500;
@@ -298,14 +313,14 @@ export class PeerStores {
 
   async #check(peer: NodeId, connection: symbol): Promise<void> {
     const sent = this.#deps.ackLog().pointsOf(peer);
-    const request = { points: sent, gc: this.#deps.reportTo(peer) };
+    const request = { points: sent, ...this.#deps.reportTo(peer) };
     const { response } = await this.#deps.rpc.call(peer, CHECK_ACKS, request, {
       timeoutMs: RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale,
     });
     if (this.#connections.get(peer) !== connection) return;
     if (response === undefined) return this.#scheduleCheck(peer, connection, RETRY_MS);
-    const { recovering, now, gc, ownedDataRing } = response;
-    this.#deps.onGcReport(peer, gc);
+    const { recovering, now, ownedDataRing } = response;
+    this.#deps.onReport(peer, response);
     this.#states.set(peer, recovering ? "recovering" : "intact");
     this.#ownedDataRings.set(peer, ownedDataRing);
     if (recovering) return this.#scheduleCheck(peer, connection, RECOVERING_RECHECK_MS);

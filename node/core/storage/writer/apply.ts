@@ -20,6 +20,7 @@ import {
   type SupersededAttempt,
   type Sibling,
   findAttempt,
+  withConsensus,
 } from "../../version/record.ts";
 import { findAbsorbed } from "../../version/request-log.ts";
 import {
@@ -126,7 +127,8 @@ export function applyCoordinated(
   if (siblings > deps.limits.maxSiblings) return tooManySiblings(siblings, deps.limits);
   // A hint's superseded attempts are sent only with its handoff, not with replication.
   const bytes = encodeRecord(stripSuperseded(after));
-  if (bytes.length > deps.limits.maxRecordBytes) return tooLarge(bytes.length, deps.limits);
+  const size = bytes.length - (after.consensus?.proposal?.length ?? 0);
+  if (size > deps.limits.maxRecordBytes) return tooLarge(size, deps.limits);
   const hintFor = union(hintOwners(before), write.hintFor);
   const storedBytes = after.superseded === undefined ? bytes : encodeRecord(after);
   const nextActor = encodeUtf8(write.dot === undefined ? dot.actor : localActor);
@@ -185,15 +187,18 @@ export function applyIncoming(
   deps: MergeDeps,
 ): IncomingResult {
   const { hash, expiry } = deps;
-  const received = tryDecode(() => decodeRecord(incoming.record));
-  if (received === undefined) return storeError("invalid_record", "the record cannot be decoded");
+  const decoded = tryDecode(() => decodeRecord(incoming.record));
+  if (decoded === undefined) return storeError("invalid_record", "the record cannot be decoded");
+  // No proposer asks for hints, so it could not retain its decision until a losing proposal in one has expired.
+  const dropsProposal = incoming.hintFor.length > 0 && decoded.consensus?.proposal !== undefined;
+  const received = dropsProposal ? withConsensus(decoded, undefined) : decoded;
   if (compareBytes(positionOf(received, hash), incoming.position) !== 0) return positionMismatch();
   if (before.state === "absent" && removableAt(received) <= expiry.expiredBeforeMs)
     return withoutMerge(undefined, received);
   const { position } = incoming;
   if (before.state !== "valid") {
     const { after, retries } = resolveRetries(received, { row: incoming, received }, deps);
-    const record = after === received ? incoming.record : encodeRecord(after);
+    const record = after === decoded ? incoming.record : encodeRecord(after);
     const hintFor = union(hintOwners(before), incoming.hintFor);
     const row = { position, record, digest: hash.md5(record), localActor: NO_ACTOR, hintFor };
     return { ok: true, row, after, retries };

@@ -418,6 +418,10 @@ function applyCommand({ call, command }: QueuedCommand, batch: Batch, deps: Comm
       data.markChanged();
       hints.markChanged();
       return STORED;
+    case "raise_ballot_bound":
+      identity.raiseBallotBound(command.bound);
+      data.markChanged();
+      return STORED;
     case "accept_hints_loss":
       identity.hints.acceptLoss();
       data.markChanged();

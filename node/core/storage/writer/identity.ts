@@ -12,6 +12,7 @@ import {
   type StoreIdentity,
 } from "../../ports/database.ts";
 import { generateId, type Random } from "../../ports/runtime.ts";
+import { type Ballot, maxBallot } from "../../version/consensus.ts";
 
 /**
  * Maintains the identity rows of both databases, from which a node detects lost, replaced and rolled-back
@@ -31,6 +32,8 @@ export class DataDbIdentity {
   #identity: StoreIdentity;
   #pendingIdentity: PersistedIdentity | undefined;
   #pendingGcEpoch: GcEpoch | undefined;
+  /** A failed commit does not discard it, so the end of a recovery is never durable without it. */
+  #ballotBound: Ballot | undefined;
   #written: StoreIdentity | undefined;
   #commitPoint: CommitPoint;
 
@@ -57,7 +60,9 @@ export class DataDbIdentity {
       recovering,
       hasLocalEvidence,
     } = this.#identity;
+    this.#ballotBound = this.#identity.ballotBound;
     this.opened = {
+      ballotBound: this.#ballotBound,
       storeId: foundId,
       sequence: foundSequence,
       lostStores,
@@ -96,6 +101,11 @@ export class DataDbIdentity {
     this.#hints.advanceGcEpoch(gcEpoch);
   }
 
+  /** Takes effect with the next commit. */
+  raiseBallotBound(bound: Ballot): void {
+    this.#ballotBound = maxBallot(this.#ballotBound ?? bound, bound);
+  }
+
   /** Call this once in each transaction that changes data.db. */
   advance(): void {
     const { storeId, lostStores, recovering, hasLocalEvidence } = this.#pendingIdentity ?? this.#identity;
@@ -110,6 +120,7 @@ export class DataDbIdentity {
       hasLocalEvidence,
       sequence,
       gcEpoch,
+      ballotBound: this.#ballotBound,
       isNew,
       hints,
     };

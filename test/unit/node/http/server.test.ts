@@ -252,6 +252,7 @@ describe("client port", () => {
       context_mismatch: 400,
       invalid_quorum: 400,
       invalid_ttl: 400,
+      precondition_failed: 412,
       too_many_siblings: 409,
       key_collision: 409,
       duplicate_request: 409,

@@ -165,6 +165,9 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
       clusterTimeMs: clock.wallMs,
       ttlMarginMs: () => 0,
       allHealthyMs: () => Infinity,
+      // Conditional requests need real owners, and are tested on cluster-harness.ts.
+      acceptor: undefined as never,
+      isRingSettled: () => true,
       clock,
       timers,
       hash,

@@ -6,13 +6,12 @@ import type {
   UpdateRequest,
   WriteResult,
 } from "../../../../../node/core/coordinator/types.ts";
-import { redisBucket } from "../../../../../node/core/ring/ring.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import { type ClusterHarness, startCluster } from "../cluster-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
 import { noOptions } from "./coordinator-harness.ts";
 
-const LWW = redisBucket(0);
+const LWW = "settings";
 const EMPTY = new Uint8Array(0);
 
 /** A client of one key or item. Puts and deletes go through the first node, and updates through the second. */
@@ -68,7 +67,10 @@ function codeOf(result: WriteResult | ReadResult): string {
 }
 
 async function connect(bucket: string, sort?: string): Promise<Client> {
-  const ring = makeRing({ members: makeMembers(3), partitions: 8 });
+  const ring = {
+    ...makeRing({ members: makeMembers(3), partitions: 8 }),
+    buckets: [{ name: LWW, conflicts: "last-write-wins" } as const],
+  };
   return new Client(await startCluster({ nodes: 3, ring }), bucket, sort);
 }
 
@@ -183,7 +185,7 @@ describe("documents on a cluster", () => {
       const client = await connect(LWW);
       await client.put("5", { requestId: "a" });
       const operations = [{ kind: "increment", type: "string", amount: "1" } as const];
-      const request = { ...client.request(), timeoutMs: 1_000, operations };
+      const request = { ...client.request(), operations };
       await client.run(client.cluster.nodes[1]!.core.conditionalWrite(request));
       expect(await client.put("5", { requestId: "a", attempt: 2 })).to.equal("outcome_unknown");
       expect((await client.get()).text).to.equal("6");

@@ -32,6 +32,7 @@ function createMembership(
     about: describeNode(0),
     condition: () => state.condition,
     holdsData: () => state.holdsData,
+    isSettled: () => true,
     ring: {
       current: () => state.ring,
       hash: () => "aa",

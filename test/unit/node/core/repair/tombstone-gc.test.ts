@@ -187,7 +187,13 @@ describe("tombstone GC", () => {
 
   it("splits rows into groups of bounded count and size", async () => {
     const groups = new RowGroups(MAX_GC_BATCH_ROWS);
-    const row = { ...keyNamed("a"), vectorClock: emptyVectorClock, dots: [], endedMs: 0 };
+    const row = {
+      ...keyNamed("a"),
+      vectorClock: emptyVectorClock,
+      dots: [],
+      endedMs: 0,
+      consensus: undefined,
+    };
     for (let n = 0; n <= MAX_GC_BATCH_ROWS; n++) groups.add(row, 100);
     groups.add({ ...row, key: new Uint8Array(600_000) }, 100);
     groups.add(row, 100);

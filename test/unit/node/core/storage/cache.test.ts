@@ -148,7 +148,13 @@ describe("RecordCache", () => {
   it("invalidates a purged key, and does not cache a read that overlapped the purge", async () => {
     await fill("k", "v1");
     const purge = cache.purge([
-      { ...query("k"), vectorClock: { vector: new Map(), dotCloud: new Map() }, dots: [], endedMs: 0 },
+      {
+        ...query("k"),
+        vectorClock: { vector: new Map(), dotCloud: new Map() },
+        dots: [],
+        endedMs: 0,
+        consensus: undefined,
+      },
     ]);
     const read = cache.read(query("k"));
     expect(store.reads).to.have.length(2);

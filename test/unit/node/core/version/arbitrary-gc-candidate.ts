@@ -14,4 +14,12 @@ export const gcCandidateRow: fc.Arbitrary<GcCandidateRow> = fc.record({
   vectorClock: fc.array(dot, { maxLength: 8 }).map((dots) => dots.reduce(withDot, emptyVectorClock)),
   dots: fc.array(dot, { maxLength: 4 }),
   endedMs: fc.oneof(fc.constant(Infinity), fc.nat()),
+  consensus: fc.option(
+    fc.record({
+      ballot: fc.record({ generation: fc.nat(), epoch: fc.nat(), counter: fc.nat(), member: fc.nat() }),
+      isCommitted: fc.boolean(),
+      retainUntilMs: fc.oneof(fc.constant(Infinity), fc.nat()),
+    }),
+    { nil: undefined },
+  ),
 });

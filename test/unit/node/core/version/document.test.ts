@@ -520,6 +520,7 @@ describe("documents", () => {
       const head = {
         ...view,
         dot: nextDot(both, 4),
+        request: { id: 8, stampMs: nowMs, isRetry: false, increments: [] },
         nowMs,
         modifiedMs: nowMs,
         expiry: undefined,

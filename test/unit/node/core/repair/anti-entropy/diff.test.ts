@@ -46,8 +46,8 @@ describe("replica diff", () => {
     const vectorClock = { vector: new Map([[actor, 2]]), dotCloud: new Map() };
     const [one, two] = [1, 2].map((n) => ({ dot: { actor, n }, lifetime: NO_EXPIRY }));
     const [both, later] = [
-      { vectorClock, siblings: [one!, two!] },
-      { vectorClock, siblings: [two!] },
+      { vectorClock, siblings: [one!, two!], consensus: undefined },
+      { vectorClock, siblings: [two!], consensus: undefined },
     ];
     expect(chooseDirection(both, later)).to.equal("pull");
     expect(chooseDirection(later, both)).to.equal("push");
@@ -59,7 +59,11 @@ describe("replica diff", () => {
     const makeVersions = (counters: number, expiresAtMs: number): Versions => {
       const lifetime = { expiresAtMs, renewableUntilMs: 99, retainUntilMs: expiresAtMs };
       const siblings = Array.from({ length: counters }, (_, i) => ({ dot: { actor, n: i + 1 }, lifetime }));
-      return { vectorClock: { vector: new Map([[actor, counters]]), dotCloud: new Map() }, siblings };
+      return {
+        vectorClock: { vector: new Map([[actor, counters]]), dotCloud: new Map() },
+        siblings,
+        consensus: undefined,
+      };
     };
     expect(chooseDirection(makeVersions(1, 20), makeVersions(1, 10))).to.equal("push");
     expect(chooseDirection(makeVersions(1, 10), makeVersions(1, 20))).to.equal("pull");
@@ -90,7 +94,7 @@ describe("replica diff", () => {
 });
 
 function versions({ vectorClock, siblings }: KeyRecord): Versions {
-  return { vectorClock, siblings };
+  return { vectorClock, siblings, consensus: undefined };
 }
 
 function makeRingView(nodes: number, replicas: number): RingView {

@@ -35,6 +35,7 @@ const responses: { readonly [K in RequestKind]: ResponseBodies[K] } = {
     found: [
       {
         index: 1,
+        consensus: undefined,
         vectorClock: { vector: new Map([[actor, 2]]), dotCloud: new Map([[actor, [4]]]) },
         siblings: [
           { dot: { actor, n: 2 }, lifetime: NO_EXPIRY },

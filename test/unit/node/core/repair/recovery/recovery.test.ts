@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { NO_BALLOT } from "../../../../../../node/core/version/consensus.ts";
 import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
 import { join, leave } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
@@ -201,7 +202,7 @@ describe("Recovery", () => {
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
     for (const peer of [y, z])
       expect(peer.core.recovery.countsForQuorum(x.id), "all peers are notified").to.equal(false);
-    expect((await y.call(x, CHECK_ACKS, { points: [] })).response).to.include({
+    expect((await y.call(x, CHECK_ACKS, { points: [], ballot: NO_BALLOT })).response).to.include({
       recovering: true,
     });
   });
@@ -249,7 +250,7 @@ describe("Recovery", () => {
 
   it("does not start if a peer claims a loss only after its first contact with this process", async () => {
     const points = [{ storeId: "f".repeat(16), runId: "e".repeat(16), sequence: 1 }];
-    await y.call(x, CHECK_ACKS, { points, gc: y.core.recovery.staleData.reportTo(x.id) });
+    await y.call(x, CHECK_ACKS, { points, gc: y.core.recovery.staleData.reportTo(x.id), ballot: NO_BALLOT });
     expect(x.core.recovery.isRecovering).to.equal(false);
   });
 

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { NO_BALLOT } from "../../../../../../node/core/version/consensus.ts";
 import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
 import { leave } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
@@ -235,7 +236,7 @@ describe("StaleDataDetector", () => {
 
   it("rejects impossible epochs, and a request to pass a round that was not reached", async () => {
     const gc = { clock: { reached: 0, passed: 100 }, role: "witness", isBehind: false };
-    for (const peer of [y, z]) await peer.call(x, CHECK_ACKS, { points: [], gc });
+    for (const peer of [y, z]) await peer.call(x, CHECK_ACKS, { points: [], gc, ballot: NO_BALLOT });
     expect([x.core.recovery.staleData.isStaleOrOutvoted, exchanges(x)]).to.deep.equal([
       false,
       [false, false],

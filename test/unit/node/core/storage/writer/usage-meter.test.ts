@@ -157,6 +157,7 @@ describe("bucket usage in the writer", () => {
       return writeDocument(emptyRecord(keyNamed("k")), {
         cells,
         dot,
+        request: { id: 1, stampMs: modifiedMs, isRetry: false, increments: [] },
         ...times,
         sources: [],
         others: [],

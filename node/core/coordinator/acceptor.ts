@@ -1,0 +1,230 @@
+import { toLatin1 } from "../codec/bytes.ts";
+import {
+  bool,
+  byteString,
+  commitPointCodec,
+  literal,
+  md5,
+  oneOf,
+  optional,
+  struct,
+  type TypeOf,
+  varint,
+} from "../codec/codec.ts";
+import type { Reservation } from "../memory-budget.ts";
+import type { NodeId } from "../node-id.ts";
+import type { IdentityStore } from "../ports/database.ts";
+import type { ReplicaStore } from "../ports/replica-store.ts";
+import type { PlanningRing } from "../ring/preference-list.ts";
+import { compareRings } from "../ring/ring.ts";
+import { endpoint } from "../rpc/endpoint.ts";
+import type { Rpc } from "../rpc/rpc.ts";
+import type { NodeSettings } from "../settings.ts";
+import { MAX_RECORD_BYTES } from "../version/codec.ts";
+import { type Ballot, ballotCodec, compareBallots, maxBallot, NO_BALLOT } from "../version/consensus.ts";
+
+/**
+ * An owner's side of Paxos (proposer.ts): it promises ballots, and stores the proposals that keep its promises.
+ *
+ * Promises are held in memory, so a prepare writes nothing and a rejected request leaves nothing to collect. An
+ * acceptor may promise more than it was asked to, which is how it forgets safely. The *floor* is a promise for all
+ * keys, and is raised:
+ *
+ * - above the promises that are evicted;
+ * - at startup, to the *bound*, which is stored in data.db before any promise reaches it;
+ * - at the first contact with each peer, above that peer's promises, in case the bound was lost with the disk
+ *   (repair/recovery/recovery.ts).
+ */
+
+export interface AcceptorDeps {
+  readonly settings: Pick<NodeSettings, "maxPromises" | "ballotBoundStep">;
+  readonly ring: Pick<PlanningRing, "current" | "catchUp">;
+  readonly rpc: Rpc;
+  readonly store: Pick<ReplicaStore, "read" | "store">;
+  readonly identity: Pick<IdentityStore, "opened" | "commitPoint" | "raiseBallotBound">;
+  /** False while this node may have lost a promise or a proposal. */
+  readonly mayVote: () => boolean;
+  /** Called for a corrupt row, so that it can be repaired from another replica. */
+  readonly onCorrupt: (position: Uint8Array) => void;
+}
+
+const MAX_NAME_BYTES = 64 * 1024;
+
+const prepareCodec = struct({
+  ballot: ballotCodec,
+  position: md5,
+  bucket: byteString(MAX_NAME_BYTES),
+  key: byteString(MAX_NAME_BYTES),
+});
+export type Prepare = TypeOf<typeof prepareCodec>;
+
+/** The record has no versions, only the field with the proposal. */
+const acceptCodec = struct({ ballot: ballotCodec, position: md5, record: byteString(MAX_RECORD_BYTES) });
+export type Accept = TypeOf<typeof acceptCodec>;
+
+const voteCodec = oneOf(
+  {
+    granted: struct({
+      status: literal("granted"),
+      // The vote is durable as of this commit.
+      at: commitPointCodec,
+      // For a prepare: what the owner has, and whether it holds some of that only as a hint.
+      record: optional(byteString(MAX_RECORD_BYTES)),
+      isHint: bool,
+    }),
+    // The owner has a later ring, or has promised a higher ballot. A new round must exceed all three fields.
+    outbid: struct({ status: literal("outbid"), generation: varint, epoch: varint, counter: varint }),
+    // The owner is recovering, lacks the ring, or cannot use its disk.
+    abstained: struct({ status: literal("abstained") }),
+  },
+  ({ status }) => status,
+);
+export type Vote = TypeOf<typeof voteCodec>;
+
+export const PREPARE = endpoint("conditional.prepare", prepareCodec, voteCodec, "foreground");
+export const ACCEPT = endpoint("conditional.accept", acceptCodec, voteCodec, "foreground");
+
+const ABSTAINED: Vote = { status: "abstained" };
+
+export class Acceptor {
+  readonly #deps: AcceptorDeps;
+  /** The promises by position, in two generations. The older one is evicted as a whole. */
+  #promises = new Map<string, Ballot>();
+  #olderPromises = new Map<string, Ballot>();
+  #floor: Ballot;
+  #highest: Ballot;
+  /** The highest counter that this node has seen in any ballot. */
+  #counter: number;
+  /** The bound that is durable, and the latest one that is being written. */
+  #bound: Ballot;
+  #raising: { readonly bound: Ballot; readonly isDurable: Promise<boolean> } | undefined;
+  /** The accepts that are still being written, by position. */
+  readonly #accepting = new Map<string, Promise<unknown>>();
+
+  constructor(deps: AcceptorDeps) {
+    this.#deps = deps;
+    this.#floor = this.#highest = this.#bound = deps.identity.opened().ballotBound ?? NO_BALLOT;
+    this.#counter = this.#bound.counter;
+    deps.rpc.handle(PREPARE, async (request, from, reservation) => {
+      await this.#fetchRing(from, request.ballot);
+      return this.prepare(request, reservation);
+    });
+    deps.rpc.handle(ACCEPT, async (request, from) => {
+      await this.#fetchRing(from, request.ballot);
+      return this.accept(request);
+    });
+  }
+
+  /** At least as high as every ballot that this node has promised. */
+  highest(): Ballot {
+    return this.#highest;
+  }
+
+  /** Promises the ballot for all keys. */
+  raiseFloor(ballot: Ballot): void {
+    if (compareBallots(ballot, this.#floor) <= 0) return;
+    this.#floor = ballot;
+    void this.#raiseBoundAbove(ballot);
+  }
+
+  observeCounter(counter: number): void {
+    this.#counter = Math.max(this.#counter, counter);
+  }
+
+  /** Returns a counter for a new ballot, which exceeds all that this node has seen by `lead`, at least 1. */
+  nextCounter(lead: number): number {
+    return (this.#counter += lead);
+  }
+
+  /** Refuses lower ballots for the key from now on. Resolves to undefined once that outlasts a restart. */
+  async promise({ ballot, position }: Pick<Prepare, "ballot" | "position">): Promise<Vote | undefined> {
+    const refusal = this.#promise(ballot, toLatin1(position));
+    return refusal ?? ((await this.#raiseBoundAbove(ballot)) ? undefined : ABSTAINED);
+  }
+
+  /** Promises the ballot, and returns the record with everything that was accepted before. */
+  async prepare(request: Prepare, reservation?: Reservation): Promise<Vote> {
+    const { ballot, position, bucket, key } = request;
+    const refusal = await this.promise(request);
+    if (refusal !== undefined) return refusal;
+    await this.#accepting.get(toLatin1(position));
+    const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
+    if (read.status === "corrupt") this.#deps.onCorrupt(position);
+    if (read.status === "corrupt" || read.status === "failed") return ABSTAINED;
+    const { record, hintFor = [] } = read.status === "found" ? read : {};
+    reservation?.grow(record?.length ?? 0);
+    if (reservation?.isExceeded === true) return ABSTAINED;
+    const at = this.#deps.identity.commitPoint();
+    return this.#checkRing(ballot) ?? { status: "granted", at, record, isHint: hintFor.length > 0 };
+  }
+
+  /** Stores the proposal durably, unless a higher ballot has been promised. */
+  async accept({ ballot, position, record }: Accept): Promise<Vote> {
+    const name = toLatin1(position);
+    const refusal = this.#promise(ballot, name);
+    if (refusal !== undefined) return refusal;
+    // A prepare that arrives from now on must find the proposal, so nothing may yield before this.
+    const accepting = Promise.all([
+      this.#raiseBoundAbove(ballot),
+      this.#deps.store.store({ position, record, hintFor: [] }),
+      this.#accepting.get(name),
+    ]);
+    const done = accepting.then(() => undefined);
+    this.#accepting.set(name, done);
+    const [isBounded, stored] = await accepting;
+    if (this.#accepting.get(name) === done) this.#accepting.delete(name);
+    if (!isBounded || !stored.ok) return ABSTAINED;
+    const at = stored.at ?? this.#deps.identity.commitPoint();
+    // A transfer under a later ring may have passed this row before the proposal was in it.
+    return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, isHint: false };
+  }
+
+  #promise(ballot: Ballot, name: string): Vote | undefined {
+    const refusal = this.#checkRing(ballot);
+    if (refusal !== undefined) return refusal;
+    const promised = this.#promises.get(name) ?? this.#olderPromises.get(name) ?? NO_BALLOT;
+    if (compareBallots(ballot, maxBallot(promised, this.#floor)) < 0) return this.#outbid();
+    if (this.#promises.size >= this.#deps.settings.maxPromises) {
+      for (const evicted of this.#olderPromises.values()) this.#floor = maxBallot(this.#floor, evicted);
+      [this.#olderPromises, this.#promises] = [this.#promises, new Map()];
+    }
+    this.#promises.set(name, ballot);
+    return undefined;
+  }
+
+  /** A ballot is valid only in its own ring, which determines the owners. */
+  #checkRing(ballot: Ballot): Vote | undefined {
+    const ring = this.#deps.ring.current();
+    const order = ring === undefined ? -1 : compareRings(ring, ballot);
+    if (order > 0) return this.#outbid();
+    return order === 0 && this.#deps.mayVote() ? undefined : ABSTAINED;
+  }
+
+  #outbid(): Vote {
+    const { generation, epoch } = this.#deps.ring.current()!;
+    return { status: "outbid", generation, epoch, counter: this.#counter };
+  }
+
+  async #fetchRing(from: NodeId, { generation, epoch }: Ballot): Promise<void> {
+    const { ring } = this.#deps;
+    const [current, wanted] = [ring.current(), { generation, epoch }];
+    if (current === undefined || compareRings(current, wanted) < 0) await ring.catchUp(from, wanted);
+  }
+
+  /** Notes a promise. The result is false if the bound had to be raised for it, and that failed. */
+  #raiseBoundAbove(ballot: Ballot): boolean | Promise<boolean> {
+    this.#highest = maxBallot(this.#highest, ballot);
+    this.observeCounter(ballot.counter);
+    if (compareBallots(ballot, this.#bound) < 0) return true;
+    if (this.#raising === undefined || compareBallots(ballot, this.#raising.bound) >= 0) {
+      const bound = { ...ballot, counter: ballot.counter + this.#deps.settings.ballotBoundStep };
+      const isDurable = this.#deps.identity.raiseBallotBound(bound).then(({ ok }) => {
+        if (ok) this.#bound = maxBallot(this.#bound, bound);
+        if (this.#raising?.bound === bound) this.#raising = undefined;
+        return ok;
+      });
+      this.#raising = { bound, isDurable };
+    }
+    return this.#raising.isDurable;
+  }
+}

@@ -1,0 +1,516 @@
+import { toLatin1 } from "../codec/bytes.ts";
+import {
+  bool,
+  byteString,
+  type Codec,
+  decode,
+  encode,
+  list,
+  literal,
+  oneOf,
+  optional,
+  struct,
+  text,
+  varint,
+} from "../codec/codec.ts";
+import { isError } from "../errors.ts";
+import type { Hash } from "../ports/runtime.ts";
+import { entityTag, viewRecord } from "../version/context.ts";
+import { visibleValues } from "../version/document.ts";
+import { lastWriteWins } from "../version/last-write-wins.ts";
+import {
+  type ConflictPolicy,
+  type Expiry,
+  type KeyRecord,
+  put,
+  recordVisibleUntil,
+  timeCodec,
+} from "../version/record.ts";
+import { type Stamp, trimLog, type TrimTimes, UNSTAMPED_RETRY_MS } from "../version/request-log.ts";
+import {
+  type KeyOperation,
+  keyOperationCodec,
+  isRead,
+  KeyState,
+  type Outcome,
+  outcomeCodec,
+  type StoredValue,
+  storedValueCodec,
+  toBriefOutcome,
+  valueCodec,
+} from "./key-operations.ts";
+import {
+  errorCodec,
+  remainingMs,
+  requestError,
+  type RequestPlan,
+  timeToLiveCodec,
+  toExpiry,
+} from "./plan.ts";
+import { quorumsOverlap } from "./prepare-write.ts";
+import { checkStamp, outcomeUnknown } from "./retry.ts";
+import type {
+  BucketKey,
+  Precondition,
+  ReadResult,
+  RequestError,
+  RequestOptions,
+  TimeToLive,
+  WriteResult,
+} from "./types.ts";
+import {
+  type DocumentChange,
+  documentChangeFields,
+  requestHash,
+  type UpdateDeps,
+  writeUpdate,
+} from "./update.ts";
+
+/**
+ * What conditional requests do to a record, without I/O. proposer.ts has the owners agree on the result.
+ *
+ * A request can reach several rounds: after a conflict, a failover or a client's retry. It takes effect once, because
+ * a log of recent requests is decided together with the record. The log is bounded by the same rules as that of a
+ * document (version/request-log.ts), but is a separate one, since a merge keeps only the log of the higher ballot.
+ */
+
+export type Command =
+  | { readonly kind: "get" }
+  | {
+      readonly kind: "put";
+      readonly precondition: Precondition;
+      readonly value: Uint8Array;
+      readonly contentType: string;
+      readonly timeToLive: TimeToLive | Expiry | undefined;
+    }
+  | { readonly kind: "delete"; readonly precondition: Precondition }
+  | ({ readonly kind: "update"; readonly precondition: Precondition | undefined } & DocumentChange)
+  /** At least one. They are applied in order, and either all take effect or none. */
+  | { readonly kind: "operations"; readonly operations: readonly KeyOperation[] };
+
+/** A request whose bucket settings have been resolved. */
+export interface ConditionalRequest extends BucketKey, Stamp {
+  readonly requestId: string;
+  readonly options: RequestOptions;
+  readonly policy: ConflictPolicy;
+  readonly command: Command;
+}
+
+/** A request that waits for a decision on this node. */
+export interface PendingRequest extends ConditionalRequest {
+  readonly plan: RequestPlan;
+  /** Whether a proposal has logged it, so that any owner may still commit it. */
+  wasProposed: boolean;
+  /** Whether its sender has been told that it failed. */
+  isAbandoned: boolean;
+}
+
+export interface Decision {
+  readonly kind: "decided";
+  /** False if another attempt of the request could still have a different result. */
+  readonly isFinal: boolean;
+  /** An error means that no attempt has changed anything. */
+  readonly result: ReadResult | WriteResult | AppliedOperations | FoundValue;
+}
+
+export interface AppliedOperations {
+  readonly kind: "applied";
+  /** The cluster time at which all operations were applied. */
+  readonly nowMs: number;
+  /** One for each operation. */
+  readonly outcomes: readonly Outcome[];
+}
+
+/** Stands for outcomes that are large. They follow from these fields, which hold the value only once. */
+export interface FoundValue {
+  readonly kind: "found";
+  readonly nowMs: number;
+  readonly maxDocumentBytes: number;
+  readonly value: StoredValue | undefined;
+}
+
+export function canWrite(command: Command): boolean {
+  return command.kind === "operations" ? !command.operations.every(isRead) : command.kind !== "get";
+}
+
+/** What the requests of one round have in common. */
+interface Round {
+  readonly plan: RequestPlan;
+  /** The cluster time at which all of them are applied. */
+  readonly nowMs: number;
+  readonly ownersResponded: number;
+  /** See `readForUpdate` in update.ts. */
+  readonly canCompact: boolean;
+}
+
+interface KeyAndLog {
+  /** Without the field `consensus`. */
+  readonly record: KeyRecord;
+  /** Undefined or empty if no request has been logged. */
+  readonly log: Uint8Array | undefined;
+}
+
+/**
+ * Applies the requests in order, and sets `wasProposed` for those that it logs. Returns the same `record` and `log`
+ * objects if nothing has changed. A response is valid only if the round succeeds.
+ */
+export function applyRequests(
+  before: KeyAndLog,
+  batch: readonly PendingRequest[],
+  round: Round,
+  deps: UpdateDeps,
+): KeyAndLog & { readonly responses: readonly (Decision | RequestError)[] } {
+  const key = new KeyVersions(before.record, batch[0]!.policy, round, deps);
+  const log = before.log?.length ? decode(logCodec, before.log) : EMPTY_LOG;
+  const requests = [...log.requests];
+  // The round may have been paused since `round.nowMs`, and the log swept.
+  const nowMs = deps.clusterTimeMs();
+
+  const responses = batch.map((request): Decision | RequestError => {
+    const { command, plan } = request;
+    // A later request may have reported that this one did not take effect.
+    if (request.isAbandoned) return timedOut;
+    key.removeIfExpired();
+    if (!canWrite(command)) return { kind: "decided", isFinal: true, result: key.apply(command, plan) };
+    const id = identify(request, deps.hash);
+    const logged = requests.find((each) => each.id === id);
+    if (logged !== undefined) return key.repeat(logged.result, plan);
+    if (remainingMs(plan, deps) <= 0) return timedOut;
+    const isRetry = request.isRetry || request.wasProposed;
+    const refusal = checkStamp(log, { ...request, isRetry }, nowMs);
+    if (refusal !== undefined) return refusal;
+
+    const { record } = key;
+    const result = key.apply(command, plan);
+    // A repeat is logged even if it changed nothing, or its delayed first attempt could still succeed.
+    const isFinal = key.record !== record || isRetry;
+    if (isFinal) {
+      requests.push({
+        id,
+        stampMs: request.firstSentMs ?? request.receivedMs,
+        isRetry,
+        result: toLogged(result),
+      });
+      request.wasProposed = true;
+    }
+    return { kind: "decided", isFinal, result };
+  });
+
+  if (requests.length === log.requests.length) return { record: key.record, log: before.log, responses };
+  requests.sort((a, b) => b.stampMs - a.stampMs);
+  const isRecent = ({ stampMs }: LoggedRequest): boolean => stampMs >= nowMs - UNSTAMPED_RETRY_MS;
+  const trimmed = trimLog(log, requests, deps.settings, isRecent);
+  return { record: key.record, log: encode(logCodec, trimmed), responses };
+}
+
+/**
+ * In a last-write-wins bucket, how a version competes with the plain writes that it has not seen
+ * (version/last-write-wins.ts):
+ *
+ * - "new" begins a history at the current time, like a blind put or delete.
+ * - "continued" has the current time, but loses against a concurrent delete, like a put with a context.
+ * - "derived" has exactly the timestamp of the value that it was computed from. It thus loses against every later
+ *   write, and a busy counter cannot overtake the clock.
+ */
+type History = "new" | "continued" | "derived";
+
+/** The record of one key while a round applies commands to it. Each write supersedes all versions. */
+class KeyVersions {
+  record: KeyRecord;
+  readonly #policy: ConflictPolicy;
+  readonly #round: Round;
+  readonly #deps: UpdateDeps;
+  /** The timestamp of the round's writes. */
+  readonly #modifiedMs: number;
+
+  constructor(record: KeyRecord, policy: ConflictPolicy, round: Round, deps: UpdateDeps) {
+    this.record = record;
+    this.#policy = policy;
+    this.#round = round;
+    this.#deps = deps;
+    this.#modifiedMs = Math.max(round.nowMs, policy.timestamps(record).newestMs + 1);
+  }
+
+  /**
+   * Makes an expiry a decision, so that an owner with a slower clock cannot find the value alive afterwards. It is
+   * replaced by one that expired long ago, because a tombstone would also hide a later put that continues its history.
+   */
+  removeIfExpired(): void {
+    const { record } = this;
+    const { nowMs } = this.#round;
+    const mayBeExpired = record.siblings.some(
+      ({ lifetime: { expiresAtMs } }) => expiresAtMs > LONG_AGO_MS && expiresAtMs <= nowMs,
+    );
+    if (!mayBeExpired || visibleValues(record, nowMs, this.#policy).length > 0) return;
+    if (visibleValues(record, LONG_AGO_MS, this.#policy).length > 0) this.#write(LONG_EXPIRED, "derived");
+  }
+
+  /** `plan` is that of the request, whose reservation is charged for the result. */
+  apply(command: Command, plan: RequestPlan): Decision["result"] {
+    if (command.kind === "get") return this.#read(plan);
+    const values = visibleValues(this.record, this.#round.nowMs, this.#policy);
+    if (command.kind === "operations") return this.#applyOperations(command.operations, values[0]);
+    const etag = entityTag(values);
+    if (!holds(command.precondition, etag)) return { ...preconditionFailed, etag };
+    if (command.kind === "update") {
+      const { nowMs, canCompact } = this.#round;
+      const read = { nowMs, canCompact, modifiedMs: this.#modifiedMs, policy: this.#policy };
+      const updated = writeUpdate(this.record, command, read, this.#deps);
+      if (isError(updated)) return updated;
+      this.record = updated;
+      return this.#read(plan);
+    }
+    if (command.kind === "put") {
+      const expiry = toExpiry(command.timeToLive, this.#round.nowMs);
+      this.#write({ ...command, expiry }, values.length === 0 ? "new" : "continued");
+      return this.#written(entityTag(this.record.siblings), expiry?.expiresAtMs);
+    }
+    if (values.length > 0) this.#write(undefined, "derived");
+    return this.#written(entityTag([]), undefined);
+  }
+
+  /** The response to a request that is in the log. An update gets the document as it is now. */
+  repeat(logged: Uint8Array, plan: RequestPlan): Decision | RequestError {
+    if (logged.length === 0) return outcomeUnknown;
+    const first = decode(loggedResultCodec, logged);
+    const result =
+      first.kind === "read"
+        ? this.#read(plan)
+        : first.kind === "written"
+          ? this.#written(first.etag, first.expiresAtMs)
+          : first;
+    return { kind: "decided", isFinal: true, result };
+  }
+
+  #read({ reservation }: RequestPlan): ReadResult {
+    const { plan, nowMs, ownersResponded } = this.#round;
+    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs, this.#policy);
+    reservation?.grow(siblings[0]?.value.length ?? 0);
+    return { kind: "read", siblings, context, ownersResponded, ownersTotal: plan.routes.read.owners.length };
+  }
+
+  /** The context is empty if the write has been superseded, because it would cover versions that the client has not seen. */
+  #written(etag: string, expiresAtMs: number | undefined): WriteResult {
+    const { plan, nowMs } = this.#round;
+    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs, this.#policy);
+    return { kind: "written", etag, expiresAtMs, context: entityTag(siblings) === etag ? context : EMPTY };
+  }
+
+  #applyOperations(
+    operations: readonly KeyOperation[],
+    found: StoredValue | undefined,
+  ): AppliedOperations | FoundValue {
+    const { nowMs } = this.#round;
+    const { maxDocumentBytes } = this.#deps.settings;
+    const state = new KeyState(found, nowMs, maxDocumentBytes);
+    const outcomes = operations.map((operation) => toBriefOutcome(operation, state.apply(operation)));
+    const applied = operations.filter((_, i) => outcomes[i]!.isApplied);
+    if (applied.length > 0) {
+      const after = state.stored;
+      const expiry = after?.lifetime.expiresAtMs === Infinity ? undefined : after?.lifetime;
+      this.#write(after && { ...after, expiry }, historyOf(applied, found, after));
+    }
+    const brief = { kind: "applied", nowMs, outcomes } as const;
+    return fitsInLog(brief) ? brief : { kind: "found", nowMs, maxDocumentBytes, value: found };
+  }
+
+  /** Writes a tombstone if `content` is undefined. */
+  #write(content: Content | undefined, history: History): void {
+    const [record, policy] = [this.record, this.#policy];
+    const { newestMs, originMs } = policy.timestamps(record);
+    const tombstone = content === undefined;
+    const value = {
+      tombstone,
+      value: content?.value ?? EMPTY,
+      contentType: content?.contentType ?? "",
+      expiry: content?.expiry,
+      requestId: "",
+      modifiedMs: history === "derived" && newestMs > 0 ? newestMs : Math.max(this.#modifiedMs, newestMs),
+      originMs: history === "new" || tombstone ? undefined : originMs || undefined,
+      sparesUpdates: tombstone && history === "derived",
+    };
+    const seenUntilMs = tombstone && this.#mayDefeatUnseen() ? Infinity : recordVisibleUntil(record);
+    const dot = this.#deps.dots.next(record.vectorClock);
+    this.record = put(record, { seen: record.vectorClock, seenUntilMs, dot, value, policy });
+  }
+
+  /**
+   * Whether a tombstone may hide a plain write that the round has not seen, such as a hint behind a network partition.
+   * Then no expiry time is safe for it, and it is left to tombstone GC.
+   */
+  #mayDefeatUnseen(): boolean {
+    const { plan } = this.#round;
+    const { n, pw: majority } = plan.quorum;
+    const w = Math.min(n, this.#deps.settings.writeQuorum);
+    const quorum = { n, r: majority, pr: majority, w, pw: w };
+    return (
+      this.#policy === lastWriteWins && !quorumsOverlap({ ...plan, quorum }, toLatin1(this.record.bucket))
+    );
+  }
+}
+
+interface Content extends Omit<StoredValue, "lifetime"> {
+  readonly expiry: Expiry | undefined;
+}
+
+const EMPTY = new Uint8Array(0);
+const LONG_AGO_MS = 1;
+const LONG_EXPIRED: Content = {
+  value: EMPTY,
+  contentType: "",
+  expiry: { expiresAtMs: LONG_AGO_MS, renewableUntilMs: LONG_AGO_MS },
+};
+
+function holds(precondition: Precondition | undefined, etag: string): boolean {
+  if (precondition === undefined) return true;
+  if (precondition.kind === "matches") return precondition.etags.includes(etag);
+  return (etag === entityTag([])) === (precondition.kind === "absent");
+}
+
+/** Whatever required the old value continues its history. Only a "delete" also removes what it has not read. */
+function historyOf(
+  applied: readonly KeyOperation[],
+  before: StoredValue | undefined,
+  after: StoredValue | undefined,
+): History {
+  const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
+  if (after === undefined) return has("delete") ? "new" : "derived";
+  const ignoresOldValue = applied.some(
+    (each) => each.kind === "put" && each.condition !== "ifPresent" && each.ifEqual === undefined,
+  );
+  if (before === undefined || has("delete") || has("take") || ignoresOldValue) return "new";
+  return has("put") ? "continued" : "derived";
+}
+
+export const timedOut = requestError(
+  "overloaded",
+  "the conditional request timed out waiting for other requests for this key, or for its owners: retry",
+);
+
+const preconditionFailed = requestError(
+  "precondition_failed",
+  "nothing was changed, because the key does not meet the condition",
+);
+
+interface LoggedRequest {
+  readonly id: number;
+  readonly stampMs: number;
+  readonly isRetry: boolean;
+  /** Empty if the result was too large. */
+  readonly result: Uint8Array;
+}
+
+interface RequestLog extends TrimTimes {
+  readonly requests: readonly LoggedRequest[];
+}
+
+const EMPTY_LOG: RequestLog = { requests: [], trimmedMs: 0, trimmedRetryMs: 0 };
+
+/** The whole log is written in every round. */
+const MAX_LOGGED_OUTCOME_BYTES = 128;
+
+function fitsInLog(result: AppliedOperations): boolean {
+  // The first test only avoids encoding what is certainly too large.
+  return (
+    appliedCodec.maxBytes(result) <= 32 * MAX_LOGGED_OUTCOME_BYTES &&
+    encode(appliedCodec, result).length <= MAX_LOGGED_OUTCOME_BYTES
+  );
+}
+
+function toLogged(result: Decision["result"]): Uint8Array {
+  if (result.kind === "found") return EMPTY;
+  if (result.kind !== "written") return encode(loggedResultCodec, result);
+  return encode(loggedResultCodec, { kind: "written", etag: result.etag!, expiresAtMs: result.expiresAtMs });
+}
+
+/**
+ * A request ID that is reused for something else is a different request, which must not be lost. TTLs are left out,
+ * because each node that receives an attempt resolves them itself. Only nodes choose the IDs of operations.
+ */
+function identify({ requestId, command }: ConditionalRequest, hash: Hash): number {
+  const {
+    precondition,
+    value = EMPTY,
+    contentType = "",
+  } = { ...("precondition" in command && command) } as Partial<PutCommand>;
+  const content = encode(identityCodec, { kind: command.kind, precondition, value, contentType });
+  const operations = command.kind === "update" ? command.operations : [];
+  return requestHash({ requestId: requestId + toLatin1(hash.md5(content)), operations }, hash);
+}
+
+type PutCommand = Extract<Command, { kind: "put" }>;
+
+const MAX_TEXT_BYTES = 64 * 1024;
+
+const preconditionCodec: Codec<Precondition> = oneOf(
+  {
+    absent: struct({ kind: literal("absent") }),
+    present: struct({ kind: literal("present") }),
+    matches: struct({ kind: literal("matches"), etags: list(text(MAX_TEXT_BYTES), Infinity) }),
+  },
+  ({ kind }) => kind,
+);
+
+const identityCodec = struct({
+  kind: text(MAX_TEXT_BYTES),
+  precondition: optional(preconditionCodec),
+  value: valueCodec,
+  contentType: text(MAX_TEXT_BYTES),
+});
+
+export const commandCodec: Codec<Command> = oneOf(
+  {
+    get: struct({ kind: literal("get") }),
+    put: struct({
+      kind: literal("put"),
+      precondition: preconditionCodec,
+      value: valueCodec,
+      contentType: text(MAX_TEXT_BYTES),
+      timeToLive: timeToLiveCodec,
+    }),
+    delete: struct({ kind: literal("delete"), precondition: preconditionCodec }),
+    update: struct({
+      kind: literal("update"),
+      precondition: optional(preconditionCodec),
+      ...documentChangeFields,
+    }),
+    operations: struct({ kind: literal("operations"), operations: list(keyOperationCodec, Infinity) }),
+  },
+  ({ kind }) => kind,
+);
+
+export const appliedCodec: Codec<AppliedOperations> = struct({
+  kind: literal("applied"),
+  nowMs: varint,
+  outcomes: list(outcomeCodec, Infinity),
+});
+
+export const foundCodec: Codec<FoundValue> = struct({
+  kind: literal("found"),
+  nowMs: varint,
+  maxDocumentBytes: varint,
+  value: optional(storedValueCodec),
+});
+
+const loggedResultCodec = oneOf(
+  {
+    failed: errorCodec,
+    written: struct({
+      kind: literal("written"),
+      etag: text(MAX_TEXT_BYTES),
+      expiresAtMs: optional(timeCodec),
+    }),
+    read: struct({ kind: literal("read") }),
+    applied: appliedCodec,
+  },
+  ({ kind }) => kind,
+);
+
+const logCodec: Codec<RequestLog> = struct({
+  trimmedMs: varint,
+  trimmedRetryMs: varint,
+  requests: list(
+    struct({ id: varint, stampMs: varint, isRetry: bool, result: byteString(MAX_TEXT_BYTES) }),
+    Infinity,
+  ),
+});

@@ -1,0 +1,341 @@
+import { isError } from "../errors.ts";
+import type { NodeId } from "../node-id.ts";
+import type { Ring } from "../ring/ring.ts";
+import { backoffMs, sleep, withTimeout } from "../scheduling.ts";
+import { decodeRecord, encodeRecord } from "../version/codec.ts";
+import type { Ballot, Consensus } from "../version/consensus.ts";
+import {
+  compareBytes,
+  emptyRecord,
+  type KeyRecord,
+  merge,
+  recordVisibleUntil,
+  withConsensus,
+} from "../version/record.ts";
+import { ACCEPT, type Acceptor, PREPARE, type Vote } from "./acceptor.ts";
+import {
+  applyRequests,
+  canWrite,
+  type ConditionalRequest,
+  type Decision,
+  type PendingRequest,
+  timedOut,
+} from "./conditional-request.ts";
+import { KeyQueue } from "./key-queue.ts";
+import {
+  catchUpWithSender,
+  hedgeDelayMs,
+  memoryBudgetExceeded,
+  planRequest,
+  remainingMs,
+  requestError,
+  type RequestPlan,
+} from "./plan.ts";
+import { storeAndReplicate } from "./put.ts";
+import { majorityOf } from "./quorum.ts";
+import type { BucketKey, RequestError } from "./types.ts";
+import { checkDisk, shouldCompact, type UpdateDeps } from "./update.ts";
+
+/**
+ * Decides the conditional requests of a key by Paxos among its owners. As in CASPaxos (Rystsov, 2018), there is no
+ * leader and no log of commands: a proposal is the entire next record. Any owner can propose at any time, and
+ * requests go to the first one only so that rounds rarely conflict.
+ *
+ * A round has up to three steps, each of which needs a majority of the owners:
+ *
+ * 1. Prepare: the owners promise the ballot and return their records (acceptor.ts). The requests are applied to
+ *    the merged record, including any proposal that it holds (conditional-request.ts).
+ * 2. Accept: the owners store the result as a proposal, which plain reads ignore.
+ * 3. Commit: the result is written like a put. Clients get their responses only after this, so that gets, scans and
+ *    backups never have to resolve a proposal.
+ */
+
+export interface ProposerDeps extends UpdateDeps {
+  readonly acceptor: Acceptor;
+  /** See `Membership.isRingSettled`. */
+  readonly isRingSettled: (ring: Ring) => boolean;
+}
+
+type RoundResult =
+  | { readonly result: "committed" | "unchanged"; readonly responses: readonly (Decision | RequestError)[] }
+  | { readonly result: "conflict" }
+  | { readonly result: "unreachable"; readonly error: RequestError };
+
+const CONFLICT = { result: "conflict" } as const;
+
+/** The bounds of the random delay before a round is repeated. The first conflict is often just an old counter. */
+const [MIN_BACKOFF_MS, MAX_BACKOFF_MS] = [4, 256];
+
+export class Proposer {
+  readonly #deps: ProposerDeps;
+  readonly #queue: KeyQueue<PendingRequest, Decision | RequestError>;
+  /** How often each peer has connected. */
+  readonly #connections = new Map<NodeId, number>();
+
+  constructor(deps: ProposerDeps) {
+    this.#deps = deps;
+    this.#queue = new KeyQueue((batch, latest) => this.#execute(batch, latest), deps);
+  }
+
+  /** After an error, this node does not apply the request anymore. With `maybeApplied`, a proposal contains it. */
+  async propose(request: ConditionalRequest, plan: RequestPlan): Promise<Decision | RequestError> {
+    const diskError = canWrite(request.command) ? checkDisk(plan, this.#deps) : undefined;
+    if (diskError !== undefined) return diskError;
+    const pending: PendingRequest = { ...request, plan, wasProposed: false, isAbandoned: false };
+    const response = (await this.#queue.enqueue(pending)) ?? timedOut;
+    pending.isAbandoned = true;
+    return isError(response) && pending.wasProposed ? { ...response, maybeApplied: true } : response;
+  }
+
+  peerConnected(peer: NodeId): void {
+    this.#connections.set(peer, (this.#connections.get(peer) ?? 0) + 1);
+  }
+
+  async #execute(
+    batch: readonly PendingRequest[],
+    latest: PendingRequest,
+  ): Promise<readonly (Decision | RequestError)[]> {
+    const { observer, random, timers } = this.#deps;
+    for (let attempt = 1, waitedMs = 0; ; attempt++) {
+      const plan = this.#plan(latest);
+      if (isError(plan)) return batch.map(() => plan);
+      // A rival may have started a round in each millisecond of the backoff.
+      const round = await this.#runRound(batch, plan, 1 + waitedMs);
+      observer.event({ kind: "conditional_round_finished", result: round.result });
+      if (round.result === "unreachable") return batch.map(() => round.error);
+      if (round.result !== "conflict") return round.responses;
+      waitedMs = random.below(backoffMs(attempt, MIN_BACKOFF_MS, MAX_BACKOFF_MS));
+      await sleep(waitedMs, timers);
+    }
+  }
+
+  /** Plans a round with the current ring. The commit needs the same majority as the votes. */
+  #plan({
+    bucket,
+    key,
+    plan: { options, reservation, deadlineMs },
+  }: PendingRequest): RequestPlan | RequestError {
+    if (remainingMs({ deadlineMs }, this.#deps) <= 0) return timedOut;
+    const plan = planRequest({ bucket, key, options, reservation }, this.#deps);
+    if (isError(plan)) return plan;
+    // A node that has lost its promises learns the ballots in use only from the owners.
+    if (!plan.routes.read.owners.includes(this.#deps.self)) return notOwner;
+    const w = Math.max(...plan.routes.writeSets.map(({ owners }) => majorityOf(owners, plan.quorum)));
+    const quorum = { ...plan.quorum, pw: w };
+    return { ...plan, quorum, options: { ...options, pw: w }, deadlineMs };
+  }
+
+  async #runRound(batch: readonly PendingRequest[], plan: RequestPlan, lead: number): Promise<RoundResult> {
+    const deps = this.#deps;
+    const { self, acceptor, rpc } = deps;
+    const { ring, position } = plan;
+    const { bucket, key } = batch[0]!;
+    const timeLimit = (): { timeoutMs: number } => ({ timeoutMs: remainingMs(plan, deps) });
+    // The time is taken before the read, so that a plain write after the read gets a later timestamp.
+    const nowMs = deps.clusterTimeMs();
+    const ballot: Ballot = {
+      generation: ring.generation,
+      epoch: ring.epoch,
+      counter: acceptor.nextCounter(lead),
+      member: ring.members.findIndex(({ id }) => id === self),
+    };
+
+    // Its own promise comes first, so that this node never uses the ballot again, and can report it to a peer.
+    const prepare = { ballot, position, bucket, key };
+    const refusal = await acceptor.promise(prepare);
+    if (refusal !== undefined)
+      return refusal.status === "outbid" ? CONFLICT : { result: "unreachable", error: cannotVote };
+    const promises = new Poll(plan, deps, this.#connections, async (node) =>
+      node === self
+        ? acceptor.prepare(prepare)
+        : (await rpc.call(node, PREPARE, prepare, timeLimit())).response,
+    );
+    const notPrepared = await promises.awaitMajority();
+    if (notPrepared !== undefined) return notPrepared;
+
+    const found = mergeVotes(promises.votes(), prepare);
+    plan.reservation?.growTo(promises.votes().reduce((sum, { record }) => sum + (record?.length ?? 0), 0));
+    if (plan.reservation?.isExceeded === true) return { result: "unreachable", error: memoryBudgetExceeded };
+    const { proposal, log, retainUntilMs = 0 } = found.consensus ?? {};
+    const versions = withConsensus(found, undefined);
+    const before = proposal === undefined ? versions : merge(versions, decodeRecord(proposal));
+    const canCompact =
+      shouldCompact(before, plan, deps) &&
+      (await promises.countHolders(found)) === plan.routes.writeOwners.length;
+    const round = { plan, nowMs, canCompact, ownersResponded: promises.ownersResponded() };
+    const next = applyRequests({ record: before, log }, batch, round, deps);
+    const { responses } = next;
+
+    // A silent or former owner may hold a proposal. Unless a higher ballot is written, it could win after this read.
+    const isUnchanged = next.record === before && next.log === log && proposal === undefined;
+    if (isUnchanged && deps.isRingSettled(ring)) {
+      const holders = await promises.countHolders(found);
+      if (holders >= majorityOf(plan.routes.writeOwners, plan.quorum))
+        return { result: "unchanged", responses };
+    }
+
+    const decided: Consensus = {
+      ballot,
+      proposedMs: nowMs,
+      proposal: undefined,
+      log: next.log ?? new Uint8Array(0),
+      retainUntilMs: Math.max(nowMs, retainUntilMs, recordVisibleUntil(next.record)),
+    };
+    const proposed = { ...decided, proposal: encodeRecord(next.record) };
+    const accept = { ballot, position, record: encodeRecord(withConsensus(emptyRecord(prepare), proposed)) };
+    const accepts = new Poll(plan, deps, this.#connections, async (node) =>
+      node === self ? acceptor.accept(accept) : (await rpc.call(node, ACCEPT, accept, timeLimit())).response,
+    );
+    const notAccepted = await accepts.awaitMajority();
+    if (notAccepted !== undefined) return notAccepted;
+
+    // The decision must outlast every losing proposal. If one may be unknown, only tombstone GC can tell when it is gone.
+    const isKnown = promises.isComplete() && deps.isRingSettled(ring);
+    const latestMs = isKnown
+      ? (mergeVotes(promises.votes(), prepare).consensus?.retainUntilMs ?? 0)
+      : Infinity;
+    const committed = { ...decided, retainUntilMs: Math.max(decided.retainUntilMs, latestMs) };
+    const tracker = await storeAndReplicate(encodeRecord(withConsensus(next.record, committed)), plan, deps);
+    if (tracker.reached) return { result: "committed", responses };
+    return { result: "unreachable", error: noMajority(tracker.ackedOwnerCount, plan) };
+  }
+}
+
+type GrantedVote = Extract<Vote, { status: "granted" }>;
+
+function mergeVotes(votes: readonly GrantedVote[], key: BucketKey): KeyRecord {
+  const records: Uint8Array[] = [];
+  for (const { record } of votes)
+    if (record !== undefined && !records.some((other) => compareBytes(other, record) === 0))
+      records.push(record);
+  return records.length === 0 ? emptyRecord(key) : records.map(decodeRecord).reduce(merge);
+}
+
+/** Asks all owners for their votes, including the future ones during a ring change. Fallback nodes never vote. */
+class Poll {
+  readonly #plan: RequestPlan;
+  readonly #deps: ProposerDeps;
+  readonly #connections: ReadonlyMap<NodeId, number>;
+  readonly #pending: Set<NodeId>;
+  /** It keeps growing after a majority is reached. */
+  readonly #granted = new Map<
+    NodeId,
+    { readonly vote: GrantedVote; readonly connection: number | undefined }
+  >();
+  #isOutbid = false;
+  #onResponse: (() => void) | undefined;
+
+  /** `ask` resolves to undefined if the node does not respond. */
+  constructor(
+    plan: RequestPlan,
+    deps: ProposerDeps,
+    connections: ReadonlyMap<NodeId, number>,
+    ask: (node: NodeId) => Promise<Vote | undefined>,
+  ) {
+    this.#plan = plan;
+    this.#deps = deps;
+    this.#connections = connections;
+    this.#pending = new Set(plan.routes.writeOwners);
+    for (const node of plan.routes.writeOwners) void this.#collect(node, ask);
+  }
+
+  /** Resolves to undefined once a majority of each replica set has voted, or to the reason why none will. */
+  async awaitMajority(): Promise<RoundResult | undefined> {
+    const [plan, deps] = [this.#plan, this.#deps];
+    let isOverdue = false;
+    // After a refusal, a new round is more promising than a slow owner.
+    const mayVote = (node: NodeId): boolean =>
+      this.#counts(node) ||
+      (this.#pending.has(node) && (!isOverdue || (!this.#isOutbid && deps.isHealthy(node))));
+    while (!this.#isMajority((node) => this.#counts(node))) {
+      if (this.#isMajority(mayVote) && remainingMs(plan, deps) > 0)
+        isOverdue = !(await this.#nextResponse()) || isOverdue;
+      else if (this.#isOutbid) return CONFLICT;
+      else return { result: "unreachable", error: noMajority(this.ownersResponded(), plan) };
+    }
+    return undefined;
+  }
+
+  /**
+   * Waits briefly for the remaining owners, and returns how many have exactly this record. Returns 0 if one does not
+   * vote, or has something that the record lacks.
+   */
+  async countHolders(record: KeyRecord): Promise<number> {
+    const isExpected = (): boolean =>
+      this.#pending.size > 0 && [...this.#pending].every(this.#deps.isHealthy);
+    while (isExpected() && (await this.#nextResponse()));
+    const bytes = encodeRecord(record);
+    const votes = this.votes();
+    if (!this.isComplete() || compareBytes(encodeRecord(mergeVotes(votes, record)), bytes) !== 0) return 0;
+    const absent = encodeRecord(emptyRecord(record));
+    return votes.filter((vote) => !vote.isHint && compareBytes(vote.record ?? absent, bytes) === 0).length;
+  }
+
+  votes(): GrantedVote[] {
+    return [...this.#granted].flatMap(([node, { vote }]) => (this.#counts(node) ? vote : []));
+  }
+
+  isComplete(): boolean {
+    return this.#plan.routes.writeOwners.every((node) => this.#counts(node));
+  }
+
+  ownersResponded(): number {
+    return this.#plan.routes.read.owners.filter((node) => this.#counts(node)).length;
+  }
+
+  async #collect(node: NodeId, ask: (node: NodeId) => Promise<Vote | undefined>): Promise<void> {
+    const connection = this.#connections.get(node);
+    const vote = await ask(node);
+    if (vote?.status === "granted") this.#granted.set(node, { vote, connection });
+    else if (vote?.status === "outbid") {
+      this.#isOutbid = true;
+      this.#deps.acceptor.observeCounter(vote.counter);
+      await catchUpWithSender(node, vote, this.#deps);
+    }
+    this.#pending.delete(node);
+    this.#onResponse?.();
+  }
+
+  /** Resolves to false if none arrives within the hedge delay. */
+  #nextResponse(): Promise<boolean> {
+    const response = new Promise<boolean>((resolve) => (this.#onResponse = () => resolve(true)));
+    const waitMs = Math.min(hedgeDelayMs("read", this.#deps), remainingMs(this.#plan, this.#deps));
+    return withTimeout(response, waitMs, this.#deps.timers, false);
+  }
+
+  /**
+   * A node that has connected again may have lost its disk since it voted, and recovered from owners that did not
+   * have the proposal yet.
+   */
+  #counts(node: NodeId): boolean {
+    const granted = this.#granted.get(node);
+    return (
+      granted !== undefined &&
+      granted.connection === this.#connections.get(node) &&
+      this.#deps.countsForQuorum(node)
+    );
+  }
+
+  #isMajority(includes: (node: NodeId) => boolean): boolean {
+    return this.#plan.routes.writeSets.every(
+      ({ owners }) => owners.filter(includes).length >= majorityOf(owners, this.#plan.quorum),
+    );
+  }
+}
+
+function noMajority(responded: number, plan: RequestPlan): RequestError {
+  const { read, writeSets } = plan.routes;
+  const during = writeSets.length > 1 ? ", before and after the current ring change," : "";
+  return requestError(
+    "quorum_unreachable",
+    `a conditional request needs ${majorityOf(read.owners, plan.quorum)} of the key's ${read.owners.length} owners${during} ` +
+      `and ${responded} could take part: retry when the others are back`,
+  );
+}
+
+const notOwner = requestError("no_ring", "a ring change has moved this key to other nodes: retry");
+
+const cannotVote = requestError(
+  "storage_failed",
+  "this node is recovering or cannot write to its disk, so it cannot decide conditional requests: retry",
+);
