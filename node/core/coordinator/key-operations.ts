@@ -458,16 +458,18 @@ const elementListCodec = list(struct({ name: elementText, value: elementText }),
 const toElementList = (elements: ReadonlyMap<string, string>): { name: string; value: string }[] =>
   Array.from(elements, ([name, value]) => ({ name, value }));
 
+const elementsCodec: Codec<ReadonlyMap<string, string>> = {
+  write: (writer, elements) => elementListCodec.write(writer, toElementList(elements)),
+  read: (reader) => new Map(elementListCodec.read(reader).map(({ name, value }) => [name, value])),
+  maxBytes: (elements) => elementListCodec.maxBytes(toElementList(elements)),
+};
+
 export const outcomeCodec: Codec<Outcome> = struct({
   isApplied: bool,
   error: optional(text<OperationError>(32)),
   before: typedValueCodec,
   after: typedValueCodec,
-  elements: {
-    write: (writer, elements) => elementListCodec.write(writer, toElementList(elements)),
-    read: (reader) => new Map(elementListCodec.read(reader).map(({ name, value }) => [name, value])),
-    maxBytes: (elements) => elementListCodec.maxBytes(toElementList(elements)),
-  } satisfies Codec<ReadonlyMap<string, string>> as Codec<ReadonlyMap<string, string>>,
+  elements: elementsCodec,
 });
 
 // The cast allows `ifEqual` to be absent.

@@ -32,9 +32,9 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "(latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs), 0)",
+        search: "(latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs),",
         replace:
-          "(latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs || lifetime.retainUntilMs), 0)",
+          "(latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs || lifetime.retainUntilMs),",
       },
     ],
   },

@@ -48,7 +48,7 @@ describe("Coordinator", () => {
     const [first] = await harness.sent();
     const error = failed("too_many_siblings");
     await harness.respondToForward(first!, error);
-    expect(await put).to.deep.equal(error);
+    expect(await put).to.deep.include(error);
     expect(await harness.sent()).to.deep.equal([]);
   });
 

@@ -434,8 +434,8 @@ describe("forwarded message codec", () => {
       lifetime: { expiresAtMs: 1_700_000_060_000, renewableUntilMs: 1_700_000_600_000 },
     };
     for (const result of [
-      { kind: "written" as const, context: bytes("ctx"), expiresAtMs: undefined },
-      { kind: "written" as const, context: bytes("ctx"), expiresAtMs: 1_700_000_060_000 },
+      { kind: "written" as const, context: bytes("ctx"), expiresAtMs: undefined, etag: undefined },
+      { kind: "written" as const, context: bytes("ctx"), expiresAtMs: 1_700_000_060_000, etag: "a.1" },
       { kind: "renewed" as const, expiresAtMs: 1_700_000_060_000 },
       { kind: "read" as const, context: bytes(""), siblings: [], ownersResponded: 1, ownersTotal: 3 },
       {
@@ -449,6 +449,7 @@ describe("forwarded message codec", () => {
         kind: "failed" as const,
         code: "read_only" as const,
         message: "full",
+        etag: undefined,
         maybeApplied: false,
         context: bytes(""),
       },
