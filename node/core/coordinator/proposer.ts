@@ -190,7 +190,8 @@ export class Proposer {
     if (notAccepted !== undefined) return notAccepted;
 
     // The decision must outlast every losing proposal. If one may be unknown, only tombstone GC can tell when it is gone.
-    const isKnown = promises.isComplete() && deps.isRingSettled(ring);
+    const isKnown =
+      decided.retainUntilMs < Infinity && deps.isRingSettled(ring) && (await promises.awaitAll());
     const latestMs = isKnown
       ? (mergeVotes(promises.votes(), prepare).consensus?.retainUntilMs ?? 0)
       : Infinity;
@@ -256,27 +257,26 @@ class Poll {
     return undefined;
   }
 
-  /**
-   * Waits briefly for the remaining owners, and returns how many have exactly this record. Returns 0 if one does not
-   * vote, or has something that the record lacks.
-   */
+  /** Waits briefly for the remaining owners, unless one is known to be slow or down. Returns whether all have voted. */
+  async awaitAll(): Promise<boolean> {
+    const { isHealthy, isSlow } = this.#deps;
+    const isExpected = (node: NodeId): boolean => isHealthy(node) && !isSlow(node);
+    while (this.#pending.size > 0 && [...this.#pending].every(isExpected) && (await this.#nextResponse()));
+    return this.#plan.routes.writeOwners.every((node) => this.#counts(node));
+  }
+
+  /** How many owners have exactly this record. 0 if one does not vote, or has something that the record lacks. */
   async countHolders(record: KeyRecord): Promise<number> {
-    const isExpected = (): boolean =>
-      this.#pending.size > 0 && [...this.#pending].every(this.#deps.isHealthy);
-    while (isExpected() && (await this.#nextResponse()));
+    if (!(await this.awaitAll())) return 0;
     const bytes = encodeRecord(record);
     const votes = this.votes();
-    if (!this.isComplete() || compareBytes(encodeRecord(mergeVotes(votes, record)), bytes) !== 0) return 0;
+    if (compareBytes(encodeRecord(mergeVotes(votes, record)), bytes) !== 0) return 0;
     const absent = encodeRecord(emptyRecord(record));
     return votes.filter((vote) => !vote.isHint && compareBytes(vote.record ?? absent, bytes) === 0).length;
   }
 
   votes(): GrantedVote[] {
     return [...this.#granted].flatMap(([node, { vote }]) => (this.#counts(node) ? vote : []));
-  }
-
-  isComplete(): boolean {
-    return this.#plan.routes.writeOwners.every((node) => this.#counts(node));
   }
 
   ownersResponded(): number {

@@ -1,0 +1,369 @@
+import { expect } from "chai";
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import { ACCEPT, PREPARE } from "../../../../../node/core/coordinator/acceptor.ts";
+import type { ClientKeyOperation } from "../../../../../node/core/coordinator/key-operations.ts";
+import type { Precondition, PutRequest } from "../../../../../node/core/coordinator/types.ts";
+import { partitionOf, positionOf, redisBucket, type Ring } from "../../../../../node/core/ring/ring.ts";
+import type { NodeSettings } from "../../../../../node/core/settings.ts";
+import { decodeRecord } from "../../../../../node/core/version/codec.ts";
+import { entityTag } from "../../../../../node/core/version/context.ts";
+import type { KeyRecord } from "../../../../../node/core/version/record.ts";
+import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
+import { type ClusterHarness, type Message, startCluster, type TestNode } from "../cluster-harness.ts";
+import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { noOptions } from "./coordinator-harness.ts";
+
+/** Schedules that random faults rarely produce. The simulator checks the protocol as a whole. */
+
+const [SIBLINGS, LWW, REDIS] = ["carts", "settings", redisBucket(0)];
+const ABSENT: Precondition = { kind: "absent" };
+const PRESENT: Precondition = { kind: "present" };
+const INCR: ClientKeyOperation = { kind: "increment", type: "string", amount: "1" };
+const EMPTY = new Uint8Array(0);
+const MINUTE_MS = 60_000;
+
+/** A client of one key in a cluster of five nodes. */
+class Client {
+  readonly cluster: ClusterHarness;
+  readonly name;
+  readonly position: Uint8Array;
+  /** The owners in the order in which they are asked to propose, and a node that is none. */
+  readonly owners: readonly [TestNode, TestNode, TestNode];
+  readonly other: TestNode;
+  #requests = 0;
+
+  constructor(cluster: ClusterHarness, bucket: string) {
+    this.cluster = cluster;
+    this.name = { bucket: encodeUtf8(bucket), key: encodeUtf8("k") };
+    const { core, ports } = cluster.nodes[0]!;
+    this.position = positionOf(this.name, ports.hash);
+    const { owners, fallbacks } = core.ring.routes(partitionOf(this.position, 8)).read;
+    this.owners = owners.map((id) => cluster.node(id)) as [TestNode, TestNode, TestNode];
+    this.other = cluster.node(fallbacks[0]!);
+  }
+
+  request() {
+    return { ...this.name, requestId: `r${++this.#requests}`, attempt: 1, options: noOptions };
+  }
+
+  startPut(text: string, fields: Partial<PutRequest>, via = this.other) {
+    const content = { value: encodeUtf8(text), contentType: "text/plain", context: EMPTY };
+    return via.core.put({ ...this.request(), ...content, ...fields });
+  }
+
+  async put(text: string, fields: Partial<PutRequest>, via = this.other): Promise<string> {
+    const result = await this.cluster.run(this.startPut(text, fields, via));
+    return result.kind === "failed" ? `${result.code}${result.maybeApplied ? "?" : ""}` : "ok";
+  }
+
+  async delete(precondition: Precondition): Promise<void> {
+    const request = { ...this.request(), context: undefined, precondition };
+    expect(await this.cluster.run(this.other.core.delete(request))).to.include({ kind: "written" });
+  }
+
+  async get(isConsistent: boolean, via = this.other) {
+    const result = await this.cluster.run(via.core.get({ ...this.request(), isConsistent }));
+    if (result.kind === "failed") throw new Error(result.message);
+    return { ...result, text: result.siblings.map(({ value }) => decodeUtf8(value)).join(" | ") };
+  }
+
+  async apply(operation: ClientKeyOperation, via = this.other) {
+    const result = await via.core.conditionalWrite({ ...this.request(), operations: [operation] });
+    if (result.kind === "failed") throw new Error(result.message);
+    return result.outcomes[0]!;
+  }
+
+  recordOn(node: TestNode, database: "data" | "hints" = "data"): KeyRecord | undefined {
+    const row = node.disk[database].rows.get(toRowKey(this.position));
+    return row && decodeRecord(row.record);
+  }
+
+  /** Holds back the matching messages. The returned function delivers them. */
+  hold(filter: (message: Message) => boolean): () => void {
+    const held: Message[] = [];
+    const stop = this.cluster.drop((message) => filter(message) && held.push(message) > 0);
+    return () => {
+      stop();
+      for (const { deliver } of held) deliver();
+    };
+  }
+
+  /** Leaves the proposal of an uncertain put on the first owner alone. */
+  async strand(text: string, fields: Partial<PutRequest> = {}): Promise<void> {
+    const [first] = this.owners;
+    const stop = this.cluster.drop(
+      ({ from, endpoint }) => from === first && (endpoint === "conditional.accept" || endpoint === "forward"),
+    );
+    const options = { ...noOptions, timeoutMs: 100 };
+    expect(await this.put(text, { precondition: ABSENT, options, ...fields }, first)).to.match(/\?$/);
+    stop();
+    expect(this.owners.map((node) => this.recordOn(node)?.consensus?.proposal !== undefined)).to.deep.equal([
+      true,
+      false,
+      false,
+    ]);
+  }
+}
+
+const RING: Ring = {
+  ...makeRing({ members: makeMembers(5), partitions: 8 }),
+  buckets: [{ name: LWW, conflicts: "last-write-wins" }],
+};
+
+async function connect(bucket: string, settings: Partial<NodeSettings> = {}): Promise<Client> {
+  const cluster = await startCluster({ nodes: 5, ring: RING, settings, tasks: ["membership", "rebalance"] });
+  // Until then, the nodes have not told each other that they have no misplaced rows.
+  await cluster.advance(10_000);
+  return new Client(cluster, bucket);
+}
+
+describe("conditional requests", () => {
+  for (const bucket of [SIBLINGS, LWW])
+    it(`compare and set a value in the bucket "${bucket}"`, async () => {
+      const client = await connect(bucket);
+      expect(await client.put("a", { precondition: PRESENT })).to.equal("precondition_failed");
+      expect(
+        client.owners.map((node) => client.recordOn(node)),
+        "a rejected write",
+      ).to.deep.equal([undefined, undefined, undefined]);
+      await client.put("a", {});
+      await client.put("b", {});
+      const matches = { kind: "matches", etags: [entityTag((await client.get(false)).siblings)] } as const;
+      expect(await client.put("c", { precondition: ABSENT })).to.equal("precondition_failed");
+      expect(await client.put("d", { precondition: matches })).to.equal("ok");
+      expect(await client.put("e", { precondition: matches })).to.equal("precondition_failed");
+      expect((await client.get(false)).text).to.equal("d");
+      await client.delete(PRESENT);
+      expect(await client.put("f", { precondition: ABSENT })).to.equal("ok");
+    });
+
+  it("need a majority, unlike plain ones", async () => {
+    const client = await connect(SIBLINGS);
+    for (const node of client.owners.slice(1)) node.crash();
+    await client.cluster.settle();
+    expect(await client.put("a", { precondition: ABSENT })).to.equal("quorum_unreachable");
+    expect(await client.put("b", {})).to.equal("ok");
+  });
+
+  it("make progress on two owners that cannot reach each other", async () => {
+    const client = await connect(REDIS);
+    const [first, second] = client.owners;
+    await client.cluster.partition(first, [second]);
+    const count = async (via: TestNode): Promise<string[]> => {
+      const counts = [];
+      while (counts.length < 30) counts.push(decodeUtf8((await client.apply(INCR, via)).after!.value));
+      return counts;
+    };
+    const counts = await client.cluster.run(Promise.all([count(first), count(second)]));
+    expect(new Set(counts.flat()).size).to.equal(60);
+  });
+
+  describe("that are repeated", () => {
+    it("do not delete the next holder's lock after a lost response", async () => {
+      const client = await connect(REDIS);
+      const [first, second] = client.owners;
+      await client.put("holder 1", { precondition: ABSENT });
+      client.cluster.drop(({ from, to, isResponse }) => from === first && to === client.other && isResponse);
+      const deliverFailover = client.hold(({ to, endpoint }) => to === second && endpoint === "forward");
+      const deleted = client.apply({ kind: "delete" });
+      await client.cluster.settle();
+      expect(await client.put("holder 2", { precondition: ABSENT }, first)).to.equal("ok");
+      await client.cluster.advance(100);
+      deliverFailover();
+      expect((await client.cluster.run(deleted)).before).to.include({ type: "string" });
+      expect((await client.get(true, first)).text).to.equal("holder 2");
+    });
+
+    it("keep a delayed first attempt from succeeding, even after the retry has left the log", async () => {
+      const client = await connect(SIBLINGS, { maxLoggedRequests: 1 });
+      await client.put("a", { precondition: ABSENT });
+      const firstSentMs = client.other.core.clusterClock.nowMs();
+      const delayed = { precondition: ABSENT, requestId: "delayed", firstSentMs };
+      expect(await client.put("late", { ...delayed, attempt: 2 })).to.equal("precondition_failed");
+      await client.delete(PRESENT);
+      expect(await client.put("late", delayed)).to.equal("precondition_failed");
+
+      const later = { precondition: PRESENT, attempt: 2, firstSentMs: firstSentMs + 5 };
+      expect(await client.put("b", later)).to.equal("precondition_failed");
+      expect(await client.put("late", delayed)).to.equal("stamp_refused");
+      expect(await client.put("late", { ...delayed, attempt: 3 })).to.equal("outcome_unknown?");
+      expect((await client.get(true)).text).to.equal("");
+    });
+  });
+
+  describe("with an unknown outcome", () => {
+    it("fail only at their deadline, after which a paused owner does not apply them", async () => {
+      const client = await connect(SIBLINGS);
+      const { cluster, owners, other } = client;
+      const resume = client.hold(({ to, endpoint }) => to === owners[0] && endpoint === "forward");
+      await cluster.partition(other, owners.slice(1));
+      let isFinished = false;
+      const put = client.startPut("late", { precondition: ABSENT }).finally(() => (isFinished = true));
+      await cluster.advance(1_000);
+      expect(isFinished, "while the first owner may still propose it").to.equal(false);
+      expect(await cluster.run(put)).to.include({ maybeApplied: true });
+
+      expect((await client.get(true, owners[1])).text).to.equal("");
+      resume();
+      await cluster.settle();
+      expect((await client.get(true, owners[1])).text).to.equal("");
+    });
+
+    it("are not applied by a round whose votes arrive after their deadline", async () => {
+      const client = await connect(SIBLINGS);
+      const [first] = client.owners;
+      const resume = client.hold(({ endpoint }) => endpoint === "conditional.prepare");
+      const hurried = client.startPut(
+        "late",
+        { precondition: ABSENT, options: { ...noOptions, timeoutMs: 10 } },
+        first,
+      );
+      const patient = client.get(true, first);
+      void hurried.then(resume);
+      expect((await patient).text).to.equal("");
+      expect(await hurried).to.include({ kind: "failed", maybeApplied: false });
+    });
+
+    it("stay undone once a read has missed them, also when the records have been swept", async () => {
+      const client = await connect(SIBLINGS);
+      const [first] = client.owners;
+      await client.strand("stray");
+      await client.cluster.partition(first);
+      expect((await client.get(true)).text).to.equal("");
+      await client.cluster.advance(5 * MINUTE_MS);
+      expect(client.recordOn(first)?.consensus?.proposal, "the sweep spares a proposal").to.not.equal(
+        undefined,
+      );
+      expect(client.recordOn(client.owners[1])?.consensus).to.include({ retainUntilMs: Infinity });
+      await client.cluster.heal();
+      expect((await client.get(true, first)).text).to.equal("");
+    });
+
+    it("are not stored in hints", async () => {
+      const client = await connect(SIBLINGS);
+      const [first, second, third] = client.owners;
+      await client.strand("stray");
+      await client.cluster.partition(third);
+      expect(await client.put("plain", { options: { ...noOptions, w: 3 } }, first)).to.equal("ok");
+      expect(client.recordOn(second)?.consensus?.proposal).to.not.equal(undefined);
+      expect(client.recordOn(client.other, "hints")).to.have.property("siblings").with.length(1);
+      expect(client.recordOn(client.other, "hints")).to.not.have.property("consensus");
+    });
+  });
+
+  describe("and expiry", () => {
+    it("leave nothing of a lease without tombstone GC", async () => {
+      const client = await connect(REDIS);
+      await client.put("a", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
+      await client.delete(PRESENT);
+      await client.put("b", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
+      await client.cluster.advance(3 * MINUTE_MS);
+      expect(client.owners.map((node) => client.recordOn(node))).to.deep.equal([
+        undefined,
+        undefined,
+        undefined,
+      ]);
+    });
+
+    it("do not hide a later put that continues an expired value", async () => {
+      const client = await connect(LWW);
+      await client.put("a", { timeToLive: { ttlMs: 1_000 } });
+      const { context } = await client.get(false);
+      await client.cluster.advance(2_000);
+      expect((await client.get(true)).text).to.equal("");
+      await client.put("b", { context });
+      expect((await client.get(true)).text).to.equal("b");
+    });
+
+    it("keep a tombstone that may have to defeat a hint", async () => {
+      const client = await connect(LWW);
+      await client.put("a", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
+      await client.delete(PRESENT);
+      await client.cluster.advance(3 * MINUTE_MS);
+      expect(client.recordOn(client.owners[0])?.siblings[0]).to.include({ tombstone: true });
+    });
+  });
+
+  describe("in a Redis database", () => {
+    it("include updates, and keep the types of the fields that a command leaves alone", async () => {
+      const client = await connect(REDIS);
+      const [first, second] = client.owners;
+      await client.cluster.partition(first, [second]);
+      const operations = [{ op: "set", path: ["nested"], value: '{"n":1}' } as const];
+      const elements = [{ name: "text", value: "2" }];
+      const common = { type: "hash", timeToLive: undefined } as const;
+      await client.cluster.run(
+        Promise.all([
+          first.core.update({ ...client.request(), operations }),
+          client.apply({ ...common, kind: "putElements", elements, isIfAbsent: false }, second),
+        ]),
+      );
+      await client.cluster.run(
+        client.apply({ ...common, kind: "incrementField", name: "count", amount: "3" }),
+      );
+      expect((await client.get(false)).text).to.equal('{"count":3,"nested":{"n":1},"text":"2"}');
+    });
+
+    it("lose against a plain put that they have not seen, however busy a counter is", async () => {
+      const client = await connect(REDIS);
+      await client.cluster.run(client.apply(INCR));
+      const [created] = (await client.get(false)).siblings;
+      await client.cluster.run(Promise.all(Array.from({ length: 200 }, () => client.apply(INCR))));
+      const { siblings, text } = await client.get(false);
+      expect([text, siblings[0]!.modifiedMs]).to.deep.equal(["201", created!.modifiedMs]);
+    });
+  });
+});
+
+describe("an acceptor", () => {
+  const ballot = { generation: 0, epoch: 1, counter: 100, member: 1 };
+  const lower = { ...ballot, counter: 99 };
+
+  async function accept(
+    client: Client,
+    from: TestNode,
+    to: TestNode,
+    withBallot = lower,
+  ): Promise<string | undefined> {
+    const request = { ballot: withBallot, position: client.position, record: EMPTY };
+    return (await from.call(to, ACCEPT, request)).response?.status;
+  }
+
+  async function promise(client: Client, node: TestNode, fields = {}): Promise<void> {
+    const request = { ...client.name, position: client.position, ballot, ...fields };
+    expect((await client.other.call(node, PREPARE, request)).response).to.include({ status: "granted" });
+  }
+
+  it("keeps a promise that it has evicted", async () => {
+    const client = await connect(SIBLINGS, { maxPromises: 1 });
+    const [node] = client.owners;
+    await promise(client, node);
+    for (const byte of [1, 2, 3]) await promise(client, node, { position: new Uint8Array(16).fill(byte) });
+    expect(await accept(client, client.other, node)).to.equal("outbid");
+  });
+
+  it("keeps a promise through a restart", async () => {
+    const client = await connect(SIBLINGS);
+    const [node] = client.owners;
+    await promise(client, node);
+    await node.restart();
+    expect(await accept(client, client.other, node)).to.equal("outbid");
+  });
+
+  it("learns the whole ballot from its peers if it has lost its promises together with a later ring", async () => {
+    const client = await connect(SIBLINGS);
+    const { cluster } = client;
+    const [node, proposer] = client.owners;
+    const later = { ...RING, epoch: 2 };
+    await cluster.partition(node);
+    await cluster.install(
+      later,
+      cluster.nodes.filter((each) => each !== node),
+    );
+    await promise(client, proposer, { ballot: { ...ballot, epoch: 2 } });
+    await node.restart();
+    await cluster.heal();
+    await cluster.until(() => node.core.ring.current()?.epoch === 2, MINUTE_MS);
+    expect(await accept(client, client.other, node, { ...lower, epoch: 2 })).to.equal("outbid");
+  });
+});
