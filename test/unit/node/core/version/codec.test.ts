@@ -152,13 +152,13 @@ describe("record codec", () => {
 
   it("round-trips a merged record with the maximum number of unknown fields", () => {
     const fields = (parity: number) =>
-      Array.from({ length: 253 }, (_, i) => i + 3)
+      Array.from({ length: 252 }, (_, i) => i + 4)
         .filter((tag) => tag % 2 === parity)
         .map((tag) => ({ tag, bytes: new Uint8Array([tag]) }));
     const odd = { ...emptyRecord(names), unknownFields: fields(1) };
     const even = { ...emptyRecord(names), unknownFields: fields(0) };
     const merged = merge(odd, even);
-    expect(merged.unknownFields).to.have.lengthOf(253);
+    expect(merged.unknownFields).to.have.lengthOf(252);
     expect(merge(even, odd)).to.deep.equal(merged);
     expect(decodeRecord(encodeRecord(merged))).to.deep.equal(merged);
   });

@@ -226,7 +226,7 @@ describe("the lifetime of a record", () => {
     expect(removableAt(session)).to.equal(NOW_MS + 1 + HOUR_MS);
     expect(recordVisibleUntil(session)).to.equal(NOW_MS + 1 + 12 * HOUR_MS);
     expect(removableAt(nonExpiring)).to.equal(Infinity);
-    expect(removableAt(empty)).to.equal(Infinity);
+    expect(removableAt({ ...session, siblings: [] })).to.equal(Infinity);
   });
 
   it("lasts until no replica can return a superseded value, even if only the client had read that value", () => {
