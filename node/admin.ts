@@ -99,6 +99,7 @@ export function createNodeStatus(
       const pending = Object.fromEntries(hintsByOwner);
       return {
         pending,
+        handoffAgeMs: node.handoff.handoffAgesMs(),
         count: Object.values(pending).reduce((sum, count) => sum + count, 0),
         markers: hintMarkers,
         bytes: hintBytesUsed,

@@ -311,6 +311,9 @@ export const AdminStatus = Type.Object(
       pending: dictionary(Type.Integer(), {
         description: "Number of hints stored on this node, by the ID of the owner they are for.",
       }),
+      handoffAgeMs: dictionary(Type.Integer(), {
+        description: "By owner ID: time since the start of the last handoff that delivered every hint.",
+      }),
       count: Type.Integer({ description: "Sum of `pending`." }),
       markers: Type.Integer({
         description:

@@ -68,6 +68,11 @@ export const NodeReport = Type.Object(
       description:
         "Number of hints stored on this node, by owner ID. Limited to the 32 owners with the most hints.",
     }),
+    handoffAgeMsByOwner: dictionary(Type.Integer(), {
+      description:
+        "For owners that have hints: every hint older than this has been delivered. Limited to the 8 " +
+        "owners with the latest handoff.",
+    }),
     partitionsRemaining: Type.Integer({
       description: "Number of partitions still to be recovered after data loss. 0 if none.",
     }),

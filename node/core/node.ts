@@ -103,6 +103,7 @@ export class DynamoNode {
   readonly recovery: Recovery;
   readonly hintLosses: HintLosses;
   readonly transfers: RingTransfers;
+  readonly handoff: HintedHandoff;
   readonly tombstoneGc: TombstoneGc;
   readonly sweeps: ExpirySweeper;
   readonly adminQueries: AdminQueryRelay;
@@ -111,7 +112,6 @@ export class DynamoNode {
   readonly #health: HealthMonitor;
   readonly #rpc: Rpc;
   readonly #coordinator: Coordinator;
-  readonly #handoff: HintedHandoff;
 
   /** Components register their RPC handlers when they are constructed. Callbacks refer to later components. */
   constructor(ports: NodePorts) {
@@ -297,7 +297,7 @@ export class DynamoNode {
       isConnected,
       compareSoon: () => this.antiEntropy.compareWithAll(),
     });
-    this.#handoff = new HintedHandoff({
+    this.handoff = new HintedHandoff({
       ...runtime,
       throttle,
       rpc,
@@ -381,7 +381,7 @@ export class DynamoNode {
     this.#health.onRecovered((peer) => this.#catchUpWith(peer));
     this.membership.start();
     this.ringChanges.start();
-    this.#handoff.start();
+    this.handoff.start();
     this.antiEntropy.start();
     this.transfers.ringChanged();
     this.tombstoneGc.start();
@@ -476,7 +476,7 @@ export class DynamoNode {
 
   /** Starts hinted handoff, anti-entropy and transfers with a peer that has become reachable. */
   #catchUpWith(peer: NodeId): void {
-    this.#handoff.deliverSoon(peer);
+    this.handoff.deliverSoon(peer);
     this.antiEntropy.compareSoon(peer);
     this.transfers.peerConnected(peer);
   }

@@ -76,6 +76,7 @@ function buildResponses({ nodes: count, isDegraded }: FakeClusterOptions) {
       bytes: (2.1 + i / 40) * GIB,
       freeBytes: isFull(i) ? 0 : (41 - i / 3) * GIB,
       hintsByOwner: {},
+      handoffAgeMsByOwner: {},
       partitionsRemaining: 0,
       outOfSync: [],
       peersAhead: [],

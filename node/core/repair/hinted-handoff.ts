@@ -87,6 +87,10 @@ interface OwnerState {
    */
   displacedSoFar: boolean;
   hasDisplaced: boolean;
+  /** When the cursor left the first hint, unless a hint has remained undelivered since. Monotonic. */
+  passStartedMs?: number | undefined;
+  /** All hints that were stored before this monotonic time have been delivered. */
+  deliveredUpToMs?: number | undefined;
 }
 
 /** The progress of the current round. */
@@ -128,6 +132,15 @@ export class HintedHandoff {
       this.#queued.add(peer);
       this.#startQueued();
     });
+  }
+
+  /** By owner: every hint that is older than this many milliseconds has been delivered. */
+  handoffAgesMs(): Record<string, number> {
+    const nowMs = this.#deps.clock.monotonicMs();
+    const ages = [...this.#owners].flatMap(([owner, { deliveredUpToMs }]) =>
+      deliveredUpToMs === undefined ? [] : [[owner, Math.ceil(nowMs - deliveredUpToMs)] as const],
+    );
+    return Object.fromEntries(ages);
   }
 
   #scan(): void {
@@ -186,6 +199,9 @@ export class HintedHandoff {
       const durationMs = this.#deps.clock.monotonicMs() - startMs;
       const kind = this.#isFormerMember(owner) ? "orphaned_hints_sent" : "hints_sent";
       if (results.length > 0) this.#deps.observer.event({ kind, peerId: owner, results, durationMs });
+      if (state.after === undefined) state.passStartedMs = startMs;
+      if (results.some((result) => result !== "delivered")) state.passStartedMs = undefined;
+      if (batch.next === undefined) state.deliveredUpToMs = state.passStartedMs ?? state.deliveredUpToMs;
       state.after = batch.next;
       if (recordDeliveries(deliveries, round) > 0) state.failures = 0;
       if (round.waitingFor.size > 0) state.displacedSoFar = true;

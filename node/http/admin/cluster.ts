@@ -243,6 +243,7 @@ interface SelfReport {
 }
 
 const MAX_OWNERS = 32;
+const MAX_HANDOFF_AGES = 8;
 const MAX_OUT_OF_SYNC_PEERS = 8;
 const MAX_ERROR_LENGTH = 400;
 const MAX_QUARANTINED = 3;
@@ -266,6 +267,9 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
     uptimeSeconds,
   } = status;
   const hintCounts = Object.entries(hints.pending).toSorted(([, a], [, b]) => b - a);
+  const handoffAges = Object.entries(hints.handoffAgeMs)
+    .filter(([owner]) => owner in hints.pending)
+    .toSorted(([, a], [, b]) => a - b);
   const outOfSync = Object.entries(antiEntropy.lastExchange)
     .map(([other, { lastSyncAgeMs }]) => ({
       peer: other,
@@ -285,6 +289,7 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
       bytes: storage.bytes,
       freeBytes: storage.volumeFreeBytes,
       hintsByOwner: Object.fromEntries(hintCounts.slice(0, MAX_OWNERS)),
+      handoffAgeMsByOwner: Object.fromEntries(handoffAges.slice(0, MAX_HANDOFF_AGES)),
       partitionsRemaining: recovery.recovering ? recovery.partitionsRemaining : 0,
       outOfSync: outOfSync.slice(0, MAX_OUT_OF_SYNC_PEERS),
       peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),

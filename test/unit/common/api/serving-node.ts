@@ -25,6 +25,7 @@ export const SERVING_NODE = {
     bytes: 1,
     freeBytes: 44_023_414_784,
     hintsByOwner: {},
+    handoffAgeMsByOwner: {},
     partitionsRemaining: 0,
     outOfSync: [],
     peersAhead: [],

@@ -94,6 +94,21 @@ describe("HintedHandoff", () => {
     expect(handoff.pending()).to.deep.equal({});
   });
 
+  it("reports the start of the last handoff that delivered every hint", async () => {
+    const ageMs = (): number | undefined => handoff.node.core.handoff.handoffAgesMs()[OWNER];
+    await handoff.storeHint("cart", "a", OWNER);
+    await handoff.connect(OWNER);
+    await handoff.cluster.advance(1_000);
+    await handoff.respond((await handoff.sent())[0]!, { ok: false, code: "record_too_large", message: "" });
+    expect(ageMs()).to.equal(undefined);
+    const [hint] = await handoff.sent(2 * INTERVAL_MS);
+    await handoff.cluster.advance(3_000);
+    await handoff.storeHint("cart", "b", OWNER);
+    await handoff.respond(hint!);
+    expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
+    expect(ageMs()).to.be.within(3_000, INTERVAL_MS);
+  });
+
   it("keeps a hint for two owners until both have it", async () => {
     await handoff.storeHint("cart", "a", OWNER, OTHER);
     await handoff.connect(OWNER);
