@@ -90,7 +90,11 @@ async function request<T extends object>(
     // The user may have signed in since this request was sent.
     if (response.status === 401 && authorization !== null) sessionStorage.removeItem(STORAGE_KEY);
     return { error: (body as ErrorBody).error.message, status: response.status };
-  } catch {
-    return { error: "This node is not responding. Retrying.", status: 0 };
+  } catch (error) {
+    const isTimeout = error instanceof DOMException && error.name === "TimeoutError";
+    const cause = isTimeout ? `did not respond within ${TIMEOUT_MS / 1_000} s` : "is not responding";
+    const effect =
+      options.method === "GET" ? "" : " The change may still have been made; check before you repeat it.";
+    return { error: `This node ${cause}.${effect}`, status: 0 };
   }
 }

@@ -1,5 +1,6 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { apiGet, isSignedIn } from "./api.tsx";
+import { type ApiError, apiGet, isSignedIn } from "./api.tsx";
+import { Failure } from "./failure.tsx";
 import { KeyView } from "./key-view.tsx";
 import { SignIn } from "./sign-in.tsx";
 import { type KeyPage, decodeName } from "./values.ts";
@@ -11,6 +12,7 @@ const MAX_AUTO_PAGES = 10;
 const TARGET_KEY_COUNT = 100;
 
 interface Listing {
+  /** Percent-encoded, like the keys. */
   readonly bucket: string;
   readonly prefix: string;
   readonly keys: readonly string[];
@@ -24,21 +26,24 @@ export function DataPage() {
   const [prefix, setPrefix] = useState("");
   const [listing, setListing] = useState<Listing>();
   const [selected, setSelected] = useState<{ readonly bucket: string; readonly key: string }>();
+  /** How often a key was opened, so that opening the same one again reads it again. */
+  const [opened, setOpened] = useState(0);
   const [error, setError] = useState("");
+  const [isLoading, setIsLoading] = useState(false);
   /** The current listing. Responses that belong to an earlier one are discarded. */
   const latest = useRef<Listing | undefined>(undefined);
   if (!isSignedIn()) return <SignIn title="Sign in to view keys and values" error={error} />;
 
   const loadMore = async (from: Listing, pages = 1): Promise<void> => {
     latest.current = from;
+    setError("");
+    setIsLoading(true);
     const after = from.next === undefined ? "" : `&after=${from.next}`;
     const prefixParam = from.prefix === "" ? "" : `&prefix=${encodeURIComponent(from.prefix)}`;
-    const page = await apiGet<KeyPage>(
-      `/v1/kv/${encodeURIComponent(from.bucket)}?limit=1000${prefixParam}${after}`,
-    );
+    const page = await apiGet<KeyPage>(`/v1/kv/${from.bucket}?limit=1000${prefixParam}${after}`);
     if (latest.current !== from) return;
+    setIsLoading(false);
     if ("error" in page) return setError(page.error);
-    setError("");
     const keys = [...from.keys, ...page.keys].toSorted((a, b) => decodeName(a).localeCompare(decodeName(b)));
     const updated = { ...from, keys, progress: page.progress, next: page.next };
     setListing(updated);
@@ -46,14 +51,18 @@ export function DataPage() {
       await loadMore(updated, pages + 1);
   };
   const open = (name: string): void => {
-    setBucket(name);
+    setBucket(decodeName(name));
     setSelected(undefined);
     setListing(undefined);
     void loadMore({ bucket: name, prefix, keys: [], progress: 0, next: undefined });
   };
   const list = (event: Event): void => {
     event.preventDefault();
-    open(bucket);
+    open(encodeURIComponent(bucket));
+  };
+  const select = (name: typeof selected): void => {
+    setSelected(name);
+    setOpened(opened + 1);
   };
   return (
     <main class="data-page">
@@ -83,19 +92,20 @@ export function DataPage() {
               <button
                 type="button"
                 disabled={bucket === "" || prefix === ""}
-                onClick={() => setSelected({ bucket, key: encodeURIComponent(prefix) })}
+                onClick={() =>
+                  select({ bucket: encodeURIComponent(bucket), key: encodeURIComponent(prefix) })
+                }
               >
                 Open key
               </button>
             </span>
           </form>
           <BucketPicker onSelect={open} />
-          {error !== "" && (
-            <p class="warning" role="alert">
-              {error}
-            </p>
+          {error !== "" && <Failure message={error} onRetry={() => void loadMore(latest.current!)} />}
+          {isLoading && <p role="status">Listing keys…</p>}
+          {!isLoading && listing !== undefined && (
+            <Progress listing={listing} loadMore={() => void loadMore(listing)} />
           )}
-          {listing !== undefined && <Progress listing={listing} loadMore={() => void loadMore(listing)} />}
         </section>
         {listing !== undefined && (
           <ul class="keys">
@@ -104,7 +114,7 @@ export function DataPage() {
                 <button
                   type="button"
                   aria-pressed={key === selected?.key}
-                  onClick={() => setSelected({ bucket: listing.bucket, key })}
+                  onClick={() => select({ bucket: listing.bucket, key })}
                 >
                   {decodeName(key)}
                 </button>
@@ -114,11 +124,7 @@ export function DataPage() {
         )}
       </div>
       {selected !== undefined ? (
-        <KeyView
-          key={`${selected.bucket}/${selected.key}`}
-          bucket={encodeURIComponent(selected.bucket)}
-          name={selected.key}
-        />
+        <KeyView key={opened} bucket={selected.bucket} name={selected.key} />
       ) : (
         <p class="empty">Choose a bucket, then a key, to see its value.</p>
       )}
@@ -128,16 +134,19 @@ export function DataPage() {
 
 /** Listing keys scans the entire store, so it continues only when the user asks for more. */
 function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
-  const { keys, progress, next } = listing;
-  const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}`;
-  if (next === undefined && keys.length === 0)
+  const { keys, prefix, progress, next } = listing;
+  const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}${prefix === "" ? "" : ` starting with “${prefix}”`}`;
+  if (next === undefined)
     return (
-      <p role="status">{count}. A key that has only items is not listed, but you can open it by name.</p>
+      <p role="status">
+        {count}.{" "}
+        <span class="note">A key that has only items is not listed, but you can open it by name.</span>
+      </p>
     );
-  if (next === undefined) return <p role="status">{count}</p>;
   return (
     <p role="status">
-      {count} found in {Math.round(progress * 100)} % of the store.{" "}
+      {count} found in {Math.min(99, Math.round(progress * 100))} % of the store, so keys are missing
+      throughout the list.{" "}
       {keys.length < MAX_KEYS ? (
         <button type="button" class="action" onClick={loadMore}>
           Load more
@@ -162,21 +171,22 @@ interface ScanPage {
  * Offers the buckets on the first page of a scan, which is a fair sample because keys are ordered by hash.
  */
 function BucketPicker({ onSelect }: { readonly onSelect: (bucket: string) => void }) {
-  const [firstPage, setFirstPage] = useState<ScanPage>();
-  useEffect(() => {
-    void apiGet<ScanPage>("/v1/scan?values=false").then((page) =>
-      setFirstPage("error" in page ? undefined : page),
-    );
-  }, []);
-  if (firstPage === undefined) return null;
-  const buckets = [...new Set(firstPage.records.map(({ bucket }) => decodeName(bucket)))].toSorted();
+  const [firstPage, setFirstPage] = useState<ScanPage | ApiError>();
+  const load = (): void => void apiGet<ScanPage>("/v1/scan?values=false").then(setFirstPage);
+  useEffect(load, []);
+  // An administrator of only some buckets may not scan the store.
+  if (firstPage === undefined || ("error" in firstPage && firstPage.status === 403)) return null;
+  if ("error" in firstPage)
+    return <Failure message={`Cannot suggest buckets: ${firstPage.error}`} onRetry={load} />;
+  const buckets = [...new Set(firstPage.records.map(({ bucket }) => bucket))].toSorted();
+  const isEmpty = buckets.length === 0 && firstPage.next === undefined;
   return (
     <>
       <p class="choice">
-        <span class="note">{buckets.length === 0 ? "The store is empty." : "Buckets:"}</span>
+        <span class="note">{isEmpty ? "The store is empty." : "Buckets:"}</span>
         {buckets.slice(0, MAX_BUCKETS).map((bucket) => (
           <button key={bucket} type="button" onClick={() => onSelect(bucket)}>
-            {bucket}
+            {decodeName(bucket)}
           </button>
         ))}
       </p>

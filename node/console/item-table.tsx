@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { apiGet } from "./api.tsx";
+import { Failure } from "./failure.tsx";
 import { decodeName, formatTime, type SiblingJson } from "./values.ts";
 
 const PAGE_ITEMS = 25;
@@ -28,15 +29,19 @@ export function ItemTable({ collection, selected, revision, onSelect }: ItemTabl
   /** The `after` of each page up to the current one, except the first. */
   const [cursors, setCursors] = useState<readonly string[]>([]);
   const [page, setPage] = useState<ItemPage | { readonly error: string }>();
+  const [retries, setRetries] = useState(0);
   useEffect(() => {
     let isCurrent = true;
     const after = cursors.length === 0 ? "" : `&after=${cursors.at(-1)}`;
     const query = `values=false&limit=${PAGE_ITEMS}&reverse=${isReverse}${after}`;
     void apiGet<ItemPage>(`/v1/items/${collection}?${query}`).then((result) => isCurrent && setPage(result));
     return () => void (isCurrent = false);
-  }, [isReverse, cursors, revision]);
+  }, [isReverse, cursors, revision, retries]);
   if (page === undefined) return null;
-  if ("error" in page) return <p class="warning">Cannot list the items: {page.error}</p>;
+  if ("error" in page)
+    return (
+      <Failure message={`Cannot list the items: ${page.error}`} onRetry={() => setRetries(retries + 1)} />
+    );
   const { items, next } = page;
   if (items.length === 0 && next === undefined && cursors.length === 0) return null;
   const reverse = (): void => {

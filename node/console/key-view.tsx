@@ -2,6 +2,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { apiGet, replaceKey } from "./api.tsx";
+import { Failure } from "./failure.tsx";
 import { ItemTable } from "./item-table.tsx";
 import {
   diffLines,
@@ -80,21 +81,24 @@ function Values({ bucket, name, sort, onWrite }: ValuesProps) {
   const fullName = sort === undefined ? `${bucket}/${name}` : `${bucket}/${name}/${sort}`;
   const path = `/v1/${sort === undefined ? "kv" : "items"}/${fullName}`;
   const load = async (): Promise<void> => {
-    if (isDotSegment(name) || isDotSegment(sort ?? ""))
-      return setError("A browser cannot request this key. Use dynamokv get instead.");
+    setError("");
     // Fetch the replicas first, because the get triggers read repair.
     const replicasBeforeRead = await fetchReplicas(`${bucket}/${name}`, fullName);
     const result = await apiGet<StoredKey>(path);
     setError("error" in result ? result.error : "");
     setReplicas(replicasBeforeRead);
-    if (!("error" in result)) setStored(result);
+    // After a write, the earlier values must not pass for the current ones.
+    setStored("error" in result ? undefined : result);
   };
-  useEffect(() => void load(), []);
+  const isReadable = !isDotSegment(name) && !isDotSegment(sort ?? "");
+  useEffect(() => void (isReadable && load()), []);
+  if (!isReadable) return <p class="warning">A browser cannot request this key. Use dynamokv get instead.</p>;
   const values = stored?.siblings.map(formatValue) ?? [];
   const segments = diffLines(values.map(({ text }) => text));
   return (
     <>
-      {error !== "" && <p class="warning">{error}</p>}
+      {error !== "" && <Failure message={error} onRetry={() => void load()} />}
+      {error === "" && stored === undefined && <p role="status">Reading…</p>}
       {stored !== undefined && stored.siblings.length === 0 && (
         <p>This {sort === undefined ? "key" : "item"} currently has no value.</p>
       )}
@@ -174,9 +178,13 @@ async function fetchReplicas(key: string, name: string): Promise<ReplicaSummary[
       );
       if (replica.cells > 0)
         text.push(`document of ${replica.cells} ${replica.cells === 1 ? "cell" : "cells"}`);
+      const dots = replica.dots.map(({ actor, counter }) => `${actor} ${counter}`);
+      // The cells of a document have dots of their own, which only the clock shows.
+      const clock =
+        replica.cells > 0 ? [replica.versionVector, replica.dotCloud].flatMap(Object.entries) : [];
       return {
         node,
-        versions: replica.dots.map(({ actor, counter }) => `${actor} ${counter}`).join(),
+        versions: [...dots, ...clock.map(String).toSorted()].join(),
         text: text.join("\n"),
       };
     }),
@@ -279,6 +287,9 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
             </button>
           ))}
       </form>
+      {isDeleting && path.startsWith("/v1/kv/") && (
+        <p class="note">This deletes the value, but not any items of the key.</p>
+      )}
       {siblings.some((sibling) => editableText(sibling) === undefined) && (
         <p class="note">Binary values and text with carriage returns cannot be edited here, only replaced.</p>
       )}

@@ -92,7 +92,7 @@ function Console() {
       </header>
       {error !== "" && (
         <p class="error" role="alert">
-          <strong>{error}</strong>{" "}
+          <strong>{error} Retrying.</strong>{" "}
           {state !== undefined && "The information below is out of date. Open the console on another node."}
         </p>
       )}

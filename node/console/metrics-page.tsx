@@ -73,6 +73,7 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
   const range = computeTimeRange(
     lines.flatMap(({ history }) => [history.timestampsMs[0] ?? [], history.timestampsMs.at(-1) ?? []].flat()),
   );
+  const silent = visibleNodes.flatMap(({ name, responded }) => (responded ? [] : [name]));
   const toggle = (id: string): void =>
     setSelected(selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id]);
   return (
@@ -94,8 +95,15 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
           </button>
         ))}
       </section>
+      {silent.length > 0 && (
+        <p class="warning">No current samples from {silent.join(", ")}, which did not respond.</p>
+      )}
       {range === undefined ? (
-        <p class="empty">The first samples appear after twenty seconds.</p>
+        <p class="empty">
+          {visibleNodes.some(({ responded }) => responded)
+            ? "The first samples appear after twenty seconds."
+            : "Select a node that is up."}
+        </p>
       ) : (
         <div class="charts">
           {CHARTS.map((spec) => (
@@ -192,7 +200,7 @@ function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
       <ul class="legend">
         {allEqual ? (
           <li>
-            <span class="chip">All nodes</span>
+            <span class="chip">Each of {values.length} nodes</span>
             <span class="number">{values[0]}</span>
           </li>
         ) : (

@@ -6,6 +6,7 @@ import { formatWord } from "../../common/format.ts";
 
 /** A short label for the node's state. */
 export function formatState(node: ClusterNode): string {
+  if (!isDown(node) && node.membership === "none" && node.state === "no_ring") return "Not a member";
   const state = formatWord(isDown(node) ? "down" : node.state);
   if (node.membership === "active") return state;
   return `${state}, ${node.membership === "none" ? "not a member" : formatWord(node.membership)}`;

@@ -21,6 +21,7 @@ const IN_SYNC_WINDOW_MS = 10 * 60_000;
 export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
   const statuses = useStatuses(nodes.flatMap(({ id, responded }) => (responded ? [id] : [])));
+  if (statuses === undefined) return <p class="empty">Loading the state of the nodes…</p>;
   const colors = nodeColors(nodes);
   const chip = (id: string) => {
     const i = nodes.findIndex((node) => node.id === id);
@@ -34,6 +35,14 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
   const outOfSyncPairs = livePairs.filter((pair) => !isInSync(pair) || pair.last.status !== "in_sync");
   return (
     <main class="repair-page">
+      {statuses.length < nodes.length && (
+        <p class="wide warning">
+          Tombstones and anti-entropy are shown for only {statuses.length} of {nodes.length} nodes.{" "}
+          {nodes.length > MAX_QUERIED_NODES
+            ? `This page queries at most ${MAX_QUERIED_NODES}.`
+            : "The others did not respond."}
+        </p>
+      )}
       <HandoffCard cluster={cluster} chip={chip} />
       <TombstoneGcCard statuses={statuses} chip={chip} />
       <section class="card wide">
@@ -56,8 +65,8 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
         )}
         {outOfSyncPairs.length > MAX_VISIBLE_PAIRS && (
           <p class="note">
-            Showing the pairs that have been out of sync the longest. Run <code>dynamokv doctor</code> to list
-            them all.
+            Showing the {MAX_VISIBLE_PAIRS} of {outOfSyncPairs.length} pairs that have been out of sync the
+            longest. Run <code>dynamokv doctor</code> to list them all.
           </p>
         )}
       </section>
@@ -179,6 +188,9 @@ function HandoffCard({ cluster, chip }: { readonly cluster: AdminCluster; readon
       <h2>Hinted handoff</h2>
       <p class="note">A hint is a write that another node holds until its owner is reachable again.</p>
       {rows.length === 0 && <p>No hints are pending.</p>}
+      {cluster.nodes.some(({ responded }) => !responded) && (
+        <p class="note">Hints that are held by a node that does not respond are not counted.</p>
+      )}
       {rows.map(({ id, pendingHints, peak, partitionsRemaining }) => (
         <div key={id} class="hint-progress">
           {chip(id)}
@@ -213,7 +225,7 @@ function TombstoneGcCard({
       <p>
         {tombstones === 0
           ? "No tombstones are stored."
-          : `${tombstones} tombstones are stored across all replicas.`}
+          : `${tombstones.toLocaleString("en")} tombstones are stored, counting each replica.`}
       </p>
       {last === undefined && <p class="note">No GC round has run yet.</p>}
       {last?.status === "completed" && (
@@ -265,8 +277,8 @@ function RunAntiEntropyButton() {
   );
 }
 
-function useStatuses(ids: readonly string[]): readonly AdminStatus[] {
-  const [statuses, setStatuses] = useState<readonly AdminStatus[]>([]);
+function useStatuses(ids: readonly string[]): readonly AdminStatus[] | undefined {
+  const [statuses, setStatuses] = useState<readonly AdminStatus[]>();
   useEffect(() => {
     const poll = async (): Promise<void> => {
       if (document.hidden) return;

@@ -34,7 +34,8 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
   const start = async (planned: RingPlan): Promise<void> => {
     const { type, epoch } = planned;
     const request = { type, joining: planned.joining, leaving: planned.leaving, epoch };
-    const changeId = `console-${crypto.randomUUID()}`;
+    // `crypto.randomUUID` does not exist on a page that another machine serves without TLS.
+    const changeId = `console-${crypto.getRandomValues(new Uint32Array(3)).join("-")}`;
     const response = await apiPost("/admin/v1/ring/changes", { ...request, changeId });
     setError("error" in response ? response.error : "");
     setPlan(undefined);

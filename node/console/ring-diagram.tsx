@@ -65,7 +65,6 @@ export function RingDiagram({ nodes, ring, owners, location, selected, onSelect 
             key={`${replica}-${nodes[i]!.id}`}
             d={path}
             fill={colors[i]}
-            fill-opacity={1 - replica * 0.22}
             class={`partition ${isDown(nodes[i]!) ? "node-down" : ""} ${isDimmed(nodes[i]!, selected) ? "dim" : ""}`}
             onClick={() => onSelect(nodes[i]!.id)}
           />

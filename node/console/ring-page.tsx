@@ -25,7 +25,8 @@ export function RingPage({ cluster, owners }: RingPageProps) {
         <RingDiagram {...{ nodes, ring, owners, location, selected, onSelect }} />
         <figcaption class="note">
           Each segment of the ring is a partition. The outer band shows its first owner and the inner bands
-          the following owners. Faded segments belong to nodes that are down.
+          the following owners. Faded segments belong to nodes that are down
+          {selected !== undefined && " or not selected"}.
           {cluster.health.issues.some(({ code }) => code === "quorum_lost") &&
             " Red marks on the inside show where reads fail."}
         </figcaption>
@@ -36,8 +37,8 @@ export function RingPage({ cluster, owners }: RingPageProps) {
           <h2>Ownership</h2>
           <OwnerTable {...{ nodes, owners, selected, onSelect }} />
           <p class="note">
-            {ring.partitions} partitions with {ring.replicas} replicas each; R = {ring.readQuorum}, W ={" "}
-            {ring.writeQuorum}; epoch {ring.epoch}.
+            {ring.members} {ring.members === 1 ? "member" : "members"}; {ring.partitions} partitions with{" "}
+            {ring.replicas} replicas each; R = {ring.readQuorum}, W = {ring.writeQuorum}; epoch {ring.epoch}.
           </p>
         </section>
         <RingChanges cluster={cluster} selected={selected} />
@@ -85,7 +86,7 @@ function OwnerTable({ nodes, owners, selected, onSelect }: OwnerTableProps) {
                     <NodeChip name={node.name} color={colors[i]} />
                   </button>
                 </th>
-                <td class={isHealthy(node) ? "" : "warning"}>{formatState(node)}</td>
+                <td class={isHealthy(node) ? "wrap" : "wrap warning"}>{formatState(node)}</td>
                 <td class="number">{node.pendingHints.toLocaleString("en")}</td>
                 <td class="number">{node.report?.keys.toLocaleString("en") ?? "–"}</td>
                 <td class="number">{owners.filter((indexes) => indexes.includes(i)).length}</td>

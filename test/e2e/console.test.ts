@@ -200,6 +200,34 @@ describe("cluster: the web console", function () {
     expect(entries.map((entry) => entry.text())).to.deep.equal([undefined, "settings"]);
   });
 
+  it("promises no retry after a failed request, offers one, and says if a change or a node is unaccounted for", async () => {
+    // A separate tab, because the browser reports the failures as errors.
+    const tab = await browser.newPage();
+    tab.setDefaultTimeout(WAIT_MS);
+    await tab.goto(printedUrl);
+    await tab.getByRole("link", { name: "Data" }).click();
+    const failOnce = (url: string, method: string) =>
+      tab.route(url, async (route) => {
+        if (route.request().method() !== method) return route.continue();
+        await route.abort();
+        await tab.unroute(url);
+      });
+    await failOnce("**/v1/kv/tokens?*", "GET");
+    await tab.getByLabel("Bucket").fill("tokens");
+    await tab.keyboard.press("Enter");
+    expect(await tab.getByRole("alert").innerText()).to.equal("This node is not responding. Try again");
+    await tab.getByRole("button", { name: "Try again" }).click();
+    await tab.getByRole("button", { name: "t", exact: true }).click();
+    await tab.getByText("Edit value").click();
+    await failOnce("**/v1/kv/tokens/t?*", "PUT");
+    await tab.getByRole("button", { name: "Write" }).click();
+    await tab.getByText("The change may still have been made").waitFor();
+    await tab.route("**/admin/v1/status?*", (route) => route.abort());
+    await tab.getByRole("link", { name: "Repair" }).click();
+    await tab.getByText("shown for only 0 of 4 nodes").waitFor();
+    await tab.close();
+  });
+
   it("cancels a ring change that is waiting for a paused node", async () => {
     await page.goto(`${address}/console/#ring`);
     await page.getByRole("button", { name: "node-4", exact: true }).click();
@@ -227,6 +255,15 @@ describe("cluster: the web console", function () {
     const writing = (async () => {
       for (let i = 0; !joined.signal.aborted; i++) await client.putBlind("meanwhile", `key-${i % 100}`, i);
     })();
+    await page.getByRole("row", { name: /^node-5 Not a member/ }).waitFor();
+    expect(
+      await page.evaluate(
+        "(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth)(document.querySelector('.rows'))",
+      ),
+      "the hidden width of the table, at 1,280 pixels",
+    ).to.equal(0);
+    // Browsers provide this only over TLS and on localhost.
+    await page.evaluate("delete Crypto.prototype.randomUUID");
     await page.getByRole("button", { name: "Add node-5 to the ring…" }).click();
     await page.getByRole("button", { name: "Start" }).click();
     await page.getByRole("button", { name: "Add node-5 to the ring…" }).waitFor({ state: "detached" });

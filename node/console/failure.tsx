@@ -1,0 +1,11 @@
+/** A read that has failed. Nothing repeats it unless the user does. */
+export function Failure({ message, onRetry }: { readonly message: string; readonly onRetry: () => void }) {
+  return (
+    <p role="alert">
+      <span class="warning">{message}</span>{" "}
+      <button type="button" class="action" onClick={onRetry}>
+        Try again
+      </button>
+    </p>
+  );
+}
