@@ -5,74 +5,11 @@
 import { copyFileSync, readdirSync, readFileSync } from "node:fs";
 import { posix } from "node:path";
 import { type DefaultTheme, defineConfig } from "vitepress";
-import { assertNoDeadLinks, DOCS, listPages, rewriteLinks, sitePath } from "./links.ts";
+import { parseSections } from "../sections.ts";
+import { assertNoDeadLinks, DOCS, rewriteLinks, sitePath } from "./links.ts";
 
 /** The path under which the site is published, such as `/dynamokv/` on GitHub Pages. */
 const base = process.env["DOCS_BASE"] ?? "/";
-
-/** Pages in reading order. `directory/` stands for the pages in that directory that are not named here. */
-const SECTIONS = {
-  "Get started": [
-    "how-to/run-locally",
-    "tutorials/",
-    "how-to/install-in-kubernetes",
-    "how-to/three-machines",
-  ],
-  Concepts: [
-    "concepts/ring",
-    "concepts/quorums",
-    "concepts/versions",
-    "concepts/repair",
-    "concepts/deletes",
-    "concepts/membership",
-    "concepts/guarantees",
-    "concepts/reliability",
-    "concepts/",
-  ],
-  "Build applications": [
-    "how-to/kubernetes-applications",
-    "how-to/sessions",
-    "how-to/carts",
-    "how-to/rate-limits",
-    "how-to/redis-clients",
-    "how-to/choose-r-and-w",
-    "how-to/data-in-and-out",
-  ],
-  Operate: [
-    "how-to/production-checklist",
-    "how-to/operate-in-kubernetes",
-    "how-to/grow-and-shrink",
-    "how-to/upgrade",
-    "how-to/users",
-    "how-to/tls-and-secrets",
-    "how-to/behind-a-proxy",
-    "how-to/backups",
-    "how-to/recovery",
-    "how-to/monitoring",
-    "how-to/",
-  ],
-  Reference: [
-    "reference/http-api",
-    "reference/client-api",
-    "reference/admin-api",
-    "reference/nodejs-client",
-    "../client/python/README",
-    "reference/redis",
-    "reference/crds",
-    "reference/operator",
-    "reference/command-line",
-    "reference/settings",
-    "reference/metrics",
-    "reference/",
-  ],
-  Contribute: [
-    "../CONTRIBUTING",
-    "contributing/architecture",
-    "contributing/testing",
-    "contributing/",
-    "contributing/decisions/README",
-  ],
-};
 
 const HERO = {
   name: "DynamoKV",
@@ -149,18 +86,12 @@ export default defineConfig({
 });
 
 function buildSidebar(): DefaultTheme.SidebarItem[] {
-  const named = Object.values(SECTIONS).flat();
-  const unnamed = listPages()
-    .map((page) => page.replace(/\.md$/, ""))
-    .filter((page) => !named.includes(page));
-  const expand = (entry: string): string[] =>
-    entry.endsWith("/") ? unnamed.filter((page) => page.replace(/[^/]+$/, "") === entry) : [entry];
-  return Object.entries(SECTIONS).map(([text, entries], index) => ({
-    text,
+  return parseSections(readFileSync(`${DOCS}index.md`, "utf8")).map(({ title, pages }, index) => ({
+    text: title,
     collapsed: index > 0,
-    items: entries.flatMap(expand).map((page) => ({
-      text: /^# (.*)/m.exec(readFileSync(`${DOCS}${page}.md`, "utf8"))![1]!,
-      link: sitePath(posix.join("docs", `${page}.md`)),
+    items: pages.map((page) => ({
+      text: /^# (.*)/m.exec(readFileSync(`${DOCS}${page}`, "utf8"))![1]!,
+      link: sitePath(posix.join("docs", page)),
     })),
   }));
 }

@@ -11,7 +11,7 @@ export const DOCS = fileURLToPath(new URL("../", import.meta.url));
 const ROOT = `${DOCS}../`;
 
 /** Returns the paths of the Markdown pages, relative to docs/. */
-export function listPages(): string[] {
+function listPages(): string[] {
   return globSync("**/*.md", { cwd: DOCS, exclude: ["node_modules", "source"] }).toSorted();
 }
 

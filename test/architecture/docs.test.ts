@@ -2,6 +2,7 @@
 import { posix } from "node:path";
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
+import { parseSections } from "../../docs/sections.ts";
 import { projectFiles, type SourceFile } from "./source-tree.ts";
 
 describe("architecture: documentation", () => {
@@ -20,6 +21,13 @@ describe("architecture: documentation", () => {
 
   it("links only to files and headings that exist", () => {
     expect(danglingLinks(files)).to.deep.equal([]);
+  });
+
+  it("has every page in a section of the home page, which is also the site's sidebar", () => {
+    const index = files.find(({ path }) => path === "docs/index.md")!.text;
+    const listed = parseSections(index).flatMap(({ pages }) => pages.map((page) => `docs/${page}`));
+    const pages = paths.filter((path) => /^docs\/(?!source)[\w-]+\/[\w-]+\.md$/.test(path));
+    expect(listed).to.include.members(pages);
   });
 
   it("mentions only source files that exist", () => {
