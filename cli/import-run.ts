@@ -1,15 +1,16 @@
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
 import { formatBytes } from "../common/format.ts";
-import { type Counts, importLines, type ImportLinesOptions } from "./export/import.ts";
+import { BatchImporter, type Counts, type ImportOptions, type ImportProgress } from "./export/import.ts";
 import type { GlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "./io.ts";
 import { ScanProgress } from "./progress.ts";
 
-type ImportJob = Pick<
-  ImportLinesOptions,
-  "lines" | "from" | "progress" | "admins" | "startedAt" | "dryRun"
-> & {
+type ImportJob = Pick<ImportOptions, "admins" | "startedAt" | "dryRun"> & {
+  readonly source: {
+    readonly progress: Pick<ImportProgress, "size" | "bytes" | "keys" | "counts">;
+    run(importer: BatchImporter): Promise<void>;
+  };
   readonly client: DynamoClient;
   readonly verb: keyof typeof WORDS;
   /** Additional fields of the JSON output. */
@@ -17,31 +18,41 @@ type ImportJob = Pick<
 };
 
 const WORDS = {
-  import: { doing: "importing", done: "imported", source: "file", origin: "export" },
-  restore: { doing: "restoring", done: "restored", source: "backup", origin: "backup" },
+  import: { doing: "importing", done: "imported", source: "file", origin: "export", again: "again" },
+  restore: {
+    doing: "restoring",
+    done: "restored",
+    source: "backup",
+    origin: "backup",
+    again: "with --resume",
+  },
 } as const;
 
 /** Runs an import or restore with a progress bar, then prints a summary of the results. */
 export async function runImport(
-  { client, verb, progress, summary, ...job }: ImportJob,
+  { client, verb, source, summary, ...job }: ImportJob,
   { replace, output }: GlobalOptions & { readonly replace: boolean },
   io: CliIo,
 ): Promise<ExitCode> {
-  const fraction = (): number => progress.bytes / Math.max(1, progress.size);
-  const bar = new ScanProgress(io, WORDS[verb].doing);
-  const note = (): string => `${progress.keys} keys, ${formatBytes(progress.bytes)}`;
-  const onLine = (): void => bar.show(fraction(), note);
+  const fraction = (): number => source.progress.bytes / Math.max(1, source.progress.size);
+  const bar = new ScanProgress(io, WORDS[verb].doing, fraction());
+  const note = (): string => `${source.progress.keys} keys, ${formatBytes(source.progress.bytes)}`;
+  const onLine = (): void => bar.show(source.progress.size === 0 ? undefined : fraction(), note);
   try {
-    await importLines(client, { ...job, progress, replace, onLine, onRejected: createRejectionPrinter(io) });
+    await source.run(
+      new BatchImporter(client, { ...job, replace, onLine, onRejected: createRejectionPrinter(io) }),
+    );
   } catch (error) {
     // Rerunning would fail the same way, and the error already says what to change.
     if (error instanceof DynamoError && error.code === "invalid_argument") throw error;
-    io.err(`The ${verb} did not finish. Run the same command again to write the remaining keys.\n`);
+    io.err(
+      `The ${verb} did not finish. Run the same command ${WORDS[verb].again} to write the remaining keys.\n`,
+    );
     throw error;
   } finally {
     bar.close();
   }
-  const { counts } = progress;
+  const { counts } = source.progress;
   const text = job.dryRun
     ? `Dry run, nothing was written. A real run would report:\n${formatCounts(counts, verb)}`
     : formatCounts(counts, verb);

@@ -60,6 +60,17 @@ export async function runAndClose(
   }
 }
 
+/** Whether a file argument stands for standard input or output. */
+export function isStandardStream(path: string): boolean {
+  return ["-", "/dev/stdin", "/dev/stdout"].includes(path);
+}
+
+/** Parses an argument that must be a real file, so that `-` does not create a file of that name. */
+export function parseFileName(path: string): string {
+  if (!isStandardStream(path)) return path;
+  throw new UsageError(`this command needs a file, and cannot use ${path} for standard input or output`);
+}
+
 /** A usage error that commander cannot detect. Exits with code 2. */
 export class UsageError extends Error {
   override readonly name = "UsageError";

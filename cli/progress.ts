@@ -16,7 +16,7 @@ export class ProgressBar {
 
   /** Without `total`, `done` is a fraction from 0 to 1. */
   show({ label, done, total, note }: { label: string; done: number; total?: number; note: string }): void {
-    const fraction = total === 0 ? 1 : done / (total ?? 1);
+    const fraction = total === 0 ? 1 : Math.min(1, done / (total ?? 1));
     if (!this.#io.stderrIsTerminal) {
       const key = `${label} ${Math.floor(fraction * 10)}`;
       if (key === this.#lastKey) return;
@@ -29,6 +29,13 @@ export class ProgressBar {
     const bar = `[${"#".repeat(filled)}${"-".repeat(WIDTH - filled)}]`;
     const count = total === undefined ? "" : ` ${done}/${total}`;
     const line = `${label} ${bar} ${percent(fraction)}${count}  ${note}`.slice(0, MAX_LINE);
+    this.#io.redraw(line);
+    this.#isOpen = true;
+  }
+
+  /** For work of unknown size. Shows nothing in a log. */
+  showCount(line: string): void {
+    if (!this.#io.stderrIsTerminal) return;
     this.#io.redraw(line);
     this.#isOpen = true;
   }
@@ -65,11 +72,16 @@ export class ScanProgress {
     this.#initialFraction = fraction;
   }
 
-  /** Rate-limited, so it can be called often. `note` is evaluated only when the bar is drawn. */
-  show(fraction: number, note: () => string): void {
+  /**
+   * Rate-limited, so it can be called often. `note` is evaluated only when the bar is drawn.
+   *
+   * @param fraction undefined if the total is unknown
+   */
+  show(fraction: number | undefined, note: () => string): void {
     const nowMs = performance.now();
     if (nowMs < this.#nextMs) return;
     this.#nextMs = nowMs + REDRAW_MS;
+    if (fraction === undefined) return this.#bar.showCount(`${this.#label}: ${note()}`);
     const remaining = formatTimeLeft({
       before: this.#initialFraction,
       now: fraction,

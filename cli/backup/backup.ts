@@ -3,125 +3,246 @@ import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import type { DynamoClient } from "../../client/client.ts";
-import type { Entry } from "../../client/entry.ts";
-import { DynamoError } from "../../client/errors.ts";
-import type { Page, ScanOptions } from "../../client/options.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { clusterViewCacheMs } from "../../common/api/deployment.ts";
-import { encodeEntryLines, scanProgress, initialCursors, scanSegments } from "../export/export.ts";
+import { formatDuration } from "../../common/format.ts";
+import {
+  type Cursors,
+  encodeEntryLines,
+  initialCursors,
+  scanProgress,
+  scanSegments,
+} from "../export/export.ts";
+import type { CliIo } from "../io.ts";
+import { ScanProgress } from "../progress.ts";
 import { withRetries } from "../retry.ts";
-import { scaled } from "../timeout-scale.ts";
+import {
+  type Checkpoint,
+  discardUnfinished,
+  findMissingFile,
+  readCheckpoints,
+  removeCheckpoint,
+  writeCheckpoint,
+} from "./checkpoint.ts";
+import { awaitHints, PageReader, type Quorums } from "./completeness.ts";
 import { BackupCipher } from "./crypto.ts";
-import { ACCESS_NAME, type BackupFile, dataDirectory, type Manifest, writeManifest } from "./manifest.ts";
+import {
+  ACCESS_NAME,
+  type BackupFile,
+  dataDirectory,
+  listBackupNames,
+  type Manifest,
+  parseBackupTime,
+  writeManifest,
+} from "./manifest.ts";
+import { CheckpointTimer, MAX_PARALLEL, mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";
 import type { BackupSigner } from "./signature.ts";
-import type { BackupStorage } from "./storage.ts";
+import { type BackupStorage, hasCode } from "./storage.ts";
 
-/**
- * Creates an online backup by scanning the cluster, and determines whether the backup is guaranteed to
- * contain every write that was acknowledged before it started.
- */
+/** Creates or resumes an online backup by scanning the cluster, one segment per member at a time. */
 
-export interface BackupOptions {
+export interface BackupOptions extends ResumeFlags {
   /** Must have retries disabled, because the backup does its own. */
-  readonly client: DynamoClient;
+  readonly client: Pick<DynamoClient, "scan" | "time">;
   readonly fetchCluster: () => Promise<AdminCluster>;
   readonly ring: AdminRing;
-  /** Both are undefined without the cluster secret. */
+  /** Undefined without the cluster secret. */
   readonly access: AccessRules | undefined;
-  readonly signer: BackupSigner | undefined;
+  /** The first one signs, and the checkpoints of all are trusted. Undefined stands for no signature. */
+  readonly signers: readonly (BackupSigner | undefined)[];
   readonly storage: BackupStorage;
   /** The public keys of those who can read the backup. If empty, the backup is not encrypted. */
   readonly encryptTo: readonly string[];
-  readonly onPage: (progress: BackupProgress) => void;
-}
-
-export interface BackupProgress {
-  /** The fraction of the store scanned so far, from 0 to 1. */
-  readonly fraction: number;
-  readonly keys: number;
+  /** Whether to delete the unfinished backups that nobody has resumed. */
+  readonly prunes: boolean;
 }
 
 const PAGE_KEYS = 200;
-const PAGE_CONCURRENCY = 1;
-/** A large cluster can have thousands of these warnings; a few are enough to find the cause. */
-const MAX_HINT_WARNINGS = 5;
+/** Progress is measured in segments, and small ones keep all members busy until the end. */
+const SEGMENTS_PER_MEMBER = 4;
+/** Fewer pages are read at a time if large records would make them exceed this. Each is copied several times. */
+const MAX_PAGE_BYTES_IN_FLIGHT = 32 * 1024 * 1024;
+/** A daily backup deletes what the previous one left behind, so that failures do not fill the location. */
+const ABANDONED_AFTER_MS = 12 * 3_600_000;
 
 /**
- * Copies every key to `storage`. The manifest is written last, so an interrupted backup does not count and
- * the next one starts over. Rejects with the first persistent error.
+ * Copies every key to `storage`. The manifest is written last, so an interrupted backup does not count until it is
+ * resumed and finished. Rejects with the first persistent error.
  */
-export async function createBackup({
-  client,
-  fetchCluster,
-  ring,
-  access,
-  signer,
-  storage,
-  encryptTo,
-  onPage,
-}: BackupOptions): Promise<Manifest> {
+export async function createBackup(options: BackupOptions, io: CliIo): Promise<Manifest> {
+  const { client, fetchCluster, ring, access, signers, storage, encryptTo } = options;
   const crypto = encryptTo.length === 0 ? undefined : BackupCipher.generate(encryptTo);
-  const startedAt = await withRetries(() => client.time());
-  const startedMs = performance.now();
-  const { clusterId, buckets, parameters } = ring;
-  const id = `${startedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
-  const cluster = await fetchCluster();
-  const { undelivered, unresponsive, recheck } = await watchMembers({ fetchCluster, ring }, cluster);
+  const runStartedAt = await withRetries(() => client.time());
+  const runStartedMs = performance.now();
+  const now = (): string => new Date(runStartedAt.getTime() + performance.now() - runStartedMs).toISOString();
   // After a ring recovery there can be fewer members than replicas.
-  const replicas = Math.min(
-    parameters.replicas,
-    ring.members.filter(({ state }) => state !== "joining").length,
-  );
-  const writeQuorum = Math.min(replicas, cluster.ring?.writeQuorum ?? 1);
-  const pages = new PageReader((options) => client.scan({ ...options, limit: PAGE_KEYS }), {
+  const members = ring.members.filter(({ state }) => state !== "joining").length;
+  const replicas = Math.min(ring.parameters.replicas, members);
+  const quorums = {
     replicas,
-    writeQuorum,
-  });
-  const cursors = initialCursors();
-  const writer = new FileWriter(storage, {
-    directory: `${dataDirectory(clusterId)}${id}/`,
-    cipher: crypto?.cipher,
-  });
-  await scanSegments(
-    cursors,
-    (page) => pages.read(page),
-    async (entries, segment) => {
-      await writer.add(entries, { segment, isLast: cursors[segment] === null });
-      if (pages.fewestOwners < replicas) await recheck();
-      onPage({ fraction: scanProgress(cursors), keys: writer.keys });
+    writeQuorum: Math.min(replicas, (await fetchCluster()).ring?.writeQuorum ?? 1),
+  };
+  const parallel = Math.min(members, MAX_PARALLEL);
+
+  const resumed = await findResumable(options, runStartedAt.getTime(), io);
+  const start = resumed ?? {
+    id: `${runStartedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`,
+    cursors: initialCursors(SEGMENTS_PER_MEMBER * parallel),
+    files: [],
+    evidence: await settleHints(options, quorums),
+  };
+  const name = { clusterId: ring.clusterId, id: start.id };
+  // The data key of an earlier run cannot be recovered without a private key, so each run adds its own.
+  const encryption = crypto && {
+    recipients: [...(resumed?.encryption?.recipients ?? []), ...crypto.encryption.recipients],
+  };
+  const scan: DynamoClient["scan"] = (page) => client.scan({ ...page, limit: PAGE_KEYS });
+  const pages = new PageReader({ scan, fetchCluster, evidence: start.evidence, ...quorums });
+  const writer = new FileWriter(storage, { ...start, ...name, cipher: crypto?.cipher });
+  const { files } = writer;
+  const checkpoints = new CheckpointTimer(
+    io,
+    () => files.length,
+    () => {
+      const state = { cursors: writer.cursors, files, encryption, evidence: pages.evidence };
+      return writeCheckpoint(storage, { ...name, job: options.job, savedAt: now(), ...state }, signers[0]);
     },
-    PAGE_CONCURRENCY,
-  ).catch(async (error: unknown) => {
-    // Only a successful backup prunes, so on a full volume these files would make every later backup fail.
-    await writer.discard();
-    throw error;
-  });
-  const { files, keys } = writer;
-  const warnings = [
-    ...quorumWarnings(pages.fewestOwners, { replicas, writeQuorum }),
-    ...unresponsive.warnings(writeQuorum),
-    ...undelivered.slice(0, MAX_HINT_WARNINGS),
-  ];
-  return writeManifest(
-    storage,
-    {
-      id,
-      clusterId,
-      startedAt: startedAt.toISOString(),
-      completedAt: new Date(startedAt.getTime() + performance.now() - startedMs).toISOString(),
+  );
+
+  try {
+    await copyKeys({ pages, writer, checkpoints, parallel }, io);
+    if (resumed !== undefined) await assertUnchanged(storage, { ...name, files });
+    const { warnings } = pages.evidence;
+    const fields = {
+      ...name,
+      startedAt: new Date(parseBackupTime(name.id)).toISOString(),
+      completedAt: now(),
       complete: warnings.length === 0,
       warnings,
-      keys,
+      keys: writer.keys,
       bytes: files.reduce((sum, file) => sum + file.bytes, 0),
-      buckets,
+      buckets: ring.buckets,
       access: access && encodeAccess(access, crypto?.cipher),
-      encryption: crypto?.encryption,
+      encryption,
       files,
+    };
+    const manifest = await writeManifest(storage, fields, signers[0]);
+    if (checkpoints.isSaved || resumed !== undefined) await removeCheckpoint(storage, name);
+    return manifest;
+  } catch (error) {
+    // On a full volume, these files would make every later backup fail. The first error is the one to report.
+    if (hasCode(error, "ENOSPC", "EDQUOT")) await discardUnfinished(storage, name).catch(() => undefined);
+    else if (!(error instanceof ChangedError) && (await checkpoints.save()))
+      io.err("The backup did not finish. To continue it, run the same command with --resume.\n");
+    throw error;
+  }
+}
+
+async function settleHints({ fetchCluster, ring }: BackupOptions, quorums: Quorums) {
+  if (ring.members.length <= quorums.replicas)
+    return { unsettled: [], fewestOwners: quorums.replicas, warnings: [] };
+  // Let the node's cached cluster view expire; one from before the backup would miss the latest hints.
+  await pause(clusterViewCacheMs(ring.members.length));
+  return awaitHints(fetchCluster, quorums);
+}
+
+/** Returns the unfinished backup that has the most keys, if the flags ask for it. Reports what it finds. */
+async function findResumable(
+  options: BackupOptions,
+  nowMs: number,
+  io: CliIo,
+): Promise<Checkpoint | undefined> {
+  const { storage, ring, signers, encryptTo, prunes, resume } = options;
+  const all = await readCheckpoints(storage, { clusterId: ring.clusterId, signers, nowMs }).catch(
+    (error: Error) => {
+      if (resume) throw error;
+      // Credentials that may only write are enough for a backup.
+      io.err(`Cannot look for unfinished backups: ${error.message}\n`);
+      return [];
     },
-    signer,
   );
+  const sorted = (keys: readonly string[]): string => [...new Set(keys)].sort().join();
+  const candidates = all
+    .filter(({ isSuperseded }) => !isSuperseded)
+    .filter(
+      ({ encryption }) => sorted(encryption?.recipients.map(({ to }) => to) ?? []) === sorted(encryptTo),
+    )
+    .sort((a, b) => countKeys(b.files) - countKeys(a.files));
+  const describe = ({ id, files }: Checkpoint): string =>
+    `${id}, which started ${formatDuration(nowMs - parseBackupTime(id))} ago and has ${countKeys(files)} keys`;
+
+  let chosen = candidates.find((checkpoint) => mayResume(options, checkpoint));
+  const missing = chosen && (await findMissingFile(storage, chosen));
+  if (missing !== undefined) {
+    io.err(`Cannot resume backup ${chosen!.id}, because ${missing} is missing.\n`);
+    chosen = undefined;
+  }
+  const abandoned = all.filter(
+    (each) => prunes && each !== chosen && nowMs - Date.parse(each.savedAt) > ABANDONED_AFTER_MS,
+  );
+  for (const checkpoint of abandoned)
+    await discardUnfinished(storage, checkpoint).catch(({ message }: Error) =>
+      io.err(`Failed to delete an unfinished backup: ${message}\n`),
+    );
+  const other = candidates.find((each) => !abandoned.includes(each) && !mayResume(options, each));
+  if (chosen !== undefined)
+    io.err(`Resuming backup ${describe(chosen)}. Writes since its start may be missing.\n`);
+  else if (resume)
+    io.err("Starting a new backup, because there is no unfinished one with these keys and options.\n");
+  else if (other !== undefined)
+    io.err(`Starting a new backup. --resume would continue ${describe(other)}.\n`);
+  return chosen;
+}
+
+class ChangedError extends Error {}
+
+/** The run that was thought to be interrupted may have finished, or another may have deleted its files. */
+async function assertUnchanged(
+  storage: BackupStorage,
+  backup: Pick<Checkpoint, "clusterId" | "id" | "files">,
+): Promise<void> {
+  if ((await listBackupNames(storage, backup.clusterId)).some(({ id }) => id === backup.id))
+    throw new ChangedError(`another process has finished backup ${backup.id}; see \`dynamokv backup list\``);
+  const missing = await findMissingFile(storage, backup);
+  if (missing !== undefined)
+    throw new ChangedError(`${missing} was deleted during the backup; start a new one`);
+}
+
+async function copyKeys(
+  {
+    pages,
+    writer,
+    checkpoints,
+    parallel,
+  }: { pages: PageReader; writer: FileWriter; checkpoints: CheckpointTimer; parallel: number },
+  io: CliIo,
+): Promise<void> {
+  const cursors = [...writer.cursors];
+  const progress = new ScanProgress(io, "backing up", scanProgress(cursors));
+  // The size of the records is unknown at first, so the number of parallel pages grows by one with each page.
+  let concurrency = 1;
+  let largestPageBytes = 1;
+  try {
+    await scanSegments(
+      cursors,
+      (page) => pages.read(page),
+      async (page, segment) => {
+        const entries = page.filter(({ bucket }) => bucket !== RESTORE_BUCKET);
+        const lines = encodeEntryLines(entries);
+        largestPageBytes = Math.max(lines.length, 0.99 * largestPageBytes, 1);
+        const fitting = Math.floor(MAX_PAGE_BYTES_IN_FLIGHT / largestPageBytes);
+        concurrency = Math.max(1, Math.min(concurrency + 1, parallel, fitting));
+        await writer.add({ lines, keys: entries.length, segment, next: cursors[segment] ?? null });
+        await checkpoints.saveIfDue();
+        progress.show(scanProgress(cursors), () => `${writer.keys} keys`);
+      },
+      () => concurrency,
+    );
+  } finally {
+    progress.close();
+  }
 }
 
 function encodeAccess(access: AccessRules, cipher: BackupCipher | undefined): string {
@@ -129,290 +250,97 @@ function encodeAccess(access: AccessRules, cipher: BackupCipher | undefined): st
   return Buffer.from(cipher?.encrypt(ACCESS_NAME, bytes) ?? bytes).toString("base64");
 }
 
-/**
- * Waits for pending hints. While owners are missing afterward, call `recheck` to record who is unresponsive.
- */
-async function watchMembers(
-  { fetchCluster, ring }: Pick<BackupOptions, "fetchCluster" | "ring">,
-  { nodes }: AdminCluster,
-) {
-  const hasFallbacks = ring.members.length > ring.parameters.replicas;
-  const cacheMs = clusterViewCacheMs(nodes.length);
-  // Let the node's cached cluster view expire; one from before the backup would miss the latest hints.
-  if (hasFallbacks) await pause(cacheMs);
-  const unresponsive = new UnresponsiveMembers();
-  const undelivered = await awaitHints(async () => {
-    const cluster = await fetchCluster();
-    unresponsive.observeAtStart(cluster);
-    return cluster;
-  });
-  let lastCheckMs = -Infinity;
-  const recheck = async (): Promise<void> => {
-    if (!hasFallbacks || performance.now() - lastCheckMs < cacheMs) return;
-    unresponsive.observeLater(await fetchCluster());
-    lastCheckMs = performance.now();
-  };
-  return { undelivered, unresponsive, recheck };
-}
-
-/** Warns unless every page was read from at least N−W+1 owners, the number that overlaps any write quorum. */
-export function quorumWarnings(
-  fewestOwners: number,
-  { replicas, writeQuorum }: { replicas: number; writeQuorum: number },
-): string[] {
-  if (fewestOwners > replicas - writeQuorum) return [];
-  return [`only ${fewestOwners} of ${replicas} owners responded for some keys`];
-}
-
-/** How long a page waits for enough owners before the backup settles for fewer. */
-const DEGRADE_AFTER_MS = 30_000;
-
-/**
- * Reads each page from as many owners as respond, so that it also finds a write that only one owner has
- * because the others are or were down. It throws the errors of a scan; the caller should retry the page.
- */
-export class PageReader {
-  readonly #scan: (options: ScanOptions) => Promise<Page<Entry>>;
-  readonly #replicas: number;
-  readonly #degradeAfterMs: number;
-  /** How many owners must respond. Initially N−W+1, which overlaps any write quorum. */
-  #requiredOwners: number;
-  /** By segment: when its next page first failed for lack of owners. */
-  readonly #failingSinceMs = new Map<number, number>();
-  #fewestOwners: number;
-
-  constructor(
-    scan: (options: ScanOptions) => Promise<Page<Entry>>,
-    { replicas, writeQuorum }: { replicas: number; writeQuorum: number },
-    degradeAfterMs = scaled(DEGRADE_AFTER_MS),
-  ) {
-    this.#scan = scan;
-    this.#replicas = replicas;
-    this.#degradeAfterMs = degradeAfterMs;
-    this.#requiredOwners = replicas + 1 - writeQuorum;
-    this.#fewestOwners = replicas;
-  }
-
-  /** The smallest number of owners that responded for any page. */
-  get fewestOwners(): number {
-    return this.#fewestOwners;
-  }
-
-  async read(options: ScanOptions): Promise<Page<Entry>> {
-    const segment = options.shard?.segment ?? 0;
-    for (let r = this.#replicas; ; r--) {
-      try {
-        const page = await this.#scan({ ...options, r });
-        this.#failingSinceMs.delete(segment);
-        this.#fewestOwners = Math.min(this.#fewestOwners, r);
-        return page;
-      } catch (error) {
-        if (!(error instanceof DynamoError) || error.code !== "quorum_unreachable") throw error;
-        if (r > this.#requiredOwners) continue;
-        this.#maybeDegrade(segment);
-        throw error;
-      }
-    }
-  }
-
-  /** Lowers the requirement after a timeout, because a possibly incomplete backup is better than none. */
-  #maybeDegrade(segment: number): void {
-    const nowMs = performance.now();
-    const sinceMs = this.#failingSinceMs.get(segment) ?? nowMs;
-    this.#failingSinceMs.set(segment, sinceMs);
-    if (nowMs - sinceMs < this.#degradeAfterMs || this.#requiredOwners === 1) return;
-    this.#requiredOwners -= 1;
-    this.#failingSinceMs.clear();
-  }
-}
-
-const MAX_NAMES_LISTED = 5;
-
-/**
- * Tracks the members that could hide a write from the backup. An acknowledged write has W replicas, each on
- * an owner or a fallback node. A member hides one if it is unresponsive at the start, so that hints from or
- * for it are not awaited, or if it is unresponsive when the key is read. W such members can hide the write
- * entirely, even if they are not down at the same time.
- */
-export class UnresponsiveMembers {
-  readonly #atStart = new Set<string>();
-  #largestSet: ReadonlySet<string> = this.#atStart;
-
-  /** Call for each cluster view fetched before the first page. */
-  observeAtStart(cluster: AdminCluster): void {
-    for (const name of unresponsiveMembers(cluster)) this.#atStart.add(name);
-  }
-
-  observeLater(cluster: AdminCluster): void {
-    const union = new Set([...this.#atStart, ...unresponsiveMembers(cluster)]);
-    if (union.size > this.#largestSet.size) this.#largestSet = union;
-  }
-
-  warnings(writeQuorum: number): string[] {
-    const { size } = this.#largestSet;
-    if (size < writeQuorum) return [];
-    const names = [...this.#largestSet].slice(0, MAX_NAMES_LISTED);
-    const others = size > names.length ? ` and ${size - names.length} others` : "";
-    return [`${names.join(", ")}${others} did not respond and may hold hints for other nodes`];
-  }
-}
-
-function unresponsiveMembers({ nodes }: AdminCluster): string[] {
-  return nodes
-    .filter(
-      ({ responded, membership, state }) => membership !== "none" && (!responded || state === "recovering"),
-    )
-    .map(({ name }) => name);
-}
-
-/** A node delivers hints when their owner connects, and every 10 s. */
-const MAX_WAIT_MS = 60_000;
-const PAUSE_MS = 1_000;
-
-/**
- * Waits until all hints that were written before this call for members that are up have been delivered. A
- * scan reads only owners, so it would miss a write that only fallback nodes have. Returns a warning for each
- * pair of nodes that still has hints after `maxWaitMs` without progress.
- *
- * @param fetchCluster fetches the cluster view from a node
- */
-export async function awaitHints(
-  fetchCluster: () => Promise<AdminCluster>,
-  { maxWaitMs = scaled(MAX_WAIT_MS), pauseMs = PAUSE_MS } = {},
-): Promise<string[]> {
-  let deadlineMs = performance.now() + maxWaitMs;
-  /** The fewest hints that each pair has had so far. */
-  const pending = undeliveredHints(await fetchCluster());
-  while (pending.size > 0 && performance.now() < deadlineMs) {
-    await pause(pauseMs);
-    const current = undeliveredHints(await fetchCluster());
-    for (const [pair, fewest] of pending) {
-      const count = current.get(pair) ?? 0;
-      if (count >= fewest) continue;
-      deadlineMs = performance.now() + maxWaitMs;
-      // Once a pair has been seen without hints, any that it gets were written after this call started.
-      if (count === 0) pending.delete(pair);
-      else pending.set(pair, count);
-    }
-  }
-  return [...pending.keys()];
+function countKeys(files: readonly BackupFile[]): number {
+  return files.reduce((sum, file) => sum + file.keys, 0);
 }
 
 /**
- * The number of hints of each pair of nodes, keyed by its warning. Ignores hints for members that are down,
- * because the other owners have those writes too.
+ * A file is written out once its lines reach this size, which they may exceed by one page. An interrupted backup or
+ * restore repeats the files that it was working on.
  */
-export function undeliveredHints({ nodes }: AdminCluster): Map<string, number> {
-  const up = new Map(nodes.filter(({ responded }) => responded).map(({ id, name }) => [id, name]));
-  const pairs = nodes.flatMap(({ name, report }) =>
-    Object.entries(report?.hintsByOwner ?? {})
-      .filter(([owner, count]) => count > 0 && up.has(owner))
-      .map(([owner, count]) => [`${name} holds hints for ${up.get(owner)}`, count] as const),
-  );
-  return new Map(pairs);
+const FILE_BYTES = 6 * 1024 * 1024;
+
+const compress = promisify(gzip);
+
+/** A file that is still being built in memory. */
+interface OpenFile {
+  /** Each page is compressed separately; gzip tools read concatenated members as one file. */
+  readonly chunks: Uint8Array[];
+  keys: number;
+  uncompressedBytes: number;
 }
 
-/** A file is written out once it reaches this size, which it may exceed by one page. */
-const FILE_BYTES = 4 * 1024 * 1024;
-
-/** Writes the entries of a backup to files, with a separate open file for each scan segment. */
+/** Writes the pages of a backup to files, with a separate open file for each scan segment. */
 class FileWriter {
+  /** The files that are in the storage, and the positions up to which they cover the segments. */
+  readonly files: BackupFile[];
+  readonly cursors: Cursors;
   readonly #storage: BackupStorage;
-  readonly #directory: string;
+  /** Differs for each run, so that none overwrites the files of another that it takes for interrupted. */
+  readonly #prefix: string;
   readonly #cipher: BackupCipher | undefined;
-  readonly #open = new Map<number, CompressedEntries>();
-  readonly #files: BackupFile[] = [];
+  readonly #open = new Map<number, OpenFile>();
   #fileCount = 0;
-  #keys = 0;
+  #keys: number;
 
   constructor(
     storage: BackupStorage,
-    { directory, cipher }: { directory: string; cipher: BackupCipher | undefined },
+    {
+      clusterId,
+      id,
+      files,
+      cursors,
+      cipher,
+    }: Pick<Checkpoint, "clusterId" | "id" | "files" | "cursors"> & { cipher: BackupCipher | undefined },
   ) {
+    this.files = [...files];
+    this.cursors = [...cursors];
     this.#storage = storage;
-    this.#directory = directory;
+    this.#prefix = `${dataDirectory(clusterId)}${id}/${files.length === 0 ? "" : `${randomBytes(3).toString("hex")}-`}`;
     this.#cipher = cipher;
+    this.#keys = countKeys(files);
   }
 
-  get files(): readonly BackupFile[] {
-    return this.#files;
-  }
-
-  /** The number of keys added so far. */
+  /** Includes the keys in open files. */
   get keys(): number {
     return this.#keys;
   }
 
-  /** @param isLast whether this is the segment's last page, which flushes its open file */
-  async add(
-    entries: readonly Entry[],
-    { segment, isLast }: { segment: number; isLast: boolean },
-  ): Promise<void> {
-    const open = this.#open.get(segment) ?? new CompressedEntries();
+  /** Adds a page. `next` is the segment's cursor after it, and null for the last one, which flushes the file. */
+  async add({
+    lines,
+    keys,
+    segment,
+    next,
+  }: {
+    lines: Buffer;
+    keys: number;
+    segment: number;
+    next: string | null;
+  }): Promise<void> {
+    const open = this.#open.get(segment) ?? { chunks: [], keys: 0, uncompressedBytes: 0 };
     this.#open.set(segment, open);
-    await open.add(entries);
-    this.#keys += entries.length;
-    if (open.bytes === 0 || (open.bytes < FILE_BYTES && !isLast)) return;
+    // The lowest level is three times as fast and compresses base64 just as well.
+    if (keys > 0) open.chunks.push(await compress(lines, { level: 1 }));
+    open.keys += keys;
+    open.uncompressedBytes += lines.length;
+    this.#keys += keys;
+    if (open.uncompressedBytes < FILE_BYTES && next !== null) return;
     this.#open.delete(segment);
-    await this.#write(open);
+    const file = open.keys === 0 ? undefined : await this.#write(open);
+    // Both change in the same step, because a checkpoint may be taken during any `await`.
+    if (file !== undefined) this.files.push(file);
+    this.cursors[segment] = next;
   }
 
-  /**
-   * Deletes the files written so far. Never rejects: if the storage fails, a later backup prunes the rest.
-   */
-  async discard(): Promise<void> {
-    try {
-      for (const { name } of this.#files.splice(0)) await this.#storage.remove(name);
-    } catch {
-      // The caller has a more relevant error to report.
-    }
-  }
-
-  async #write(entries: CompressedEntries): Promise<void> {
+  async #write({ chunks, keys, uncompressedBytes }: OpenFile): Promise<BackupFile> {
     this.#fileCount += 1;
     const extension = this.#cipher === undefined ? "jsonl.gz" : "jsonl.gz.encrypted";
-    const name = `${this.#directory}${String(this.#fileCount).padStart(6, "0")}.${extension}`;
-    const { bytes, stats } = entries.finish((all) => this.#cipher?.encrypt(name, all) ?? all);
+    const name = `${this.#prefix}${String(this.#fileCount).padStart(6, "0")}.${extension}`;
+    const compressed = Buffer.concat(chunks);
+    const bytes = this.#cipher?.encrypt(name, compressed) ?? compressed;
     await this.#storage.write(name, bytes);
-    this.#files.push({ name, ...stats });
-  }
-}
-
-const compress = promisify(gzip);
-
-/** The compressed entries of a file that is still being built in memory. */
-class CompressedEntries {
-  readonly #chunks: Uint8Array[] = [];
-  #keys = 0;
-  #bytes = 0;
-  #uncompressedBytes = 0;
-
-  get bytes(): number {
-    return this.#bytes;
-  }
-
-  /** Compresses each page separately; gzip tools read concatenated members as one file. */
-  async add(entries: readonly Entry[]): Promise<void> {
-    if (entries.length === 0) return;
-    const lines = encodeEntryLines(entries);
-    // The lowest level is three times as fast and compresses base64 just as well.
-    const chunk = await compress(lines, { level: 1 });
-    this.#chunks.push(chunk);
-    this.#keys += entries.length;
-    this.#bytes += chunk.length;
-    this.#uncompressedBytes += lines.length;
-  }
-
-  /** @param encrypt the final transformation of the file's bytes */
-  finish(encrypt: (bytes: Uint8Array) => Uint8Array): {
-    bytes: Uint8Array;
-    stats: Omit<BackupFile, "name">;
-  } {
-    const bytes = encrypt(Buffer.concat(this.#chunks));
     const sha256 = createHash("sha256").update(bytes).digest("hex");
-    return {
-      bytes,
-      stats: { keys: this.#keys, bytes: bytes.length, uncompressedBytes: this.#uncompressedBytes, sha256 },
-    };
+    return { name, keys, bytes: bytes.length, uncompressedBytes, sha256 };
   }
 }

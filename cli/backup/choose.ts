@@ -5,10 +5,13 @@ import { type GlobalOptions, hasClusterSecret } from "../global-options.ts";
 import type { CliIo } from "../io.ts";
 import { readSecretKeys } from "../secrets.ts";
 import {
+  type BackupName,
   hasLostKeys,
+  listBackupNames,
+  listBackups,
   type Manifest,
   parseBackupTime,
-  listBackups,
+  readManifest,
   type StoredBackup,
   type Trust,
 } from "./manifest.ts";
@@ -60,12 +63,14 @@ export async function chooseBackup(
   { trust, ...criteria }: Criteria & { readonly trust: Trust },
   io: CliIo,
 ): Promise<Manifest> {
-  const backups = await listBackups(storage, trust);
-  if (backups.length === 0) throw invalid("no backups found in this location");
-  const manifest =
+  const names =
     criteria.backup === undefined
-      ? chooseLatest(backups, criteria, io)
-      : findBackup(backups, criteria.backup);
+      ? [chooseLatest(await listBackups(storage, trust), criteria, io)]
+      : await findBackup(storage, criteria.backup);
+  const named = await Promise.all(names.map((name) => readManifest(storage, name, trust)));
+  // A wrong date matters only when looking for the latest backup.
+  const manifest = named.find(({ problem }) => problem === undefined || problem === "future date")?.manifest;
+  if (manifest === undefined) throw invalid(`cannot use backup ${names[0]!.id}`, named);
   const { id, clusterId, keys, complete, warnings } = manifest;
   const age = formatDuration(trust.nowMs - parseBackupTime(id));
   const note = trust.signers === "any" ? ", signature not checked" : "";
@@ -77,17 +82,19 @@ export async function chooseBackup(
   return manifest;
 }
 
-function findBackup(backups: readonly StoredBackup[], id: string): Manifest {
-  const named = backups.filter((backup) => backup.id === id);
-  if (named.length === 0)
-    throw invalid(`backup ${id} not found in this location; see \`dynamokv backup list\``);
-  // A wrong date matters only when looking for the latest backup.
-  const usable = named.find(({ problem }) => problem === undefined || problem === "future date");
-  if (usable?.manifest !== undefined) return usable.manifest;
-  throw invalid(`cannot use backup ${id}`, named);
+/** Returns several if the manifest was copied into the directory of another cluster. */
+async function findBackup(storage: BackupStorage, id: string): Promise<BackupName[]> {
+  const names = (await listBackupNames(storage)).filter((name) => name.id === id);
+  if (names.length > 0) return names;
+  throw invalid(`backup ${id} not found in this location; see \`dynamokv backup list\``);
 }
 
-function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Criteria, io: CliIo): Manifest {
+function chooseLatest(
+  all: readonly StoredBackup[],
+  { beforeMs, clusterId }: Criteria,
+  io: CliIo,
+): BackupName {
+  if (all.length === 0) throw invalid("no backups found in this location");
   const backups = all.filter(
     ({ id, manifest }) =>
       beforeMs === undefined ||
@@ -109,17 +116,36 @@ function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Cri
     throw invalid("no backup in this location is complete; choose one with --backup", backups);
   const index = backups.findIndex((backup) => backup.manifest === manifest);
 
-  // A scheduled backup that runs after the data was lost is the latest one, but not the one to restore.
-  const larger = backups.filter((backup) => hasLostKeys(manifest, backup.manifest ?? manifest));
+  const isForeign = (backup: BackupName): boolean => backup.clusterId !== manifest.clusterId;
+
+  // A scheduled backup that runs after the data was lost is the latest one, but not the one to restore. The data
+  // may have been lost with an earlier cluster. One that still made backups after this one had begun is a neighbor.
+  const oldest = backups.findLastIndex((backup) => !isForeign(backup));
+  const neighbors = new Set(
+    backups
+      .slice(0, oldest)
+      .filter(isForeign)
+      .map((backup) => backup.clusterId),
+  );
+  const larger = backups.filter(
+    (backup) =>
+      hasLostKeys(manifest, backup.manifest ?? manifest) &&
+      (manifest.keys === 0 || !neighbors.has(backup.clusterId)),
+  );
   if (larger.length > 0) {
     const size = manifest.keys === 0 ? "is empty" : "has less than half as many keys as another";
     throw invalid(`the latest backup ${size}; choose one with --backup`, [backups[index]!, ...larger]);
   }
 
-  const isForeign = (backup: StoredBackup): boolean =>
-    backup.manifest !== undefined && backup.manifest.clusterId !== manifest.clusterId;
   // After a rotation of the secret, an outdated --signed-by would otherwise select a backup from before it.
-  const newer = backups.slice(0, index).filter((backup) => !isForeign(backup));
+  // An unreadable backup of another cluster may be the one that a new cluster is meant to get.
+  const newer = backups
+    .slice(0, index)
+    .filter(
+      (backup) =>
+        !isForeign(backup) ||
+        (own === undefined && clusterId !== undefined && backup.problem === "unreadable"),
+    );
   if (newer.length > 0)
     throw invalid(
       `${manifest.id} is the latest backup that is complete and trusted, but there are newer ones; choose ` +
@@ -127,15 +153,17 @@ function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Cri
       newer,
     );
 
-  const unreadable = backups.slice(index).filter(({ problem }) => problem === "unreadable");
+  const unreadable = backups
+    .slice(index)
+    .filter((backup) => backup.problem === "unreadable" && !isForeign(backup));
   const passedOver = [...unreadable, ...latestPerCluster(backups.filter(isForeign))];
   if (passedOver.length > 0) io.err(`Skipping these backups:${formatBackups(passedOver)}\n`);
   return manifest;
 }
 
 function latestPerCluster(backups: readonly StoredBackup[]): StoredBackup[] {
-  const clusterIds = backups.map(({ manifest }) => manifest?.clusterId);
-  return backups.filter((_, i) => clusterIds.indexOf(clusterIds[i]) === i);
+  const clusterIds = backups.map(({ clusterId }) => clusterId);
+  return backups.filter(({ clusterId }, i) => clusterIds.indexOf(clusterId) === i);
 }
 
 /** Keeps an error within the 2 KiB of log that Kubernetes reports for a failed Job. */
@@ -148,8 +176,9 @@ function formatBackups(backups: readonly StoredBackup[]): string {
   return lines.map((line) => `\n  ${line}`).join("");
 }
 
-function describe({ manifest, problem }: StoredBackup): string {
-  if (manifest === undefined) return "the manifest is corrupt or from another version of dynamokv";
+function describe({ manifest, problem, readError }: StoredBackup): string {
+  if (manifest === undefined)
+    return readError ?? "the manifest is corrupt or from another version of dynamokv";
   const { clusterId, keys, complete, signedBy } = manifest;
   const detail = problem === "unknown key" ? `signed by unknown key ${signedBy}` : problem;
   return [`cluster ${clusterId}`, `${keys} keys`, !complete && "incomplete", detail]
@@ -157,7 +186,7 @@ function describe({ manifest, problem }: StoredBackup): string {
     .join(", ");
 }
 
-function invalid(message: string, backups: readonly StoredBackup[] = []): DynamoError {
+function invalid(message: string, backups: readonly StoredBackup[] = []): Error {
   const has = (...problems: StoredBackup["problem"][]): boolean =>
     backups.some(({ problem }) => problems.includes(problem));
   const hints = [
@@ -167,7 +196,8 @@ function invalid(message: string, backups: readonly StoredBackup[] = []): Dynamo
       "If nobody else could have written to this location, --unverified skips the signature check.",
     has("future date") && "Check the clock, or choose a backup with a future date by passing --backup.",
   ].filter((hint) => hint !== false);
-  return new DynamoError([message + formatBackups(backups), ...hints].join("\n"), {
-    code: "invalid_argument",
-  });
+  const text = [message + formatBackups(backups), ...hints].join("\n");
+  // The storage may recover, so this is not a usage error, which a Job would not retry.
+  if (backups.some(({ readError }) => readError !== undefined)) return new Error(text);
+  return new DynamoError(text, { code: "invalid_argument" });
 }

@@ -16,7 +16,7 @@ import { DynamoError } from "../../client/errors.ts";
 /**
  * Envelope encryption for backups. Each backup's files are encrypted with a new data key, and the manifest
  * stores that key wrapped for each recipient. Creating a backup therefore needs no secret, and does not allow
- * reading it later.
+ * reading it later. A backup that was resumed has a data key for each run.
  *
  * Recipient keys are X25519, in PEM files that OpenSSL can read. A public key is written as a single token,
  * the middle line of its PEM file, so that it is easy to share.
@@ -44,10 +44,10 @@ const PURPOSE = "dynamokv backup";
 
 /** Encrypts and decrypts the files of one backup. */
 export class BackupCipher {
-  readonly #key: Uint8Array;
+  readonly #keys: readonly Uint8Array[];
 
-  private constructor(key: Uint8Array) {
-    this.#key = key;
+  private constructor(keys: readonly Uint8Array[]) {
+    this.#keys = keys;
   }
 
   /** Generates a new data key. Throws DynamoError invalid_argument if a public key is invalid. */
@@ -62,24 +62,23 @@ export class BackupCipher {
       );
       return { to, from, key: aeadEncrypt(wrappingKey, key, PURPOSE).toString("base64") };
     });
-    return { cipher: new BackupCipher(key), encryption: { recipients } };
+    return { cipher: new BackupCipher([key]), encryption: { recipients } };
   }
 
   /** Throws DynamoError invalid_argument if the backup was not encrypted for this key. */
   static of({ recipients }: Encryption, privateKey: KeyObject): BackupCipher {
     const publicKey = encodePublicKey(privateKey);
-    const recipient = recipients.find(({ to }) => to === publicKey);
-    if (recipient === undefined) {
-      const names = recipients.map(({ to }) => to).join(" or ");
-      const message = `wrong key: the backup was encrypted for ${names}, but this private key belongs to ${publicKey}`;
+    const own = recipients.filter(({ to }) => to === publicKey);
+    if (own.length === 0) {
+      const message = `wrong key: the backup was encrypted for ${formatRecipients({ recipients })}, but this private key belongs to ${publicKey}`;
       throw new DynamoError(message, { code: "invalid_argument" });
     }
-    const wrappingKey = deriveWrappingKey(
-      { ownKey: privateKey, peerKey: parsePublicKey(recipient.from) },
-      recipient,
-    );
-    const key = aeadDecrypt(wrappingKey, Buffer.from(recipient.key, "base64"), PURPOSE);
-    if (key !== undefined) return new BackupCipher(key);
+    const keys = own.map((recipient) => {
+      const peerKey = parsePublicKey(recipient.from);
+      const wrappingKey = deriveWrappingKey({ ownKey: privateKey, peerKey }, recipient);
+      return aeadDecrypt(wrappingKey, Buffer.from(recipient.key, "base64"), PURPOSE);
+    });
+    if (keys.every((key) => key !== undefined)) return new BackupCipher(keys);
     throw new DynamoError("the manifest is corrupt: cannot decrypt the data key", {
       code: "invalid_argument",
     });
@@ -87,13 +86,21 @@ export class BackupCipher {
 
   /** @param name the file name, which is authenticated so that the content cannot be moved to another file */
   encrypt(name: string, bytes: Uint8Array): Uint8Array {
-    return aeadEncrypt(this.#key, bytes, name);
+    return aeadEncrypt(this.#keys[0]!, bytes, name);
   }
 
   /** Returns undefined if the content was modified or was encrypted under another name. */
   decrypt(name: string, bytes: Uint8Array): Uint8Array | undefined {
-    return aeadDecrypt(this.#key, bytes, name);
+    for (const key of this.#keys) {
+      const decrypted = aeadDecrypt(key, bytes, name);
+      if (decrypted !== undefined) return decrypted;
+    }
+    return undefined;
   }
+}
+
+export function formatRecipients({ recipients }: Encryption): string {
+  return [...new Set(recipients.map(({ to }) => to))].join(" or ");
 }
 
 function deriveWrappingKey(

@@ -1,4 +1,3 @@
-import path from "node:path";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import type { Encryption } from "./crypto.ts";
@@ -65,14 +64,14 @@ export async function writeManifest(
 }
 
 /** The signature is stored with the backup's files, so that it is deleted with them. */
-function signatureName({ clusterId, id }: Pick<Manifest, "clusterId" | "id">): string {
+function signatureName({ clusterId, id }: BackupName): string {
   return `${dataDirectory(clusterId)}${id}/manifest.sig`;
 }
 
 /** The name under which `Manifest.access` is encrypted. */
 export const ACCESS_NAME = "access";
 
-export function manifestName({ clusterId, id }: Pick<Manifest, "clusterId" | "id">): string {
+export function manifestName({ clusterId, id }: BackupName): string {
   return `${MANIFEST_PREFIX}${clusterId}/${id}.json`;
 }
 
@@ -103,56 +102,85 @@ export interface Trust {
 /** Why a backup is neither chosen by default, nor counted or deleted by retention. */
 export type BackupProblem = "unreadable" | "unsigned" | "unknown key" | "bad signature" | "future date";
 
-export interface StoredBackup {
-  /** Taken from the file name, without the characters that could forge terminal output. */
-  readonly id: string;
-  /** Undefined if it is corrupt, of another version, or was just deleted. Not authentic if there is a problem. */
-  readonly manifest: Manifest | undefined;
+/** What identifies a backup in a location. */
+export type BackupName = Pick<Manifest, "clusterId" | "id">;
+
+/** A manifest without its list of files, which can have megabytes. */
+export type ManifestSummary = Omit<Manifest, "files">;
+
+export interface StoredBackup<M = ManifestSummary> extends BackupName {
+  /** Undefined if it is unreadable. Not authentic if there is any other problem. */
+  readonly manifest: M | undefined;
   readonly problem: BackupProblem | undefined;
+  /** Why the storage did not return the manifest or its signature, as when it is archived. */
+  readonly readError?: string;
+}
+
+/**
+ * Lists the backups of one cluster, or by default of all, newest first, without reading them. Ignores files that
+ * are not named like a manifest, because other programs may share the location.
+ */
+export async function listBackupNames(storage: BackupStorage, clusterId?: string): Promise<BackupName[]> {
+  const names = await storage.list(MANIFEST_PREFIX + (clusterId === undefined ? "" : `${clusterId}/`));
+  return names
+    .map((name) => /^([\w-]+)\/([\w-]+)\.json$/.exec(name.slice(MANIFEST_PREFIX.length)))
+    .flatMap((match) => (match === null ? [] : [{ clusterId: match[1]!, id: match[2]! }]))
+    .filter(({ id }) => !Number.isNaN(parseBackupTime(id)))
+    .sort((a, b) => (a.id < b.id ? 1 : -1));
+}
+
+/** Reads the backups that `listBackupNames` finds. Rejects only if the location cannot be listed. */
+export async function listBackups(
+  storage: BackupStorage,
+  trust: Trust,
+  clusterId?: string,
+): Promise<StoredBackup[]> {
+  const backups: StoredBackup[] = [];
+  for (const name of await listBackupNames(storage, clusterId)) {
+    const backup = await readManifest(storage, name, trust);
+    if (backup.manifest === undefined) backups.push(backup);
+    else {
+      const { files: _, ...summary } = backup.manifest;
+      backups.push({ ...backup, manifest: summary });
+    }
+  }
+  return backups;
+}
+
+/** Reads and authenticates one manifest. Never rejects, so that one backup cannot block the use of others. */
+export async function readManifest(
+  storage: BackupStorage,
+  { clusterId, id }: BackupName,
+  trust: Trust,
+): Promise<StoredBackup<Manifest>> {
+  const name = manifestName({ clusterId, id });
+  const unreadable = { clusterId, id, manifest: undefined, problem: "unreadable" } as const;
+  try {
+    const bytes = (await storage.read(name)) ?? new Uint8Array();
+    const manifest = parseJson(bytes);
+    if (!isManifest(manifest, name)) return unreadable;
+    return { clusterId, id, manifest, problem: await findProblem(storage, { manifest, bytes }, trust) };
+  } catch (error) {
+    return { ...unreadable, readError: (error as Error).message };
+  }
 }
 
 /** A backup with a later date would remain the latest one until then. */
 const MAX_CLOCK_SKEW_MS = 10 * 60_000;
 
-/**
- * Reads and authenticates the manifests of one cluster, or by default of all, in descending order of their
- * IDs, which is newest first. Holds one manifest in memory at a time.
- */
-export async function* readManifests(
+async function findProblem(
   storage: BackupStorage,
+  { manifest, bytes }: { manifest: Manifest; bytes: Uint8Array },
   { signers, nowMs }: Trust,
-  clusterId?: string,
-): AsyncGenerator<StoredBackup, void, undefined> {
-  const findProblem = async (manifest: Manifest, bytes: Uint8Array): Promise<BackupProblem | undefined> => {
-    const { id, signedBy } = manifest;
-    if (signers !== "any" && signedBy !== undefined) {
-      const signature = await storage.read(signatureName(manifest));
-      if (signature === undefined || !isValidSignature(bytes, signature, signedBy)) return "bad signature";
-    }
-    if (signers !== "any" && !signers.includes(signedBy))
-      return signedBy === undefined ? "unsigned" : "unknown key";
-    return parseBackupTime(id) > nowMs + MAX_CLOCK_SKEW_MS ? "future date" : undefined;
-  };
-  const names = await storage.list(
-    clusterId === undefined ? MANIFEST_PREFIX : `${MANIFEST_PREFIX}${clusterId}/`,
-  );
-  const files = names
-    .filter((name) => name.endsWith(".json"))
-    .map((name) => ({ name, id: path.posix.basename(name, ".json").replace(/[^\w.-]/g, "?") }));
-  for (const { name, id } of files.sort((a, b) => (a.id < b.id ? 1 : -1))) {
-    const bytes = (await storage.read(name)) ?? new Uint8Array();
-    const manifest = parseJson(bytes);
-    yield isManifest(manifest, name)
-      ? { id, manifest, problem: await findProblem(manifest, bytes) }
-      : { id, manifest: undefined, problem: "unreadable" };
+): Promise<BackupProblem | undefined> {
+  const { id, signedBy } = manifest;
+  if (signers !== "any" && signedBy !== undefined) {
+    const signature = await storage.read(signatureName(manifest));
+    if (signature === undefined || !isValidSignature(bytes, signature, signedBy)) return "bad signature";
   }
-}
-
-/** Like `readManifests` for all clusters, but holds all manifests in memory. */
-export async function listBackups(storage: BackupStorage, trust: Trust): Promise<StoredBackup[]> {
-  const backups: StoredBackup[] = [];
-  for await (const backup of readManifests(storage, trust)) backups.push(backup);
-  return backups;
+  if (signers !== "any" && !signers.includes(signedBy))
+    return signedBy === undefined ? "unsigned" : "unknown key";
+  return parseBackupTime(id) > nowMs + MAX_CLOCK_SKEW_MS ? "future date" : undefined;
 }
 
 /** The manifest is untrusted, so this also validates the fields that become file paths or are printed. */
@@ -165,14 +193,8 @@ function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (encryption !== undefined && !isEncryption(encryption)) return false;
   if (typeof id !== "string" || typeof clusterId !== "string" || manifestName({ clusterId, id }) !== name)
     return false;
-  if (!/^[\w-]+$/.test(clusterId) || ![keys, manifest["bytes"]].every(Number.isSafeInteger)) return false;
-  if (
-    Number.isNaN(parseBackupTime(id)) ||
-    !Array.isArray(files) ||
-    !Array.isArray(buckets) ||
-    !Array.isArray(warnings)
-  )
-    return false;
+  if (![keys, manifest["bytes"]].every(Number.isSafeInteger)) return false;
+  if (!Array.isArray(files) || !Array.isArray(buckets) || !Array.isArray(warnings)) return false;
   const directory = `${dataDirectory(clusterId)}${id}/`;
   const validFiles = files.filter((file): file is BackupFile => isFileIn(directory, file));
   return validFiles.length === files.length && validFiles.reduce((sum, file) => sum + file.keys, 0) === keys;

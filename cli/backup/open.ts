@@ -12,8 +12,8 @@ export async function openStorage(location: string): Promise<BackupStorage> {
     const { S3Storage } = await import("./s3.ts");
     return new S3Storage({ bucket: s3[1]!, directory: (s3[2] ?? "").replace(/\/+$/, "") });
   }
-  if (location !== "" && !/^[\w+.-]+:\/\//.test(location))
-    return new DirectoryStorage(path.resolve(location));
+  // A mistyped URL, `-` or an unexpanded `~` must not become a local directory of that name.
+  if (!/^(?:-?$|~|s3:|[\w+.-]+:\/)/i.test(location)) return new DirectoryStorage(path.resolve(location));
   const message = `invalid backup location ${JSON.stringify(location)}; expected a directory or s3://BUCKET/PREFIX`;
   throw new DynamoError(message, { code: "invalid_argument" });
 }

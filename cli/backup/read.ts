@@ -11,51 +11,7 @@ import type { BackupStorage } from "./storage.ts";
 
 /** Reads and verifies the files of a backup. */
 
-interface ReadBackupOptions {
-  /** Undefined if the files are not encrypted. */
-  readonly cipher: BackupCipher | undefined;
-  /** Percent-encoded bucket names, or undefined for all buckets. */
-  readonly buckets: readonly string[] | undefined;
-  /** `end` is the offset of the next file in the concatenated stream. */
-  readonly onCorrupt: (error: CorruptFileError, file: BackupFile, end: number) => void;
-  /** Called at the end with the requested buckets that had no keys. */
-  readonly onMissingBuckets: (buckets: readonly string[]) => void;
-}
-
-/**
- * Streams the lines of all files in a backup as if they were concatenated. Each file is verified before its
- * first line is yielded, and corrupt files are skipped. Holds one compressed file in memory.
- */
-export async function* readBackupLines(
-  storage: BackupStorage,
-  { files }: Manifest,
-  { cipher, buckets, onCorrupt, onMissingBuckets }: ReadBackupOptions,
-): AsyncGenerator<Line, void, undefined> {
-  // Each entry's line starts with its bucket (client/entry.ts).
-  const prefixes = buckets?.map((name) => ({
-    name,
-    prefix: Buffer.from(`{"bucket":${JSON.stringify(name)},`),
-  }));
-  const missing = new Set(buckets);
-  let fileStart = 0;
-  for (const file of files) {
-    const fileEnd = fileStart + file.uncompressedBytes;
-    try {
-      for await (const { bytes, end } of readFileLines(storage, file, cipher)) {
-        const bucket = prefixes?.find(({ prefix }) => prefix.equals(bytes.subarray(0, prefix.length)));
-        if (bucket !== undefined) missing.delete(bucket.name);
-        if (bucket !== undefined || prefixes === undefined) yield { bytes, end: fileStart + end };
-      }
-    } catch (error) {
-      if (!(error instanceof CorruptFileError)) throw error;
-      onCorrupt(error, file, fileEnd);
-    }
-    fileStart = fileEnd;
-  }
-  if (missing.size > 0) onMissingBuckets([...missing]);
-}
-
-/** Rejects with CorruptFileError if the file is missing or does not match the manifest. */
+/** Rejects with CorruptFileError, before the first line, if the file is missing or does not match the manifest. */
 export async function* readFileLines(
   storage: BackupStorage,
   file: BackupFile,

@@ -2,10 +2,10 @@ import {
   dataDirectory,
   FILE_NAME_PATTERN,
   hasLostKeys,
+  listBackups,
   type Manifest,
   manifestName,
   parseBackupTime,
-  readManifests,
   type Trust,
 } from "./manifest.ts";
 import type { BackupStorage } from "./storage.ts";
@@ -13,7 +13,7 @@ import type { BackupStorage } from "./storage.ts";
 /** Deletes old backups, but only those that newer backups have made redundant. */
 
 /** Longer than any backup takes, so older files without a manifest were left by an interrupted one. */
-const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
+export const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
 
 type Retained = Pick<Manifest, "id" | "complete" | "keys">;
 
@@ -33,22 +33,31 @@ export async function pruneBackups(
 ): Promise<{ untrusted: string[]; larger: string[] }> {
   const trusted: Retained[] = [];
   const untrusted: string[] = [];
-  for await (const { id, manifest, problem } of readManifests(storage, trust, clusterId))
+  for (const { id, manifest, problem } of await listBackups(storage, trust, clusterId))
     if (manifest === undefined || problem !== undefined) untrusted.push(id);
     else trusted.push({ id, complete: manifest.complete, keys: manifest.keys });
   const selected = selectExpired(trusted, retention);
   const expired = new Set(selected.expired.map(({ id }) => id));
   for (const id of expired) await storage.remove(manifestName({ clusterId, id }));
   const listed = new Set([...trusted.map(({ id }) => id), ...untrusted]);
+  const isAbandoned = (id: string): boolean =>
+    !listed.has(id) && trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS;
+  await removeFiles(storage, clusterId, (id) => expired.has(id) || isAbandoned(id));
+  return { untrusted, larger: selected.larger.map(({ id }) => id) };
+}
+
+/** Deletes the files of the backups whose IDs are selected. */
+export async function removeFiles(
+  storage: BackupStorage,
+  clusterId: string,
+  isSelected: (id: string) => boolean,
+): Promise<void> {
   const directory = dataDirectory(clusterId);
   for (const name of await storage.list(directory)) {
     const [id = "", ...rest] = name.slice(directory.length).split("/");
     // An object's name can contain `..`, which some servers and proxies resolve to another backup's file.
-    if (!FILE_NAME_PATTERN.test(rest.join("/"))) continue;
-    const isAbandoned = !listed.has(id) && trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS;
-    if (expired.has(id) || isAbandoned) await storage.remove(name);
+    if (FILE_NAME_PATTERN.test(rest.join("/")) && isSelected(id)) await storage.remove(name);
   }
-  return { untrusted, larger: selected.larger.map(({ id }) => id) };
 }
 
 /**

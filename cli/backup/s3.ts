@@ -9,6 +9,7 @@ import {
   type S3ServiceException,
 } from "@aws-sdk/client-s3";
 import { withRetries } from "../retry.ts";
+import { createProxyAgents } from "./proxy.ts";
 import type { BackupStorage } from "./storage.ts";
 
 /**
@@ -26,7 +27,10 @@ export class S3Storage implements BackupStorage {
     process.env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
     this.#bucket = bucket;
     this.#prefix = directory === "" ? "" : `${directory}/`;
+    const agents = createProxyAgents(process.env);
     this.#client = new S3Client({
+      // With an agent of ours, the library would not wait for the answer, and some proxies reject the header.
+      ...(agents.httpAgent && { expectContinueHeader: false }),
       // Not every server supports virtual-hosted-style addressing.
       forcePathStyle: true,
       // Servers other than AWS reject the newer checksums. The manifest has a checksum for each file anyway.
@@ -35,6 +39,7 @@ export class S3Storage implements BackupStorage {
       // The configured region may be only a default, with the bucket in another one.
       followRegionRedirects: true,
       requestHandler: {
+        ...agents,
         connectionTimeout: CONNECT_TIMEOUT_MS,
         requestTimeout: REQUEST_TIMEOUT_MS,
         throwOnRequestTimeout: true,
@@ -110,7 +115,8 @@ export class S3Storage implements BackupStorage {
     } catch (cause) {
       const { name: code, message } = cause as Error;
       const description = `cannot ${operation} s3://${this.#bucket}/${this.#prefix}${name}`;
-      throw new Error(`${description}: ${message} (${code})`, { cause });
+      const hint = code === "InvalidObjectState" ? "; it is archived, so restore it in S3 first" : "";
+      throw new Error(`${description}: ${message} (${code})${hint}`, { cause });
     }
   }
 }
@@ -118,7 +124,8 @@ export class S3Storage implements BackupStorage {
 /** Server errors, throttling, timeouts, and network errors such as ECONNRESET or EAI_AGAIN. */
 function isTransient(error: unknown): boolean {
   const { name = "", code, $metadata } = error as Partial<S3ServiceException> & { code?: unknown };
-  const status = $metadata?.httpStatusCode ?? 0;
+  // A proxy that refuses to open a tunnel sets `statusCode`.
+  const status = $metadata?.httpStatusCode ?? (error as { statusCode?: number }).statusCode ?? 0;
   const isNetworkError = typeof code === "string" && /^E(?!RR_)[A-Z_]+$/.test(code);
   return (
     (status >= 500 && status !== 501) ||

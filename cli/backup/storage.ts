@@ -47,12 +47,22 @@ export class DirectoryStorage implements BackupStorage {
     return unlessMissing(readFile(path.join(this.#root, name)));
   }
 
+  /** Skips subdirectories that belong to another user, unless there is nothing else. */
   async list(directory: string): Promise<string[]> {
-    const entries = await unlessMissing(
-      readdir(path.join(this.#root, directory), { recursive: true, withFileTypes: true }),
-    );
-    const files = (entries ?? []).filter((entry) => entry.isFile());
-    return files.map((file) => path.relative(this.#root, path.join(file.parentPath, file.name))).sort();
+    const names: string[] = [];
+    let denied: Error | undefined;
+    const entries = await unlessMissing(readdir(path.join(this.#root, directory), { withFileTypes: true }));
+    for (const entry of entries ?? []) {
+      const name = directory + entry.name;
+      try {
+        for (const each of entry.isDirectory() ? await this.list(`${name}/`) : [name]) names.push(each);
+      } catch (error) {
+        if (!hasCode(error, "EACCES")) throw error;
+        denied = error;
+      }
+    }
+    if (denied !== undefined && names.length === 0) throw denied;
+    return names.sort();
   }
 
   async remove(name: string): Promise<void> {
@@ -81,7 +91,12 @@ async function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
   try {
     return await operation;
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ENOENT") return undefined;
+    if (hasCode(error, "ENOENT")) return undefined;
     throw error;
   }
+}
+
+/** Whether this is a system error with one of these codes. */
+export function hasCode(error: unknown, ...codes: string[]): error is Error {
+  return error instanceof Error && "code" in error && codes.includes(String(error.code));
 }

@@ -3,14 +3,14 @@ import { DynamoError } from "../../client/errors.ts";
 import { BackupCipher, ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { globalOptions } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, parseFileName } from "../io.ts";
 
 /** `dynamokv backup key`: creates the key pair for encrypted backups. */
 export function addBackupKeyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   backup
     .command("key")
     .description("create a private key for encrypted backups and print its public key")
-    .argument("<file>", "private key file; an existing file is left unchanged")
+    .argument("<file>", "private key file; an existing file is left unchanged", parseFileName)
     .addHelpText(
       "after",
       `

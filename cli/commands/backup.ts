@@ -3,8 +3,9 @@ import { callAnyMember } from "../../client/admin.ts";
 import { formatBytes } from "../../common/format.ts";
 import { createBackup } from "../backup/backup.ts";
 import { addTrustOptions, type TrustFlags, trustedSigners } from "../backup/choose.ts";
-import { type Manifest, listBackups, type StoredBackup } from "../backup/manifest.ts";
+import { listBackups, type Manifest, type ManifestSummary, type StoredBackup } from "../backup/manifest.ts";
 import { openStorage } from "../backup/open.ts";
+import { addResumeOptions, type ResumeFlags } from "../backup/resume.ts";
 import { pruneBackups } from "../backup/retention.ts";
 import { BackupSigner } from "../backup/signature.ts";
 import type { BackupStorage } from "../backup/storage.ts";
@@ -19,7 +20,6 @@ import {
 } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
-import { ScanProgress } from "../progress.ts";
 import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
 import { readSecretKeys } from "../secrets.ts";
@@ -27,7 +27,7 @@ import { addBackupKeyCommand } from "./backup-key.ts";
 import { addBackupVerifyCommand } from "./backup-verify.ts";
 import { SCAN_COST_HELP } from "./list.ts";
 
-interface CreateOptions {
+interface CreateOptions extends ResumeFlags {
   readonly to: string;
   readonly keep?: number;
   readonly encryptTo?: readonly string[];
@@ -38,7 +38,7 @@ interface CreateOptions {
 /** `dynamokv backup`: backs up an entire cluster to a directory or an S3 bucket. */
 export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const backup = program.command("backup").description("back up the cluster to a directory or S3");
-  backup
+  const createCommand = backup
     .command("create", { isDefault: true })
     .description("back up all keys, bucket settings and users while the cluster is online")
     .requiredOption("--to <location>", "a directory or s3://BUCKET/PREFIX")
@@ -54,7 +54,8 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
         "sign with this key instead of the cluster secret (see `dynamokv secret new`)",
       ).conflicts("withoutSecret"),
     )
-    .option("--without-secret", "do not sign the backup or include users", false)
+    .option("--without-secret", "do not sign the backup or include users", false);
+  addResumeOptions(createCommand, "backup")
     .addHelpText("after", createHelp)
     .action(async (flags: CreateOptions, command: Command) => {
       const options = { ...globalOptions(command), ...flags };
@@ -94,11 +95,11 @@ function addBackupListCommand(backup: Command, io: CliIo, exit: (code: ExitCode)
     try {
       const trust = { signers: trustedSigners(options), nowMs: Date.now() };
       const stored = await listBackups(storage, trust);
-      const backups = stored.map(({ id, manifest, problem }) => ({
-        id,
+      const backups = stored.map(({ manifest, ...rest }) => ({
         ...(manifest && summarize(manifest)),
-        problem,
+        ...rest,
       }));
+      for (const { readError } of stored) if (readError !== undefined) io.err(`${readError}\n`);
       const okStatus = trust.signers === "any" ? "unverified" : "trusted";
       io.out(options.output === "json" ? `${JSON.stringify({ backups })}\n` : formatList(stored, okStatus));
       exit(EXIT.ok);
@@ -116,22 +117,25 @@ async function create(
   const [signer] = signers(options);
   const client = openClient(options, { retries: 0 });
   const admins = await openAdmins(options, signer && (await readAdminToken(options)));
-  const progress = new ScanProgress(io, "backing up");
   try {
     const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
     const access = signer && (await withRetries(() => callAnyMember(admins, (admin) => admin.access())));
-    return await createBackup({
-      client,
-      fetchCluster: () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster())),
-      ring,
-      access: access?.rules,
-      signer,
-      storage,
-      encryptTo: options.encryptTo ?? [],
-      onPage: ({ fraction, keys }) => progress.show(fraction, () => `${keys} keys`),
-    });
+    return await createBackup(
+      {
+        client,
+        fetchCluster: () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster())),
+        ring,
+        access: access?.rules,
+        signers: signers(options),
+        storage,
+        encryptTo: options.encryptTo ?? [],
+        prunes: options.keep !== undefined,
+        resume: options.resume,
+        job: options.job,
+      },
+      io,
+    );
   } finally {
-    progress.close();
     client.close();
     for (const admin of admins) admin.close();
   }
@@ -187,7 +191,7 @@ function summarize({
   warnings,
   keys,
   bytes,
-}: Manifest) {
+}: ManifestSummary) {
   return { id, clusterId, signedBy, startedAt, completedAt, complete, warnings, keys, bytes };
 }
 
@@ -206,9 +210,9 @@ function formatList(backups: readonly StoredBackup[], okStatus: string): string 
   if (backups.length === 0) return "no backups found\n";
   return formatTable(
     ["BACKUP", "CLUSTER", "KEYS", "SIZE", "COMPLETE", "STATUS"],
-    backups.map(({ id, manifest, problem = okStatus }) => {
-      if (manifest === undefined) return [id, "-", "-", "-", "-", problem];
-      const { clusterId, keys, bytes, complete } = manifest;
+    backups.map(({ id, clusterId, manifest, problem = okStatus }) => {
+      if (manifest === undefined) return [id, clusterId, "-", "-", "-", problem];
+      const { keys, bytes, complete } = manifest;
       return [id, clusterId, String(keys), formatBytes(bytes), complete ? "yes" : "no", problem];
     }),
   );
@@ -218,15 +222,17 @@ const createHelp = `${SCAN_COST_HELP}
 
 A backup contains every write that was acknowledged before it started. It is not a point-in-time snapshot: each key
 is read at some moment during the backup. If too many nodes are down, the backup is still created but is marked
-incomplete, and the exit code is 7. It is safe to interrupt: no backup is recorded, and the next run starts over.
-If --keep fails to delete older backups, the exit code is 8.
+incomplete, and the exit code is 7. If --keep fails to delete older backups, the exit code is 8.
+
+It is safe to interrupt. With --resume, the next run continues that backup, which keeps its ID and its start time.
 
 The backup is signed with a key that is derived from the cluster secret. Record the public key that is printed: you
 need it, or the secret, to restore into a new cluster. An administrator (--user) who may read all buckets needs no
 cluster secret with --signing-key. Restoring such a backup always requires the public key.
 
 For S3, the region, credentials and endpoint come from the standard AWS variables and files: AWS_REGION,
-AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3.
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3. Requests to S3
+honor HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 
 Examples:
   dynamokv backup --to backups --keep 14

@@ -1,9 +1,9 @@
 import type { Command } from "commander";
 import { pathSegment } from "../../client/http.ts";
 import { formatBytes } from "../../common/format.ts";
-import { ExportFile, scanSegments } from "../export/export.ts";
+import { ExportFile, ExportStream, scanSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, isStandardStream, UsageError } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
 import { awaitCluster } from "../retry.ts";
 import { SCAN_COST_HELP } from "./list.ts";
@@ -13,7 +13,7 @@ export function addExportCommand(program: Command, io: CliIo, exit: (code: ExitC
   program
     .command("export")
     .description("export all keys and values to a file")
-    .argument("<file>", "output file; must not exist")
+    .argument("<file>", "output file, which must not exist, or - for stdout")
     .option("--bucket <bucket>", "export only this bucket")
     .addHelpText(
       "after",
@@ -24,18 +24,22 @@ FILE.part. Each key is read at some moment during the export and written as one 
   {"bucket", "key", "siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil"}]}
 Names are percent-encoded: "a%2Fb" is a/b. Bucket settings and users are not exported; \`dynamokv backup\` includes them.
 
+An export to stdout cannot be resumed, and only the exit code shows whether it is complete.
+
 Examples:
   dynamokv export store.jsonl
-  dynamokv export carts.jsonl --bucket carts`,
+  dynamokv export carts.jsonl --bucket carts
+  dynamokv export - | gzip > store.jsonl.gz`,
     )
     .action(async (path: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ bucket?: string }>() };
       const bucket = options.bucket === undefined ? undefined : pathSegment(options.bucket, "bucket");
       const client = openClient(options);
+      const isStream = isStandardStream(path);
       let progress: ScanProgress | undefined;
       try {
         const { clusterId } = await awaitCluster(() => client.ring(), io);
-        const file = new ExportFile(path, { clusterId, bucket });
+        const file = isStream ? new ExportStream(io.out) : new ExportFile(path, { clusterId, bucket });
         if (file.keys > 0) io.err(`Resuming after ${file.keys} keys.\n`);
         progress = new ScanProgress(io, "exporting", file.fraction);
         const note = (): string => `${file.keys} keys, ${formatBytes(file.bytes)}`;
@@ -51,18 +55,22 @@ Examples:
         progress.close();
         // A mistyped bucket name must not look like a successful export.
         if (options.bucket !== undefined && file.keys === 0) {
-          file.discard();
+          if (file instanceof ExportFile) file.discard();
           throw new UsageError(
             `bucket ${options.bucket} has no keys; check its name with \`dynamokv buckets\``,
           );
         }
-        file.finish();
+        if (file instanceof ExportFile) file.finish();
         const { keys, bytes } = file;
-        io.out(options.output === "json" ? `${JSON.stringify({ keys, bytes })}\n` : `exported ${note()}\n`);
+        (isStream ? io.err : io.out)(
+          options.output === "json" ? `${JSON.stringify({ keys, bytes })}\n` : `exported ${note()}\n`,
+        );
         exit(EXIT.ok);
       } catch (error) {
         if (progress !== undefined && !(error instanceof UsageError))
-          io.err("The export did not finish. Run the same command again to resume.\n");
+          io.err(
+            `The export did not finish. ${isStream ? "Its output lacks keys" : "Run the same command again to resume"}.\n`,
+          );
         throw error;
       } finally {
         progress?.close();

@@ -1,10 +1,11 @@
 import { createReadStream, statSync } from "node:fs";
 import type { Command } from "commander";
+import { DynamoError } from "../../client/errors.ts";
 import { isUnfinishedExport } from "../export/export.ts";
-import { ImportProgress, splitLines } from "../export/import.ts";
+import { type BatchImporter, importLines, ImportProgress, splitLines } from "../export/import.ts";
 import { globalOptions, openAdmins, openClient } from "../global-options.ts";
 import { runImport } from "../import-run.ts";
-import { type CliIo, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, type ExitCode, isStandardStream, UsageError } from "../io.ts";
 import { awaitCluster } from "../retry.ts";
 
 /** `dynamokv import`: loads a file from `dynamokv export` into the same or another cluster. */
@@ -12,7 +13,7 @@ export function addImportCommand(program: Command, io: CliIo, exit: (code: ExitC
   program
     .command("import")
     .description("import keys from an export file")
-    .argument("<file>", "a file created by `dynamokv export`")
+    .argument("<file>", "a file created by `dynamokv export`, or - for stdin")
     .option("--replace", "also overwrite keys that have been changed or deleted", false)
     .addHelpText(
       "after",
@@ -28,7 +29,8 @@ It is safe to interrupt and repeat: each run checks every key and writes those t
 
 Examples:
   dynamokv import store.jsonl
-  dynamokv import store.jsonl --endpoint http://10.0.0.7:8080`,
+  dynamokv import store.jsonl --endpoint http://10.0.0.7:8080
+  gunzip < store.jsonl.gz | dynamokv import -`,
     )
     .action(async (path: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ replace: boolean }>() };
@@ -39,17 +41,25 @@ Examples:
       const isRemote = options.endpoint !== undefined && options.admin === undefined;
       const admins = isRemote ? [] : await openAdmins(options);
       try {
-        const progress = new ImportProgress(statSync(path).size);
+        const isStream = isStandardStream(path);
+        const progress = new ImportProgress(isStream ? 0 : statSync(path).size);
         const startedAt = await awaitCluster(() => client.time(), io);
-        const chunks = createReadStream(path, { highWaterMark: CHUNK_BYTES });
-        const lines = splitLines(chunks, { name: path, start: 0 });
+        const chunks = isStream ? io.stdin : createReadStream(path, { highWaterMark: CHUNK_BYTES });
+        const from = isStream ? "stdin" : path;
+        const lines = splitLines(chunks, { name: from, start: 0 });
+        const run = async (importer: BatchImporter): Promise<void> => {
+          await importLines(importer, { lines, from, progress });
+          // Probably the command that should have produced it has failed.
+          if (isStream && progress.keys === 0)
+            throw new DynamoError("nothing was imported, because stdin is empty", {
+              code: "invalid_argument",
+            });
+        };
         const job = {
           client,
           admins,
           startedAt,
-          progress,
-          lines,
-          from: path,
+          source: { progress, run },
           verb: "import",
           dryRun: false,
         } as const;

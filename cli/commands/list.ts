@@ -53,6 +53,8 @@ Examples:
         for await (const key of client.keys(bucket, { ...filter, onProgress })) names.add(key);
         progress.close();
         names.end();
+        if (names.count === 0 && options.output === "text")
+          io.err("No keys found. A key that has only items is not listed; see `dynamokv items`.\n");
         if (!names.areSorted)
           io.err("There were too many keys to sort in memory; pipe the output to `sort`.\n");
         exit(EXIT.ok);

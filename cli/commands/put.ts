@@ -3,7 +3,7 @@ import { type Command, Option } from "commander";
 import { keyOf } from "../../client/options.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, isStandardStream, UsageError } from "../io.ts";
 import { parseQuorum, sortOption } from "./get.ts";
 
 /**
@@ -31,7 +31,7 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .argument("<key>")
     .argument("[value]")
     .addOption(sortOption())
-    .option("-f, --file <path>", "read the value from a file")
+    .option("-f, --file <path>", "read the value from a file, or - for stdin")
     .addOption(new Option("--context <context>", "replace the values that were read with this context"))
     .addOption(
       new Option("--resolve", "read the key first and replace all its current values").conflicts("context"),
@@ -112,8 +112,8 @@ async function readValue(
   if (value !== undefined && file !== undefined)
     throw new UsageError("pass either a value or --file, not both");
   if (value !== undefined) return value;
-  if (file !== undefined) return readFile(file);
-  if (io.stdinIsTerminal)
+  if (file !== undefined && !isStandardStream(file)) return readFile(file);
+  if (file === undefined && io.stdinIsTerminal)
     throw new UsageError("no value given; pass it as an argument, with --file, or on stdin");
   const chunks: Uint8Array[] = [];
   for await (const chunk of io.stdin) chunks.push(chunk);

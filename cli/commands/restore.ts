@@ -1,14 +1,13 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { DynamoError } from "../../client/errors.ts";
-import { pathSegment } from "../../client/http.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
-import type { BackupCipher } from "../backup/crypto.ts";
-import type { BackupFile, Manifest } from "../backup/manifest.ts";
-import { type CorruptFileError, readAccess, readBackupLines } from "../backup/read.ts";
+import { formatRecipients } from "../backup/crypto.ts";
+import type { Manifest } from "../backup/manifest.ts";
+import { readAccess } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
 import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
-import type { BackupStorage } from "../backup/storage.ts";
-import { ImportProgress } from "../export/import.ts";
+import { KeyRestore } from "../backup/restore.ts";
+import { addResumeOptions, type ResumeFlags } from "../backup/resume.ts";
 import {
   globalOptions,
   hasClusterSecret,
@@ -22,7 +21,7 @@ import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
 import { cipherFor } from "./backup-key.ts";
 
-interface RestoreOptions extends TrustFlags {
+interface RestoreOptions extends TrustFlags, ResumeFlags {
   readonly from: string;
   readonly backup?: string;
   /** In milliseconds since the Unix epoch. */
@@ -56,7 +55,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     .option("--no-bucket-settings", "do not apply the backup's settings to buckets that have none")
     .option("--key <file>", "private key for an encrypted backup")
     .option("--dry-run", "report what would be restored without changing anything", false);
-  addTrustOptions(restore)
+  addTrustOptions(addResumeOptions(restore, "restore"))
     .addHelpText("after", restoreHelp)
     .action(async (flags: RestoreOptions, command: Command) => {
       const options = { ...globalOptions(command), ...flags };
@@ -80,18 +79,13 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           target,
           io,
         );
-        const { lines, progress } = linesToRestore(storage, { manifest, cipher, bucket: flags.bucket }, io);
+        const source = new KeyRestore(
+          { ...flags, client, storage, manifest, cipher, members: ring.members.length },
+          io,
+        );
+        await source.loadCheckpoint();
         const summary = { backup: manifest.id, complete: manifest.complete, ...users, ...buckets };
-        const job = {
-          client,
-          admins,
-          startedAt,
-          progress,
-          lines,
-          from: manifest.id,
-          summary,
-          dryRun: flags.dryRun,
-        };
+        const job = { client, admins, startedAt, source, summary, dryRun: flags.dryRun };
         const code = await runImport({ ...job, verb: "restore" }, options, io);
         await restoreQuotas();
         exit(code === EXIT.ok && !manifest.complete ? EXIT.incomplete : code);
@@ -103,37 +97,6 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     });
 }
 
-function linesToRestore(
-  storage: BackupStorage,
-  {
-    manifest,
-    cipher,
-    bucket,
-  }: { manifest: Manifest; cipher: BackupCipher | undefined; bucket: RestoreOptions["bucket"] },
-  io: CliIo,
-) {
-  const buckets = bucket?.map((name) => pathSegment(name, "bucket"));
-  const progress = new ImportProgress(
-    manifest.files.reduce((sum, { uncompressedBytes }) => sum + uncompressedBytes, 0),
-  );
-  const onCorrupt = ({ message }: CorruptFileError, { keys }: BackupFile, end: number): void => {
-    progress.add("corrupt", { end, keys });
-    io.err(`${message}. Its ${keys} keys were not restored.\n`);
-  };
-  const onMissingBuckets = (missing: readonly string[]): void => {
-    // The keys may be in the corrupt files.
-    if (progress.counts.corrupt > 0) return;
-    const others = missing.length < new Set(buckets).size ? " The other buckets were processed." : "";
-    const message = `${manifest.id} has no keys in bucket ${missing.join(" or ")}; check the name or choose another backup.`;
-    // A mistyped bucket name must not look like a successful restore.
-    throw new DynamoError(message + others, { code: "invalid_argument" });
-  };
-  return {
-    progress,
-    lines: readBackupLines(storage, manifest, { cipher, buckets, onCorrupt, onMissingBuckets }),
-  };
-}
-
 /** Returns the last millisecond of the given second, so that a backup completed within it qualifies. */
 function parseTime(text: string): number {
   const timeMs = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z$/.test(text) ? Date.parse(text) : Number.NaN;
@@ -142,8 +105,7 @@ function parseTime(text: string): number {
 }
 
 function missingKeyError({ id, encryption }: Manifest): DynamoError {
-  const recipients = encryption!.recipients.map(({ to }) => to).join(" or ");
-  const message = `${id} is encrypted; pass the private key for ${recipients} with --key`;
+  const message = `${id} is encrypted; pass the private key for ${formatRecipients(encryption!)} with --key`;
   return new DynamoError(message, { code: "invalid_argument" });
 }
 
@@ -158,7 +120,7 @@ half the size of another, you must choose one with --backup. Restoring an incomp
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
 without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs.
-It is safe to interrupt and repeat: each run checks every key and writes those that are missing.
+It is safe to interrupt. With --resume, the next run skips the files that are done; without it, it checks every key.
 
 Examples:
   dynamokv restore --from s3://backups/dynamokv --signed-by MCowBQYDK2VwAyEA... --users

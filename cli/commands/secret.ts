@@ -1,5 +1,5 @@
 import type { Command } from "commander";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, parseFileName, UsageError } from "../io.ts";
 import { ensureClusterSecret } from "../secrets.ts";
 
 /**
@@ -12,7 +12,7 @@ export function addSecretCommand(program: Command, io: CliIo, exit: (code: ExitC
     .description("manage the shared cluster secret")
     .command("new")
     .description("write a new secret to a file that only you can read")
-    .argument("<file>", "output file; must not exist")
+    .argument("<file>", "output file; must not exist", parseFileName)
     .addHelpText("after", "\nExample:\n  dynamokv secret new cluster-secret")
     .action(async (file: string) => {
       if (!(await ensureClusterSecret(file)))

@@ -1,3 +1,4 @@
+import { setMaxListeners } from "node:events";
 import {
   appendFileSync,
   closeSync,
@@ -121,6 +122,29 @@ export class ExportFile {
   }
 }
 
+/** An export to a stream, which unlike an `ExportFile` cannot be resumed. */
+export class ExportStream {
+  readonly cursors = initialCursors();
+  readonly #write: (bytes: Uint8Array) => void;
+  bytes = 0;
+  keys = 0;
+
+  constructor(write: (bytes: Uint8Array) => void) {
+    this.#write = write;
+  }
+
+  get fraction(): number {
+    return scanProgress(this.cursors);
+  }
+
+  add(entries: readonly Entry[]): void {
+    const lines = encodeEntryLines(entries);
+    this.#write(lines);
+    this.bytes += lines.length;
+    this.keys += entries.length;
+  }
+}
+
 const partialPath = (path: string): string => `${path}.part`;
 const checkpointPath = (path: string): string => `${path}.progress`;
 
@@ -166,13 +190,14 @@ function readState<T>(path: string): T | undefined {
  */
 export type Cursors = (string | null)[];
 
-/** The number of segments that a scan is split into. Progress is measured in completed segments. */
+/** The fewest segments that a scan is split into. Progress is measured in completed segments. */
 const SEGMENTS = 16;
 /** How many segments are scanned concurrently. A node scans one at a time, so more would only queue there. */
 const DEFAULT_CONCURRENCY = 4;
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
-export function initialCursors(): Cursors {
-  return Array.from({ length: SEGMENTS }, () => "");
+export function initialCursors(segments = 0): Cursors {
+  return Array.from({ length: Math.max(SEGMENTS, segments) }, () => "");
 }
 
 /**
@@ -181,38 +206,44 @@ export function initialCursors(): Cursors {
  * without gaps or duplicates. A segment's next page is fetched only after `onPage` has finished.
  *
  * Retries while the cluster is temporarily unavailable. Rejects with the first persistent error, or with one
- * that `onPage` throws.
+ * that `onPage` throws, once no call of `onPage` is running.
  *
- * @param concurrency how many segments are scanned at once
+ * @param concurrency returns how many segments are scanned at once, and is asked again after each page
  */
 export async function scanSegments<T>(
   cursors: Cursors,
   fetchPage: (options: ScanOptions) => Promise<Page<T>>,
   onPage: (items: readonly T[], segment: number) => void | Promise<void>,
-  concurrency = DEFAULT_CONCURRENCY,
+  concurrency = (): number => DEFAULT_CONCURRENCY,
 ): Promise<void> {
-  const waiting = cursors.flatMap((cursor, segment) => (cursor === null ? [] : [segment]));
+  // Neighboring segments often have the same owners. This order keeps consecutive ones far apart on the ring.
+  const waiting = cursors
+    .flatMap((cursor, segment) => (cursor === null ? [] : [segment]))
+    .sort((a, b) => ((a * GOLDEN_RATIO) % 1) - ((b * GOLDEN_RATIO) % 1));
   const failure = new AbortController();
   const { signal } = failure;
-  const scanSegment = async (segment: number): Promise<void> => {
+  // Each page in flight listens to it.
+  setMaxListeners(0, signal);
+  const scanPage = async (segment: number): Promise<void> => {
     const shard = { segment, segments: cursors.length };
-    while (cursors[segment] !== null) {
-      const after = cursors[segment] || undefined;
-      const { items, next } = await withRetries(() => fetchPage({ shard, after, signal }), { signal });
-      signal.throwIfAborted();
-      cursors[segment] = next ?? null;
-      await onPage(items, segment);
-    }
+    const after = cursors[segment] || undefined;
+    const { items, next } = await withRetries(() => fetchPage({ shard, after, signal }), { signal });
+    signal.throwIfAborted();
+    cursors[segment] = next ?? null;
+    await onPage(items, segment);
+    if (next !== undefined) waiting.unshift(segment);
   };
-  const runWorker = async (): Promise<void> => {
-    try {
-      for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) await scanSegment(next);
-    } catch (error) {
-      failure.abort(error);
-      throw error;
+  const running = new Set<Promise<void>>();
+  do {
+    while (!signal.aborted && waiting.length > 0 && running.size < concurrency()) {
+      const work: Promise<void> = scanPage(waiting.shift()!)
+        .catch((error: unknown) => failure.abort(error))
+        .finally(() => running.delete(work));
+      running.add(work);
     }
-  };
-  await Promise.all(Array.from({ length: concurrency }, runWorker));
+    if (running.size > 0) await Promise.race(running);
+  } while (running.size > 0 || (waiting.length > 0 && !signal.aborted));
+  signal.throwIfAborted();
 }
 
 /** The fraction of the store scanned so far, from 0 to 1. */

@@ -22,10 +22,14 @@ import { withRetries } from "../retry.ts";
  */
 export type EntryResult = "stored" | "same" | "changed" | "deleted" | "expired";
 
-export interface ImportLinesOptions {
+export interface LineSource {
   readonly lines: AsyncIterable<Line>;
   /** The name of the source, for error messages. */
   readonly from: string;
+  readonly progress: ImportProgress;
+}
+
+export interface ImportOptions {
   readonly replace: boolean;
   /** Counts the results without writing anything. */
   readonly dryRun: boolean;
@@ -33,7 +37,6 @@ export interface ImportLinesOptions {
   readonly admins: readonly AdminClient[];
   /** The cluster time at the start of the import. This machine's clock must not decide what has expired. */
   readonly startedAt: Date;
-  readonly progress: ImportProgress;
   /** Called after each line. */
   readonly onLine: () => void;
   /** Called when the store rejects a key. The import continues with the other keys. */
@@ -49,18 +52,21 @@ const MAX_BATCHED_VALUE_BYTES = 2 * 1024 * 1024;
 const CONCURRENT_BATCHES = 3;
 
 /** Imports the keys of an export or a backup. Rejects with the first persistent error. */
-export async function importLines(client: DynamoClient, options: ImportLinesOptions): Promise<void> {
-  const importer = new BatchImporter(client, options);
+export async function importLines(
+  importer: BatchImporter,
+  source: LineSource,
+  concurrentBatches = CONCURRENT_BATCHES,
+): Promise<void> {
   const inFlight = new Set<Promise<void>>();
   const errors: unknown[] = [];
   try {
-    for await (const batch of readBatches(options)) {
+    for await (const batch of readBatches(source)) {
       const work = importer
-        .import(batch)
+        .import(batch, source.progress)
         .catch((error: unknown) => void errors.push(error))
         .finally(() => inFlight.delete(work));
       inFlight.add(work);
-      if (inFlight.size === CONCURRENT_BATCHES) await Promise.race(inFlight);
+      if (inFlight.size === concurrentBatches) await Promise.race(inFlight);
       if (errors.length > 0) break;
     }
   } catch (error) {
@@ -79,10 +85,7 @@ interface ParsedLine {
 }
 
 /** Groups lines into batches of distinct keys. Yields all lines that precede an error before throwing it. */
-async function* readBatches({
-  lines,
-  from,
-}: ImportLinesOptions): AsyncGenerator<ParsedLine[], void, undefined> {
+async function* readBatches({ lines, from }: LineSource): AsyncGenerator<ParsedLine[], void, undefined> {
   const batch = new Map<string, ParsedLine>();
   let batchBytes = 0;
   const take = (): ParsedLine[] => {
@@ -127,20 +130,20 @@ interface Decision {
 }
 
 /** Imports a batch of keys: reads them, decides what to write, and writes that. */
-class BatchImporter {
+export class BatchImporter {
   readonly #client: DynamoClient;
-  readonly #options: ImportLinesOptions;
+  readonly #options: ImportOptions;
   readonly #buckets: BucketProbe;
   readonly #startedMs = performance.now();
 
-  constructor(client: DynamoClient, options: ImportLinesOptions) {
+  constructor(client: DynamoClient, options: ImportOptions) {
     this.#client = client;
     this.#options = options;
     this.#buckets = new BucketProbe(client);
   }
 
-  async import(batch: readonly ParsedLine[]): Promise<void> {
-    const { dryRun, progress, onLine, onRejected } = this.#options;
+  async import(batch: readonly ParsedLine[], progress: ImportProgress): Promise<void> {
+    const { dryRun, onLine, onRejected } = this.#options;
     const current = await this.#readFromOwners(batch.map(({ entry }) => entry));
     const decisions = await Promise.all(batch.map(({ entry }, i) => this.#decide(entry, current[i]!)));
     const rejections = await this.#write(dryRun ? [] : decisions.map(({ puts }) => puts));
@@ -378,10 +381,7 @@ export type ImportResult = EntryResult | "rejected" | "corrupt";
 /** `droppedSiblings` counts values, and the others count keys. */
 export type Counts = Record<ImportResult | "droppedSiblings", number>;
 
-/**
- * Counts the results of an import. There is deliberately no checkpoint: it would be wrong as soon as an
- * imported key was lost, so every run checks every key.
- */
+/** Counts the results of an import. */
 export class ImportProgress {
   readonly counts: Counts = {
     stored: 0,
@@ -393,7 +393,7 @@ export class ImportProgress {
     corrupt: 0,
     droppedSiblings: 0,
   };
-  /** The total size of all lines, in bytes. */
+  /** The total size of all lines, in bytes, or 0 if it is unknown, as for a pipe. */
   readonly size: number;
   /** Lines are imported concurrently, so some before this offset may still be in flight. */
   #bytes = 0;
@@ -416,6 +416,15 @@ export class ImportProgress {
     this.#bytes = Math.max(this.#bytes, end);
     this.#keys += keys;
     this.counts[result] += keys;
+  }
+
+  /** Adds the results of other lines, which have this many bytes. */
+  merge(counts: Counts, bytes: number): void {
+    this.#bytes += bytes;
+    for (const name of Object.keys(this.counts) as (keyof Counts)[]) {
+      this.counts[name] += counts[name];
+      if (name !== "droppedSiblings") this.#keys += counts[name];
+    }
   }
 }
 
@@ -501,10 +510,10 @@ export interface Line {
  * @param start the file offset of the first chunk
  */
 export async function* splitLines(
-  chunks: AsyncIterable<Buffer>,
+  chunks: AsyncIterable<Uint8Array>,
   { name, start }: { name: string; start: number },
 ): AsyncGenerator<Line, void, undefined> {
-  let fragments: Buffer[] = [];
+  let fragments: Uint8Array[] = [];
   let bufferedBytes = 0;
   let end = start;
   for await (const chunk of chunks) {

@@ -97,6 +97,8 @@ export const CLI_ENV = {
   caFile: "DYNAMOKV_CA_FILE",
   user: "DYNAMOKV_USER",
   password: "DYNAMOKV_PASSWORD",
+  /** The same for all attempts of one backup or restore, so that each resumes the previous one. */
+  job: "DYNAMOKV_JOB",
   /** The directory and listen address of the local cluster. The image sets both for `dynamokv dev`. */
   localDirectory: "DYNAMOKV_LOCAL_DIR",
   localListen: "DYNAMOKV_LOCAL_LISTEN",

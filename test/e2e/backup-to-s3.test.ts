@@ -49,6 +49,27 @@ describe("cluster: backups to a real S3 server", function () {
     }
   });
 
+  it("an archived backup is listed as unreadable and does not affect the others", async () => {
+    const create = async (...flags: string[]): Promise<string> => {
+      const { code, out, err } = await source.run("backup", "--to", location, "-o", "json", ...flags);
+      expect(code, err).to.equal(0);
+      return (JSON.parse(out) as { id: string }).id;
+    };
+    const older = await create();
+    s3.archived = older;
+    const newer = await create("--keep", "1");
+    for (const command of [["restore"], ["restore", "--backup", newer], ["backup", "verify"]]) {
+      const run = await source.run(...command, "--from", location);
+      expect(run, run.err).to.include({ code: 0 });
+    }
+    const list = await source.run("backup", "list", "--from", location);
+    const named = await source.run("restore", "--from", location, "--backup", older);
+    s3.archived = undefined;
+    expect(list.out).to.match(new RegExp(`^${newer} .* trusted\\n${older} .* unreadable$`, "m"));
+    expect([list.code, named.code]).to.deep.equal([0, 1]);
+    for (const { err } of [list, named]) expect(err).to.include("it is archived");
+  });
+
   it("--keep deletes older backups from S3", async () => {
     for (let i = 0; i < 2; i++)
       expect((await source.run("backup", "--to", location, "--keep", "1")).code).to.equal(0);

@@ -27,6 +27,8 @@ export class S3Server {
   isFaulty = false;
   /** Emulates Object Lock: denies deletes, and uploads without a checksum. */
   isWriteOnce = false;
+  /** Objects whose names contain this text are in an archive class, so they cannot be read. */
+  archived: string | undefined;
   /** Responds with 503 to this many of the next requests. */
   outageRequests = 0;
   /** The number of requests that got a 503 or had their connection dropped. */
@@ -71,6 +73,12 @@ export class S3Server {
     if (errorStatus !== undefined) {
       request.resume();
       response.writeHead(errorStatus).end();
+      return;
+    }
+    if (method === "GET" && this.archived !== undefined && url.includes(this.archived)) {
+      response
+        .writeHead(403)
+        .end("<Error><Code>InvalidObjectState</Code><Message>archived</Message></Error>");
       return;
     }
     const upstream = http.request({ port: this.#port, host: "127.0.0.1", method, path: url, headers });

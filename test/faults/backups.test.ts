@@ -1,8 +1,8 @@
 import "./harness/default-timeouts.ts";
-import { existsSync, readdirSync, rmSync } from "node:fs";
+import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { listBackups, type Manifest } from "../../cli/backup/manifest.ts";
+import { listBackupNames, type Manifest, readManifest } from "../../cli/backup/manifest.ts";
 import { BackupSigner } from "../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../cli/secrets.ts";
@@ -20,7 +20,7 @@ const RUNS = Number(process.env["BACKUP_RUNS"] ?? "20");
  */
 const RUNS_PER_VICTIM = 10;
 /** A small backup has one file per segment. */
-const FILES = 16;
+const FILES = 20;
 
 /** The history checker treats each backup as a read of every key, invoked when the backup started. */
 describe("faults: backups of five nodes under load", function () {
@@ -57,7 +57,11 @@ describe("faults: backups of five nodes under load", function () {
   async function checkBackups(): Promise<Manifest[]> {
     const storage = new DirectoryStorage(directory);
     const signers = [new BackupSigner(readSecretKeys(cluster.secretFile)[0]).publicKey];
-    const backups = await listBackups(storage, { signers, nowMs: Date.now() });
+    const backups = await Promise.all(
+      (await listBackupNames(storage)).map((name) =>
+        readManifest(storage, name, { signers, nowMs: Date.now() }),
+      ),
+    );
     const manifests = backups.map(({ id, manifest, problem }) =>
       problem === undefined ? manifest! : expect.fail(`${id}: ${problem}`),
     );
@@ -96,6 +100,36 @@ describe("faults: backups of five nodes under load", function () {
     expect(unfinished).to.be.greaterThan(FILES / 2);
     expectCode(await cli(keepOne), 0);
     expect(await checkBackups()).to.have.length(1);
+  });
+
+  it("a backup that is killed twice resumes, and contains every write acknowledged before its first run", async () => {
+    rmSync(directory, { recursive: true, force: true });
+    const unfinished = path.join(directory, "unfinished/faults");
+    const savedMs = (): number[] =>
+      existsSync(unfinished)
+        ? readdirSync(unfinished)
+            .filter((name) => !name.endsWith(".new"))
+            .map((name) => statSync(path.join(unfinished, name)).mtimeMs)
+        : [];
+    // The delay makes the backup outlast the interval of its checkpoints.
+    const slow = `import("node:fs/promises").then(async ({ default: fs }) => {
+      const { rename } = fs;
+      fs.rename = (...args) => new Promise((resolve) => setTimeout(resolve, 1200)).then(() => rename(...args));
+      (await import("node:module")).syncBuiltinESMExports();
+    })`;
+    const env = {
+      DYNAMOKV_JOB: "nightly",
+      NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(`await ${slow}`)}`,
+    };
+    const killAfterCheckpoint = () => {
+      const [before] = savedMs();
+      return dynamokv(backup, { env, killWhen: () => savedMs()[0] !== before });
+    };
+    expect((await killAfterCheckpoint()).code).to.equal(null);
+    const [id] = readdirSync(unfinished);
+    expect((await killAfterCheckpoint()).err).to.include(`Resuming backup ${id}`);
+    expectCode(await dynamokv([...backup, "--resume"]), 0);
+    expect((await checkBackups()).map((manifest) => manifest.id)).to.deep.equal([id]);
   });
 
   it(`with a node down, each of ${RUNS} backups contains every write acknowledged before it started`, async () => {

@@ -1,5 +1,5 @@
 import path from "node:path";
-import { listBackups, type Manifest } from "../../../cli/backup/manifest.ts";
+import { type Manifest, readManifest } from "../../../cli/backup/manifest.ts";
 import { readFileLines } from "../../../cli/backup/read.ts";
 import { DirectoryStorage } from "../../../cli/backup/storage.ts";
 import type { LocalNode } from "../../../cli/local/layout.ts";
@@ -83,11 +83,12 @@ export class BackupLoad {
 
   async #create(): Promise<void> {
     const out = await this.#cluster.command(["backup", "create", "--to", this.directory, "--output", "json"]);
-    const { id } = JSON.parse(out) as Pick<Manifest, "id">;
-    const backups = await listBackups(new DirectoryStorage(this.directory), {
-      signers: "any",
-      nowMs: Date.now(),
-    });
-    this.complete.push(backups.find((backup) => backup.id === id)!.manifest!);
+    const trust = { signers: "any", nowMs: Date.now() } as const;
+    const { manifest } = await readManifest(
+      new DirectoryStorage(this.directory),
+      JSON.parse(out) as Manifest,
+      trust,
+    );
+    this.complete.push(manifest!);
   }
 }

@@ -1,5 +1,5 @@
 import { setTimeout as pause } from "node:timers/promises";
-import { awaitHints } from "../../../cli/backup/backup.ts";
+import { awaitHints } from "../../../cli/backup/completeness.ts";
 import type { AdminQuotas } from "../../../common/api/admin.ts";
 import type { AdminCluster } from "../../../common/api/cluster.ts";
 import { BackupLoad, readBackup } from "./backup-load.ts";
@@ -225,8 +225,10 @@ class MixedRun {
     await eventually(
       "the hints are delivered",
       async () => {
-        const pending = await awaitHints(() => cluster.admin<AdminCluster>(cluster.members[0]!, "cluster"));
-        if (pending.length > 0) throw new Error(pending.join(", "));
+        const fetchCluster = () => cluster.admin<AdminCluster>(cluster.members[0]!, "cluster");
+        // With W = 1, every undelivered hint causes a warning.
+        const { warnings } = await awaitHints(fetchCluster, { replicas: 3, writeQuorum: 1 });
+        if (warnings.length > 0) throw new Error(warnings.join(", "));
       },
       { timeoutMs: MAX_WAIT_MS },
     );

@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect } from "chai";
@@ -8,8 +8,10 @@ import { BackupSigner } from "../../../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../../../cli/secrets.ts";
 import { errorResponse } from "../../client/scripted-server.ts";
-import { cli } from "../run-cli.ts";
+import { cli, type CliRun } from "../run-cli.ts";
 import { TestStores } from "../test-stores.ts";
+
+type Instance = Awaited<ReturnType<TestStores["start"]>>;
 
 describe("dynamokv backup and restore", () => {
   const originalCwd = process.cwd();
@@ -27,7 +29,7 @@ describe("dynamokv backup and restore", () => {
     await stores.close();
   });
 
-  async function storeWithKeys(options?: { members: number }): ReturnType<TestStores["start"]> {
+  async function storeWithKeys(options?: { members: number }): Promise<Instance> {
     const instance = await stores.start(options);
     for (let i = 0; i < 20; i++)
       await instance.client.putBlind(i % 4 === 0 ? "carts" : "a b", `k${i}`, { i });
@@ -36,7 +38,7 @@ describe("dynamokv backup and restore", () => {
   }
 
   /** The full paths of the files of all backups. */
-  function files(subdirectory: "data" | "manifests"): string[] {
+  function files(subdirectory: "data" | "manifests" | "unfinished"): string[] {
     const found = readdirSync(path.join(location, subdirectory), { recursive: true, withFileTypes: true });
     return found
       .filter((file) => file.isFile() && file.name !== "manifest.sig")
@@ -333,18 +335,154 @@ describe("dynamokv backup and restore", () => {
     expect(JSON.parse(out)).to.include({ keys: 20, complete: true });
   });
 
-  it("a failed backup leaves no manifest or files, and deletes no older backup", async () => {
-    const { store, run } = await storeWithKeys();
-    await run("backup", "--to", location);
-    const before = files("data");
-    let pages = 0;
+  /** Runs a command against a store that fails after some of the requests that start with `prefix`. */
+  async function interrupt({ store, run }: Instance, prefix: string, ...args: string[]): Promise<CliRun> {
+    let requests = 0;
     store.intercept = ({ target }) =>
-      target.startsWith("/v1/scan") && ++pages > 10
-        ? errorResponse(400, { code: "invalid_query" })
+      target.startsWith(prefix) && ++requests > 10
+        ? errorResponse(404, { code: "invalid_response" })
         : undefined;
-    expect((await run("backup", "--to", location, "--keep", "1")).code).to.equal(1);
+    const result = await run(...args);
+    store.intercept = () => undefined;
+    expect(result.code, result.err).to.equal(1);
+    expect(result.err).to.include("--resume");
+    return result;
+  }
+
+  const interruptBackup = (instance: Instance, ...flags: string[]) =>
+    interrupt(instance, "/v1/scan", "backup", "--to", location, ...flags);
+
+  it("a failed backup leaves no manifest and deletes no older backup, and the next one starts over", async () => {
+    const instance = await storeWithKeys();
+    await instance.run("backup", "--to", location);
+    await interruptBackup(instance, "--keep", "1");
     expect(files("manifests")).to.have.length(1);
-    expect(files("data")).to.have.members(before);
+    await instance.client.putBlind("carts", "late", "x");
+    const { out, err } = await instance.run("backup", "--to", location);
+    expect([out.includes(" 21 keys"), err.includes("--resume would continue")], err).to.deep.equal([
+      true,
+      true,
+    ]);
+    expect((await instance.run("backup", "--to", location, "--resume")).err).to.include(
+      "Starting a new backup",
+    );
+  });
+
+  it("backup --resume reads only the remaining segments, and needs no private key", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    const encrypt = ["--encrypt-to", (await from.run("backup", "key", "one.key")).out.trim()];
+    await interruptBackup(from, ...encrypt);
+    const [id] = readdirSync(path.dirname(files("unfinished")[0]!));
+    const { requests } = from.store.server;
+    requests.length = 0;
+    expect((await from.run("backup", "--to", location, "--resume", ...encrypt)).out).to.include(
+      `${id}: 20 keys`,
+    );
+    const segments = new Set(requests.map(({ target }) => /segment=(\d+)/.exec(target)?.[1]).filter(Boolean));
+    expect(segments.size).to.be.within(1, 12);
+    expect(files("unfinished")).to.deep.equal([]);
+    expect((await to.run("restore", "--from", location, "--key", "one.key")).out).to.equal(
+      "restored 20 keys\n",
+    );
+    expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
+  });
+
+  it("a backup resumes no checkpoint that is forged, lacks a file, or has another job or encryption", async () => {
+    const instance = await storeWithKeys();
+    const key = (await instance.run("backup", "key", "one.key")).out.trim();
+    const forge = (file: string): void =>
+      writeFileSync(file, readFileSync(file, "utf8").replace('"keys":', '"keys": '));
+    const cases: [string, string[], () => void][] = [
+      ["the same job", ["--job", "a"], () => undefined],
+      ["another job", ["--job", "b"], () => undefined],
+      ["encrypted", ["--resume", "--encrypt-to", key], () => undefined],
+      ["forged", ["--resume"], () => forge(files("unfinished")[0]!)],
+      ["lacks a file", ["--resume"], () => rmSync(files("data")[0]!)],
+    ];
+    for (const [name, flags, change] of cases) {
+      rmSync(location, { recursive: true, force: true });
+      await interruptBackup(instance, "--job", "a");
+      change();
+      const { out, err } = await instance.run("backup", "--to", location, ...flags);
+      expect([out.includes(": 20 keys"), err.includes("Resuming")], name).to.deep.equal([
+        true,
+        name === "the same job",
+      ]);
+    }
+  });
+
+  it("--keep deletes an unfinished backup that nobody has resumed for half a day", async () => {
+    const instance = await storeWithKeys();
+    await interruptBackup(instance);
+    const abandoned = files("data");
+    await instance.run("backup", "--to", location, "--keep", "1");
+    expect(files("data")).to.include.members(abandoned);
+    const body = JSON.stringify({ time: new Date(Date.now() + 13 * 3_600_000) });
+    instance.store.intercept = ({ target }) =>
+      target.startsWith("/v1/time") ? { status: 200, body } : undefined;
+    await instance.run("backup", "--to", location, "--keep", "1");
+    expect([...files("unfinished"), ...abandoned.filter((file) => existsSync(file))]).to.deep.equal([]);
+  });
+
+  it("restore --resume skips the files that are done, and reports the totals of all runs", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    const restore = ["restore", "--from", location, "--bucket", "carts", "a b"];
+    await interrupt(to, "/v1/batch", ...restore, "--job", "a");
+    const done = Object.keys(to.store.liveValues()).filter((name) => !name.startsWith("dynamokv."));
+    const partial = await to.run("backup", "--to", path.join(stores.directory, "partial"));
+    expect(partial.out, "a backup omits the checkpoint").to.include(`: ${done.length} keys`);
+    const { requests } = to.store.server;
+    requests.length = 0;
+    const { out, err } = await to.run(...restore, "--job", "a", "-o", "json");
+    expect(err).to.match(/Resuming after \d+ of \d+ files/);
+    const { stored, same } = JSON.parse(out) as { stored: number; same: number };
+    const gets = requests.flatMap(({ body }) => body.toString().match(/"op":"get"/g) ?? []);
+    expect([stored + same, gets.length < 20]).to.deep.equal([20, true]);
+    expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
+  });
+
+  it("a restore resumes only if asked to, and only with the same options and cluster", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    for (const flags of [[], ["--job", "b"], ["--resume", "--replace"], ["--resume"]]) {
+      await to.store.lose();
+      await interrupt(to, "/v1/batch", "restore", "--from", location, "--job", "a");
+      // In the last case, the checkpoint is lost as well.
+      await to.store.lose(...(flags.join() === "--resume" ? [] : Object.keys(from.store.liveValues())));
+      expect((await to.run("restore", "--from", location, ...flags)).out).to.equal("restored 20 keys\n");
+      expect(to.store.liveValues()).to.deep.include(from.store.liveValues());
+    }
+  });
+
+  it("a backup of N members is complete if the owners served it, even if none of them reported its status", async () => {
+    const { store, run } = await storeWithKeys();
+    const nodes = ["a", "b", "c"].map((name) => ({ name, id: name, responded: false, report: null }));
+    const body = JSON.stringify({ ring: { writeQuorum: 2 }, nodes });
+    store.intercept = ({ target }) => (target === "/admin/v1/cluster" ? { status: 200, body } : undefined);
+    expect((await run("backup", "--to", location)).code).to.equal(0);
+  });
+
+  it("foreign files, unreadable manifests and a larger neighbor do not keep a good backup from being used", async () => {
+    const [small, large] = [await stores.start(), await storeWithKeys()];
+    await small.client.putBlind("carts", "only", "x");
+    for (const { run } of [small, large, small, large]) await run("backup", "--to", location);
+    const { clusterId } = await small.client.ring();
+    const storage = new DirectoryStorage(location);
+    for (const name of [
+      "service.json",
+      `${clusterId}/notes.json`,
+      `${clusterId}/${idIn(5)} copy.json`,
+      `other/${idIn(5)}.json`,
+    ])
+      await storage.write(`manifests/${name}`, Buffer.from("{}"));
+    // Reading a link to itself fails.
+    const older = path.join(location, "manifests", clusterId, `${idIn(-3_600)}.json`);
+    symlinkSync(older, older);
+    const { code, out, err } = await small.run("restore", "--from", location);
+    expect([code, out], err).to.deep.equal([0, "restored 0 keys\n1 already present\n"]);
+    expect(err).to.include("ELOOP");
+    expect((await small.run("backup", "--to", location, "--keep", "1")).code).to.equal(0);
   });
 
   it("--keep deletes older backups and their files, but not those of other clusters", async () => {

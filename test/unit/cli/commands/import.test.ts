@@ -4,6 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { TestStore } from "../../client/test-store.ts";
 import { failed } from "../../node/http/cluster-service.ts";
+import { cli } from "../run-cli.ts";
 import { TestStores } from "../test-stores.ts";
 
 /** The put operations in all batches that a store has received. */
@@ -42,6 +43,30 @@ describe("dynamokv export and import", () => {
     expect(puts.filter(({ ttlSeconds }) => ttlSeconds === 0)).to.have.length(11);
     expect((await to.run("import", file)).out).to.equal("imported 0 keys\n11 already present\n");
     expect(putsTo(to.store)).to.have.length(puts.length);
+  });
+
+  it("- stands for stdout and stdin, or is refused, and never names a file", async () => {
+    const [from, to] = [await stores.start(), await stores.start()];
+    for (let i = 0; i < 10; i++) await from.client.putBlind("carts", `k${i}`, { i });
+    const { endpoint } = to.store.server;
+    const pipe = (stdin: string, ...args: string[]) => cli([...args, "--endpoint", endpoint], { stdin });
+    const { out, err } = await from.run("export", "-");
+    expect(err).to.include("exported 10 keys");
+    expect((await from.run("export", "/dev/stdout")).out).to.have.length(out.length);
+    expect(await pipe(out, "import", "-")).to.include({ code: 0, out: "imported 10 keys\n" });
+    expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
+    expect((await pipe("", "import", "-")).code, "the producer has probably failed").to.equal(2);
+    await pipe("piped", "put", "carts", "new", "--file", "-");
+    expect(to.store.liveValues()["carts/new"]).to.deep.equal(["piped"]);
+    for (const command of [
+      "secret new -",
+      "backup key -",
+      "backup --to -",
+      "backup --to s3:/b",
+      "backup --to ~/b",
+    ])
+      expect((await from.run(...command.split(" "))).code, command).to.equal(2);
+    expect(readdirSync(".")).not.to.include("-");
   });
 
   it("export fails and leaves no file if the bucket has no keys", async () => {

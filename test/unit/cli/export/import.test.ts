@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { importLines, ImportProgress } from "../../../../cli/export/import.ts";
+import { BatchImporter, importLines, ImportProgress } from "../../../../cli/export/import.ts";
 import { TestStores } from "../test-stores.ts";
 
 describe("importLines", () => {
@@ -17,15 +17,13 @@ describe("importLines", () => {
     }
     const callbacks = { onLine: () => undefined, onRejected: () => undefined };
     const options = {
-      from: "file",
       replace: false,
       dryRun: true,
       admins: [],
       startedAt: new Date(),
-      progress,
       ...callbacks,
     };
-    await importLines(client, { ...options, lines: lines() });
+    await importLines(new BatchImporter(client, options), { from: "file", progress, lines: lines() });
     await stores.close();
     expect([progress.keys, peakInFlight]).to.deep.equal([6, 3]);
   });

@@ -1,0 +1,217 @@
+import { createHash } from "node:crypto";
+import type { DynamoClient } from "../../client/client.ts";
+import { DynamoError } from "../../client/errors.ts";
+import { isObject, parseJson, pathSegment } from "../../client/http.ts";
+import { type BatchImporter, type Counts, importLines, ImportProgress, type Line } from "../export/import.ts";
+import type { CliIo } from "../io.ts";
+import { withRetries } from "../retry.ts";
+import type { BackupCipher } from "./crypto.ts";
+import type { BackupFile, Manifest } from "./manifest.ts";
+import { CorruptFileError, readFileLines } from "./read.ts";
+import { CheckpointTimer, MAX_PARALLEL, mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";
+import type { BackupStorage } from "./storage.ts";
+
+/**
+ * Restores the keys of a backup, one file per member at a time.
+ *
+ * The checkpoint is a key in the cluster that is being restored. It therefore needs neither a volume nor write access
+ * to the backups, and does not outlive the keys that it stands for if the cluster is recreated.
+ */
+
+interface RestoreOptions extends ResumeFlags {
+  readonly client: DynamoClient;
+  readonly storage: BackupStorage;
+  readonly manifest: Manifest;
+  /** Undefined if the files are not encrypted. */
+  readonly cipher: BackupCipher | undefined;
+  readonly members: number;
+  /** Undefined for all buckets. */
+  readonly bucket?: readonly string[] | undefined;
+  readonly replace: boolean;
+  readonly dryRun: boolean;
+}
+
+interface RestoreCheckpoint {
+  readonly job: string | undefined;
+  /** The files before this index are done, except for those in `unfinished`. */
+  readonly next: number;
+  readonly unfinished: readonly number[];
+  /** Of the files that are done. */
+  readonly counts: Counts;
+  /** The requested buckets of which no key has been seen. */
+  readonly missingBuckets: readonly string[];
+}
+
+/** Keeps a small cluster busy while a file is being read. */
+const MIN_PARALLEL = 3;
+/** Fewer files are restored at a time if large records would make their lines exceed this. */
+const MAX_BYTES_IN_FLIGHT = 96 * 1024 * 1024;
+const CHECKPOINT_TTL_SECONDS = 7 * 24 * 3_600;
+
+export class KeyRestore {
+  readonly #options: RestoreOptions;
+  readonly #io: CliIo;
+  /** In an order that is random but repeatable. Neighboring files have the same owners. */
+  readonly #files: readonly BackupFile[];
+  /** Percent-encoded, or undefined for all buckets. */
+  readonly #buckets: readonly string[] | undefined;
+  /** The key of the checkpoint. Restores that differ in their effect do not share one. */
+  readonly #key: string;
+  readonly #done = new Set<number>();
+  readonly #running = new Map<number, ImportProgress>();
+  /** Of the files that are done. */
+  readonly #total: ImportProgress;
+  #missingBuckets: Set<string>;
+  #hasCheckpoint = false;
+
+  constructor(options: RestoreOptions, io: CliIo) {
+    const { manifest, bucket, replace } = options;
+    this.#options = options;
+    this.#io = io;
+    this.#files = manifest.files.toSorted((a, b) => (a.sha256 < b.sha256 ? -1 : 1));
+    this.#buckets = bucket && [...new Set(bucket.map((name) => pathSegment(name, "bucket")))];
+    this.#missingBuckets = new Set(this.#buckets);
+    const scope = JSON.stringify([this.#buckets?.toSorted(), replace]);
+    this.#key = `${manifest.id}-${createHash("sha256").update(scope).digest("hex").slice(0, 16)}`;
+    this.#total = new ImportProgress(this.#files.reduce((sum, file) => sum + file.uncompressedBytes, 0));
+  }
+
+  /** `counts` covers the files that are done, including those of earlier runs. */
+  get progress(): Pick<ImportProgress, "size" | "bytes" | "keys" | "counts"> {
+    const { size, counts } = this.#total;
+    const sum = (field: "bytes" | "keys"): number =>
+      [...this.#running.values()].reduce((total, each) => total + each[field], this.#total[field]);
+    return { size, counts, bytes: sum("bytes"), keys: sum("keys") };
+  }
+
+  /** Looks for the checkpoint of an interrupted restore, and continues from it if the flags ask for that. */
+  async loadCheckpoint(): Promise<void> {
+    const { client, dryRun, resume } = this.#options;
+    if (dryRun) return;
+    const entry = await withRetries(() => client.get(RESTORE_BUCKET, this.#key)).catch((error: unknown) => {
+      // A user who may write only some buckets can restore those, but not resume.
+      if (resume || !(error instanceof DynamoError) || error.retriable) throw error;
+    });
+    const stored = entry?.siblings[0] && parseJson(entry.siblings[0].bytes);
+    if (!isObject(stored)) {
+      if (resume)
+        this.#io.err(
+          "Starting from the beginning, because no restore with this backup and these options was interrupted.\n",
+        );
+      return;
+    }
+    const checkpoint = stored as unknown as RestoreCheckpoint;
+    const done = [...this.#files.keys()].filter(
+      (i) => i < checkpoint.next && !checkpoint.unfinished.includes(i),
+    );
+    const position = `after ${done.length} of ${this.#files.length} files`;
+    this.#hasCheckpoint = true;
+    if (!mayResume(this.#options, checkpoint))
+      return this.#io.err(
+        `Checking every key again. --resume would continue an earlier restore ${position}.\n`,
+      );
+    this.#io.err(`Resuming ${position}.\n`);
+    for (const index of done) this.#done.add(index);
+    this.#total.merge(
+      checkpoint.counts,
+      done.reduce((sum, i) => sum + this.#files[i]!.uncompressedBytes, 0),
+    );
+    this.#missingBuckets = new Set(checkpoint.missingBuckets);
+  }
+
+  /** Rejects with the first persistent error, or with invalid_argument if a requested bucket has no keys. */
+  async run(importer: BatchImporter): Promise<void> {
+    const { client, members, dryRun } = this.#options;
+    const parallel = Math.min(MAX_PARALLEL, Math.max(MIN_PARALLEL, members));
+    // A restore that has not met a key yet leaves the cluster untouched.
+    const countFiles = (): number => (dryRun || this.#total.keys === 0 ? 0 : this.#done.size);
+    const checkpoints = new CheckpointTimer(this.#io, countFiles, () => this.#saveCheckpoint());
+    const inFlight = new Map<Promise<void>, number>();
+    const errors: unknown[] = [];
+    for (const [index, { uncompressedBytes }] of this.#files.entries()) {
+      if (this.#done.has(index)) continue;
+      const fits = (): boolean =>
+        inFlight.size < parallel &&
+        [...inFlight.values()].reduce((sum, bytes) => sum + bytes, uncompressedBytes) <= MAX_BYTES_IN_FLIGHT;
+      while (inFlight.size > 0 && !fits()) await Promise.race(inFlight.keys());
+      if (errors.length > 0) break;
+      const work: Promise<void> = this.#restoreFile(index, importer, () => errors.length > 0)
+        .then(() => checkpoints.saveIfDue())
+        .catch((error: unknown) => void errors.push(error))
+        .finally(() => inFlight.delete(work));
+      inFlight.set(work, uncompressedBytes);
+    }
+    await Promise.all(inFlight.keys());
+    if (errors.length > 0) {
+      await checkpoints.save();
+      throw errors[0];
+    }
+    if (this.#hasCheckpoint) await withRetries(() => client.delete(RESTORE_BUCKET, this.#key));
+    this.#assertBucketsFound();
+  }
+
+  /** A corrupt file is reported and counts as done. */
+  async #restoreFile(index: number, importer: BatchImporter, isCanceled: () => boolean): Promise<void> {
+    const file = this.#files[index]!;
+    const progress = new ImportProgress(file.uncompressedBytes);
+    this.#running.set(index, progress);
+    try {
+      await importLines(importer, { lines: this.#readLines(file, isCanceled), from: file.name, progress }, 1);
+    } catch (error) {
+      if (!(error instanceof CorruptFileError)) throw error;
+      progress.add("corrupt", { end: file.uncompressedBytes, keys: file.keys });
+      this.#io.err(`${error.message}. Its ${file.keys} keys were not restored.\n`);
+    } finally {
+      this.#running.delete(index);
+    }
+    this.#total.merge(progress.counts, file.uncompressedBytes);
+    this.#done.add(index);
+  }
+
+  async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<Line, void, undefined> {
+    const { storage, cipher } = this.#options;
+    // Each entry's line starts with its bucket (client/entry.ts).
+    const prefixes = this.#buckets?.map((name) => ({
+      name,
+      prefix: Buffer.from(`{"bucket":${JSON.stringify(name)},`),
+    }));
+    for await (const line of readFileLines(storage, file, cipher)) {
+      if (isCanceled()) throw new Error("another file has failed");
+      const bucket = prefixes?.find(({ prefix }) => prefix.equals(line.bytes.subarray(0, prefix.length)));
+      if (bucket !== undefined) this.#missingBuckets.delete(bucket.name);
+      if (bucket !== undefined || prefixes === undefined) yield line;
+    }
+  }
+
+  async #saveCheckpoint(): Promise<void> {
+    const { client, job } = this.#options;
+    const snapshot = (): RestoreCheckpoint => {
+      const next = this.#files.findLastIndex((_, i) => this.#done.has(i)) + 1;
+      const unfinished = [...this.#files.keys()].filter((i) => i < next && !this.#done.has(i));
+      return {
+        job,
+        next,
+        unfinished,
+        counts: { ...this.#total.counts },
+        missingBuckets: [...this.#missingBuckets],
+      };
+    };
+    try {
+      await client.update(RESTORE_BUCKET, this.#key, snapshot, { ttlSeconds: CHECKPOINT_TTL_SECONDS });
+      this.#hasCheckpoint = true;
+    } catch (error) {
+      if (error instanceof DynamoError && error.maybeApplied) this.#hasCheckpoint = true;
+      throw error;
+    }
+  }
+
+  /** A mistyped bucket name must not look like a successful restore. */
+  #assertBucketsFound(): void {
+    const missing = [...this.#missingBuckets];
+    // The keys may be in the corrupt files.
+    if (missing.length === 0 || this.#total.counts.corrupt > 0) return;
+    const others = missing.length < this.#buckets!.length ? " The other buckets were processed." : "";
+    const message = `${this.#options.manifest.id} has no keys in bucket ${missing.join(" or ")}; check the name or choose another backup.`;
+    throw new DynamoError(message + others, { code: "invalid_argument" });
+  }
+}
