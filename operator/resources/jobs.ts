@@ -69,6 +69,7 @@ const KEY_PATH = "/private-key";
 const KEY_FILE = "backup.key";
 const S3_CA_VOLUME = "s3-ca";
 const S3_CA_PATH = "/s3-ca";
+const JOB_UID_FIELD = "metadata.labels['batch.kubernetes.io/controller-uid']";
 /** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/retention.ts). */
 const ACTIVE_DEADLINE_SECONDS = 3 * 24 * 3_600;
 /** A scheduled backup is skipped if its Job cannot start within this time. */
@@ -282,12 +283,15 @@ function environment(
   const variables: V1EnvVar[] = [
     ...((cluster.spec.pod as unknown as JobOverrides).env ?? []),
     ...Object.entries(settings).map(([name, value]) => ({ name, value })),
+    // A pod resumes the work of an earlier pod of its Job, but not that of another Job.
+    { name: CLI_ENV.job, valueFrom: { fieldRef: { apiVersion: "v1", fieldPath: JOB_UID_FIELD } } },
     ...overrides,
   ];
   // Server-side apply rejects duplicate names.
   return [...new Map(variables.map((variable) => [variable.name, variable])).values()];
 }
 
+const EXIT_FAILED = 1;
 /** The exit code of `dynamokv` for errors that a retry cannot fix, such as a wrong key. */
 const EXIT_USAGE = 2;
 /** The backup was stored or restored, but is incomplete. A retry would only put more load on the nodes. */
@@ -296,10 +300,16 @@ const EXIT_INCOMPLETE = 7;
 const EXIT_NOT_PRUNED = 8;
 
 function failWithoutRetry(containerName: string, values: number[]): V1PodFailurePolicy {
-  return { rules: [{ action: "FailJob", onExitCodes: { containerName, operator: "In", values } }] };
+  return {
+    rules: [
+      { action: "FailJob", onExitCodes: { containerName, operator: "In", values } },
+      // The next pod resumes, so a long Job outlasts any number of drains and preemptions.
+      { action: "Ignore", onPodConditions: [{ type: "DisruptionTarget", status: "True" }] },
+    ],
+  };
 }
 
-/** A restore checks every key again, so it is safe to retry. */
+/** A retry resumes, and repeats only the files that were in progress. */
 const MAX_RETRIES = 4;
 
 /** The DynamoRestore for `spec.restoreFrom`. */
@@ -343,10 +353,14 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
     kind: "Job",
     metadata: { name, namespace, ...withInherited(cluster, { labels }), ownerReferences: [owner] },
     spec: {
-      // A retry would overwrite what clients have written since the first attempt.
-      backoffLimit: mode === "Replace" ? 0 : MAX_RETRIES,
+      backoffLimit: MAX_RETRIES,
       activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-      podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [EXIT_USAGE, EXIT_INCOMPLETE]),
+      // A restore that ended with rejected keys starts over, which would replace what clients have written since.
+      podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [
+        ...(mode === "Replace" ? [EXIT_FAILED] : []),
+        EXIT_USAGE,
+        EXIT_INCOMPLETE,
+      ]),
       template: jobPod(cluster, {
         image,
         name: RESTORE_CONTAINER,

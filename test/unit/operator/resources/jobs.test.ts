@@ -104,7 +104,17 @@ describe("operator: the backup CronJob", () => {
       operator: "In",
       values: [EXIT.usage, EXIT.incomplete, EXIT.notPruned],
     };
-    expect(podFailurePolicy!.rules).to.deep.equal([{ action: "FailJob", onExitCodes }]);
+    expect(podFailurePolicy!.rules).to.deep.equal([
+      { action: "FailJob", onExitCodes },
+      { action: "Ignore", onPodConditions: [{ type: "DisruptionTarget", status: "True" }] },
+    ]);
+  });
+
+  it("gives the pods of one Job the same ID, so that each resumes the previous one", () => {
+    const { env } = backupPod({ volumeClaim: "nas" }).spec.containers[0]!;
+    expect(env!.find(({ name }) => name === "DYNAMOKV_JOB")!.valueFrom!.fieldRef!.fieldPath).to.equal(
+      "metadata.labels['batch.kubernetes.io/controller-uid']",
+    );
   });
 
   it("writes to a volume", () => {

@@ -51,12 +51,20 @@ describe("operator: the restore Job", () => {
     expect(argsFor({ unverified: false })).to.not.match(/--unverified|--signed-by/);
   });
 
-  it("is retried only if it does not replace existing values", () => {
-    expect(buildJob({ volumeClaim: "nas" }).job!.spec!.backoffLimit).to.be.greaterThan(0);
-    const replacing = buildJob({ volumeClaim: "nas", mode: "Replace" });
-    expect([replacing.job!.spec!.backoffLimit, replacing.args]).to.deep.equal([
-      0,
-      "restore --from /backups --output json --before=2026-01-01T03:00:00Z --no-bucket-settings --replace",
+  it("is retried after it was killed, and after an error only if it does not replace existing values", () => {
+    const [missing, replacing] = [
+      buildJob({ volumeClaim: "nas" }),
+      buildJob({ volumeClaim: "nas", mode: "Replace" }),
+    ];
+    const finalCodes = ({ job }: typeof missing) =>
+      job!.spec!.podFailurePolicy!.rules[0]!.onExitCodes!.values;
+    expect([finalCodes(missing), finalCodes(replacing)]).to.deep.equal([
+      [2, 7],
+      [1, 2, 7],
     ]);
+    expect(replacing.job!.spec!.backoffLimit).to.be.greaterThan(0);
+    expect(replacing.args).to.equal(
+      "restore --from /backups --output json --before=2026-01-01T03:00:00Z --no-bucket-settings --replace",
+    );
   });
 });
