@@ -20,11 +20,12 @@ import type {
 import { toClientName } from "../core/version/item-name.ts";
 import { OverloadedError, type Slot } from "../server/admission.ts";
 import { authorize } from "./auth.ts";
-import { type ErrorResponse, toErrorResponse, HttpError } from "./errors.ts";
+import { type ErrorResponse, toErrorResponse, HttpError, unsupportedPrecondition } from "./errors.ts";
 import type { RequestContext, KvRequest } from "./request-context.ts";
 import type { KvDeps } from "./kv.ts";
 import {
   type Attempt,
+  consistentUnsupported,
   MAX_TIME_MS,
   parseAttempt,
   parseContentType,
@@ -147,7 +148,11 @@ function parseHead(
     throw new HttpError(400, "invalid_request_id", message);
   }
   const [, query = ""] = TARGET.exec(request.url ?? "")!;
-  const { options, timeToLive, modifiedMs, waitMs, updateFlags } = parseKvQuery(query, maxTimeoutMs);
+  const { options, timeToLive, modifiedMs, waitMs, isConsistent, updateFlags } = parseKvQuery(
+    query,
+    maxTimeoutMs,
+  );
+  if (isConsistent === true) throw consistentUnsupported();
   if (waitMs !== undefined) throw new HttpError(400, "invalid_query", "a batch does not accept wait_ms");
   if (updateFlags !== undefined)
     throw new HttpError(400, "invalid_query", "a batch does not accept if_exists or keep_ttl");
@@ -236,7 +241,7 @@ type JsonObject = Readonly<Record<string, unknown>>;
 function parseOperationList(body: Uint8Array): readonly unknown[] | undefined {
   try {
     const batch = parseBoundedJson(body, MAX_JSON_ELEMENTS);
-    const list = isJsonObject(batch) ? batch["operations"] : undefined;
+    const list = isJsonObject(batch) && Object.keys(batch).length === 1 ? batch["operations"] : undefined;
     return Array.isArray(list) ? list : undefined;
   } catch (error) {
     if (!(error instanceof MalformedBytes)) throw error;
@@ -276,6 +281,10 @@ function parseOperation(fields: unknown, maxValueBytes: number): BatchOperation 
     throw invalid("op must be get, put, delete or renew");
   const known: readonly string[] = ["op", "bucket", "key", "sort", ...FIELDS[op]];
   const unknown = Object.keys(item).find((name) => !known.includes(name));
+  if (unknown !== undefined && /^(?:if|consistent$)/.test(unknown))
+    throw unsupportedPrecondition(
+      "an operation in a batch cannot be conditional: send it as a single request",
+    );
   if (unknown !== undefined)
     throw invalid(
       `unknown field ${JSON.stringify(unknown.slice(0, 40))} for ${op}; valid fields are ${known.join(", ")}`,

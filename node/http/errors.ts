@@ -69,6 +69,11 @@ export type BadRequestCode =
 
 type AdminRequestCode = "unauthorized" | "tls_required" | "body_too_large";
 
+/** For a condition that cannot be checked. Ignoring it would turn a conditional request into a plain one. */
+export function unsupportedPrecondition(message: string): HttpError {
+  return new HttpError(400, "precondition_unsupported", message);
+}
+
 export function overloadedResponse({ message }: OverloadedError): ErrorResponse {
   return { status: 503, code: "overloaded", message, maybeApplied: false };
 }

@@ -41,7 +41,7 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
     response.locals["requestId"] = requestIdFor(request.headers);
     response.set(REQUEST_ID_HEADER, getRequestId(response));
     response.set("Cache-Control", "no-store");
-    checkSupported(request, { isVersioned: versioned.includes(request.url) });
+    checkSupported(request, versioned.includes(request.url) ? ["If-Match"] : []);
     // Express would parse such a target differently from the checks and handlers.
     if (request.url.includes("#"))
       throw new HttpError(400, "invalid_target", "the request target must not contain #: encode it as %23");

@@ -3,7 +3,7 @@ import { CONTEXT_HEADER } from "../../common/api/http.ts";
 import type { Principal } from "../core/auth/acl.ts";
 import type {
   DeleteRequest,
-  BucketKey,
+  GetRequest,
   PutRequest,
   RenewRequest,
   RequestOptions,
@@ -34,6 +34,7 @@ import {
   type RangeTarget,
   toRequestedTimeToLive,
 } from "./params.ts";
+import { conditionalHeaders, parsePrecondition } from "./precondition.ts";
 import {
   checkNoBody,
   checkNotCrossSite,
@@ -73,7 +74,11 @@ export interface KvDeps {
 
 /** A parsed request head. `params` are the fields that go to the coordinator unchanged. */
 type Operation = { readonly options: RequestOptions } & (
-  | { readonly type: "get"; readonly params: BucketKey; readonly waitMs: number | undefined }
+  | {
+      readonly type: "get";
+      readonly params: Omit<GetRequest, keyof CallContext>;
+      readonly waitMs: number | undefined;
+    }
   | { readonly type: "put"; readonly params: Omit<PutRequest, "value" | keyof CallContext> }
   | { readonly type: "update"; readonly params: Omit<UpdateRequest, "operations" | keyof CallContext> }
   | { readonly type: "delete"; readonly params: Omit<DeleteRequest, keyof CallContext> }
@@ -120,8 +125,10 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     const requestClass = REQUEST_CLASSES[operation.type];
     const { bucket } = operation.type === "scan" ? operation.params : toClientName(operation.params);
     authorize(principal, requestClass === "write" ? "write" : "read", bucket);
-    // Their responses reveal sort keys and values.
-    if (operation.type === "deleteRange" || operation.type === "update") authorize(principal, "read", bucket);
+    // Their responses reveal sort keys, values or ETags.
+    const isConditional = "precondition" in operation.params;
+    if (isConditional || operation.type === "deleteRange" || operation.type === "update")
+      authorize(principal, "read", bucket);
 
     const hasBody = operation.type === "put" || operation.type === "update";
     // Some libraries send DELETE and PATCH with an empty chunked body.
@@ -159,14 +166,18 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
 /** @throws HttpError */
 function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchHandler }: KvDeps): Operation {
   const { method, url = "", headers } = request;
-  checkSupported(request);
-  if (isPageRequest(request)) {
+  const [isPage, isRange] = [isPageRequest(request), isRangeTarget(url)];
+  checkSupported(request, isPage || isRange ? [] : conditionalHeaders(method));
+  if (isPage) {
     const params = parsePageTarget(url, maxRequestTimeoutMs);
     return { type: "scan", options: params.options, params };
   }
-  if (isRangeTarget(url)) return parseRangeOperation(request, maxRequestTimeoutMs, watchHandler);
+  if (isRange) return parseRangeOperation(request, maxRequestTimeoutMs, watchHandler);
   const { bucket, key, query } = parseKvTarget(url);
-  const { options, timeToLive, modifiedMs, waitMs, updateFlags } = parseKvQuery(query, maxRequestTimeoutMs);
+  const parameters = parseKvQuery(query, maxRequestTimeoutMs);
+  const { options, timeToLive, modifiedMs, waitMs, isConsistent, updateFlags } = parameters;
+  const precondition = parsePrecondition(request, parameters);
+  const condition = precondition && { precondition };
   if (updateFlags !== undefined && method !== "POST")
     throw new HttpError(
       400,
@@ -180,7 +191,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
   switch (method ?? "") {
     case "GET":
     case "HEAD":
-      return { type: "get", options, waitMs, params: { bucket, key } };
+      return { type: "get", options, waitMs, params: { bucket, key, ...(isConsistent && { isConsistent }) } };
     case "PUT": {
       const context = parseContext(headers) ?? NO_CONTEXT;
       const { attempt, firstSentMs, previousAttemptContext } = parseAttempt(headers);
@@ -202,6 +213,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
         attempt,
         firstSentMs,
         previousAttemptContext,
+        ...condition,
       };
       return { type: "put", options, params };
     }
@@ -218,6 +230,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
         context: parseContext(headers),
         timeToLive: toRequestedTimeToLive(timeToLive, nowMs),
         ...updateFlags,
+        ...condition,
       };
       return { type: "update", options, params };
     }
@@ -225,7 +238,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       return {
         type: "delete",
         options,
-        params: { bucket, key, context: parseContext(headers), ...parseAttempt(headers) },
+        params: { bucket, key, context: parseContext(headers), ...parseAttempt(headers), ...condition },
       };
     case "PATCH":
       if (Object.keys(timeToLive).some((field) => field !== "ttlMs"))

@@ -27,7 +27,7 @@ import type {
 import { endOfShard } from "../core/ring/ring.ts";
 import { toStoredName } from "../core/version/item-name.ts";
 import { compareBytes } from "../core/version/record.ts";
-import { HttpError, type BadRequestCode } from "./errors.ts";
+import { HttpError, type BadRequestCode, unsupportedPrecondition } from "./errors.ts";
 
 /**
  * Parsers for the target, query and headers of key-value requests. They throw HttpError for invalid input.
@@ -151,18 +151,19 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
 }
 
 /**
- * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, wait_ms, modified_ms, the TTL parameters, and the
- * flags of an update. Each may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
+ * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, wait_ms, modified_ms, consistent, the TTL
+ * parameters, and the flags of an update. Each may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
  * would silently weaken durability. The coordinator validates quorums against N and the TTL against the
  * bucket settings, since both are stored in the ring.
  */
-interface KvQuery {
+export interface KvQuery {
   readonly options: RequestOptions;
   readonly timeToLive: QueryTimeToLive;
   /** For a put, the time at which the value was originally written. */
   readonly modifiedMs?: number | undefined;
   /** For a watch, how long to wait for a change. */
   readonly waitMs?: number | undefined;
+  readonly isConsistent?: boolean | undefined;
   /** Undefined if the query has none of them. */
   readonly updateFlags?: Pick<UpdateRequest, "ifExists" | "keepsTtl"> | undefined;
 }
@@ -208,6 +209,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
   const timeToLive: Writable<QueryTimeToLive> = {};
   let modifiedMs: number | undefined;
   let waitMs: number | undefined;
+  let isConsistent: boolean | undefined;
   let updateFlags: KvQuery["updateFlags"];
   for (const [name, text] of parameters) {
     const ttlParameter = TTL_PARAMETERS.get(name);
@@ -224,6 +226,11 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
       const flag = name === "if_exists" ? "ifExists" : "keepsTtl";
       if (updateFlags?.[flag] !== undefined) throw invalid(`${name} is specified more than once`);
       updateFlags = { ...updateFlags, [flag]: toBoolean(name, text) };
+      continue;
+    }
+    if (name === "consistent") {
+      if (isConsistent !== undefined) throw invalid("consistent is specified more than once");
+      isConsistent = toBoolean(name, text);
       continue;
     }
     if (name === "modified_ms") {
@@ -243,7 +250,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
     if (field === undefined) {
       const known =
         "r, w, pr, pw, timeout_ms, wait_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms, " +
-        "if_exists, keep_ttl";
+        "consistent, if_exists, keep_ttl";
       throw new HttpError(
         400,
         "invalid_query",
@@ -262,7 +269,14 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
     }
     options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;
   }
-  return { options, timeToLive, modifiedMs, waitMs, ...(updateFlags && { updateFlags }) };
+  return {
+    options,
+    timeToLive,
+    modifiedMs,
+    waitMs,
+    ...(isConsistent && { isConsistent }),
+    ...(updateFlags && { updateFlags }),
+  };
 }
 
 /**
@@ -285,6 +299,10 @@ export function toRequestedTimeToLive(query: QueryTimeToLive, writtenMs: () => n
   const untilMs =
     maxAgeMs === undefined ? Math.max(expiresAtMs, renewableUntilMs ?? 0) : writtenMs() + maxAgeMs;
   return { expiry: { expiresAtMs: Math.min(expiresAtMs, untilMs), renewableUntilMs: untilMs } };
+}
+
+export function consistentUnsupported(): HttpError {
+  return unsupportedPrecondition("consistent applies only to a GET or HEAD of one key or item");
 }
 
 export function invalidTtl(message: string): HttpError {
@@ -591,6 +609,7 @@ function parseBoolean(params: ReadonlyMap<Parameter, string>, name: Parameter): 
 function parseParameters(query: string, known: readonly Parameter[]): Map<Parameter, string> {
   const params = new Map<Parameter, string>();
   for (const [text, value] of splitQuery(query)) {
+    if (text === "consistent") throw consistentUnsupported();
     const name = known.find((each) => each === text);
     if (name === undefined)
       throw invalid(`unknown query parameter ${quoted(text)}; valid parameters are ${known.join(", ")}`);

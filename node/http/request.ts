@@ -2,11 +2,11 @@ import { randomUUID } from "node:crypto";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { isLoopback } from "../../common/api/deployment.ts";
-import { CONTEXT_HEADER, REQUEST_ID_HEADER, MAX_REQUEST_ID_LENGTH } from "../../common/api/http.ts";
+import { REQUEST_ID_HEADER, MAX_REQUEST_ID_LENGTH } from "../../common/api/http.ts";
 import type { Access, Principal } from "../core/auth/acl.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { OverloadedError } from "../server/admission.ts";
-import { HttpError } from "./errors.ts";
+import { HttpError, unsupportedPrecondition } from "./errors.ts";
 import { MAX_DISCARDED_BYTES, MAX_HEADERS } from "./limits.ts";
 
 /**
@@ -256,23 +256,27 @@ export function requestIdFor(headers: IncomingHttpHeaders): string {
 
 /**
  * Throws HttpError for an invalid request ID, and for HTTP features that would otherwise be ignored silently.
- * `isVersioned` allows If-Match, for resources that support conditional writes.
+ * `handled` names the conditional headers that the caller evaluates.
  */
 export function checkSupported(
   { method = "", headers }: Pick<IncomingMessage, "method" | "headers">,
-  { isVersioned = false } = {},
+  handled: readonly ("If-Match" | "If-None-Match")[] = [],
 ): void {
   const id = headers["x-dynamo-request-id"] as string | undefined;
   if (id !== undefined && !REQUEST_ID.test(id)) {
     const rule = `1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces`;
     throw new HttpError(400, "invalid_request_id", `${REQUEST_ID_HEADER} must be ${rule}`);
   }
-  if (headers["if-match"] !== undefined && !isVersioned) throw unsupportedPrecondition("If-Match");
+  if (headers["if-match"] !== undefined && !handled.includes("If-Match"))
+    throw unsupportedPrecondition("If-Match applies only to a PUT, POST or DELETE of one key or item");
   const ifNoneMatch = headers["if-none-match"];
-  // If-None-Match is supported only on reads, and only with specific entity tags.
-  if (ifNoneMatch !== undefined && (ifNoneMatch === "*" || !isSafeMethod(method)))
-    throw unsupportedPrecondition("If-None-Match");
-  if (headers["if-unmodified-since"] !== undefined) throw unsupportedPrecondition("If-Unmodified-Since");
+  const isUnsupported = ifNoneMatch !== undefined && (ifNoneMatch.includes("*") || !isSafeMethod(method));
+  if (isUnsupported && !handled.includes("If-None-Match"))
+    throw unsupportedPrecondition(
+      "If-None-Match takes ETags on a read, and * on a PUT or POST of one key or item",
+    );
+  if (headers["if-unmodified-since"] !== undefined)
+    throw unsupportedPrecondition("If-Unmodified-Since is not supported: use If-Match");
   if (headers["content-range"] !== undefined) {
     throw new HttpError(400, "invalid_request", "Content-Range is not supported: send the complete value");
   }
@@ -307,11 +311,6 @@ export function checkNotCrossSite({ headers }: Pick<IncomingMessage, "headers">)
   const message =
     "possible cross-site request: a POST with an Origin header requires Content-Type: application/json";
   throw new HttpError(403, "forbidden", message);
-}
-
-function unsupportedPrecondition(name: string): HttpError {
-  const message = `${name} is not supported: send ${CONTEXT_HEADER} instead; concurrent writes become siblings`;
-  return new HttpError(400, "precondition_unsupported", message);
 }
 
 /**

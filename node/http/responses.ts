@@ -140,6 +140,10 @@ function computeEtag(siblings: readonly VisibleSibling[]): string {
   return `W/"${entityTag(siblings)}"`;
 }
 
+function formatEtag(tag: string): string {
+  return `W/"${tag}"`;
+}
+
 /** A stored value is untrusted user data, so a browser must neither sniff its type nor execute it. */
 function sendValue(ctx: RequestContext, headers: string[], sibling: VisibleSibling): void {
   const { contentType, value, modifiedMs, lifetime } = sibling;
@@ -260,12 +264,14 @@ export function sendWriteResult(
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   if (result.kind === "written" && result.context.length > 0)
     headers.push(CONTEXT_HEADER, base64url(result.context));
+  if (result.kind === "written" && result.etag !== undefined) headers.push("ETag", formatEtag(result.etag));
   if (result.expiresAtMs !== undefined) headers.push(EXPIRES_HEADER, isoTime(result.expiresAtMs));
   ctx.end(204, headers);
 }
 
 function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean, nowMs?: () => number): void {
   const headers = error.context.length > 0 ? [CONTEXT_HEADER, base64url(error.context)] : [];
+  if (error.etag !== undefined) headers.push("ETag", formatEtag(error.etag));
   if (nowMs !== undefined && isAboutStamp(error.code)) headers.push(TIME_HEADER, String(nowMs()));
   ctx.endWithError({ ...toErrorResponse(error, isWrite), headers });
 }

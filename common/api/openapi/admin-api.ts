@@ -29,7 +29,21 @@ import {
   RingPlan,
 } from "../ring.ts";
 import { closed } from "../schema.ts";
-import { BUCKET, CONTEXT, KEY, LIST_KEYS, forItems, READ_RANGE, SCAN, VALUE } from "./client-api.ts";
+import {
+  BUCKET,
+  CONSISTENT,
+  CONTEXT,
+  IF_ABSENT,
+  IF_MATCH,
+  KEY,
+  LIST_KEYS,
+  NEW_ETAG,
+  PRECONDITION_FAILED,
+  forItems,
+  READ_RANGE,
+  SCAN,
+  VALUE,
+} from "./client-api.ts";
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";
 
@@ -56,14 +70,19 @@ function writeOperation(
   return { ...readOperation(operationId, summary, response), ...requestBody, needsToken: true };
 }
 
-/** Describes a put or delete like the one on the client port, except that the context is required. */
-function keyWriteOperation(operationId: string, summary: string): Operation {
-  const parameters = [BUCKET, KEY, { ...CONTEXT, required: true }];
+/** Describes a put or delete like the one on the client port, except that it needs a context or a condition. */
+function keyWriteOperation(
+  operationId: string,
+  summary: string,
+  conditions: readonly Parameter[],
+): Operation {
   return {
     operationId,
     summary,
-    parameters,
-    responses: { 204: { description: "Success." } },
+    description: "Requires either a context or a condition.",
+    parameters: [BUCKET, KEY, CONTEXT, ...conditions],
+    responses: { 204: { description: "Success.", headers: NEW_ETAG } },
+    errors: { 412: PRECONDITION_FAILED },
     needsToken: true,
   };
 }
@@ -131,15 +150,19 @@ const replicaOperations = {
 
 const keyOperations: Api["paths"][string] = {
   get: {
-    ...readOperation("getKey", "Get all values of a key in the siblings format", Siblings, [BUCKET, KEY]),
+    ...readOperation("getKey", "Get all values of a key in the siblings format", Siblings, [
+      BUCKET,
+      KEY,
+      CONSISTENT,
+    ]),
     responses: { 200: { description: "Success.", content: { [SIBLINGS_TYPE]: { schema: Siblings } } } },
     needsToken: true,
   },
   put: {
-    ...keyWriteOperation("replaceKey", "Replace the values covered by the context"),
+    ...keyWriteOperation("replaceKey", "Replace the values covered by the context", [IF_MATCH, IF_ABSENT]),
     requestBody: { required: true, content: VALUE },
   },
-  delete: keyWriteOperation("deleteKey", "Delete the values covered by the context"),
+  delete: keyWriteOperation("deleteKey", "Delete the values covered by the context", [IF_MATCH]),
 };
 
 const adminApi: Api = {

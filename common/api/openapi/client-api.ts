@@ -169,6 +169,20 @@ const FIRST_SENT: Parameter = {
   ),
   schema: Type.Integer({ format: "int64", minimum: 1 }),
 };
+const CONDITIONAL =
+  "Needs a majority of the key's owners, and cannot be combined with a context or a quorum parameter.";
+export const IF_MATCH = header(
+  "If-Match",
+  `Write only if a get would return this ETag, or with \`*\` if the key has a value. ${CONDITIONAL}`,
+);
+export const IF_ABSENT = header(
+  "If-None-Match",
+  `Set to \`*\` to write only if the key has no value. ${CONDITIONAL}`,
+);
+export const CONSISTENT = booleanQuery(
+  "consistent",
+  `Set to \`true\` for a linearizable read. ${CONDITIONAL}`,
+);
 const WRITE_HEADERS = [
   CONTEXT,
   REQUEST_ID,
@@ -185,6 +199,12 @@ const EXPIRES = responseHeader(
   EXPIRES_HEADER,
   "When the value, or the earliest of several, expires (ISO 8601). Omitted if it never expires.",
 );
+export const NEW_ETAG = responseHeader("ETag", "After a conditional write, the key's new ETag.");
+export const PRECONDITION_FAILED = {
+  description:
+    "`precondition_failed`: the condition is false. No attempt of this request has changed or will change the key.",
+  headers: responseHeader("ETag", "The key's current ETag."),
+};
 const READ_HEADERS = {
   ...NEW_CONTEXT,
   ...EXPIRES,
@@ -220,6 +240,7 @@ const get: Operation = {
     KEY,
     R,
     PR,
+    CONSISTENT,
     TIMEOUT,
     WAIT,
     REQUEST_ID,
@@ -257,8 +278,9 @@ const QUOTA_EXCEEDED =
   "`quota_exceeded`: the bucket has reached its quota. `forbidden`: the user lacks the permission.";
 
 const OUTCOME_UNKNOWN =
-  "`outcome_unknown`: a retry was not executed, because the document cannot tell whether an earlier attempt was.";
-const REPLACEMENT_CONFLICT = `\`context_outdated\`: the write would discard updates that its context has not seen. ${OUTCOME_UNKNOWN}`;
+  "`outcome_unknown`: a retry was not executed, because the key cannot tell whether an earlier attempt was.";
+const STAMP_ERRORS = `\`stamp_refused\`: \`${FIRST_SENT_HEADER}\` is too far from cluster time. ${OUTCOME_UNKNOWN}`;
+const REPLACEMENT_CONFLICT = `\`context_outdated\`: the write would discard updates that its context has not seen. ${STAMP_ERRORS}`;
 const TIME = responseHeader(TIME_HEADER, `Cluster time in Unix milliseconds, for \`${FIRST_SENT_HEADER}\`.`);
 
 const put: Operation = {
@@ -266,7 +288,8 @@ const put: Operation = {
   summary: "Write a value",
   description:
     "The put replaces the values that its context covers. Without a context, its value becomes a " +
-    "sibling of any existing values. The `Content-Type`, of up to 255 printable ASCII characters, " +
+    "sibling of any existing values. With a condition, it replaces all values or none, and requires both the " +
+    "read and the write permission. The `Content-Type`, of up to 255 printable ASCII characters, " +
     "is stored with the value and defaults to `application/octet-stream`.",
   parameters: [
     BUCKET,
@@ -280,14 +303,23 @@ const put: Operation = {
     MODIFIED,
     TIMEOUT,
     ...WRITE_HEADERS,
+    IF_MATCH,
+    IF_ABSENT,
   ],
   requestBody: { required: true, content: VALUE },
   responses: {
-    204: { description: "W replicas have persisted the value.", headers: { ...NEW_CONTEXT, ...EXPIRES } },
+    204: {
+      description: "W replicas have persisted the value.",
+      headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...EXPIRES },
+    },
   },
   errors: {
     403: QUOTA_EXCEEDED,
-    409: `\`too_many_siblings\`: the key has too many values. ${REPLACEMENT_CONFLICT}`,
+    409: {
+      description: `\`too_many_siblings\`: the key has too many values. ${REPLACEMENT_CONFLICT}`,
+      headers: TIME,
+    },
+    412: PRECONDITION_FAILED,
   },
 };
 
@@ -320,6 +352,8 @@ const update: Operation = {
     REQUEST_ID,
     ATTEMPT,
     FIRST_SENT,
+    IF_MATCH,
+    IF_ABSENT,
   ],
   requestBody: { required: true, content: json(UpdateRequest) },
   responses: {
@@ -344,9 +378,13 @@ const update: Operation = {
   errors: {
     403: QUOTA_EXCEEDED,
     404: "`key_not_found`: the update may not create the document, and the key has no value.",
-    409:
-      "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed " +
-      `64 bits. \`stamp_refused\`: \`${FIRST_SENT_HEADER}\` is too far from cluster time. ${OUTCOME_UNKNOWN}`,
+    409: {
+      description:
+        "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed " +
+        `64 bits. ${STAMP_ERRORS}`,
+      headers: TIME,
+    },
+    412: PRECONDITION_FAILED,
     413: "`record_too_large`: the document would grow beyond its limits.",
   },
 };
@@ -373,12 +411,16 @@ const remove: Operation = {
     "With a context, deletes only the values that the context covers. Without one, the node reads " +
     "the key and deletes what it finds, so a retry may delete a newer value unless it sends " +
     "`X-Dynamo-Failed-Context`. If that read finds nothing but reached fewer than R owners, the " +
-    "delete fails with 503 `quorum_unreachable`, except in a last-write-wins bucket.",
-  parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...WRITE_HEADERS],
+    "delete fails with 503 `quorum_unreachable`, except in a last-write-wins bucket. With `If-Match`, it " +
+    "deletes all values or none, and requires both the read and the write permission.",
+  parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...WRITE_HEADERS, IF_MATCH],
   responses: {
-    204: { description: "All values covered by the delete have been deleted.", headers: NEW_CONTEXT },
+    204: {
+      description: "All values covered by the delete have been deleted.",
+      headers: { ...NEW_CONTEXT, ...NEW_ETAG },
+    },
   },
-  errors: { 409: REPLACEMENT_CONFLICT },
+  errors: { 409: { description: REPLACEMENT_CONFLICT, headers: TIME }, 412: PRECONDITION_FAILED },
 };
 
 const AFTER = stringQuery("after", "The `next` cursor from the previous page.");

@@ -18,7 +18,7 @@ export interface Operation {
   /** By HTTP status. Any other response is an error. */
   readonly responses: Readonly<Record<string, OperationResponse>>;
   /** The error codes that are specific to this operation, by HTTP status. */
-  readonly errors?: Readonly<Record<number, string>>;
+  readonly errors?: Readonly<Record<number, string | Omit<OperationResponse, "content">>>;
   /** Whether the operation requires an administrator or the admin token. */
   readonly needsToken?: boolean;
 }
@@ -63,7 +63,10 @@ export function openApiDocument(
     responses: {
       ...responses,
       ...Object.fromEntries(
-        Object.entries(errors).map(([status, text]) => [status, { ...errorResponse, description: text }]),
+        Object.entries(errors).map(([status, each]) => [
+          status,
+          { ...errorResponse, ...(typeof each === "string" ? { description: each } : each) },
+        ]),
       ),
       "4XX": errorResponse,
       "5XX": errorResponse,

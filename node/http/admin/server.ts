@@ -164,12 +164,13 @@ export class AdminServer {
     let principal: Principal;
     try {
       principal = this.#auth.requireAdministrator(request);
-      // Requiring a context ensures that a console user replaces only the values that the page displayed.
-      if (!isSafeMethod(ctx.method) && request.headers["x-dynamo-context"] === undefined)
+      // This ensures that a console user replaces only the values that the page displayed.
+      const guards = ["x-dynamo-context", "if-match", "if-none-match"];
+      if (!isSafeMethod(ctx.method) && guards.every((name) => request.headers[name] === undefined))
         throw new HttpError(
           400,
           "invalid_context",
-          `a write on the admin port requires the ${CONTEXT_HEADER} returned by a get`,
+          `a write on the admin port requires the ${CONTEXT_HEADER} returned by a get, or a condition`,
         );
     } catch (error) {
       ctx.fail(error);

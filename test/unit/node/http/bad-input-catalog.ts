@@ -263,24 +263,54 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
     await expectRejected(put("text/pl\u00e4in"), 400, "invalid_content_type");
   });
 
-  it("rejects conditional requests instead of ignoring them", async () => {
-    for (const header of [
-      "If-None-Match: *",
-      'If-Match: "x"',
-      "If-Unmodified-Since: Thu, 01 Jan 1970 00:00:00 GMT",
-    ]) {
-      await expectRejected(
-        request("PUT", `${KEY_PREFIX}conditional`, [header], "v"),
-        400,
-        "precondition_unsupported",
-      );
-      await expectRejected(
-        request("GET", `${KEY_PREFIX}conditional`, [header]),
-        400,
-        "precondition_unsupported",
-      );
+  it("rejects the conditions that it cannot check instead of ignoring them", async () => {
+    const [key, range] = [`${KEY_PREFIX}conditional`, "/v1/items/bad-input/conditional"];
+    const [match, absent, context] = ['If-Match: W/"none"', "If-None-Match: *", "X-Dynamo-Context: none"];
+    const requests: (readonly [method: string, target: string, ...headers: string[]])[] = [
+      ["PUT", key, match, absent],
+      ["PUT", key, 'If-None-Match: "x"'],
+      ["PUT", key, "If-Match:"],
+      ["PUT", key, "If-Match: none"],
+      ["PUT", key, match, "If-Match: *"],
+      ["PUT", key, `If-Match: ${Array(17).fill('"none"').join()}`],
+      ["PUT", key, "If-Unmodified-Since: Thu, 01 Jan 1970 00:00:00 GMT"],
+      ["PUT", key, absent, context],
+      ["POST", key, absent, context],
+      ["DELETE", key, match, context],
+      ["DELETE", key, absent],
+      ["PUT", `${key}?modified_ms=1`, absent],
+      ...["r", "w", "pr", "pw", "wait_ms"].flatMap((name) => [
+        ["PUT", `${key}?${name}=1`, absent] as const,
+        ["GET", `${key}?${name}=1&consistent=true`] as const,
+      ]),
+      ...[match, absent].flatMap((header) => [
+        ["GET", key, header] as const,
+        ["PATCH", `${key}?ttl_s=60`, header] as const,
+        ["GET", range, header] as const,
+        ["DELETE", `${range}?all=true`, header] as const,
+        ["GET", "/v1/scan", header] as const,
+        ["POST", "/v1/batch", header] as const,
+      ]),
+      ["GET", key, 'If-None-Match: "x"', absent],
+      ...["PUT", "POST", "PATCH", "DELETE"].map((method) => [method, `${key}?consistent=true`] as const),
+      ...[range, "/v1/scan", "/v1/kv/bad-input"].map((path) => ["GET", `${path}?consistent=true`] as const),
+      ["POST", "/v1/batch?consistent=true"],
+    ];
+    for (const [method, path, ...headers] of requests) {
+      const body = method === "PUT" || method === "POST" ? "v" : undefined;
+      const response = await send(request(method, path, headers, body));
+      const name = [method, path, ...headers].join(" ");
+      expect([response.status, errorCode(response)], name).to.deep.equal([400, "precondition_unsupported"]);
     }
-    expect((await send(request("GET", `${KEY_PREFIX}conditional`))).status).to.equal(404);
+    const operations = [{ op: "put", bucket: "bad-input", key: "conditional", value: "", ifAbsent: true }];
+    const batch = await send(request("POST", "/v1/batch", [], JSON.stringify({ operations })));
+    expect(batch.body.toString()).to.include("precondition_unsupported");
+    await expectRejected(
+      request("POST", "/v1/batch", [], JSON.stringify({ operations, atomic: true })),
+      400,
+      "invalid_batch",
+    );
+    expect((await send(request("GET", key))).status).to.equal(404);
   });
 
   it("rejects Content-Encoding and Content-Range, which would not be stored", async () => {

@@ -1,0 +1,43 @@
+import { expect } from "chai";
+import { Access, type Permission } from "../../../../node/core/auth/acl.ts";
+import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
+import { HttpHarness } from "./http-harness.ts";
+import { request, sendRequest } from "./raw-http.ts";
+
+const SHOP = `Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`;
+/** The fast path leaves a request with this header to Node's parser. */
+const PARSERS = { "the fast path": [], "Node's parser": ["TE: trailers"] };
+
+describe("client port: conditional requests", () => {
+  let node: HttpHarness;
+  beforeEach(async () => {
+    node = new HttpHarness();
+    await node.start();
+  });
+  afterEach(() => node.stop());
+
+  const grant = (...permissions: Permission[]): void => {
+    node.access = new Access(rulesFor([{ name: "names", permissions }]));
+  };
+
+  for (const [parser, extra] of Object.entries(PARSERS))
+    it(`need the read permission, because they reveal the ETag, in ${parser}`, async () => {
+      const status = async (method: string, query: string, ...headers: string[]): Promise<number> => {
+        const body = method === "PUT" ? "v" : undefined;
+        const data = request(method, `/v1/kv/names/ada${query}`, [SHOP, ...extra, ...headers], body);
+        return (await sendRequest(node, data)).status;
+      };
+      const statuses = async (): Promise<number[]> => [
+        await status("PUT", ""),
+        await status("GET", "?consistent=true"),
+        await status("PUT", "", "If-None-Match: *"),
+        await status("DELETE", "", 'If-Match: "other"'),
+      ];
+      grant("write");
+      expect(await statuses()).to.deep.equal([204, 403, 403, 403]);
+      grant("read");
+      expect(await statuses()).to.deep.equal([403, 200, 403, 403]);
+      grant("read", "write");
+      expect(await statuses()).to.deep.equal([204, 300, 412, 412]);
+    });
+});
