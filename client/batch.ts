@@ -38,6 +38,8 @@ export function buildBatchCall(
 /** Throws DynamoError invalid_argument if a name or value cannot be stored. */
 function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
   const encoded = operations.map((operation) => {
+    // The node refuses a condition in a batch, but it would not see an undefined one.
+    assertDefined("an operation in a batch", operation, ["ifMatch", "ifAbsent"]);
     // A context is valid only for its own key or item. Without one, nothing else limits a delete.
     if (operation.op === "delete" && typeof operation.context !== "string")
       assertDefined("a delete in a batch", operation, ["context", "sort"]);

@@ -39,8 +39,11 @@ import {
   type ApplyOptions,
   assertOptions,
   type CallOptions,
+  type DeleteOptions,
   type DeleteRangeOptions,
   type DocumentOptions,
+  type GetOptions,
+  hasCondition,
   type Key,
   type KeysOptions,
   type Name,
@@ -48,7 +51,6 @@ import {
   type Page,
   type PutOptions,
   type RangeOptions,
-  type ReadOptions,
   type RenewOptions,
   type ScanOptions,
   toBucketKey,
@@ -56,7 +58,6 @@ import {
   type WatchOptions,
   type WatchRangeOptions,
   withDefaults,
-  type WriteOptions,
 } from "./options.ts";
 import { Ranges, type SendRange, type WatchedRange, type WatchRange } from "./ranges.ts";
 import { parseReadResponse, Scanner } from "./responses.ts";
@@ -82,6 +83,7 @@ import { type Watch, Watcher } from "./watch.ts";
  *
  * - Entries carry the causal context.
  * - Documents merge by themselves. For other values, the application supplies the function that merges siblings.
+ * - A write can have a condition instead, which is checked by a majority of the key's owners.
  * - Retries within a deadline mask failures of individual nodes. A retried put keeps its request ID, so it is
  *   stored only once.
  *
@@ -232,7 +234,7 @@ export class DynamoClient {
   }
 
   /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
-  async get(bucket: Name, key: Key, options: ReadOptions = {}): Promise<Entry> {
+  async get(bucket: Name, key: Key, options: GetOptions = {}): Promise<Entry> {
     assertOptions("get", options);
     const name = toBucketKey(bucket, key);
     const call = this.#getCall(name, options);
@@ -256,13 +258,15 @@ export class DynamoClient {
    * Replaces the values that `target` was read with. Values written concurrently are kept as siblings.
    * Returns the entry as written; its context covers exactly the original read and this write, so it can be
    * passed to another put.
+   *
+   * With `ifMatch` or `ifAbsent`, the context is not used: the put replaces all values or none.
    */
   async put(target: Target, value: Value, options: PutOptions = {}): Promise<Entry> {
     const { bucket, key, sort } = target;
     if (typeof target === "string") throw new DynamoError(PUT_BY_NAME_MESSAGE, { code: "invalid_argument" });
     assertOptions("put", options);
     const { bytes, contentType } = encodeValue(value, options.contentType);
-    const context = contextOf(target) || undefined;
+    const context = hasCondition(options) ? undefined : contextOf(target) || undefined;
     const call = this.#write(
       { method: "PUT", bucket, key, sort, context, contentType, body: bytes },
       options,
@@ -274,6 +278,7 @@ export class DynamoClient {
       key,
       sort,
       context: getHeader(response, CONTEXT_HEADER),
+      etag: getHeader(response, "etag"),
       siblings: [new Sibling({ bytes, contentType, modified: new Date(), expires })],
     });
   }
@@ -297,7 +302,7 @@ export class DynamoClient {
 
   /**
    * A put without a context. It replaces nothing, so any existing value becomes a sibling. Use it for keys
-   * that are known to be new, and in last-write-wins buckets, where it replaces the current value.
+   * that are known to be new, in last-write-wins buckets, where it replaces the current value, and with a condition.
    */
   putBlind(bucket: Name, key: Key, value: Value, options: PutOptions = {}): Promise<Entry> {
     return this.put({ ...toBucketKey(bucket, key), context: "" }, value, options);
@@ -305,20 +310,27 @@ export class DynamoClient {
 
   /**
    * Given an entry, deletes the values that it was read with. Given a bucket and key, deletes the current
-   * values. Deleting a missing key is not an error.
+   * values. Deleting a missing key is not an error. With `ifMatch`, deletes all values or none.
    */
-  delete(target: Target, options?: WriteOptions): Promise<Entry>;
-  delete(bucket: Name, key: Key, options?: WriteOptions): Promise<Entry>;
-  async delete(first: Target | Name, second?: Key | WriteOptions, third?: WriteOptions): Promise<Entry> {
+  delete(target: Target, options?: DeleteOptions): Promise<Entry>;
+  delete(bucket: Name, key: Key, options?: DeleteOptions): Promise<Entry>;
+  async delete(first: Target | Name, second?: Key | DeleteOptions, third?: DeleteOptions): Promise<Entry> {
     const isByName = isName(first);
     const { bucket, key, sort } = isByName ? toBucketKey(first, second as Key) : first;
-    // The entry of a missing key has seen nothing, whereas a delete without a context removes everything.
-    const context = isByName ? undefined : contextOf(first) || EMPTY_CONTEXT_TOKEN;
-    const options = (isByName ? third : (second as WriteOptions | undefined)) ?? {};
+    const options = (isByName ? third : (second as DeleteOptions | undefined)) ?? {};
     assertOptions("delete", options);
+    // The entry of a missing key has seen nothing, whereas a delete without a context removes everything.
+    const context = isByName || hasCondition(options) ? undefined : contextOf(first) || EMPTY_CONTEXT_TOKEN;
     const call = this.#write({ method: "DELETE", bucket, key, sort, context }, options);
     const { response } = await this.#send(call);
-    return new Entry({ bucket, key, sort, siblings: [], context: getHeader(response, CONTEXT_HEADER) });
+    return new Entry({
+      bucket,
+      key,
+      sort,
+      siblings: [],
+      context: getHeader(response, CONTEXT_HEADER),
+      etag: getHeader(response, "etag"),
+    });
   }
 
   /**
@@ -329,11 +341,17 @@ export class DynamoClient {
    * A concurrent write does not cause a failure; it becomes a sibling for the next read. If the key has too
    * many siblings or the context is outdated, the client reads, merges and writes again, so `merge` may run more
    * than once and must have no side effects.
+   *
+   * With `atomic`, a concurrent conditional write makes the update start over instead, so that `merge` has seen
+   * the value that it replaces. It rejects with precondition_failed if it loses that race every time.
    */
   async update(bucket: Name, key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     assertOptions("update", options);
+    const { atomic = false } = options;
+    // A condition would catch a stale read, but not if `merge` decides on it to write nothing.
+    const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : {});
     for (let merges = 1; ; merges++) {
-      const entry = await this.get(bucket, key, withDefaults<ReadOptions>("get", options));
+      const entry = await this.get(bucket, key, getOptions);
       const value = await withKeyInErrors(entry, () => merge(entry.siblings, entry));
       if (value === NO_CHANGE) return entry;
       if (value === undefined) throw new DynamoError(NO_RETURN_MESSAGE, { code: "invalid_argument" });
@@ -342,11 +360,12 @@ export class DynamoClient {
         ...withDefaults<PutOptions>("put", options),
         ...keptExpiry(entry.siblings, options),
         ...(contentType === undefined ? {} : { contentType }),
+        ...(atomic && { ifMatch: entry.etag }),
       };
       try {
         return await this.put(entry, value, putOptions);
       } catch (error) {
-        if (merges === MAX_MERGES || !needsNewRead(error)) throw error;
+        if (merges === (atomic ? MAX_ATOMIC_MERGES : MAX_MERGES) || !needsNewRead(error, atomic)) throw error;
         await pause(backoffMs(merges, defaultRetryLimits, Math.random), options.signal);
       }
     }
@@ -532,14 +551,18 @@ export class DynamoClient {
     return this.#watcher.watch(createCall, (result) => parse(this.#toEntry(name, result)), options);
   }
 
-  #getCall(name: BucketKey, options: ReadOptions): Call {
-    const query = buildQuery({ r: options.r, pr: options.pr });
+  #getCall(name: BucketKey, options: GetOptions): Call {
+    const query = buildQuery({
+      r: options.r,
+      pr: options.pr,
+      consistent: options.consistent ? "true" : undefined,
+    });
     return this.#keyCall({ method: "GET", ...name, query, expected: [200, 300, 404] }, options);
   }
 
   #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
     const result = parseReadResponse(response, { endpoint, requestId, writes: false });
-    return this.#resolvedEntry({ ...name, ...result });
+    return this.#resolvedEntry({ ...name, ...result, etag: getHeader(response, "etag") });
   }
 
   #resolvedEntry(fields: EntryFields): Entry {
@@ -574,6 +597,8 @@ export class DynamoClient {
     const headers = {
       ...(context === undefined ? {} : { [CONTEXT_HEADER]: context }),
       ...(contentType === undefined ? {} : { "Content-Type": contentType }),
+      ...(options.ifMatch !== undefined && { "If-Match": options.ifMatch }),
+      ...(options.ifAbsent === true && { "If-None-Match": "*" }),
     };
     const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options);
     const { attempt: firstAttempt = 1, firstSentMs } = options;
@@ -633,7 +658,7 @@ abstract class View {
 
   protected abstract resolveKey(name: Name): Key;
 
-  get(key: Name, options?: ReadOptions): Promise<Entry> {
+  get(key: Name, options?: GetOptions): Promise<Entry> {
     return this.#client.get(this.#bucket, this.resolveKey(key), withDefaults("get", this.#options, options));
   }
 
@@ -666,7 +691,7 @@ abstract class View {
     );
   }
 
-  delete(target: Target | Name, options?: WriteOptions): Promise<Entry> {
+  delete(target: Target | Name, options?: DeleteOptions): Promise<Entry> {
     const all = withDefaults("delete", this.#options, options);
     if (!isName(target)) return this.#client.delete(target, all);
     return this.#client.delete(this.#bucket, this.resolveKey(target), all);
@@ -822,13 +847,16 @@ const DEFAULT_QUEUE_TIMEOUT_MS = 30_000;
 const DEFAULT_MAX_CONCURRENCY = 64;
 /** The maximum number of read-merge-write attempts in one update. */
 const MAX_MERGES = 10;
+/** Of the atomic updates that compete for a key, only one succeeds at a time. */
+const MAX_ATOMIC_MERGES = 30;
 
 /**
  * Whether the key has no capacity for another sibling or has changed too much, so that merging again will help. If
  * the write may have been applied, the application must decide, because a second merge could apply the change twice.
  */
-function needsNewRead(error: unknown): boolean {
+function needsNewRead(error: unknown, isAtomic: boolean): boolean {
   if (!(error instanceof DynamoError) || error.maybeApplied) return false;
+  if (isAtomic) return error.code === "precondition_failed";
   return ["too_many_siblings", "record_too_large", "context_outdated"].includes(error.code);
 }
 

@@ -3,11 +3,11 @@ import { DynamoError } from "./errors.ts";
 import {
   type ApplyOptions,
   type DeleteDocumentOptions,
+  type DeleteOptions,
   type DocumentOptions,
-  type ReadOptions,
+  type GetOptions,
   type WatchOptions,
   withDefaults,
-  type WriteOptions,
 } from "./options.ts";
 import type { Watch } from "./watch.ts";
 
@@ -29,13 +29,15 @@ export interface DocumentSnapshot<T> {
   /** Undefined if there is no document. */
   readonly value: T | undefined;
   readonly context: string;
+  /** For `ifMatch`. */
+  readonly etag: string;
 }
 
 /** The requests for one key. */
 interface DocumentRequests {
-  readonly get: (options: ReadOptions) => Promise<Entry>;
+  readonly get: (options: GetOptions) => Promise<Entry>;
   readonly watch: <T>(parse: (entry: Entry) => T, options: WatchOptions) => Watch<T>;
-  readonly delete: (context: string | undefined, options: WriteOptions) => Promise<unknown>;
+  readonly delete: (context: string | undefined, options: DeleteOptions) => Promise<unknown>;
   readonly post: (
     body: { readonly operations: readonly object[] },
     options: ApplyOptions,
@@ -61,12 +63,12 @@ export class DocumentHandle<T = Untyped> {
   }
 
   /** Resolves with undefined if there is no document. */
-  async get(options?: ReadOptions): Promise<T | undefined> {
+  async get(options?: GetOptions): Promise<T | undefined> {
     return (await this.read(options)).value;
   }
 
-  /** Like `get`, but also returns the context of the read. */
-  async read(options?: ReadOptions): Promise<DocumentSnapshot<T>> {
+  /** Like `get`, but also returns the context and the ETag of the read. */
+  async read(options?: GetOptions): Promise<DocumentSnapshot<T>> {
     return toSnapshot(await this.#requests.get(withDefaults("get", this.#options, options)));
   }
 
@@ -130,5 +132,5 @@ export class DocumentHandle<T = Untyped> {
 }
 
 function toSnapshot<T>(entry: Entry): DocumentSnapshot<T> {
-  return { value: entry.json() as T | undefined, context: entry.context };
+  return { value: entry.json() as T | undefined, context: entry.context, etag: entry.etag };
 }

@@ -20,6 +20,11 @@ export class Entry {
   readonly siblings: readonly Sibling[];
   /** Opaque causal context. Empty for an unknown key; a deleted key has a context but no siblings. */
   readonly context: string;
+  /**
+   * Identifies this state of the key, for `ifMatch`. A missing key has one too. Empty unless the entry comes from
+   * a get, a watch or a conditional write.
+   */
+  readonly etag: string;
   /** How many of the key's owners responded to the read. Undefined for an entry returned by a write. */
   readonly owners: OwnersResponded | undefined;
   readonly #resolved: Sibling | undefined;
@@ -30,6 +35,7 @@ export class Entry {
     this.sort = fields.sort;
     this.siblings = fields.siblings;
     this.context = fields.context;
+    this.etag = fields.etag ?? "";
     this.owners = fields.owners;
     this.#resolved = fields.resolved ?? (fields.siblings.length === 1 ? fields.siblings[0] : undefined);
   }
@@ -104,6 +110,7 @@ export interface EntryFields {
   readonly sort?: string | Uint8Array | undefined;
   readonly siblings: readonly Sibling[];
   readonly context: string;
+  readonly etag?: string;
   readonly owners?: OwnersResponded | undefined;
   readonly resolved?: Sibling;
 }

@@ -3,7 +3,7 @@
  * describes what happened, where, and how to fix it.
  *
  * After a failed write, `maybeApplied` tells whether the value may have been stored anyway. It is true if any
- * attempt may have reached a replica, regardless of what later attempts reported.
+ * attempt may have reached a replica, unless a later error, such as precondition_failed, rules that out.
  */
 export class DynamoError extends Error {
   override readonly name = "DynamoError";
@@ -21,6 +21,8 @@ export class DynamoError extends Error {
   readonly retriable: boolean;
   /** Set if a write may have been applied. A put with this context replaces that write. */
   readonly context: string | undefined;
+  /** With precondition_failed, the key's current ETag. */
+  readonly etag: string | undefined;
   /** The last endpoint tried, whether or not it responded. */
   readonly endpoint: string | undefined;
   /** The minimum delay before the next attempt, as requested by the server. */
@@ -35,6 +37,7 @@ export class DynamoError extends Error {
     this.firstSentMs = fields.firstSentMs;
     this.retriable = fields.retriable ?? false;
     this.context = fields.context;
+    this.etag = fields.etag;
     this.endpoint = fields.endpoint;
     this.retryAfterMs = fields.retryAfterMs;
   }
@@ -72,6 +75,7 @@ export interface DynamoErrorFields {
   readonly firstSentMs?: number | undefined;
   readonly retriable?: boolean;
   readonly context?: string | undefined;
+  readonly etag?: string | undefined;
   readonly endpoint?: string | undefined;
   readonly retryAfterMs?: number | undefined;
   readonly cause?: unknown;

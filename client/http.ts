@@ -339,6 +339,7 @@ export function errorFromResponse(response: HttpResponse, meta: RequestMeta): Dy
     requestId: body?.requestId || getHeader(response, REQUEST_ID_HEADER) || meta.requestId,
     retriable: status === 429 || status >= 500 || code === "stamp_refused",
     context: getHeader(response, CONTEXT_HEADER) || undefined,
+    etag: code === "precondition_failed" ? getHeader(response, "etag") : undefined,
     endpoint: meta.endpoint,
     retryAfterMs: retryAfterMs(getHeader(response, "retry-after")),
   });

@@ -24,6 +24,23 @@ export interface ReadOptions extends CallOptions {
   readonly pr?: number;
 }
 
+export interface GetOptions extends ReadOptions {
+  /** A linearizable read, which needs a majority of the key's owners. It cannot be combined with a quorum. */
+  readonly consistent?: boolean | undefined;
+}
+
+/**
+ * Makes a write conditional (docs/concepts/conditional-requests.md). It then needs a majority of the key's owners,
+ * takes no quorum, and rejects with precondition_failed if the condition is false. A condition may be omitted, but
+ * not undefined.
+ */
+export interface Condition {
+  /** Writes only if the key still has this `etag`, or with "*" if it has any value. */
+  readonly ifMatch?: string;
+  /** Writes only if the key has no value. */
+  readonly ifAbsent?: boolean;
+}
+
 /** `timeoutMs` applies to each read, not to the wait for a change. */
 export interface WatchOptions extends Omit<ReadOptions, "requestId"> {
   /** Called for each failed call that the watch will repeat. Until one succeeds, changes go unnoticed. */
@@ -44,12 +61,14 @@ export interface WriteOptions extends CallOptions {
   readonly attempt?: number;
   /**
    * For such a retry, the `firstSentMs` of the error. Without it, the retry must come within a minute, and a busy
-   * document rejects it with outcome_unknown.
+   * key rejects it with outcome_unknown.
    */
   readonly firstSentMs?: number | undefined;
 }
 
-export interface PutOptions extends WriteOptions {
+export interface DeleteOptions extends WriteOptions, Pick<Condition, "ifMatch"> {}
+
+export interface PutOptions extends WriteOptions, Condition {
   readonly contentType?: string;
   /** Time to live in integer seconds, or 0 for no expiry. Default: the bucket's TTL, if it has one. */
   readonly ttlSeconds?: number;
@@ -75,7 +94,10 @@ export interface RenewOptions extends ReadOptions, WriteOptions {
 }
 
 /** Applied to every read and write of an update. Each write gets its own request ID. */
-export type UpdateOptions = Omit<PutOptions & ReadOptions, RetryOption>;
+export interface UpdateOptions extends Omit<PutOptions & GetOptions, RetryOption | keyof Condition> {
+  /** Reads consistently, writes only if the key is unchanged, and otherwise starts over. */
+  readonly atomic?: boolean | undefined;
+}
 
 type RetryOption = (typeof RETRY)[number];
 
@@ -83,22 +105,23 @@ type RetryOption = (typeof RETRY)[number];
  * The defaults of a document's calls. The bucket's TTL applies only to a new document. An existing one keeps its
  * expiry and maximum age, unless the options have new ones.
  */
-export interface DocumentOptions extends Omit<UpdateOptions, "contentType" | "modified"> {
+export interface DocumentOptions extends Omit<UpdateOptions, "contentType" | "modified" | "atomic"> {
   /** An update rejects with key_not_found instead of creating the document. */
   readonly ifExists?: boolean | undefined;
   /** The TTL and maximum age apply only if the update creates the document. */
   readonly keepTtl?: boolean | undefined;
 }
 
-export interface ApplyOptions extends DocumentOptions, Pick<WriteOptions, RetryOption> {
+export interface ApplyOptions
+  extends Omit<DocumentOptions, "consistent">, Pick<WriteOptions, RetryOption>, Condition {
   /**
-   * If the read or write with this context had a value, the same as `ifExists`. It is not a compare-and-set. It may
-   * be omitted, but not undefined.
+   * If the read or write with this context had a value, the same as `ifExists`. For a compare-and-set, use
+   * `ifMatch` instead. It may be omitted, but not undefined.
    */
   readonly context?: string;
 }
 
-export interface DeleteDocumentOptions extends WriteOptions {
+export interface DeleteDocumentOptions extends DeleteOptions {
   /** Deletes only what the read with this context has shown. It may be omitted, but not undefined. */
   readonly context?: string;
 }
@@ -189,6 +212,7 @@ const CALL = ["timeoutMs", "signal"] as const;
 const READ = ["r", "pr"] as const;
 const WRITE = ["w", "pw"] as const;
 const RETRY = ["requestId", "attempt", "firstSentMs"] as const;
+const CONDITION = ["ifMatch", "ifAbsent"] as const;
 const EXPIRY = ["ttlSeconds", "maxAgeSeconds", "expires", "renewableUntil"] as const;
 const DOCUMENT = [...EXPIRY, "ifExists", "keepTtl"] as const;
 const VALUE = ["contentType", ...EXPIRY, "modified"] as const;
@@ -208,15 +232,15 @@ const OPTIONS = {
     "resolve",
     "routing",
   ],
-  get: [...CALL, ...READ, "requestId"],
+  get: [...CALL, ...READ, "consistent", "requestId"],
   watch: [...CALL, ...READ, "onError"],
-  put: [...CALL, ...WRITE, ...VALUE, ...RETRY],
-  delete: [...CALL, ...WRITE, ...RETRY],
+  put: [...CALL, ...WRITE, ...VALUE, ...CONDITION, ...RETRY],
+  delete: [...CALL, ...WRITE, "ifMatch", ...RETRY],
   renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],
-  update: [...CALL, ...READ, ...WRITE, ...VALUE],
-  document: [...CALL, ...READ, ...WRITE, ...DOCUMENT],
-  apply: [...CALL, ...READ, ...WRITE, ...DOCUMENT, ...RETRY, "context"],
-  "document.delete": [...CALL, ...WRITE, ...RETRY, "context"],
+  update: [...CALL, ...READ, ...WRITE, ...VALUE, "consistent", "atomic"],
+  document: [...CALL, ...READ, ...WRITE, ...DOCUMENT, "consistent"],
+  apply: [...CALL, ...READ, ...WRITE, ...DOCUMENT, ...CONDITION, ...RETRY, "context"],
+  "document.delete": [...CALL, ...WRITE, "ifMatch", ...RETRY, "context"],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
@@ -245,11 +269,24 @@ export function assertOptions(call: CallKind, options: object): void {
   if (typeof options !== "object" || options === null) throw invalid("takes its options as an object");
   for (const [name, value] of Object.entries(options))
     if (value !== undefined && !valid.includes(name)) throw invalid(`has no option ${JSON.stringify(name)}`);
-  assertDefined(call, options, LIMITS[call] ?? []);
+  assertDefined(call, options, [...CONDITION, ...(LIMITS[call] ?? [])]);
+  for (const name of ["ifAbsent", "consistent", "atomic"]) {
+    const { [name]: flag = false } = options as Record<string, unknown>;
+    if (typeof flag !== "boolean") throw invalid(`needs true or false for ${name}`);
+  }
+  const { ifMatch = "*" } = options as Condition;
+  if (typeof ifMatch !== "string" || ifMatch === "")
+    throw invalid("needs an ETag for ifMatch, which only a get, a watch or a conditional write returns");
+  if ("context" in options && hasCondition(options as Condition))
+    throw invalid("takes either a context or a condition");
   // Under a new request ID, the retry would be applied again. The puts of a batch can have their own IDs.
   const { attempt = 1, requestId } = options as WriteOptions;
   if (attempt > 1 && !requestId && call !== "batch")
     throw invalid("needs the requestId of the first attempt");
+}
+
+export function hasCondition({ ifMatch, ifAbsent }: Condition): boolean {
+  return ifMatch !== undefined || ifAbsent === true;
 }
 
 /** Throws DynamoError invalid_argument if one of these fields is present, but undefined or null. */

@@ -30,9 +30,9 @@ import type { EndpointPool } from "./routing.ts";
  * write. A delete without a context therefore removes what it read the first time, not what was written
  * since.
  *
- * Every attempt of a write also has the same stamp: the cluster time at which the first was sent. A document
- * executes a retry only if its log reaches back that far, and otherwise responds with outcome_unknown. The
- * stamp may be renewed only while no node can have executed an attempt.
+ * Every attempt of a write also has the same stamp: the cluster time at which the first was sent. The retry of a
+ * conditional write or of a document's update is executed only if the key's log reaches back that far, and fails
+ * with outcome_unknown otherwise. The stamp may be renewed only while no node can have executed an attempt.
  */
 
 /** One logical request from the application. */
@@ -93,8 +93,10 @@ export interface RetryingCallerDeps {
  * load balancer picks a new backend for each.
  */
 const QUICK_RETRIES = 3;
-/** How often a call corrects the clock and sends a refused update again. These do not count as retries. */
+/** How often a call corrects the clock and sends a refused write again. These do not count as retries. */
 const MAX_RESTAMPS = 3;
+/** Every attempt has the same size, and a failed condition is final even for those that are still in flight. */
+const REJECTS_ALL_ATTEMPTS = new Set(["value_too_large", "batch_too_large", "precondition_failed"]);
 
 export class RetryingCaller {
   readonly #deps: RetryingCallerDeps;
@@ -140,9 +142,7 @@ export class RetryingCaller {
       if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
       // An attempt that was never sent leaves the next one the first.
       if (!isRefused && (result.status !== undefined || result.maybeApplied)) attempt += 1;
-      // Every attempt has the same size, so none can have been applied.
-      if (result.code === "value_too_large" || result.code === "batch_too_large") maybeApplied = false;
-      maybeApplied ||= result.maybeApplied;
+      maybeApplied = !REJECTS_ALL_ATTEMPTS.has(result.code) && (maybeApplied || result.maybeApplied);
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;
       const previous = tried.indexOf(endpoint);
@@ -270,7 +270,7 @@ function finalError(
 ): DynamoError {
   const endpointList = tried.length === 1 ? "" : ` at ${tried.join(", ")}`;
   const suffix = attempts === 1 ? "" : ` (after ${attempts} attempts${endpointList})`;
-  const { code, status, requestId, retriable, endpoint, retryAfterMs, cause } = last;
+  const { code, status, requestId, retriable, etag, endpoint, retryAfterMs, cause } = last;
   // The last attempt had only a part of the time that the caller has waited.
   const message =
     code === "timeout"
@@ -281,6 +281,7 @@ function finalError(
     status,
     requestId,
     retriable,
+    etag,
     endpoint,
     retryAfterMs,
     maybeApplied,

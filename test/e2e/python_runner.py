@@ -25,13 +25,17 @@ def run(job):
     entry = retry = None
     for step in job["steps"]:
         target = saved[step["from"]] if "from" in step else entry
+        options = dict(retry if "retries" in step else step.get("options", {}))
+        if "ifMatch" in step:
+            options["ifMatch"] = saved[step["ifMatch"]].etag
         try:
-            entry = run_step({**step, "options": retry} if "retries" in step else step, client, job["bucket"], target)
+            entry = run_step({**step, "options": options}, client, job["bucket"], target)
         except DynamoError as error:
             retry = {"requestId": error.request_id, "firstSentMs": error.first_sent_ms, "attempt": 9}
             expected = (step.get("fails"), step.get("maybeApplied", False))
             if (error.code, error.maybe_applied) != expected:
                 raise
+            assert "failsWithEtagOf" not in step or error.etag == saved[step["failsWithEtagOf"]].etag, error.etag
             continue
         assert "fails" not in step, f"expected this step to fail: {step}"
         if "as" in step:
@@ -85,22 +89,22 @@ def run_step(step, client, bucket, target):
         document = client.document(bucket, name, ttl=step.get("ttl"), **to_keywords(step.get("handle", {})))
         method, *arguments = step["call"]
         if method in ("read", "watch"):
-            snapshot = document.read() if method == "read" else next(document.watch())
+            snapshot = document.read(**extra) if method == "read" else next(document.watch())
             assert snapshot.value == step.get("returns"), snapshot
-            return Entry(bucket, key, (), snapshot.context, sort=sort)
+            return Entry(bucket, key, (), snapshot.context, sort=sort, etag=snapshot.etag)
         if "from" in step:
             extra["context"] = target.context
         result = getattr(document, method)(*arguments, **extra)
         assert result == step.get("returns"), result
         return client.get(bucket, name)
     if step["do"] == "get":
-        return client.get(bucket, key) if sort is None else client.items(bucket, key).get(sort)
+        return client.get(bucket, key, **extra) if sort is None else client.items(bucket, key).get(sort, **extra)
     if step["do"] == "put":
         return client.put(target, value, **options)
     if step["do"] == "putBlind":
         return client.put_blind(bucket, name, value, **options)
     if step["do"] == "delete":
-        return client.delete(target)
+        return client.delete(target, **extra)
     if step["do"] == "deleteKey":
         return client.delete(bucket, name, **extra)
     if step["do"] == "renew":
@@ -125,7 +129,8 @@ def run_step(step, client, bucket, target):
         return Entry(bucket, key, tuple(sibling for entry in read for sibling in entry.siblings), "")
 
     def add(item):
-        return client.update(bucket, key, lambda carts: sorted({i for cart in carts for i in cart.json()} | {item}))
+        return client.update(bucket, key, lambda carts: sorted({i for cart in carts for i in cart.json()} | {item}),
+                             **extra)
 
     items = make_items(step["items"])
     with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:

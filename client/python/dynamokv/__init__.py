@@ -85,6 +85,9 @@ class Entry:
     """How many of the key's owners responded to the read, and their total. None in an entry returned by a write."""
     sort: Name | None = None
     """The sort key of an item. None for a plain key."""
+    etag: str = ""
+    """Identifies this state of the key, for `if_match`. A missing key has one too. Empty unless the entry comes from a
+    get, a watch or a conditional write."""
 
     @property
     def exists(self) -> bool:
@@ -126,6 +129,8 @@ class DocumentSnapshot(Generic[T]):
     value: T | None
     """None if there is no document."""
     context: str
+    etag: str
+    """For `if_match`."""
 
 
 @dataclass(frozen=True)
@@ -154,6 +159,10 @@ class DynamoClient:
     a write. Of those, `pr` and `pw` must be owners of the key. A value expires after `ttl`, if one applies. Renewals
     can extend it up to `max_age` after the put. Both default to the bucket's settings, and are integer seconds or a
     positive `timedelta`, which is rounded up to whole seconds. A `ttl` of 0 means no expiry.
+
+    A write with `if_match` happens only if the key still has that `etag` (or any value, for "*"), and one with
+    `if_absent` only if it has no value. Otherwise it raises `precondition_failed`. Such a write, like a `consistent`
+    get, is linearizable, needs a majority of the key's owners, and takes no quorum.
 
     To retry a write yourself, repeat it with the `request_id` and `first_sent_ms` of its error, and a higher `attempt`,
     which starts at 1.
@@ -186,11 +195,12 @@ class DynamoClient:
         """Creates a client from a service binding or from environment variables. See README.md."""
         return cls(**{**find_binding(name), **options})
 
-    def get(self, bucket: Name, key: Key, *,
+    def get(self, bucket: Name, key: Key, *, consistent: bool = False,
             r: int | None = None, pr: int | None = None, timeout: float | None = None) -> Entry:
         """Reads a key. If it does not exist, the entry has no siblings."""
         headers = {"Accept": _SIBLINGS_MEDIA_TYPE}
-        response = self._call("GET", key_path(bucket, key), {"r": r, "pr": pr}, headers, None, timeout)
+        query = {"r": r, "pr": pr, "consistent": _flag(consistent, "consistent")}
+        response = self._call("GET", key_path(bucket, key), query, headers, None, timeout)
         return _parse_entry(bucket, key, response)
 
     def watch(self, bucket: Name, key: Key, *, on_error: Callable[[DynamoError], object] | None = None,
@@ -205,23 +215,28 @@ class DynamoClient:
                            lambda response: _parse_entry(bucket, key, response), on_error, timeout)
 
     def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
+            if_match: str | EllipsisType = ..., if_absent: bool = False,
             ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
             w: int | None = None, pw: int | None = None, timeout: float | None = None,
             request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
         """Replaces the siblings in `entry`. Values written since it was read remain as siblings of the new one.
 
-        Returns the new entry, which can be used for another put without reading the key again.
+        Returns the new entry, which can be used for another put without reading the key again. With a condition,
+        the put replaces all values or none.
         """
         query = {"w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
-        return self._put(entry, value, content_type, query, timeout, request_id, attempt, first_sent_ms)
+        return self._put(entry, value, content_type, _condition(if_match, if_absent), query, timeout,
+                         request_id, attempt, first_sent_ms)
 
     def put_blind(self, bucket: Name, key: Key, value: Value, *, content_type: str | None = None,
+                  if_match: str | EllipsisType = ..., if_absent: bool = False,
                   ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
                   w: int | None = None, pw: int | None = None, timeout: float | None = None,
                   request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
-        """Writes without a context, so existing values remain as siblings. Use it for keys known to be new."""
+        """Writes without a context, so existing values remain as siblings. Use it for new keys, or with a condition."""
         empty = _entry(bucket, key, (), _EMPTY_CONTEXT)
-        return self.put(empty, value, content_type=content_type, ttl=ttl, max_age=max_age, w=w, pw=pw,
+        return self.put(empty, value, content_type=content_type, if_match=if_match, if_absent=if_absent,
+                        ttl=ttl, max_age=max_age, w=w, pw=pw,
                         timeout=timeout, request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
 
     def renew(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
@@ -237,27 +252,33 @@ class DynamoClient:
         return _parse_time(response.headers.get("X-Dynamo-Expires"))
 
     @overload
-    def delete(self, entry: Entry, /, *, w: int | None = None, pw: int | None = None, timeout: float | None = None,
+    def delete(self, entry: Entry, /, *, if_match: str | EllipsisType = ...,
+               w: int | None = None, pw: int | None = None, timeout: float | None = None,
                request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry: ...
     @overload
-    def delete(self, bucket: Name, key: Key, /, *, w: int | None = None, pw: int | None = None,
+    def delete(self, bucket: Name, key: Key, /, *, if_match: str | EllipsisType = ...,
+               w: int | None = None, pw: int | None = None,
                timeout: float | None = None, request_id: str | None = None, attempt: int = 1,
                first_sent_ms: int | None = None) -> Entry: ...
 
-    def delete(self, target: Entry | Name, key: Key = "", /, *, w: int | None = None, pw: int | None = None,
+    def delete(self, target: Entry | Name, key: Key = "", /, *, if_match: str | EllipsisType = ...,
+               w: int | None = None, pw: int | None = None,
                timeout: float | None = None, request_id: str | None = None, attempt: int = 1,
                first_sent_ms: int | None = None) -> Entry:
-        """Given an entry, deletes only its siblings. Given a bucket and key, deletes all current values."""
+        """Given an entry, deletes only its siblings. Given a bucket and key, deletes all current values.
+
+        With `if_match`, deletes all values or none.
+        """
         if isinstance(target, Entry) and key != "":
             raise DynamoError("delete takes either an entry, or a bucket and a key", "invalid_argument")
-        headers = {"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {}
+        headers = _condition(if_match) or ({"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {})
         bucket, key = (target.bucket, _key_of(target)) if isinstance(target, Entry) else (target, key)
         response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout,
                               request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
-        return _entry(bucket, key, (), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
+        return _written_entry(bucket, key, (), response)
 
     def update(self, bucket: Name, key: Key, merge: Callable[[Sequence[Sibling]], Value | _NoChange], *,
-               content_type: str | None = None, ttl: int | timedelta | None = None,
+               atomic: bool = False, content_type: str | None = None, ttl: int | timedelta | None = None,
                max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
                w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """Reads a key, calls `merge` to combine its siblings into one value, and writes the result.
@@ -267,10 +288,16 @@ class DynamoClient:
 
         The value keeps its expiry, maximum age and content type, unless new ones are given. `timeout` applies to
         each request.
+
+        With `atomic`, it reads consistently, writes only if the key is unchanged, and otherwise starts over. It raises
+        `precondition_failed` if it loses that race every time.
         """
+        _flag(atomic, "atomic")
+        conflicts = ("precondition_failed",) if atomic else _NEEDS_NEW_READ
         attempts = 0
         while True:
-            entry = self.get(bucket, key, r=r, pr=pr, timeout=timeout)
+            # A condition would catch a stale read, but not if `merge` decides on it to write nothing.
+            entry = self.get(bucket, key, consistent=atomic, r=r, pr=pr, timeout=timeout)
             value = merge(entry.siblings)
             if value is NO_CHANGE:
                 return entry
@@ -279,14 +306,15 @@ class DynamoClient:
             query = {"w": w, "pw": pw, **_kept_expiry(entry.siblings, _to_seconds(ttl), _to_seconds(max_age))}
             kept_type = kept_content_type({sibling.content_type for sibling in entry.siblings}, value)
             try:
-                return self._put(entry, value, kept_type if content_type is None else content_type, query, timeout)
+                return self._put(entry, value, kept_type if content_type is None else content_type,
+                                 _condition(entry.etag) if atomic else {}, query, timeout)
             except DynamoError as error:
                 attempts += 1
                 # If the write may have been applied, another merge could apply the change twice.
-                needs_new_read = error.code in ("too_many_siblings", "record_too_large", "context_outdated")
-                if not needs_new_read or error.maybe_applied or attempts == _MAX_UPDATE_ATTEMPTS:
+                is_last = attempts == (_MAX_ATOMIC_ATTEMPTS if atomic else _MAX_UPDATE_ATTEMPTS)
+                if error.code not in conflicts or error.maybe_applied or is_last:
                     raise
-            time.sleep(random.uniform(0, 0.1))
+            time.sleep(_backoff(attempts))
 
     def keys(self, bucket: Name, *, prefix: Name = "",
              r: int | None = None, timeout: float | None = None) -> Iterator[Name]:
@@ -366,16 +394,15 @@ class DynamoClient:
         for endpoint in self._endpoints:
             endpoint.close_idle()
 
-    def _put(self, entry: Entry, value: Value, content_type: str | None, query: Mapping[str, int | None],
-             timeout: float | None, request_id: str | None = None, attempt: int = 1,
+    def _put(self, entry: Entry, value: Value, content_type: str | None, condition: Mapping[str, str],
+             query: Mapping[str, int | None], timeout: float | None, request_id: str | None = None, attempt: int = 1,
              first_sent_ms: int | None = None) -> Entry:
         body, content_type = encode_value(value, content_type)
-        headers = {"X-Dynamo-Context": entry.context, "Content-Type": content_type}
+        headers = {**(condition or {"X-Dynamo-Context": entry.context}), "Content-Type": content_type}
         response = self._call("PUT", key_path(entry.bucket, _key_of(entry)), query, headers, body, timeout,
                               request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         written = Sibling(body, content_type, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
-        context = response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT)
-        return _entry(entry.bucket, _key_of(entry), (written,), context)
+        return _written_entry(entry.bucket, _key_of(entry), (written,), response)
 
     def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None], timeout: float | None,
                     request_id: str | None = None, attempt: int = 1,
@@ -430,7 +457,7 @@ class DynamoClient:
               wait: float = 0, preferred: Endpoint | None = None, stop: Stop | None = None) -> Response:
         """Sends a request with retries. All attempts share one request ID, so a write is applied only once.
 
-        They also share a stamp, the cluster time at which the first was sent, by which a document knows whether its log
+        They also share a stamp, the cluster time at which the first was sent, by which a key knows whether its log
         reaches back far enough. The stamp may be renewed only while no node can have executed an attempt.
 
         Each attempt gets `wait` more seconds. The first one goes to `preferred`. Only a watch has a `stop`.
@@ -495,9 +522,8 @@ class DynamoClient:
                 # An attempt that was never sent leaves the next one the first.
                 if error.status is not None or error.maybe_applied:
                     attempt += 1
-                # Every attempt has the same size, so none can have been applied if it is too large.
-                is_too_large = error.code in ("value_too_large", "batch_too_large")
-                maybe_applied = not is_too_large and (maybe_applied or (error.maybe_applied and is_write))
+                may_remain = error.code not in _REJECTS_ALL_ATTEMPTS
+                maybe_applied = may_remain and (maybe_applied or (error.maybe_applied and is_write))
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
@@ -585,26 +611,28 @@ class Document(Generic[T]):
         self._client, self._bucket, self._key, self._query, self._timeout = client, bucket, key, query, timeout
         self._path = key_path(bucket, key)
 
-    def get(self) -> T | None:
+    def get(self, *, consistent: bool = False) -> T | None:
         """Returns None if there is no document."""
-        return self.read().value
+        return self.read(consistent=consistent).value
 
-    def read(self) -> DocumentSnapshot[T]:
-        """Like `get`, but also returns the context of the read."""
+    def read(self, *, consistent: bool = False) -> DocumentSnapshot[T]:
+        """Like `get`, but also returns the context and the ETag of the read."""
         r, pr = self._query["r"], self._query["pr"]
-        return self._snapshot(self._client.get(self._bucket, self._key, r=r, pr=pr, timeout=self._timeout))
+        entry = self._client.get(self._bucket, self._key, consistent=consistent, r=r, pr=pr, timeout=self._timeout)
+        return self._snapshot(entry)
 
     def watch(self, *, on_error: Callable[[DynamoError], object] | None = None) -> Watch[DocumentSnapshot[T]]:
         """Yields what `read` returns, and again after each change. It retries and ends like `DynamoClient.watch`."""
         query = {name: self._query[name] for name in ("r", "pr")}
         return self._client._watch(self._path, query, self._parse, on_error, self._timeout)
 
-    def delete(self, *, context: str | EllipsisType = ..., request_id: str | None = None, attempt: int = 1,
-               first_sent_ms: int | None = None) -> None:
+    def delete(self, *, context: str | EllipsisType = ..., if_match: str | EllipsisType = ...,
+               request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> None:
         """Deletes the document, or with `context` only what that read has shown."""
         seen = _limit(context, "context")
         query = {name: self._query[name] for name in ("w", "pw")}
-        self._client._call("DELETE", self._path, query, {} if seen is None else {"X-Dynamo-Context": seen}, None,
+        headers = {**_condition(if_match), **({} if seen is None else {"X-Dynamo-Context": seen})}
+        self._client._call("DELETE", self._path, query, headers, None,
                            self._timeout, request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
 
     def set(self, path: str | Sequence[str], value: Any, **options: Any) -> T:
@@ -628,14 +656,15 @@ class Document(Generic[T]):
         return self.apply([{"op": "remove", "path": path, "members": members}], **options)
 
     def apply(self, operations: Iterable[Mapping[str, Any]], *, context: str | EllipsisType = ...,
+              if_match: str | EllipsisType = ..., if_absent: bool = False,
               request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> T | None:
         """Applies 1 to 100 operations, such as `{"op": "increment", "path": "milk", "by": 2}`, together or not at all.
 
         No path may be a prefix of another. If the read or write that returned `context` had a value, the update acts as
-        with `if_exists`. It is not a compare-and-set.
+        with `if_exists`. For a compare-and-set, pass `if_match` instead.
         """
         body, content_type = encode_value({"operations": [_document_operation(each) for each in operations]}, None)
-        headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type}
+        headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type, **_condition(if_match, if_absent)}
         if (seen := _limit(context, "context")) is not None:
             headers["X-Dynamo-Context"] = seen
         response = self._client._call("POST", self._path, self._query, headers, body, self._timeout,
@@ -650,7 +679,7 @@ class Document(Generic[T]):
         return self._snapshot(_parse_entry(self._bucket, self._key, response))
 
     def _snapshot(self, entry: Entry) -> DocumentSnapshot[T]:
-        return DocumentSnapshot(None if entry.current is None else entry.current.json(), entry.context)
+        return DocumentSnapshot(None if entry.current is None else entry.current.json(), entry.context, entry.etag)
 
 
 def _document_operation(operation: Mapping[str, Any]) -> dict[str, Any]:
@@ -768,15 +797,35 @@ _MAX_CONTEXT_CHARS = 16 * 1024  # combined length of a retry's two contexts, to 
 _MAX_RETRY_TOKENS = 200.0
 _MIN_ATTEMPT_S = 0.05
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
-_MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused update again
+_MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
+# Every attempt has the same size, and a failed condition is final even for those that are still in flight.
+_REJECTS_ALL_ATTEMPTS = ("value_too_large", "batch_too_large", "precondition_failed")
+_NEEDS_NEW_READ = ("too_many_siblings", "record_too_large", "context_outdated")
 _MAX_UPDATE_ATTEMPTS = 10
+_MAX_ATOMIC_ATTEMPTS = 30  # of the atomic updates that compete for a key, only one succeeds at a time
 _WAIT_S = 10  # bounds the time to notice a node that has vanished, and is below the timeouts of common proxies
 
 
 def _entry(bucket: Name, key: Key, siblings: tuple[Sibling, ...], context: str,
-           owners: tuple[int, int] | None = None) -> Entry:
+           owners: tuple[int, int] | None = None, etag: str = "") -> Entry:
     name, sort = key if isinstance(key, tuple) else (key, None)
-    return Entry(bucket, name, siblings, context, owners, sort)
+    return Entry(bucket, name, siblings, context, owners, sort, etag)
+
+
+def _written_entry(bucket: Name, key: Key, siblings: tuple[Sibling, ...], response: Response) -> Entry:
+    context = response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT)
+    return _entry(bucket, key, siblings, context, etag=response.headers.get("ETag", ""))
+
+
+def _condition(if_match: str | EllipsisType, if_absent: bool = False) -> dict[str, str]:
+    """Returns the headers of a conditional write, or none. A missing ETag must not make the write unconditional."""
+    headers = {"If-None-Match": "*"} if _flag(if_absent, "if_absent") else {}
+    if isinstance(if_match, EllipsisType):
+        return headers
+    if not isinstance(if_match, str) or not if_match:
+        message = f"if_match needs an ETag, which only a get, a watch or a conditional write returns; got {if_match!r}"
+        raise DynamoError(message, "invalid_argument")
+    return {**headers, "If-Match": if_match}
 
 
 def _key_of(target: Entry | Operation) -> Key:
@@ -869,7 +918,7 @@ def _parse_entry(bucket: Name, key: Key, response: Response) -> Entry:
         body = json.loads(response.body)
         owners = (int(body["owners"]["responded"]), int(body["owners"]["total"]))
         siblings = tuple(_parse_sibling(item) for item in body["siblings"])
-        return _entry(bucket, key, siblings, str(body["context"]), owners)
+        return _entry(bucket, key, siblings, str(body["context"]), owners, response.headers.get("ETag", ""))
     except (ValueError, LookupError, TypeError) as error:
         raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 

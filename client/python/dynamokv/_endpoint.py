@@ -174,4 +174,5 @@ class Endpoint:
         retry_after = float(header) if header.isdecimal() else 0
         retriable = status == 429 or status >= 500 or code == "stamp_refused"
         context = headers.get("X-Dynamo-Context")
-        return DynamoError(message, code, status, maybe_applied, retriable, retry_after, context=context)
+        etag = headers.get("ETag") if code == "precondition_failed" else None
+        return DynamoError(message, code, status, maybe_applied, retriable, retry_after, context=context, etag=etag)

@@ -23,6 +23,8 @@ class DynamoError(Exception):
     """If set, a put with this context also replaces the value that the failed write may have stored."""
     first_sent_ms: int | None = None
     """When a write was first sent, in Unix milliseconds. Pass it with `request_id` to retry the write yourself."""
+    etag: str | None = None
+    """With `precondition_failed`, the key's current ETag."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"

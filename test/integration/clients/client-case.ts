@@ -66,8 +66,10 @@ export interface Step {
   readonly handle?: Pick<DocumentOptions, "ifExists" | "keepTtl">;
   /** Repeats the previous step's failed write, with the request ID and the time from its error. */
   readonly retries?: true;
-  /** Further options of a put, a delete or the method of a document, by their names in Node.js. */
+  /** Further options of a get, a put, a delete, an update or the method of a document, by their names in Node.js. */
   readonly options?: Readonly<Record<string, unknown>>;
+  /** Passes the ETag of the entry with this name as `ifMatch`. */
+  readonly ifMatch?: string;
   /** The TTL of a put or a renewal, in seconds. */
   readonly ttl?: number;
   readonly maxAge?: number;
@@ -93,6 +95,8 @@ export interface Step {
   readonly from?: string;
   /** The expected values of the returned entry, or the expected keys, in any order. */
   readonly shows?: readonly Content[];
+  /** The saved entry whose ETag the error is expected to have. */
+  readonly failsWithEtagOf?: string;
   /** The expected error code. */
   readonly fails?: string;
   readonly maybeApplied?: true;

@@ -101,6 +101,39 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(node.requests.map(({ method }) => method)).to.deep.equal(["GET", "PUT", "GET", "PUT"]);
     });
 
+    it("an atomic update starts over after a failed condition, even of a retry, but not after an unknown outcome", async () => {
+      const missing = { siblings: [], context: "c", owners: { responded: 2, total: 3 } };
+      const node = await ScriptedServer.start(({ method, headers }, count) => {
+        if (count === 2 || count === 5) return "hang_up";
+        if (count === 3) return errorResponse(412, { code: "precondition_failed" });
+        if (method === "PUT") return errorResponse(409, { code: "outcome_unknown", maybeApplied: true });
+        const etag = { ETag: `"${count}"` };
+        return headers.accept === SIBLINGS_TYPE
+          ? { status: 200, headers: etag, body: JSON.stringify(missing) }
+          : errorResponse(404, { code: "key_not_found" }, etag);
+      });
+      const steps = [
+        {
+          do: "update",
+          key: "k",
+          items: 1,
+          options: { atomic: true },
+          fails: "outcome_unknown",
+          maybeApplied: true,
+        },
+      ] as const;
+      await runner
+        .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
+      const puts = node.requests.filter(({ method }) => method === "PUT");
+      const sentHeader = (name: string) => puts.map(({ headers }) => headers[name]);
+      expect(sentHeader("if-match")).to.deep.equal(['"1"', '"1"', '"4"', '"4"']);
+      const [id, sameId, newId] = sentHeader("x-dynamo-request-id");
+      expect(id).to.equal(sameId).and.not.equal(newId);
+      const [stamp, sameStamp] = sentHeader("x-dynamo-first-sent-ms");
+      expect(stamp).to.be.a("string").and.equal(sameStamp);
+    });
+
     it("watches that have used up their retries leave those of a write", async () => {
       const document = {
         siblings: [{ value: btoa("1"), contentType: "application/json" }],

@@ -19,13 +19,19 @@ export class TypeScriptRunner implements ClientRunner {
     let retry: Step["options"];
     for (const step of steps) {
       const target = step.from === undefined ? entry : savedEntries.get(step.from);
+      const options = {
+        ...(step.retries ? retry : step.options),
+        ...(step.ifMatch !== undefined && { ifMatch: savedEntries.get(step.ifMatch)!.etag }),
+      };
       try {
-        entry = await runStep(step.retries ? { ...step, options: retry! } : step, { client, bucket, target });
+        entry = await runStep({ ...step, options }, { client, bucket, target });
       } catch (error) {
         if (!(error instanceof DynamoError) || step.fails === undefined) throw error;
         const { code, maybeApplied, requestId, firstSentMs } = error;
         retry = { requestId, firstSentMs, attempt: 9 };
         expect([code, maybeApplied], error.message).to.deep.equal([step.fails, step.maybeApplied ?? false]);
+        if (step.failsWithEtagOf !== undefined)
+          expect(error.etag).to.equal(savedEntries.get(step.failsWithEtagOf)!.etag);
         continue;
       }
       expect(step.fails, "the step should have failed").to.equal(undefined);
@@ -100,10 +106,13 @@ async function runStep(
       });
       const [method, ...args] = step.call!;
       if (method === "read" || method === "watch") {
-        const { value: shown, context } =
-          method === "read" ? await document.read() : await firstOf(document.watch());
+        const {
+          value: shown,
+          context,
+          etag,
+        } = method === "read" ? await document.read(step.options) : await firstOf(document.watch());
         expect(shown).to.deep.equal(step.returns);
-        return new Entry({ bucket, key, sort, context, siblings: [] });
+        return new Entry({ bucket, key, sort, context, etag, siblings: [] });
       }
       const callOptions = { ...step.options, ...(step.from !== undefined && { context: target!.context }) };
       if (Object.keys(callOptions).length > 0) args.push(callOptions);
@@ -112,13 +121,15 @@ async function runStep(
       return client.get(bucket, name);
     }
     case "get":
-      return sort === undefined ? client.get(bucket, key) : client.items(bucket, key).get(sort);
+      return sort === undefined
+        ? client.get(bucket, key, step.options)
+        : client.items(bucket, key).get(sort, step.options);
     case "put":
       return client.put(target!, value, options);
     case "putBlind":
       return client.putBlind(bucket, name, value, options);
     case "delete":
-      return client.delete(target!);
+      return client.delete(target!, step.options);
     case "deleteKey":
       return client.delete(bucket, name, step.options);
     case "renew":
@@ -152,7 +163,7 @@ async function runStep(
       return client.get(bucket, name);
     case "update": {
       const add = (item: string): Promise<Entry> =>
-        client.update(bucket, key, (siblings) => mergeItems(siblings, item));
+        client.update(bucket, key, (siblings) => mergeItems(siblings, item), step.options);
       const items = makeItems(step.items!);
       if (step.concurrent === true) return (await Promise.all(items.map(add)))[0]!;
       let entry: Entry | undefined;
