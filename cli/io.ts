@@ -84,6 +84,7 @@ export function reportError(error: unknown, io: CliIo, output: "text" | "json"):
   if (!(error instanceof DynamoError)) return EXIT.failed;
   if (error.maybeApplied) return EXIT.maybeApplied;
   if (error.code === "key_not_found") return EXIT.notFound;
+  if (error.code === "precondition_failed") return EXIT.conditionFailed;
   return error.code === "invalid_argument" ? EXIT.usage : EXIT.failed;
 }
 
@@ -97,7 +98,8 @@ function formatError(error: unknown): string {
 function hintForError(error: DynamoError): string {
   if (error.code === "consensus_timeout" && error.maybeApplied)
     return "The change may still take effect; check `dynamokv ring show` before retrying.";
-  if (error.maybeApplied) return "The write may have been applied; read the key before writing again.";
+  if (error.maybeApplied)
+    return "The write may have been applied; read the key before writing again (with --consistent if it had a condition).";
   switch (error.code) {
     case "unreachable":
       return (
@@ -129,8 +131,8 @@ function errorToJson(error: unknown): Readonly<Record<string, unknown>> {
   if (!(error instanceof DynamoError)) {
     return { code: error instanceof UsageError ? "usage" : "failed", message: messageOf(error) };
   }
-  const { code, message, status, maybeApplied, retriable, requestId, endpoint, context } = error;
-  return { code, message, status, maybeApplied, retriable, requestId, endpoint, context };
+  const { code, message, status, maybeApplied, retriable, requestId, endpoint, context, etag } = error;
+  return { code, message, status, maybeApplied, retriable, requestId, endpoint, context, etag };
 }
 
 function messageOf(error: unknown): string {
@@ -148,6 +150,7 @@ export const EXIT = {
   unavailable: 6,
   incomplete: 7,
   notPruned: 8,
+  conditionFailed: 9,
 } as const;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
@@ -161,4 +164,5 @@ export const exitCodesHelp = `Exit codes:
   5  a write failed but may have been applied; read the key before retrying
   6  some keys cannot be read or written (status, doctor)
   7  the backup that was created, verified or restored may be missing acknowledged writes
-  8  a backup was created, but --keep failed to delete older ones`;
+  8  a backup was created, but --keep failed to delete older ones
+  9  the condition of --if-match or --if-absent is false; nothing was changed`;

@@ -5,13 +5,14 @@ import { keyOf } from "../../client/options.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { parseQuorum, sortOption } from "./get.ts";
-import { formatWriteResult } from "./put.ts";
+import { formatWriteResult, ifMatchOption } from "./put.ts";
 
 /** `dynamokv delete`: deletes the values that a context covers, or else the current values. */
 
 interface DeleteOptions {
   readonly sort?: string;
   readonly context?: string;
+  readonly ifMatch?: string;
   readonly w?: number;
   readonly pw?: number;
 }
@@ -27,6 +28,7 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
       "--context <context>",
       "delete only the values read with this context (default: the current values)",
     )
+    .addOption(ifMatchOption())
     .addOption(new Option("--w <n>", "write quorum: replicas that must acknowledge").argParser(parseQuorum))
     .addOption(
       new Option("--pw <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
@@ -35,6 +37,7 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
       "after",
       `
 Exits with 3 if the key has no value, and with 4 if a value remains that --context does not cover.
+With --if-match, it needs a majority of the key's owners, and exits with 9 if the ETag differs.
 The items of the key are not deleted; see \`dynamokv items --delete\`.
 
 Example:
@@ -42,7 +45,7 @@ Example:
     )
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<DeleteOptions>() };
-      const { sort, context, w, pw } = options;
+      const { sort, context, ifMatch, w, pw } = options;
       // Probably an unset shell variable. Treating it as no context would delete values that were never read.
       if (context === "")
         throw new UsageError("--context is empty; omit it to delete the current values, whatever they are");
@@ -52,6 +55,11 @@ Example:
       const read = (): Promise<Entry> =>
         client.get(bucket, keyOf({ key, sort }), w === undefined ? {} : { r: w });
       try {
+        if (ifMatch !== undefined) {
+          const result = await client.delete(bucket, keyOf({ key, sort }), { ifMatch });
+          io.out(formatWriteResult("deleted", result, options.output));
+          return exit(EXIT.ok);
+        }
         const before = await read();
         const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
         const result = await client.delete(
@@ -63,7 +71,7 @@ Example:
           io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");
           return exit(EXIT.severalValues);
         }
-        io.out(formatWriteResult("deleted", result.context, options.output));
+        io.out(formatWriteResult("deleted", result, options.output));
         exit(EXIT.ok);
       } finally {
         client.close();

@@ -1,13 +1,14 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { DocumentOperation } from "../../client/client.ts";
-import { keyOf } from "../../client/options.ts";
+import { type Condition, keyOf } from "../../client/options.ts";
 import { findRoundedNumber } from "../../client/value.ts";
 import { parseTtl } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { parseExactJson, parseQuorum, sortOption } from "./get.ts";
+import { conditionOf, ifAbsentOption, ifMatchOption } from "./put.ts";
 
-interface DocOptions {
+interface DocOptions extends Condition {
   readonly sort?: string;
   readonly ttl?: number;
   readonly keepTtl?: boolean;
@@ -40,6 +41,8 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
       )
       .option("--keep-ttl", "apply --ttl only if the update creates the document")
       .option("--if-exists", "exit with 3 instead of creating the document")
+      .addOption(ifMatchOption())
+      .addOption(ifAbsentOption())
       .addOption(
         new Option("--w <n>", "replicas that must respond to the read and the write").argParser(parseQuorum),
       )
@@ -63,7 +66,7 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
           };
           const document: unknown = await client
             .document(bucket, keyOf({ key, sort }), callOptions)
-            .apply([toOperation(path, argument)]);
+            .apply([toOperation(path, argument)], conditionOf(this.opts<DocOptions>()));
           if (document !== undefined || options.output === "json")
             io.out(`${JSON.stringify(document ?? null)}\n`);
           exit(EXIT.ok);

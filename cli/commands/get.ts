@@ -14,6 +14,7 @@ interface GetOptions {
   readonly sort?: string;
   readonly r?: number;
   readonly pr?: number;
+  readonly consistent?: boolean;
   readonly sibling?: number;
   readonly watch?: boolean;
 }
@@ -30,6 +31,13 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
       new Option("--pr <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
     )
     .addOption(
+      new Option("--consistent", "linearizable read; needs a majority of the key's owners").conflicts([
+        "r",
+        "pr",
+        "watch",
+      ]),
+    )
+    .addOption(
       new Option("--sibling <i>", "if the key has siblings, print the i-th (starting at 1)").argParser(
         (text) => parseCount(text, { min: 1, max: 10_000 }),
       ),
@@ -43,7 +51,7 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
       "after",
       `
 With --output json: {"siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil",
-"text" or "json"}], "context"}.
+"text" or "json"}], "context", "etag"}.
 
 With --watch, a newline follows each value, and JSON output has one line for each state of the key. A missing
 key, siblings and errors that are retried are reported on stderr, and the watch continues.
@@ -64,7 +72,10 @@ Examples:
         const show = (entry: Entry): ExitCode =>
           options.output === "json" ? showJson(entry, io) : showText(entry, options, io);
         const name = keyOf({ key, sort: options.sort });
-        if (options.watch !== true) return exit(show(await client.get(bucket, name, readQuorums(options))));
+        if (options.watch !== true)
+          return exit(
+            show(await client.get(bucket, name, { ...readQuorums(options), consistent: options.consistent })),
+          );
         const onError = (error: unknown): void => void reportError(error, io, options.output);
         for await (const entry of client.watch(bucket, name, { ...readQuorums(options), onError }))
           show(entry);
@@ -87,8 +98,10 @@ export function parseQuorum(text: string): number {
 }
 
 function showJson(entry: Entry, io: CliIo): ExitCode {
-  const { siblings, context, owners } = entry;
-  io.out(`${JSON.stringify({ siblings: siblings.map(siblingJson), context, ...(owners && { owners }) })}\n`);
+  const { siblings, context, etag, owners } = entry;
+  io.out(
+    `${JSON.stringify({ siblings: siblings.map(siblingJson), context, etag, ...(owners && { owners }) })}\n`,
+  );
   return entry.exists ? EXIT.ok : EXIT.notFound;
 }
 

@@ -1,6 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { type Command, Option } from "commander";
-import { keyOf } from "../../client/options.ts";
+import type { Entry } from "../../client/entry.ts";
+import { type Condition, keyOf } from "../../client/options.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, isStandardStream, UsageError } from "../io.ts";
@@ -11,7 +12,7 @@ import { parseQuorum, sortOption } from "./get.ts";
  * fresh read.
  */
 
-interface PutOptions {
+interface PutOptions extends Condition {
   readonly sort?: string;
   readonly file?: string;
   readonly context?: string;
@@ -36,6 +37,8 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addOption(
       new Option("--resolve", "read the key first and replace all its current values").conflicts("context"),
     )
+    .addOption(ifMatchOption())
+    .addOption(ifAbsentOption())
     .option(
       "--content-type <type>",
       "content type (default: text/plain for an argument, otherwise application/octet-stream)",
@@ -55,14 +58,16 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addHelpText(
       "after",
       `
-Without --context or --resolve, nothing is replaced: the new value becomes a sibling of any existing one.
+Without --context, --resolve or --if-match, nothing is replaced: the new value becomes a sibling of any existing one.
 With --resolve, --w is also the quorum of the read.
 With --resolve, the value keeps its expiry, maximum age and content type unless you pass new ones.
 Prints the new context, which covers this value and those it replaced.
+A put with a condition needs a majority of the key's owners. It also prints the new ETag, or exits with 9.
 
 Examples:
   dynamokv put carts alice '["book"]'
   dynamokv put carts alice '["book","pen"]' --resolve
+  dynamokv put usernames ada 7 --if-absent
   dynamokv put sessions s1 '{"user":7}' --ttl 30m --max-age 12h
   dynamokv put mail ada --sort 2026-12-24 'Merry Christmas'
   dynamokv put images logo --file logo.png --content-type image/png
@@ -74,6 +79,7 @@ Examples:
       const client = openClient(options);
       try {
         const putOptions = {
+          ...conditionOf(options),
           ...(options.contentType === undefined ? {} : { contentType: options.contentType }),
           ...(options.ttl === undefined ? {} : { ttlSeconds: options.ttl }),
           ...(options.maxAge === undefined ? {} : { maxAgeSeconds: options.maxAge }),
@@ -86,7 +92,7 @@ Examples:
         const result = options.resolve
           ? await client.update(bucket, keyOf(name), () => content, { ...readOptions, ...putOptions })
           : await client.put({ bucket, ...name, context: options.context ?? "" }, content, putOptions);
-        io.out(formatWriteResult("stored", result.context, options.output));
+        io.out(formatWriteResult("stored", result, options.output));
         exit(EXIT.ok);
       } finally {
         client.close();
@@ -94,14 +100,30 @@ Examples:
     });
 }
 
+/** The options that a conditional write does not take. */
+const UNCONDITIONAL = ["context", "resolve", "w", "pw"];
+
+export function ifMatchOption(): Option {
+  const description = "only if the key has this ETag (see get --output json), or any value for '*'";
+  return new Option("--if-match <etag>", description).conflicts(UNCONDITIONAL);
+}
+
+export function ifAbsentOption(): Option {
+  return new Option("--if-absent", "only if the key has no value").conflicts([...UNCONDITIONAL, "ifMatch"]);
+}
+
+export function conditionOf({ ifMatch, ifAbsent }: Condition): Condition {
+  return { ...(ifMatch !== undefined && { ifMatch }), ...(ifAbsent !== undefined && { ifAbsent }) };
+}
+
 /** Formats the output of put and delete. */
 export function formatWriteResult(
   verb: "stored" | "deleted",
-  context: string,
+  { context, etag }: Entry,
   output: "text" | "json",
 ): string {
-  if (output === "json") return `${JSON.stringify({ context })}\n`;
-  return context === "" ? `${verb}\n` : `${verb}\ncontext: ${context}\n`;
+  if (output === "json") return `${JSON.stringify({ context, etag: etag || undefined })}\n`;
+  return `${verb}\n${context && `context: ${context}\n`}${etag && `etag: ${etag}\n`}`;
 }
 
 async function readValue(

@@ -76,6 +76,22 @@ describe("cluster: features while nodes of three are down", () => {
     await awaitUsage(2, nodes);
   });
 
+  it("conditional requests need two owners, and a plain put can do with one", async () => {
+    const url = `http://${first.client}/v1/kv/names/majority`;
+    const put = async (query: string, headers = {}): Promise<number> =>
+      (await fetch(url + query, { method: "PUT", headers, body: "v" })).status;
+    await terminateNodes([third], "SIGKILL");
+    const { etag } = await client.putBlind("names", "majority", "first", { ifAbsent: true });
+    await terminateNodes([second], "SIGKILL");
+    expect(await put("?timeout_ms=1000", { "If-Match": etag })).to.equal(503);
+    expect((await fetch(`${url}?consistent=true&timeout_ms=1000`)).status).to.equal(503);
+    expect(await put("-plain?w=1")).to.equal(204);
+    await startAll();
+    await eventually(async () => {
+      expect((await client.get("names", "majority", { consistent: true })).etag).to.equal(etag);
+    });
+  });
+
   it("a value is not returned by a node that was down when it expired", async () => {
     const url = ({ client: address }: LocalNode): string => `http://${address}/v1/kv/sessions/missed`;
     const put = await fetch(`${url(first)}?ttl_s=3`, { method: "PUT", body: "v" });
