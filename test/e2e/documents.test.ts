@@ -27,6 +27,7 @@ const PAGES = {
   "docs/how-to/backups.md": /^\["book"\]$/,
   "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
+  "docs/how-to/compare-and-set.md": /^worker-1 has lost the lease$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
   "docs/how-to/inbox.md": /^2026-12-20T17:45:00Z_90c1$/,
