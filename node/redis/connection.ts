@@ -13,6 +13,7 @@ import {
   metricLabel,
   UNSUPPORTED_COMMANDS,
 } from "./commands/table.ts";
+import type { ServerInfo } from "./info.ts";
 import { BUCKETS, Keyspace, ReplySizeLimit, type RedisBackend } from "./keyspace.ts";
 import { type ParsedCommand, KeyCommands, Transaction } from "./pipeline.ts";
 import {
@@ -53,6 +54,7 @@ export interface ConnectionDeps extends SessionDeps {
   readonly node: RedisBackend;
   readonly observer: RedisObserver;
   readonly scheduler: CommandScheduler;
+  readonly info: ServerInfo;
   /** Called when a command fails with LOADING. */
   readonly onLoading: () => void;
 }
@@ -320,6 +322,7 @@ export class RedisConnection {
     execReplySize?: ReplySizeLimit,
   ): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
+    if (name === "INFO") return this.#reportInfo(args, reservations, execReplySize);
     const sessionReply = this.session.runCommand(name, args);
     if (sessionReply !== undefined) return sessionReply;
     const command = lookupCommand(name, args);
@@ -335,6 +338,20 @@ export class RedisConnection {
     const orderKeys = keyArgs === "all" ? keyArgs : keyArgs.map((key) => keyspace.qualify(key));
     this.#window.endsWithWrite = execReplySize === undefined && isShortWrite(command, args, keyArgs);
     return this.#commands.run({ command, args, keyspace, orderKeys }, execReplySize);
+  }
+
+  /** The reply is a hundred times the size of the command, so it is charged to the memory budget. */
+  async #reportInfo(
+    args: readonly Buffer[],
+    reservations: Reservations,
+    execReplySize: ReplySizeLimit | undefined,
+  ): Promise<Reply> {
+    const reservation = this.#deps.node.admission.openReservation();
+    reservations.push(reservation);
+    const reply = await this.#deps.info.report(args, this.session.principal(), this.session.library);
+    execReplySize?.grow(reply.length);
+    reservation.grow(reply.length);
+    return reply;
   }
 
   /** MULTI, EXEC and DISCARD take no arguments. */
@@ -414,6 +431,8 @@ export class RedisConnection {
       // An error inside a transaction counts as a failure of the EXEC.
       const failure = name === "EXEC" && Array.isArray(value) ? (value as Reply[]).find(isError) : value;
       const result = isError(failure) ? failure.code.toLowerCase() : "ok";
+      this.#deps.info.commandsProcessed += 1;
+      this.#deps.info.errorReplies += result === "ok" ? 0 : 1;
       this.#deps.observer.replied(metricLabel(name), result, performance.now() - startMs, commandGroup(name));
       if (result === "unsupported" && UNSUPPORTED_COMMANDS.has(name))
         this.#deps.observer.unsupportedCommand(name, this.session);

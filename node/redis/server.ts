@@ -2,11 +2,13 @@ import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
 import { BACKLOG, Listener, type ServerTls } from "../server/listener.ts";
 import { CommandScheduler, type ConnectionDeps, RedisConnection } from "./connection.ts";
+import { ServerInfo } from "./info.ts";
 import { encodePush, type Reply } from "./resp.ts";
 
 /** The Redis listener: accepting and evicting connections, and moving clients to other nodes with MOVING. */
 
-interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "scheduler"> {
+interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "scheduler" | "info"> {
+  readonly hasRing: () => boolean;
   /** Whether this node cannot reach a majority of the members, or has left the ring. */
   readonly isIsolated: () => boolean;
   readonly maxConnections: number;
@@ -53,6 +55,7 @@ export class RedisServer {
   >();
   #port: Omit<RedisPort, "host" | "port"> = { allowPlaintext: true };
   readonly #scheduler = new CommandScheduler();
+  readonly #info: ServerInfo;
   #lastId = 0;
   /** When a command last failed with LOADING. */
   #lastLoadingMs = -Infinity;
@@ -61,6 +64,11 @@ export class RedisServer {
 
   constructor(options: RedisServerOptions) {
     this.#options = options;
+    this.#info = new ServerInfo({
+      ...options,
+      connections: () => this.connections,
+      onError: (error) => options.observer.commandFailed(error, "INFO"),
+    });
     const server = net.createServer({ allowHalfOpen: true, noDelay: true }, (socket) =>
       this.#onConnection(socket),
     );
@@ -145,6 +153,7 @@ export class RedisServer {
   }
 
   #onConnection(socket: Socket): void {
+    this.#info.connectionsReceived += 1;
     this.#evictIfFull();
     socket.setKeepAlive(true, KEEP_ALIVE_MS);
     this.#open.set(socket, { lastActiveMs: performance.now(), isIdle: true });
@@ -183,7 +192,12 @@ export class RedisServer {
 
   #serve(socket: Socket, stream: Socket): void {
     this.#lastId += 1;
-    const deps = { ...this.#options, scheduler: this.#scheduler, onLoading: () => this.#onLoading() };
+    const deps = {
+      ...this.#options,
+      scheduler: this.#scheduler,
+      info: this.#info,
+      onLoading: () => this.#onLoading(),
+    };
     this.#open.set(socket, new RedisConnection(stream, this.#lastId, deps));
     stream.resume();
   }

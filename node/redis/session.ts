@@ -16,12 +16,10 @@ import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 /** The state of a Redis connection, and the commands that do not access keys. */
 
 /** The version reported to clients, which use it for feature detection. */
-const REDIS_VERSION = "7.2.0";
+export const REDIS_VERSION = "7.2.0";
 
 export interface SessionDeps {
   readonly authenticator: Pick<Authenticator, "access" | "check" | "recordAnonymousAccess" | "recordFailure">;
-  /** Reported as `loading` in INFO, which clients wait on. */
-  readonly hasRing: () => boolean;
   readonly nowMs: () => number;
   /** The address to which clients are redirected when this node stops. Undefined disables MOVING. */
   readonly address: string | undefined;
@@ -230,22 +228,6 @@ function setMaintNotifications(session: Session, keyword: string, { address }: S
   return "OK";
 }
 
-function info(_session: Session, _args: readonly Buffer[], { hasRing }: SessionDeps): Reply {
-  const lines = [
-    "# Server",
-    `redis_version:${REDIS_VERSION}`,
-    "redis_mode:standalone",
-    "# Persistence",
-    `loading:${hasRing() ? 0 : 1}`,
-    "# Replication",
-    "role:master",
-    "connected_slaves:0",
-    "# Cluster",
-    "cluster_enabled:0",
-  ];
-  return Buffer.from(`${lines.join("\r\n")}\r\n`);
-}
-
 /** The parameters that libraries and tools read. Nothing is evicted, and every write is logged to disk. */
 const CONFIG_PARAMETERS: Readonly<Record<string, string>> = {
   appendonly: "yes",
@@ -314,7 +296,7 @@ export function checkSessionCommand(command: string, args: readonly Buffer[]): v
 
 /** Whether this is a command that does not access keys. RedisConnection handles some of them itself. */
 export function isSessionCommand(command: string): boolean {
-  return SESSION_COMMANDS.has(command) || ["COMMAND", "MULTI", "EXEC", "DISCARD"].includes(command);
+  return SESSION_COMMANDS.has(command) || ["COMMAND", "INFO", "MULTI", "EXEC", "DISCARD"].includes(command);
 }
 
 /** The arity has the same meaning as in Command. */
@@ -330,7 +312,6 @@ const SESSION_COMMANDS: ReadonlyMap<string, readonly [arity: number, handler: Se
   ["QUIT", [-1, () => "OK"]],
   ["RESET", [1, reset]],
   ["TIME", [1, time]],
-  ["INFO", [-1, info]],
   ["CLIENT", [-2, client]],
   ["CONFIG", [-2, config]],
   ["UNWATCH", [1, () => "OK"]],

@@ -116,7 +116,7 @@ export function parseScanOptions(
  * Calls `visit` for every page of a database. Only each page has a timeout, so the scan continues for as long
  * as it makes progress.
  */
-async function scanAll(
+export async function scanAll(
   keyspace: Keyspace,
   visit: (page: KeyPage) => Promise<void>,
   scope: ScanScope = {},

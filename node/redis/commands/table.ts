@@ -148,7 +148,7 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
   ],
   [
     "this server provides neither optimistic locking nor atomic multi-key writes",
-    "WATCH MSETNX COPY RENAMENX SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
+    "WATCH MSETNX COPY RENAMENX MOVE SWAPDB SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
   ],
   [
     "read the whole hash or set with HGETALL or SMEMBERS, and compute the result in the client",
@@ -172,11 +172,16 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
     "SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE PUBLISH SPUBLISH PUBSUB MONITOR",
   ],
   [
-    "use the `dynamokv` CLI to administer nodes",
-    "DUMP RESTORE MIGRATE MOVE OBJECT RANDOMKEY SWAPDB WAIT WAITAOF SAVE BGSAVE BGREWRITEAOF LASTSAVE SHUTDOWN " +
-      "REPLICAOF SLAVEOF ROLE CLUSTER ASKING ACL MODULE DEBUG LATENCY MEMORY SLOWLOG PSYNC SYNC " +
-      "REPLCONF FAILOVER",
+    "copy keys from a Redis server with examples/copy-from-redis.mjs, and from DynamoKV with `dynamokv export`",
+    "DUMP RESTORE MIGRATE PSYNC SYNC REPLCONF REPLICAOF SLAVEOF",
   ],
+  [
+    "values are stored on disk, and the node's figures are in INFO and its metrics",
+    "OBJECT MEMORY LATENCY SLOWLOG",
+  ],
+  ["every write is on several disks before its reply", "WAIT WAITAOF SAVE BGSAVE BGREWRITEAOF LASTSAVE"],
+  ["use SCAN", "RANDOMKEY"],
+  ["use the `dynamokv` CLI to administer nodes", "SHUTDOWN ROLE CLUSTER ASKING ACL MODULE DEBUG FAILOVER"],
 ];
 
 export const UNSUPPORTED_COMMANDS: ReadonlyMap<string, string> = new Map(

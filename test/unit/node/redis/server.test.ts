@@ -196,6 +196,31 @@ describe("RedisServer", () => {
     await expectText(client, `+PONG\r\n*2\r\n$9\r\ndatabases\r\n$2\r\n16\r\n${"+OK\r\n".repeat(3)}`);
   });
 
+  it("reports the requested sections in INFO, and only the databases that the user may read", async () => {
+    await start();
+    const password = "a password of this test, and long enough";
+    const passwords = [{ sha256: hash("sha256", password, "hex") }];
+    const buckets = [
+      { name: "redis.0", permissions: ["write"] },
+      { name: "redis.3", permissions: ["read", "write"] },
+    ] as const;
+    harness.http.access = new Access({ anonymous: "none", users: { shop: { passwords, buckets } } });
+    const client = await harness.connect();
+    client.send(["AUTH", "shop", password], ["SET", "a", "1"], ["SELECT", "3"], ["SET", "a", "1"]);
+    client.send(["SET", "b", "1", "EX", "60"]);
+    await expectText(client, "+OK\r\n".repeat(5));
+    client.send(["INFO", "stats", "KEYSPACE"]);
+    await until("INFO has a reply", () => client.text.includes("keyspace_age_in_seconds"));
+    expect(client.text.match(/^# .*|^db.*|^total_co.*/gm)).to.deep.equal([
+      "# Stats",
+      "total_connections_received:1",
+      "total_commands_processed:5",
+      "# Keyspace",
+      "db3:keys=2,expires=1,avg_ttl=60000",
+      "# DynamoKV",
+    ]);
+  });
+
   it("runs no line of an HTTP request or of a binary protocol", async () => {
     await start();
     for (const head of [
