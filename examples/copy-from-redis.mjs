@@ -54,6 +54,13 @@ for await (const keys of source.scanBufferStream({ count: 100 })) {
     console.error(`${JSON.stringify(String(keys[i]))} was not copied: ${reason.message}`);
   }
 }
+const missed = (await source.dbsize()) - copied - failed;
+if (missed > 0) {
+  failed += missed;
+  console.error(
+    `the source has ${missed} more keys than the scan found: stop its writers, and run this again`,
+  );
+}
 console.log(`${copied} keys copied, ${failed} not copied`);
 process.exitCode = failed === 0 ? 0 : 1;
 source.disconnect();

@@ -70,7 +70,12 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "load balancer to redirect Redis clients to before shutdown; disabled if empty",
   ],
   // Rails times out after one second.
-  redisTimeoutMs: ["ms", "800", "timeout for each key of a Redis command", [1, DAY_MS]],
+  redisTimeoutMs: [
+    "ms",
+    "800",
+    "timeout for each key of a Redis command; doubled for atomic commands",
+    [1, DAY_MS],
+  ],
   probeListen: [
     "host:port",
     "",

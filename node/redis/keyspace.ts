@@ -8,6 +8,7 @@ import {
   NO_EFFECT,
 } from "../core/coordinator/key-operations.ts";
 import type {
+  Precondition,
   RequestedTimeToLive,
   RequestError,
   RequestErrorCode,
@@ -46,10 +47,11 @@ export interface RedisBackend {
   readonly nowMs: () => number;
 }
 
-/** The result of a read. A delete with its context removes exactly the versions that were read. */
-interface KeyState {
-  readonly value: VisibleSibling | undefined;
-  readonly context: Uint8Array;
+/** A value as HTTP clients see it. */
+interface Content {
+  readonly value: Uint8Array;
+  readonly contentType: string;
+  readonly timeToLive: RequestedTimeToLive;
 }
 
 export interface ScanScope {
@@ -132,16 +134,24 @@ export class Keyspace {
   checkWrite(key: Uint8Array, value: Uint8Array = EMPTY): void {
     if (!isStorable(key))
       throw new RedisError("TOOLARGE", `key length must be from 1 to ${MAX_KEY_BYTES} bytes`);
+    this.checkValue(value);
+  }
+
+  checkValue(value: Uint8Array): void {
     if (value.length > this.node.maxValueBytes)
       throw new RedisError("TOOLARGE", `value exceeds the limit of ${this.node.maxValueBytes} bytes`);
   }
 
-  async read(key: Uint8Array): Promise<KeyState> {
-    if (!isStorable(key)) return { value: undefined, context: EMPTY };
-    const { siblings, context } = await retryTransient(this.node.keyTimeoutMs, (deadlineMs) =>
-      this.#call("read", { key, deadlineMs }, (request) => this.node.service.get(request)),
+  /** Returns the key's value, or undefined if it has none. A consistent read is a conditional request. */
+  async read(key: Uint8Array, isConsistent = false): Promise<VisibleSibling | undefined> {
+    if (!isStorable(key)) return undefined;
+    const timeoutMs = isConsistent ? this.#conditionalTimeoutMs : this.node.keyTimeoutMs;
+    const { siblings } = await retryTransient(timeoutMs, (deadlineMs) =>
+      this.#call("read", { key, deadlineMs }, (request) =>
+        this.node.service.get({ isConsistent, ...request }),
+      ),
     );
-    return { value: siblings[0], context };
+    return siblings[0];
   }
 
   /** Replaces whatever is stored. Without a `timeToLive`, the database's default applies. */
@@ -149,13 +159,12 @@ export class Keyspace {
     key: Uint8Array,
     value: Uint8Array,
     timeToLive: RequestedTimeToLive | undefined,
-    contentType = DEFAULT_CONTENT_TYPE,
   ): Promise<void> {
     this.checkWrite(key, value);
     await this.#call("write", { key, deadlineMs: performance.now() + this.node.keyTimeoutMs }, (request) =>
       this.node.service.put({
         value,
-        contentType,
+        contentType: DEFAULT_CONTENT_TYPE,
         timeToLive,
         attempt: 1,
         context: EMPTY,
@@ -164,15 +173,32 @@ export class Keyspace {
     );
   }
 
-  /** Deletes the versions that an earlier read returned. */
-  async remove(
-    key: Uint8Array,
-    { context }: Pick<KeyState, "context">,
-    timeoutMs = this.node.keyTimeoutMs,
-  ): Promise<void> {
+  /** Deletes exactly the versions that a scan returned. */
+  async remove({ key, context }: ScannedRecord, timeoutMs: number): Promise<void> {
     await this.#call("write", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
       this.node.service.delete({ context, attempt: 1, ...request }),
     );
+  }
+
+  /** Writes `content`, or deletes the key if it is undefined. Returns false if the precondition does not hold. */
+  async writeIf(key: Uint8Array, precondition: Precondition, content: Content | undefined): Promise<boolean> {
+    this.checkWrite(key, content?.value);
+    const { service } = this.node;
+    const { kind } = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
+      this.#call<{ kind: "written" | "rejected" }>("write", { key, deadlineMs }, async (request) => {
+        const write = { precondition, attempt: 1, context: EMPTY, ...request };
+        const result = await (content ? service.put({ ...content, ...write }) : service.delete(write));
+        return result.kind === "failed" && result.code === "precondition_failed"
+          ? { kind: "rejected" }
+          : result;
+      }),
+    );
+    return kind === "written";
+  }
+
+  /** It allows for a second round on another owner, after the first has not responded. */
+  get #conditionalTimeoutMs(): number {
+    return 2 * this.node.keyTimeoutMs;
   }
 
   /**
@@ -187,7 +213,7 @@ export class Keyspace {
     if (!isStorable(key)) {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
-    return retryTransient(this.node.keyTimeoutMs, (deadlineMs) =>
+    return retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
       this.#call("write", { key, deadlineMs }, async (request) => {
         const result = await this.node.conditionalWrite({ ...request, operations });
         if (result.kind === "failed" && result.maybeApplied && isNonIdempotent)

@@ -8,7 +8,13 @@ import {
   type Outcome,
 } from "../core/coordinator/key-operations.ts";
 import { MAX_DOCUMENT_BYTES, MAX_DOCUMENT_ELEMENTS } from "../core/version/document.ts";
-import { type Command, mapConcurrently, notAnIntegerError, type Step } from "./commands/command.ts";
+import {
+  type Command,
+  mapConcurrently,
+  notAnIntegerError,
+  type Step,
+  wrongTypeError,
+} from "./commands/command.ts";
 import {
   countValueBytes,
   type Keyspace,
@@ -149,6 +155,7 @@ class Batcher {
     }
     const steps = command.toSteps(args, keyspace.node.nowMs());
     for (const { key, operation } of steps) {
+      if ("ifEqual" in operation && operation.ifEqual !== undefined) keyspace.checkValue(operation.ifEqual);
       if (!addsData(operation)) continue;
       keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
       this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
@@ -174,18 +181,14 @@ class Batcher {
   }
 
   /**
-   * Outside a transaction, reads, deletes and plain puts with a TTL are not batched, and other plain puts only
-   * start a batch. On their own, they succeed even if the owner that executes conditional writes does not
-   * respond.
+   * Outside a transaction, reads and plain puts with a TTL are not batched, and other plain puts only start a
+   * batch. On their own, they need no consensus round.
    */
   #add(name: string, step: Step, isInTransaction: boolean): { batch: Batch; index: number } {
     const { operation } = step;
     const isPlain = !isInTransaction && step.isPlain === true;
-    const isAlone =
-      operation.kind === "put"
-        ? isPlain && operation.timeToLive !== undefined
-        : !isInTransaction && (isRead(operation) || operation.kind === "delete");
-    const joined = isAlone || isPlain ? undefined : this.#open.get(name);
+    const isAlone = isPlain && (operation.kind !== "put" || operation.timeToLive !== undefined);
+    const joined = isPlain ? undefined : this.#open.get(name);
     const batch = joined ?? { name, steps: [], isPlain, fullReads: 0 };
     if (
       operation.kind === "readElements" &&
@@ -217,7 +220,7 @@ class Batcher {
       return toReplies(steps, [{ ...NO_EFFECT, isApplied: true }], keyspace.node.nowMs(), keyspace);
     }
     if (isPlain && isRead(operation)) {
-      const { value } = await keyspace.read(key);
+      const value = await keyspace.read(key);
       const nowMs = keyspace.node.nowMs();
       return toReplies(steps, applyOperations([operation], value, nowMs, Infinity), nowMs, keyspace);
     }
@@ -252,7 +255,7 @@ function toReplies(
 function toRedisError(error: OperationError, { node }: Keyspace): RedisError {
   switch (error) {
     case "wrong_type":
-      return new RedisError("WRONGTYPE", "Operation against a key holding the wrong kind of value");
+      return wrongTypeError();
     case "not_an_integer":
       return notAnIntegerError();
     case "field_not_an_integer":

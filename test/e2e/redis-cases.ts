@@ -274,6 +274,28 @@ export const REDIS_CASES: readonly RedisCase[] = [
     ],
   },
   {
+    name: "comparisons",
+    commands: [
+      ["SET", "a", "1", "IFEQ", ""],
+      ["SET", "a", "1", "EX", "100"],
+      ["SET", "a", "2", "IFEQ", "1", "KEEPTTL"],
+      ["TTL", "a"],
+      ["SET", "a", "3", "IFEQ", "1", "GET"],
+      ["SET", "a", "3", "IFEQ", "2", "GET"],
+      ["TTL", "a"],
+      ["SET", "a", "4", "IFEQ"],
+      ["SET", "a", "4", "XX", "IFEQ", "3"],
+      ["GETEX", "a", "IFEQ", "3"],
+      ["DELEX", "a", "IFEQ"],
+      ["DELEX", "a", "IFEQ", "2"],
+      ["DELEX", "a", "IFEQ", "3"],
+      ["SADD", "s", "1"],
+      ["SET", "s", "1", "IFEQ", "1"],
+      ["DELEX", "s", "IFEQ", "1"],
+      ["DELEX", "s"],
+    ],
+  },
+  {
     name: "unsupported commands",
     commands: [
       ["RPUSH", "q", "1"],

@@ -137,8 +137,9 @@ describe("the Redis listener replies as a real Redis server does", () => {
     expect(await run("redis-benchmark", "-t ping,set,get,incr,mset,hset,sadd -n 20 -c 2 --csv")).to.include(
       "PING_INLINE",
     );
-    for (const option of ["--memkeys", "--hotkeys"])
-      expect(await run("redis-cli", `-n 9 ${option}`).catch(String)).to.include("UNSUPPORTED");
+    expect(await run("redis-cli", "-n 9 --memkeys")).to.match(/Biggest string found.*piped.* has 8 bytes/);
+    expect(await run("redis-cli", "-n 9 --hotkeys").catch(String)).to.include("UNSUPPORTED");
+    expect(await run("redis-cli", "--latency -i 0.1")).to.match(/^\d+ \d+ [\d.]+ \d+\n$/);
   });
 
   it("redis-cli --stat shows the keys, memory, clients, commands and connections", async () => {

@@ -31,6 +31,11 @@ const STRING_TEMPLATES = [
   "PSETEX key millis value",
   "SETNX key value",
   "GETSET key value",
+  "SET key value IFEQ value",
+  "SET key value IFEQ value ifeqOption",
+  "DELEX key",
+  "DELEX key IFEQ value",
+  "DELEX key name value",
   "MSET key value key value",
   "INCRBY key value",
   "DECRBY key value",
@@ -115,6 +120,7 @@ export function commandGenerator(random: Random, templates: readonly string[]): 
     atSeconds: () => time(random() < 0.1 ? 1 : Math.floor(deadlineMs() / 1_000)),
     atMillis: () => time(random() < 0.1 ? 1 : deadlineMs()),
     condition: () => pick(random, [[], [], ["NX"], ["xx"], ["GT"], ["LT"]]),
+    ifeqOption: () => expand(pick(random, ["GET", "KEEPTTL", "EX seconds", "IFEQ value"])),
     option: () =>
       expand(
         pick(

@@ -218,6 +218,11 @@ describe("Redis clients", () => {
         expect(replies).to.deep.equal([0, 0, 1]);
     });
 
+    it("exactly one SET IFEQ, DELEX or DELIFEQ finds the value", async () => {
+      for (const { replies } of await race("SET v", "SET w IFEQ v", "DELEX IFEQ v", "DELIFEQ v"))
+        expect(replies.filter(Boolean)).to.have.length(1);
+    });
+
     it("exactly one EXPIRE NX succeeds, and the largest EXPIRE GT wins", async () => {
       for (const { replies } of await race("SET v", "EXPIRE 100 NX", "EXPIRE 200 NX"))
         expect(replies).to.deep.equal([0, 1]);
@@ -229,6 +234,39 @@ describe("Redis clients", () => {
       for (const { ttl } of await race("SET old EX 1000", "EXPIRE 2000 GT", "SET new"))
         expect(ttl).to.equal(-1);
     });
+  });
+
+  it("can take, extend and release a lock, but not that of another holder", async () => {
+    const client = connect(portOf(1));
+    const replies = [
+      ["SET lock ada NX PX 600000", "OK"],
+      ["SET lock bob IFEQ bob PX 900000", null],
+      ["DELIFEQ lock bob", 0],
+      ["SET lock ada IFEQ ada PXAT 4102444800000", "OK"],
+      ["PEXPIRETIME lock", 4_102_444_800_000],
+      ["DELIFEQ lock ada", 1],
+      ["DELIFEQ lock ada", 0],
+      ["SADD lock ada", 1],
+      ["DELIFEQ lock ada", "WRONGTYPE"],
+      ["DELEX lock IFNE ada", "UNSUPPORTED"],
+      ["SET lock ada IFEQ ada NX", "ERR"],
+    ] as const;
+    for (const [line, expected] of replies) {
+      const [name, ...args] = line.split(" ");
+      const reply = await client.call(name!, args).catch((error: Error) => error.message.split(" ")[0]);
+      expect(reply, line).to.equal(expected);
+    }
+  });
+
+  it("lose no write to a key that is being renamed", async () => {
+    const [renamer, writer] = [connect(portOf(1)), connect(portOf(2))];
+    for (let round = 0; round < 10; round++) {
+      const [from, to] = [`from-${round}`, `to-${round}`];
+      await writer.set(from, 100);
+      await Promise.all([renamer.rename(from, to), writer.incr(from).then(() => writer.incr(from))]);
+      const values = await writer.mget(from, to);
+      expect(Number(values[0]) + Number(values[1]), String(values)).to.equal(102);
+    }
   });
 
   it("see no key expire in the middle of a transaction", async () => {

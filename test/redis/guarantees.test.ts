@@ -15,7 +15,7 @@ import { eventually } from "../unit/until.ts";
 
 const LOGOUTS = sized(200, 10_000);
 
-/** The types whose concurrent changes merge. Each can hold a sum of distinct amounts. */
+/** Each type can hold a sum of distinct amounts. */
 const TYPES: readonly {
   readonly name: string;
   readonly add: (client: Redis, key: string, amount: number) => Promise<number>;
@@ -102,7 +102,7 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
     expect(counted).to.equal(22);
   });
 
-  describe("while two owners execute the commands for one key", () => {
+  describe("while two owners both act as the first owner of a key", () => {
     const KEYS = 12;
     const BURSTS = 12;
     let owners: FaultNode[];
@@ -147,13 +147,13 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
       return Promise.all(replies.map((each) => Promise.all(each)));
     }
 
-    /** Returns how many increments did not see an earlier one, because another owner was executing that. */
-    async function expectNoneLost(
+    /** Also checks that no two increments started from the same value. */
+    async function expectEachCountedOnce(
       keys: readonly string[],
       replies: readonly (number | undefined)[][],
-    ): Promise<number> {
+    ): Promise<void> {
       await waitForConvergence(cluster.faults, 120_000);
-      const counts = { acknowledged: 0, failed: 0, concurrent: 0 };
+      const counts = { acknowledged: 0, failed: 0 };
       for (const [k, key] of keys.entries()) {
         const type = TYPES[k % TYPES.length]!;
         const total = await type.total(clients[0]!, key);
@@ -163,36 +163,34 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
           expect(count, `write ${i} to the ${type.name} ${key}`).to.be.within(reply === undefined ? 0 : 1, 1);
           counts[reply === undefined ? "failed" : "acknowledged"] += 1;
           if (reply === undefined || type.name === "set") continue;
-          if (previousValues.has(reply - 4 ** i)) counts.concurrent += 1;
+          expect(previousValues, `write ${i} to ${key}`).not.to.include(reply - 4 ** i);
           previousValues.add(reply - 4 ** i);
         }
       }
       report("writes", counts);
       expect(counts.acknowledged).to.be.above(0);
-      return counts.concurrent;
     }
 
-    it("no INCRBY, HINCRBY or SADD is lost in a network partition", async () => {
+    it("no INCRBY, HINCRBY or SADD is lost or repeated in a network partition", async () => {
       const keys = await findKeys();
       // Both still reach a majority, through the third owner.
       await cluster.faults.network.cut(between([owners[0]!.host], [owners[1]!.host]), "reject");
       const replies = await write(keys, () => undefined);
       await cluster.faults.network.heal();
-      expect(await expectNoneLost(keys, replies), "concurrent increments").to.be.above(0);
+      await expectEachCountedOnce(keys, replies);
     });
 
-    it("no INCRBY, HINCRBY or SADD is lost when a frozen first owner resumes", async () => {
+    it("no INCRBY, HINCRBY or SADD is lost or repeated when a frozen first owner resumes", async () => {
       // The second owner yields as soon as it hears from the first. Slow disks keep its last writes in flight.
       for (const node of owners) slowDown(node, 100);
-      for (let round = 0, concurrent = 0; round < sized(1, 30) || concurrent === 0; round++) {
-        expect(round, "rounds without a race").to.be.below(40);
+      for (let round = 0; round < sized(1, 30); round++) {
         const keys = await findKeys();
         const replies = await write(keys, async (burst) => {
           // The owner freezes while it is executing the writes of this burst, and resumes during a later one.
           if (burst === 1) await pause(Math.random() * 10).then(() => owners[0]!.signal("SIGSTOP"));
           if (burst === BURSTS - 3) owners[0]!.signal("SIGCONT");
         });
-        concurrent += await expectNoneLost(keys, replies);
+        await expectEachCountedOnce(keys, replies);
       }
     });
   });

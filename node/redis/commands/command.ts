@@ -83,6 +83,10 @@ export function wrongArityError(name: string): RedisError {
   return new RedisError("ERR", `wrong number of arguments for '${name.toLowerCase()}' command`);
 }
 
+export function wrongTypeError(): RedisError {
+  return new RedisError("WRONGTYPE", "Operation against a key holding the wrong kind of value");
+}
+
 export function syntaxError(): RedisError {
   return new RedisError("ERR", "syntax error");
 }
@@ -196,21 +200,37 @@ function invalidExpiryError(command: string): RedisError {
 }
 
 /**
- * Parses the options of SET or GETEX: the given flags, and at most one time unit with its amount. An option
- * may be repeated, and the last amount counts. The caller checks which flags can be combined.
+ * Parses the options of SET or GETEX: the allowed flags, at most one time unit with its amount, and IFEQ with its
+ * value if that is allowed. An option may be repeated, and its last argument counts. The caller checks which
+ * options can be combined.
  */
 export function parseOptions(
   args: readonly Buffer[],
-  allowedFlags: readonly string[],
-): { flags: ReadonlySet<string>; time: { unit: TimeUnit; amount: Buffer } | undefined } {
+  allowed: readonly string[],
+): {
+  flags: ReadonlySet<string>;
+  time: { unit: TimeUnit; amount: Buffer } | undefined;
+  ifEqual: Buffer | undefined;
+} {
   const flags = new Set<string>();
   let time: { unit: TimeUnit; amount: Buffer } | undefined;
+  let ifEqual: Buffer | undefined;
   for (let i = 0; i < args.length; i++) {
     const option = toKeyword(args[i]);
-    if (allowedFlags.includes(option)) flags.add(option);
-    else if (option in TIME_UNITS && i + 1 < args.length && (time?.unit ?? option) === option)
+    if (allowed.includes("IFEQ") && isComparison(option)) ifEqual = args[++i];
+    else if (allowed.includes(option)) flags.add(option);
+    else if (option in TIME_UNITS && (time?.unit ?? option) === option)
       time = { unit: option as TimeUnit, amount: args[++i]! };
     else throw syntaxError();
+    // The option lacks its argument.
+    if (i === args.length) throw syntaxError();
   }
-  return { flags, time };
+  return { flags, time, ifEqual };
+}
+
+/** Whether the keyword is IFEQ. Throws for the other comparisons of SET and DELEX. */
+export function isComparison(keyword: string): boolean {
+  if (["IFNE", "IFDEQ", "IFDNE"].includes(keyword))
+    throw new RedisError("UNSUPPORTED", `${keyword} is not supported: read the value, and use IFEQ`);
+  return keyword === "IFEQ";
 }

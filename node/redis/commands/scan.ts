@@ -190,7 +190,7 @@ function flush(scope: ScanScope): (keyspace: Keyspace, args: readonly Buffer[]) 
       const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
       if (database === -1) return;
       await keyspace.withScope(
-        (scoped) => scoped.remove(record.key, record, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
+        (scoped) => scoped.remove(record, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
         database,
       );
     };

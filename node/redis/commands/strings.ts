@@ -4,12 +4,14 @@ import {
   type KeyType,
   parseInt64,
 } from "../../core/coordinator/key-operations.ts";
-import type { Keyspace } from "../keyspace.ts";
+import { entityTag } from "../../core/version/context.ts";
+import { type Keyspace, retryableError } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
   ALL_ARGUMENTS,
   type Command,
   expiryAt,
+  isComparison,
   NO_EXPIRY,
   okIfApplied,
   oldValue,
@@ -24,6 +26,7 @@ import {
   type TimeUnit,
   toKeyword,
   wrongArityError,
+  wrongTypeError,
 } from "./command.ts";
 
 /** The Redis string commands, including counters and conditional writes. */
@@ -43,8 +46,7 @@ const DEL: Command = {
   arity: -2,
   keys: ALL_ARGUMENTS,
   permissions: ["write"],
-  toSteps: (keys) =>
-    lastPerKey(keys.map((key) => ({ key, operation: { kind: "delete" }, reply: oneIfFound }))),
+  toSteps: (keys) => lastPerKey(keys.map(deleteStep)),
   combine: countOnes,
 };
 
@@ -62,11 +64,12 @@ export const STRING_COMMANDS: Readonly<Record<string, Command>> = {
   },
   EXISTS,
   TOUCH: EXISTS,
+  MEMORY: { arity: -2, keys: { first: 2, last: 2, step: 1 }, permissions: ["read"], run: memoryUsage },
   SET: {
     arity: -3,
     keys: ONE_KEY,
     permissions: ["write"],
-    alsoReads: (args) => args.slice(2).some((option) => toKeyword(option) === "GET"),
+    alsoReads: (args) => args.slice(2).some((option) => ["GET", "IFEQ"].includes(toKeyword(option))),
     toSteps: set,
   },
   SETEX: setWithTtl("setex", "EX"),
@@ -86,6 +89,18 @@ export const CONDITIONAL_COMMANDS: Readonly<Record<string, Command>> = {
   })),
   GETSET: readAndWrite(3, (key, value) => returningOldValue(key, put(value, { type: "string" }))),
   GETDEL: readAndWrite(2, (key) => returningOldValue(key, { kind: "take", type: "string" })),
+  DELEX: {
+    arity: -2,
+    keys: ONE_KEY,
+    permissions: ["write"],
+    alsoReads: (args) => args.length > 1,
+    toSteps: deleteIf,
+    combine: ([reply]) =>
+      reply instanceof RedisError && reply.code === "WRONGTYPE"
+        ? new RedisError("ERR", "Key should be of string type if conditions are specified")
+        : reply!,
+  },
+  DELIFEQ: readAndWrite(3, deleteIfEqual),
   INCR: readAndWrite(2, (key) => increment(key, 1n)),
   DECR: readAndWrite(2, (key) => increment(key, -1n)),
   INCRBY: readAndWrite(3, (key, amount) => increment(key, parseInteger(amount))),
@@ -136,16 +151,40 @@ function returningOldValue(key: Buffer, operation: ClientKeyOperation): Step {
 }
 
 function set([key, value, ...options]: readonly Buffer[], nowMs: number): Step[] {
-  const { flags, time } = parseOptions(options, ["NX", "XX", "GET", "KEEPTTL"]);
-  if ((flags.has("NX") && flags.has("XX")) || (flags.has("KEEPTTL") && time !== undefined))
-    throw syntaxError();
+  const { flags, time, ifEqual } = parseOptions(options, ["NX", "XX", "IFEQ", "GET", "KEEPTTL"]);
+  const conditions = [flags.has("NX"), flags.has("XX"), ifEqual !== undefined].filter(Boolean);
+  if (conditions.length > 1 || (flags.has("KEEPTTL") && time !== undefined)) throw syntaxError();
   const operation = put(value!, {
     type: flags.has("GET") ? "string" : undefined,
-    condition: flags.has("NX") ? "ifAbsent" : flags.has("XX") ? "ifPresent" : "always",
+    condition: flags.has("NX") ? "ifAbsent" : conditions.length > 0 ? "ifPresent" : "always",
+    ifEqual,
     timeToLive: time && parseTimeToLive(time.unit, time.amount, nowMs, "set"),
     keepsExpiry: flags.has("KEEPTTL"),
   });
-  return [flags.has("GET") ? returningOldValue(key!, operation) : putStep(key!, operation)];
+  if (flags.has("GET")) return [returningOldValue(key!, operation)];
+  if (ifEqual === undefined) return [putStep(key!, operation)];
+  // With a `type`, the outcome would include the old value, and might be too large for the request log.
+  const reply: Step["reply"] = (outcome, atMs) =>
+    (outcome.before?.type ?? "string") === "string" ? okIfApplied(outcome, atMs) : wrongTypeError();
+  // The repeat of a successful swap would report a failure. Extending a lock leaves its value as it is.
+  return [{ key: key!, operation, reply, isNonIdempotent: !ifEqual.equals(value!) }];
+}
+
+function deleteStep(key: Buffer): Step {
+  return { key, operation: { kind: "delete" }, reply: oneIfFound };
+}
+
+function deleteIfEqual(key: Buffer, ifEqual: Buffer): Step {
+  return { key, operation: { kind: "take", type: "string", ifEqual }, reply: oneIfApplied };
+}
+
+function deleteIf([key, ...condition]: readonly Buffer[]): Step[] {
+  if (condition.length === 0) return [deleteStep(key!)];
+  if (condition.length !== 2) throw wrongArityError("DELEX");
+  if (isComparison(toKeyword(condition[0]))) return [deleteIfEqual(key!, condition[1]!)];
+  // Redis rejects the condition only if the key exists.
+  const error = new RedisError("ERR", "Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+  return [readStep(key!, ({ before }) => (before === undefined ? 0 : error), "string")];
 }
 
 function setWithTtl(name: string, unit: TimeUnit): Command {
@@ -175,17 +214,44 @@ function increment(key: Buffer, amount: bigint): Step {
   return { key, operation, reply: ({ after }) => parseInt64(after!.value)!, isNonIdempotent: true };
 }
 
+/** The size of the key and its stored value. Without this command, `redis-cli --memkeys` reports 0 bytes. */
+async function memoryUsage(
+  keyspace: Keyspace,
+  [subcommand, key, ...options]: readonly Buffer[],
+): Promise<Reply> {
+  if (toKeyword(subcommand) !== "USAGE")
+    throw new RedisError("UNSUPPORTED", "only MEMORY USAGE is supported: see INFO and the node's metrics");
+  if (key === undefined) throw wrongArityError("MEMORY|USAGE");
+  if (options.length > 0 && (options.length !== 2 || toKeyword(options[0]) !== "SAMPLES"))
+    throw syntaxError();
+  const stored = await keyspace.read(key);
+  return stored === undefined ? null : key.length + stored.value.length;
+}
+
+const MAX_RENAME_ATTEMPTS = 8;
+
 /**
- * Copies and then deletes, so both keys may exist after a failure. The content type makes the copy of a
- * document a document again.
+ * Copies the value, and then deletes the old key unless it has changed, so that no write to it is lost. Both keys
+ * may exist after a failure. Every step is a conditional request.
  */
 async function rename(keyspace: Keyspace, [from, to]: readonly Buffer[]): Promise<Reply> {
-  const current = await keyspace.read(from!);
-  if (current.value === undefined) throw new RedisError("ERR", "no such key");
-  if (from!.equals(to!)) return "OK";
-  const { expiresAtMs } = current.value.lifetime;
-  const timeToLive = expiresAtMs === Infinity ? NO_EXPIRY : expiryAt(expiresAtMs, keyspace.node.nowMs());
-  await keyspace.write(to!, current.value.value, timeToLive, current.value.contentType);
-  await keyspace.remove(from!, current);
-  return "OK";
+  let isCopied = false;
+  const attempt = async (scoped: Keyspace): Promise<boolean> => {
+    const current = await scoped.read(from!, true);
+    if (current === undefined && !isCopied) throw new RedisError("ERR", "no such key");
+    if (current === undefined || from!.equals(to!)) return true;
+    const {
+      value,
+      contentType,
+      lifetime: { expiresAtMs },
+    } = current;
+    const timeToLive = expiresAtMs === Infinity ? NO_EXPIRY : expiryAt(expiresAtMs, scoped.node.nowMs());
+    const copyIf = (kind: "absent" | "present"): Promise<boolean> =>
+      scoped.writeIf(to!, { kind }, { value, contentType, timeToLive });
+    if (!(await copyIf("absent")) && !(await copyIf("present"))) return false;
+    isCopied = true;
+    return scoped.writeIf(from!, { kind: "matches", etags: [entityTag([current])] }, undefined);
+  };
+  for (let i = 0; i < MAX_RENAME_ATTEMPTS; i++) if (await keyspace.withScope(attempt)) return "OK";
+  throw retryableError("the key kept changing while it was copied, so it was not deleted: retry");
 }

@@ -77,7 +77,7 @@ export function isShortWrite(
 }
 
 const WRITES_THAT_ADD_NOTHING: ReadonlySet<string> = new Set([
-  ..."DEL UNLINK GETDEL HDEL SREM FLUSHDB FLUSHALL".split(" "),
+  ..."DEL UNLINK GETDEL DELEX DELIFEQ HDEL SREM FLUSHDB FLUSHALL".split(" "),
   ...Object.keys(EXPIRY_COMMANDS),
 ]);
 
@@ -137,8 +137,7 @@ function describe([name, { arity, keys, permissions }]: readonly [string, Comman
  */
 const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] = [
   [
-    "lists, sorted sets and streams require a total order of writes, or two clients could get the same " +
-      "element",
+    "this server has no lists, sorted sets or streams",
     "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP LLEN LRANGE LINDEX LSET LREM LTRIM LINSERT LPOS LMOVE LMPOP BLPOP BRPOP " +
       "BLMOVE BLMPOP RPOPLPUSH BRPOPLPUSH ZADD ZREM ZSCORE ZMSCORE ZINCRBY ZCARD ZCOUNT ZRANGE " +
       "ZREVRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX ZREVRANGEBYLEX ZRANGESTORE ZRANK ZREVRANK ZPOPMIN " +
@@ -147,14 +146,17 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
       "XREVRANGE XLEN XDEL XTRIM XACK XGROUP XCLAIM XAUTOCLAIM XPENDING XINFO XSETID SORT SORT_RO",
   ],
   [
-    "this server provides neither optimistic locking nor atomic multi-key writes",
+    "nothing is atomic across keys; to change one key only if it is unchanged, use SET with IFEQ",
     "WATCH MSETNX COPY RENAMENX MOVE SWAPDB SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
   ],
   [
     "read the whole hash or set with HGETALL or SMEMBERS, and compute the result in the client",
     "HRANDFIELD SRANDMEMBER SUNION SINTER SDIFF SINTERCARD",
   ],
-  ["during a network partition, two clients could get the same element", "SPOP HGETDEL"],
+  [
+    "read an element and then remove it with SREM or HDEL, which returns 1 to only one client",
+    "SPOP HGETDEL",
+  ],
   [
     "only a whole key can have a TTL",
     "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HEXPIRETIME HPEXPIRETIME HTTL HPTTL HPERSIST HGETEX HSETEX",
@@ -175,10 +177,7 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
     "copy keys from a Redis server with examples/copy-from-redis.mjs, and from DynamoKV with `dynamokv export`",
     "DUMP RESTORE MIGRATE PSYNC SYNC REPLCONF REPLICAOF SLAVEOF",
   ],
-  [
-    "values are stored on disk, and the node's figures are in INFO and its metrics",
-    "OBJECT MEMORY LATENCY SLOWLOG",
-  ],
+  ["values are stored on disk, and the node's figures are in INFO and its metrics", "OBJECT LATENCY SLOWLOG"],
   ["every write is on several disks before its reply", "WAIT WAITAOF SAVE BGSAVE BGREWRITEAOF LASTSAVE"],
   ["use SCAN", "RANDOMKEY"],
   ["use the `dynamokv` CLI to administer nodes", "SHUTDOWN ROLE CLUSTER ASKING ACL MODULE DEBUG FAILOVER"],

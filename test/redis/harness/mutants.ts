@@ -38,8 +38,8 @@ const { read, write } = Keyspace.prototype;
 Keyspace.prototype.write = function (...args) {
   return write.apply(withFallbacks(this), args);
 };
-Keyspace.prototype.read = function (key) {
-  return read.call(withFallbacks(this), key).catch((error: Error) => {
+Keyspace.prototype.read = function (...args) {
+  return read.apply(withFallbacks(this), args).catch((error: Error) => {
     throw isActive("ERR instead of LOADING") ? new RedisError("ERR", error.message) : error;
   });
 };
@@ -49,7 +49,7 @@ Keyspace.prototype.apply = async function (key, operations, isNonIdempotent) {
   const [first] = operations;
   if (first?.kind !== "expire" || !isActive("EXPIRE is a plain put"))
     return apply.call(this, key, operations, isNonIdempotent);
-  const { value } = await this.read(key);
+  const value = await this.read(key);
   if (value !== undefined) await this.write(key, value.value, first.timeToLive);
   const outcome = {
     isApplied: value !== undefined,

@@ -134,8 +134,12 @@ describe("pipelined Redis commands", () => {
   it("report UNCERTAIN only if a retry of their batch would be unsafe", async () => {
     harness.http.service.failure = failed("coordinator_lost", "no response", true);
     client.send(["SET", "a", "w", "NX", "GET"], ["SET", "b", "w", "NX"], ["INCR", "c"], ["EXPIRE", "c", "1"]);
-    await until("all have replies", () => harness.observed.length === 4);
+    client.send(["SET", "d", "new", "IFEQ", "old"], ["SET", "e", "me", "IFEQ", "me"], ["DELIFEQ", "f", "me"]);
+    await until("all have replies", () => harness.observed.length === 7);
     expect(harness.observed).to.have.members([
+      "set uncertain",
+      "set loading",
+      "delifeq loading",
       "set uncertain",
       "set loading",
       "incr uncertain",

@@ -163,7 +163,7 @@ describe("RedisServer", () => {
     expect(harness.conditionalWrites).to.deep.equal(["expire"]);
   });
 
-  it("keeps plain reads and writes on the direct path, and a DEL on its own", async () => {
+  it("keeps plain reads and writes on the direct path, except in a transaction", async () => {
     await start();
     const client = await harness.connect();
     client.send(
@@ -174,8 +174,33 @@ describe("RedisServer", () => {
       ["INCR", "a"],
       ["SETEX", "a", "9", "2"],
     );
-    await expectText(client, "+OK\r\n$1\r\n1\r\n:2\r\n:1\r\n:1\r\n+OK\r\n");
-    expect(harness.conditionalWrites).to.deep.equal(["increment", "delete", "increment"]);
+    client.send(
+      ["MULTI"],
+      ["GET", "a"],
+      ["EXEC"],
+      ["GET", "a"],
+      ["MULTI"],
+      ["SETEX", "a", "9", "3"],
+      ["EXEC"],
+    );
+    await until("all have replies", () => client.text.endsWith("*1\r\n+OK\r\n"));
+    expect(client.text).to.match(/^\+OK\r\n\$1\r\n1\r\n:2\r\n:1\r\n:1\r\n\+OK\r\n/);
+    expect(harness.conditionalWrites).to.deep.equal(["increment delete increment", "read", "put"]);
+  });
+
+  it("lets only a user who may read compare a value", async () => {
+    await start();
+    const password = "a password of this test, and long enough";
+    const passwords = [{ sha256: hash("sha256", password, "hex") }];
+    const writer = { passwords, buckets: [{ name: "redis.0", permissions: ["write"] }] } as const;
+    harness.http.access = new Access({ anonymous: "none", users: { writer } });
+    const client = await harness.connect();
+    client.send(["AUTH", "writer", password], ["DELEX", "a"]);
+    client.send(["SET", "a", "2", "ifeq", "1"], ["DELEX", "a", "IFEQ", "1"], ["DELIFEQ", "a", "1"]);
+    await expectText(
+      client,
+      `+OK\r\n:0\r\n${"-NOPERM this user has no read permission in database 0\r\n".repeat(3)}`,
+    );
   });
 
   it("reports a key that cannot be stored as missing, and rejects only writes to it", async () => {
