@@ -15,6 +15,8 @@ import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/message
 import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
+import { ClockReadings } from "./checkers/clock-readings.ts";
+import { Exemptions } from "./checkers/exemptions.ts";
 import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
 import { DroppedRowChecker } from "./checkers/dropped-rows.ts";
 import { rowKeyFor } from "./checkers/durable-records.ts";
@@ -32,8 +34,9 @@ import { Combinations } from "./combinations.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
 import { ChangeRoleTracker, markEvent, markHintMarkers } from "./event-marks.ts";
 import { RingObserver } from "./ring-observer.ts";
+import { RoundObserver } from "./round-observer.ts";
 import type { Scenario } from "./scenario.ts";
-import { KNOWN_VIOLATIONS, type Violation } from "./violation.ts";
+import type { Violation } from "./violation.ts";
 import { bucketAndKey } from "./workload/bucket.ts";
 import { DotRegistry } from "./workload/dot-registry.ts";
 import { History } from "./workload/history.ts";
@@ -134,7 +137,10 @@ export class Cluster {
    */
   readonly corruptTrees = new Set<NodeId>();
   readonly violations: Violation[] = [];
-  readonly knownViolations: Violation[] = [];
+  readonly exemptions: Exemptions = new Exemptions(this);
+  /** Recorded only in seeds with conditional writes. */
+  readonly clocks = new ClockReadings();
+  readonly rounds = new RoundObserver();
   readonly #changeRoles = new ChangeRoleTracker();
   readonly #purgeDelayer = new PurgeDelayer(this);
   readonly #ringObserver: RingObserver = new RingObserver(this);
@@ -182,6 +188,7 @@ export class Cluster {
       received: (from, to, message) => {
         this.#failureDetection.onReceive(this.host(to), from);
         this.claims.onReceive(this.host(to), from, message);
+        this.rounds.onReceive(from, to, message);
       },
     });
     this.hosts = scenario.nodes.map((node) => this.#createHost(node));
@@ -195,6 +202,11 @@ export class Cluster {
   /** All nodes have the same settings. */
   get settings(): NodeSettings {
     return this.hosts[0]!.settings;
+  }
+
+  /** A majority of a key's owners, once all nodes have joined. */
+  get majority(): number {
+    return Math.floor(Math.min(this.scenario.replicas, this.hosts.length) / 2) + 1;
   }
 
   get changesRing(): boolean {
@@ -236,8 +248,7 @@ export class Cluster {
 
   reportViolation(kind: Violation["kind"], detail: string): void {
     this.trace.line(this.loop.nowMs, `VIOLATION ${kind}: ${detail}`);
-    const list = KNOWN_VIOLATIONS.includes(kind) ? this.knownViolations : this.violations;
-    if (list.length < 20) list.push({ kind, atMs: this.loop.nowMs, detail });
+    if (this.violations.length < 20) this.violations.push({ kind, atMs: this.loop.nowMs, detail });
   }
 
   /** Records an event that may cause these nodes to lose a message or miss a response. */
@@ -285,6 +296,7 @@ export class Cluster {
   onRingRecovered(): void {
     this.marks.hit("ring recovered");
     this.ringChanges.disable();
+    this.exemptions.onRingRecovery();
   }
 
   /** Called just before a running host crashes, to mark its role in any membership change. */
@@ -435,12 +447,21 @@ export class Cluster {
         this.#onCorruptDatabaseReplaced(this.host(ports.self), parts.includes("data"));
       ports.quarantineData(parts, reason);
     };
-    return new DynamoNode({ ...ports, quarantineData });
+    const node = new DynamoNode({ ...ports, quarantineData });
+    if (this.scenario.conditional === undefined) return node;
+    const readClock = node.clusterClock.nowMs.bind(node.clusterClock);
+    node.clusterClock.nowMs = () => {
+      const readingMs = readClock();
+      this.clocks.record(this.loop.nowMs, readingMs);
+      return readingMs;
+    };
+    return node;
   }
 
   #onCorruptDatabaseReplaced(host: SimulatedHost, isData: boolean): void {
     this.marks.hit("corrupt database replaced");
     if (isData) this.losses.onDatabaseLoss(host.id, "emptied");
+    if (isData) this.exemptions.onLoss(host);
     this.recordDataLoss(host);
     this.claims.markPossiblyStale(host.id);
   }
@@ -454,6 +475,7 @@ export class Cluster {
     if (message[0] !== KIND.response && message[0] !== KIND.error)
       this.#failureDetection.onRequest(this.host(from), to);
     this.registry.onSend(message);
+    this.rounds.onSend(from, to, message);
     if (this.changesRing) this.#changeRoles.onSend(this.host(from), message, this.loop.nowMs);
     if (this.hasTombstoneGc && this.tombstoneGc.onSend(message)) this.#purgeDelayer.onPurgeRequest(from, to);
     if (message[0] === KIND.forward) checkForwarded(this, from, message);
@@ -480,7 +502,11 @@ export class Cluster {
     this.claims.check(this.host(id), this.rings.hasEverLostStore(id));
     if (event.kind === "recovery_started" || event.kind === "stale_data_detected")
       checkDetectedLoss(this, id, event);
-    if (event.kind === "recovery_finished") this.losses.onRecovered(id);
+    if (event.kind === "recovery_started") this.exemptions.onRecoveryStarted(id);
+    if (event.kind === "recovery_finished") {
+      this.losses.onRecovered(id);
+      this.exemptions.onRecovered(id);
+    }
     if (event.kind === "anti_entropy_exchange_finished")
       this.#antiEntropy.onExchangeFinished(id, event, this.loop.nowMs);
     if (event.kind === "ring_installed" && this.rings.isWithoutRing(id))
@@ -511,7 +537,9 @@ function checkDetectedLoss(cluster: Cluster, id: NodeId, event: LossEvent): void
   if (event.kind === "stale_data_detected") {
     // checkers/false-claims.ts checks whether the node was allowed to do this.
     cluster.recordDataLoss(cluster.host(id));
-    if (event.databases.includes("data")) cluster.rings.onRingStoreLost(id);
+    if (!event.databases.includes("data")) return;
+    cluster.rings.onRingStoreLost(id);
+    cluster.exemptions.onLoss(cluster.host(id));
   } else if (cluster.dataLossMs(id) !== undefined) cluster.marks.hit("data loss detected");
   else if (cluster.rings.hasEverLostStore(id)) cluster.marks.hit("ring store loss detected");
   else if (!cluster.claims.allowsRecovery(cluster.host(id), event.reason))

@@ -1,3 +1,5 @@
+import type { Exemption } from "./checkers/exemptions.ts";
+
 /**
  * Counts coverage marks, also known as "sometimes" assertions: situations that an exploration must reach,
  * because a run without violations proves nothing about code that it never exercised. A long exploration must
@@ -141,15 +143,20 @@ export const REQUIRED_MARKS = [
   "old values imported",
   "last-write-wins key checked",
   "mixed writes checked",
-  "counter incremented concurrently",
-  "counter incremented by two owners",
-  "key created during link failures",
-  "delete failed over",
   "update executed twice",
   "final document checked",
   "compacted counter checked",
-  "Redis counter checked",
-  "lock acquired",
+  "conditional request answered",
+  "conditional request uncertain",
+  "conditional request failed",
+  "conditional round committed",
+  "conditional round unchanged",
+  "conditional round conflict",
+  "conditional round unreachable",
+  "conditional history checked",
+  "conditional key removed from all disks",
+  "conditional request with a majority during an outage",
+  "scripted race checked",
   "watcher caught up after faults",
   "ACL checked after faults",
   "usage checked",
@@ -180,6 +187,14 @@ export const RARE_MARKS = [
   "reverse range finished under a different ring",
   "snapshot restored after a GC round",
   "stale data detected",
+  "proposal stranded on a silent owner",
+  "proposal stranded on a former owner",
 ] as const;
 
-export type Mark = (typeof REQUIRED_MARKS)[number] | (typeof RARE_MARKS)[number];
+/** These need not occur. They show what share of the checked histories the guarantees did not cover. */
+type CountedMark =
+  | `conditional history with ${Exemption}`
+  | `conditional history excused by ${Exemption}`
+  | "conditional history too large to search";
+
+export type Mark = (typeof REQUIRED_MARKS)[number] | (typeof RARE_MARKS)[number] | CountedMark;

@@ -30,6 +30,7 @@ type MarkHandlers = {
 const MARK_HANDLERS: MarkHandlers = {
   fallback_used: () => "fallback node used",
   hedge_sent: ({ operation }) => (operation === "put" ? "hedged put" : "hedged get"),
+  conditional_round_finished: ({ result }) => `conditional round ${result}`,
   request_forwarded: () => "request forwarded",
   request_failed_over: () => "forwarded request failed over",
   write_missed: ({ result }) =>

@@ -31,8 +31,6 @@ export interface ExplorationSummary {
   readonly violated: readonly number[];
   /** The seeds that violated one at `commit` but pass at a later one. `violated` omits them. */
   readonly rechecked?: { readonly commit: string; readonly seeds: readonly number[] };
-  /** The number of seeds that showed each kind in `KNOWN_VIOLATIONS`. */
-  readonly known: Readonly<Record<string, number>>;
   readonly marksNeverHit: readonly Mark[];
   readonly pairsNeverCombined: readonly Pair[];
 }
@@ -52,7 +50,6 @@ export function summarize(
     acknowledgedWrites: result.acknowledged,
     events: result.events,
     violated: result.failed.map(({ seed }) => seed).toSorted((a, b) => a - b),
-    known: Object.fromEntries(Object.entries(result.known).map(([kind, seeds]) => [kind, seeds.length])),
     marksNeverHit: missingMarks(result, [...REQUIRED_MARKS, ...RARE_MARKS]),
     pairsNeverCombined: ALL_PAIRS.filter((pair) => result.pairs[pair] === undefined),
   };

@@ -2,7 +2,7 @@ import type { Pair } from "./combinations.ts";
 import type { Mark } from "./coverage-marks.ts";
 import { generateScenario, hasFeature, type WorkloadName } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
-import type { Violation, ViolationKind } from "./violation.ts";
+import type { Violation } from "./violation.ts";
 
 /** Runs a range of seeds in this process and aggregates the results. */
 
@@ -18,8 +18,6 @@ export interface Exploration {
   /** For each seed that converged, the time from the last fault to convergence. */
   readonly convergedMs: number[];
   readonly failed: { readonly seed: number; readonly violations: readonly Violation[] }[];
-  /** The seeds that showed each kind of known violation. */
-  readonly known: Partial<Record<ViolationKind, number[]>>;
   readonly marks: Partial<Record<Mark, number>>;
   /** The number of seeds in which each pair occurred. */
   readonly pairs: Partial<Record<Pair, number>>;
@@ -55,7 +53,6 @@ export function emptyExploration(): Exploration {
     staleReads: 0,
     convergedMs: [],
     failed: [],
-    known: {},
     marks: {},
     pairs: {},
   };
@@ -94,8 +91,6 @@ export async function explore(range: ExplorationRange): Promise<Exploration> {
     if (report.convergedMs !== undefined) totals.convergedMs.push(Math.round(report.convergedMs));
     addCounts(totals.marks, report.marks.counts());
     for (const pair of report.pairs) addCounts(totals.pairs, { [pair]: 1 });
-    for (const kind of new Set(report.knownViolations.map((each) => each.kind)))
-      (totals.known[kind] ??= []).push(seed);
     if (report.violations.length > 0) totals.failed.push({ seed, violations: report.violations });
     progress(totals);
     if (stopAtFirst && totals.failed.length > 0) break;
@@ -119,8 +114,6 @@ export function addExploration(totals: Exploration, part: Exploration): void {
   totals.failed.push(...part.failed);
   addCounts(totals.marks, part.marks);
   addCounts(totals.pairs, part.pairs);
-  for (const [kind, seeds] of Object.entries(part.known))
-    (totals.known[kind as ViolationKind] ??= []).push(...seeds);
 }
 
 function addCounts(totals: Partial<Record<string, number>>, part: Partial<Record<string, number>>): void {

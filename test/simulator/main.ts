@@ -156,8 +156,6 @@ async function replay(source: Scenario | Schedule): Promise<number> {
   print(`trace ${report.traceHash}, ${report.events} events, ${report.operations} operations`);
   for (const { kind, atMs, detail } of report.violations)
     print(`VIOLATED at ${atMs.toFixed(3)} ms ${kind}: ${detail}`);
-  for (const { kind, atMs, detail } of report.knownViolations)
-    print(`KNOWN at ${atMs.toFixed(3)} ms ${kind}: ${detail}`);
   print(report.violations.length === 0 ? "no violation" : `${report.violations.length} violations`);
   return report.violations.length === 0 ? 0 : 1;
 }
@@ -264,8 +262,6 @@ function printReport(result: Exploration, summary: ExplorationSummary, elapsedMs
     print(`  sometimes ${mark}: ${hits}`);
   for (const mark of summary.marksNeverHit) print(`  NEVER ${mark}`);
   print(formatPairs(summary.pairsNeverCombined));
-  for (const [kind, seeds] of Object.entries(result.known))
-    print(`known violation ${kind} in ${seeds.length} seeds, such as ${seeds.slice(0, 5).join(" ")}`);
   print(`stale reads: ${result.staleReads} of ${result.reads}; ${formatConvergence(result.convergedMs)}`);
   const option = workloads === undefined ? "" : ` --only-workloads ${workloads.join()}`;
   for (const each of failed.slice(0, MAX_LISTED_FAILURES)) print(formatFailure(each) + option);

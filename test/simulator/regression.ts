@@ -36,11 +36,14 @@ export function describeRegression({ violation, seed, schedule }: Regression): s
     ...operations.map(({ atMs, client, n, kind, key }) => ({ atMs, text: `c${client}.${n} ${kind} ${key}` })),
     ...faults.timed.map(({ atMs, fault }) => ({ atMs, text: JSON.stringify(fault) })),
   ].sort((a, b) => a.atMs - b.atMs);
-  const crashes = faults.commits.map((crash) => `  during a commit: ${JSON.stringify(crash)}`);
+  const untimed = [
+    ...faults.commits.map((crash) => `  during a commit: ${JSON.stringify(crash)}`),
+    ...(faults.rounds ?? []).map((fault) => `  during a round: ${JSON.stringify(fault)}`),
+  ];
   return [
     `${violation}, from seed ${seed}: ${operations.length} operations, ` +
-      `${faults.timed.length + crashes.length} faults`,
+      `${faults.timed.length + untimed.length} faults`,
     ...lines.map(({ atMs, text }) => `${atMs.toFixed(3).padStart(12)} ${text}`),
-    ...crashes,
+    ...untimed,
   ].join("\n");
 }

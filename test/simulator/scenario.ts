@@ -18,8 +18,7 @@ const WORKLOAD_ODDS = {
   last_write_wins: 0.3,
   documents: 0.3,
   mixed_writes: 0.3,
-  counters: 0.3,
-  locks: 0.3,
+  conditional_writes: 0.35,
   watches: 0.3,
   acl: 0.3,
   quotas: 0.25,
@@ -35,15 +34,14 @@ const PHASE_ODDS = {
   stability: [undefined, 0.12],
   sweep: ["expiry", 0.12],
   lww_contention: ["last_write_wins", 0.5],
-  create_races: ["locks", 0.5],
   long_outage: ["last_write_wins", 0.1],
   late_retries: ["registers", 0.1],
   availability: [undefined, 0.35],
-  delete_failover: ["locks", 0.3],
   watch_latency: ["watches", 0.3],
   document_aging: ["documents", 0.2],
   acl_merge: ["acl", 0.2],
-  contested_counters: ["counters", 0.25],
+  owner_races: ["conditional_writes", 0.2],
+  removal_races: ["conditional_writes", 0.15],
   unconfirmed_quarantine: [undefined, 0.1],
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
@@ -74,6 +72,9 @@ export const FAULT_KINDS = [
   "corrupt_database",
 ] as const;
 
+/** These strike at the steps of a conditional request (faults/round-faults.ts). */
+export const ROUND_FAULT_KINDS = ["round_delay", "proposer_cut_off", "voter_crash", "voter_wipe"] as const;
+
 /**
  * These kinds occur only in certain seeds:
  * - ring_change, with unjoined nodes: nodes join, leave or replace others, or a change is canceled.
@@ -81,12 +82,14 @@ export const FAULT_KINDS = [
  *   the ring. The others restart when the faults are healed.
  * - pre_gc_restore, with an idle period: a disk is restored from a snapshot taken before the last GC round.
  * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgments.
+ * - The round faults, with conditional writes.
  */
 export const RARE_FAULT_KINDS = [
   "ring_change",
   "lost_majority",
   "pre_gc_restore",
   "corrupt_metadata",
+  ...ROUND_FAULT_KINDS,
 ] as const;
 
 export type FaultKind = (typeof FAULT_KINDS)[number] | (typeof RARE_FAULT_KINDS)[number];
@@ -103,6 +106,7 @@ export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
   "pre_gc_restore",
   "ring_state_lost",
   "corrupt_database",
+  "voter_wipe",
 ]);
 
 /**
@@ -148,7 +152,9 @@ export type ScenarioSettings = Pick<
 > &
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
-  Partial<Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests">>;
+  Partial<
+    Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests" | "maxPromises" | "ballotBoundStep">
+  >;
 
 export interface Scenario {
   readonly seed: number;
@@ -175,6 +181,10 @@ export interface Scenario {
   readonly awaitsGc: boolean;
   /** If set, some values have a TTL, and clients renew them. */
   readonly expiry?: ExpiryScenario;
+  /** Set if clients send conditional requests. */
+  readonly conditional?: ConditionalScenario;
+  /** Whether a last-write-wins bucket is configured before the clients start (workload/bucket.ts). */
+  readonly hasLatestBucket?: boolean;
   /** If set, the maximum delay of purge requests and of later messages on the same link. */
   readonly maxPurgeDelayMs?: number;
   /**
@@ -213,6 +223,13 @@ export interface ExpiryScenario {
   readonly maxTtlMs: number;
 }
 
+export interface ConditionalScenario {
+  /** The probability of each enabled round fault at a message of a round. */
+  readonly roundFaultRate: number;
+  /** Whether keys without a value must disappear from all disks in the end, which takes minutes. */
+  readonly awaitsRemoval: boolean;
+}
+
 export interface BootstrapCrash {
   readonly node: NodeId;
   /** Relative to the first bootstrap request. */
@@ -243,6 +260,13 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
   // More likely with an idle period, because a corrupt identity row leads to a quarantine only after a GC round.
   const corruptsMetadata = hasLossyFaults && random.fork("metadata").chance(idle === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
+  const conditional = workloads.includes("conditional_writes")
+    ? generateConditional(random.fork("conditional"), hasTombstoneGc)
+    : undefined;
+  // The seeds that target a race of tombstone GC need its rounds to succeed.
+  const roundFaults = ROUND_FAULT_KINDS.filter(
+    (kind) => conditional && !overrides?.tombstoneGc && random.fork("round faults", kind).chance(0.5),
+  );
   // A recovered ring may have fewer than W owners. A write is then stored only on those, so none of them may
   // lose data.
   const losesMajority = changes?.faults.includes("lost_majority") === true;
@@ -277,11 +301,17 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
     ...(idle?.idleMs === UNTIL_SWEEP_MS && { idleMs: UNTIL_SWEEP_MS }),
     awaitsGc: hasTombstoneGc && random.fork("awaits GC").chance(idle === undefined ? 0.2 : 0.7),
     ...(expiry && { expiry }),
+    ...(conditional && { conditional }),
+    hasLatestBucket:
+      conditional !== undefined ||
+      workloads.includes("documents") ||
+      (workloads.includes("mixed_writes") && random.fork("bucket").chance(0.5)),
     settings: {
       ...generateSettings(random.fork("settings")),
       ...changes?.settings,
       ...(hasTombstoneGc && generateGcSettings(random.fork("GC settings"))),
       ...idle?.settings,
+      ...(conditional && { maxLoggedRequests: 3, maxPromises: 4, ballotBoundStep: 4 }),
     },
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
@@ -289,6 +319,7 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
       ...(changes?.faults ?? []),
       ...faults,
       ...(corruptsMetadata ? (["corrupt_metadata"] as const) : []),
+      ...roundFaults,
     ]),
     faultEveryMs:
       overrides?.faultEveryMs ?? idle?.faultEveryMs ?? random.fork("pace").pick([150, 400, 1_000]),
@@ -305,6 +336,8 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
 const TRAITS = {
   idle: ({ idleMs }: Scenario) => idleMs !== undefined,
   three_replicas: ({ nodes, replicas }: Scenario) => Math.min(nodes.length, replicas) >= 3,
+  spare_owner: ({ nodes, unjoinedNodes = [], replicas, readQuorum, writeQuorum }: Scenario) =>
+    Math.min(nodes.length - unjoinedNodes.length, replicas) > Math.max(2, readQuorum, writeQuorum),
   fallback_nodes: ({ nodes, unjoinedNodes = [], replicas }: Scenario) =>
     nodes.length - unjoinedNodes.length > replicas,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
@@ -407,6 +440,13 @@ const UNTIL_SWEEP_MS = 150_000;
 
 function generateExpiry(random: SeededRandom): ExpiryScenario {
   return { maxTtlMs: random.pick([2_000, 10_000, 30_000]) };
+}
+
+function generateConditional(random: SeededRandom, hasTombstoneGc: boolean): ConditionalScenario {
+  return {
+    roundFaultRate: random.pick([0.003, 0.01, 0.03]),
+    awaitsRemoval: hasTombstoneGc && random.chance(0.15),
+  };
 }
 
 function generateSettings(random: SeededRandom): ScenarioSettings {

@@ -1,5 +1,6 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CommitCrash, FaultAction } from "./faults/fault-action.ts";
+import type { RoundFault } from "./faults/round-faults.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 
@@ -17,6 +18,7 @@ export interface Schedule {
 export interface ScheduledFaults {
   readonly timed: readonly { readonly atMs: number; readonly fault: FaultAction }[];
   readonly commits: readonly CommitCrash[];
+  readonly rounds?: readonly RoundFault[];
 }
 
 /** Converts sets to arrays, because JSON has no sets. */

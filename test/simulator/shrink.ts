@@ -1,3 +1,4 @@
+import type { RoundFault } from "./faults/round-faults.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Schedule, ScheduledFaults } from "./schedule.ts";
 import { type RunReport, simulate } from "./simulation.ts";
@@ -20,7 +21,8 @@ export interface ShrinkResult {
 type Step =
   | { readonly kind: "operation"; readonly operation: ScheduledOperation }
   | { readonly kind: "fault"; readonly fault: ScheduledFaults["timed"][number] }
-  | { readonly kind: "commit"; readonly crash: ScheduledFaults["commits"][number] };
+  | { readonly kind: "commit"; readonly crash: ScheduledFaults["commits"][number] }
+  | { readonly kind: "round"; readonly fault: RoundFault };
 
 /** Preserves the first violation of this kind, or of any. Returns undefined if the scenario has none. */
 export async function shrink(
@@ -47,8 +49,8 @@ export async function shrink(
   return { violation, schedule: await simplifyScenario(reduced, stillFails), runs };
 }
 
-function listKinds({ violations, knownViolations }: RunReport): ViolationKind[] {
-  return [...violations, ...knownViolations].map(({ kind }) => kind);
+function listKinds({ violations }: RunReport): ViolationKind[] {
+  return violations.map(({ kind }) => kind);
 }
 
 /** Removes the phases and workloads that the failure does not need. */
@@ -102,7 +104,11 @@ function listSteps({ operations, faults }: Schedule): Step[] {
     ...faults.timed.map((fault) => ({ atMs: fault.atMs, step: { kind: "fault", fault } as const })),
   ];
   const latestFirst = timed.sort((a, b) => b.atMs - a.atMs).map(({ step }) => step);
-  return [...latestFirst, ...faults.commits.map((crash) => ({ kind: "commit", crash }) as const)];
+  return [
+    ...latestFirst,
+    ...faults.commits.map((crash) => ({ kind: "commit", crash }) as const),
+    ...(faults.rounds ?? []).map((fault) => ({ kind: "round", fault }) as const),
+  ];
 }
 
 function buildSchedule({ scenario }: Schedule, steps: readonly Step[]): Schedule {
@@ -113,6 +119,7 @@ function buildSchedule({ scenario }: Schedule, steps: readonly Step[]): Schedule
     faults: {
       timed: inOrder.flatMap((step) => (step.kind === "fault" ? [step.fault] : [])),
       commits: inOrder.flatMap((step) => (step.kind === "commit" ? [step.crash] : [])),
+      rounds: inOrder.flatMap((step) => (step.kind === "round" ? [step.fault] : [])),
     },
   };
 }

@@ -5,11 +5,7 @@ import { Nemesis } from "./faults/nemesis.ts";
 import { checkAcl } from "./phases/acl.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { bootstrapRing } from "./phases/bootstrap.ts";
-import {
-  checkConditionalDeletes,
-  checkConditionalWrites,
-  checkContestedCounters,
-} from "./phases/conditional-writes.ts";
+import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.ts";
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
@@ -25,11 +21,11 @@ import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
 import { AclChanges, Quotas } from "./workload/administrators.ts";
 import { keyClients } from "./workload/client.ts";
+import { conditionalClients } from "./workload/conditional-clients.ts";
 import { documentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { lwwClients } from "./workload/lww-clients.ts";
 import { MixedWrites } from "./workload/mixed-writes.ts";
-import { RedisCounter, RedisLocks } from "./workload/redis-clients.ts";
 import { Watchers } from "./workload/watchers.ts";
 import { allOf, type Workload } from "./workload/workload.ts";
 import { Trace } from "./world/trace.ts";
@@ -46,8 +42,7 @@ const WORKLOADS: Record<WorkloadName, (cluster: Cluster, recorded: Recorded) => 
   last_write_wins: lwwClients,
   documents: documentClients,
   mixed_writes: (cluster) => new MixedWrites(cluster),
-  counters: (cluster) => new RedisCounter(cluster),
-  locks: (cluster) => new RedisLocks(cluster),
+  conditional_writes: conditionalClients,
   watches: (cluster) => new Watchers(cluster),
   acl: (cluster) => new AclChanges(cluster),
   quotas: (cluster) => new Quotas(cluster),
@@ -58,23 +53,20 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   stability: checkStable,
   sweep: checkExpiry,
   lww_contention: checkLwwContention,
-  create_races: checkConditionalWrites,
   long_outage: checkLongOutage,
   late_retries: checkLateRetries,
   availability: checkAvailability,
-  delete_failover: checkConditionalDeletes,
   watch_latency: checkWatches,
   document_aging: checkDocumentAging,
   acl_merge: checkAcl,
-  contested_counters: checkContestedCounters,
+  owner_races: checkOwnerRaces,
+  removal_races: checkRemovalRaces,
   unconfirmed_quarantine: checkCorruptDatabase,
 };
 
 export interface RunReport {
   readonly scenario: Scenario;
   readonly violations: readonly Violation[];
-  /** The violations of the kinds in `KNOWN_VIOLATIONS`, which `violations` omits. */
-  readonly knownViolations: readonly Violation[];
   readonly marks: CoverageMarks;
   readonly pairs: ReadonlySet<Pair>;
   /** Identical for every run of the same seed. */
@@ -121,7 +113,6 @@ export async function simulate(
   return {
     scenario,
     violations: cluster.violations,
-    knownViolations: cluster.knownViolations,
     marks,
     pairs: cluster.combinations.pairs,
     traceHash: trace.hash(),
@@ -146,6 +137,7 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
     return undefined;
   }
   cluster.onCommitting((host, durationMs) => nemesis.onCommitStart(host, durationMs));
+  cluster.rounds.onStep = (step) => nemesis.onRoundStep(step);
   nemesis.start();
   const runs = workloads.map((each, i) =>
     cluster.combinations.during(scenario.workloads[i]!, () => each.run()),

@@ -6,13 +6,6 @@ export interface Violation {
   readonly detail: string;
 }
 
-/**
- * What the product is known to violate. A run counts these instead of failing, and each has a schedule in
- * regressions/ that a test expects to show it. They are the limits of conditional writes in
- * docs/reference/redis.md.
- */
-export const KNOWN_VIOLATIONS: readonly ViolationKind[] = ["lock_held_twice", "count_returned_twice"];
-
 export type ViolationKind =
   /**
    * I1: an acknowledged write is not among the siblings and was not superseded by a write that observed it.
@@ -121,16 +114,14 @@ export type ViolationKind =
   | "merge_depends_on_order"
   /** A counter has several cells after a quiet day. */
   | "counter_not_compacted"
-  /** Two clients both created the same key without a delete in between. */
-  | "key_created_twice"
-  /** A client acquired a lock that another one held, after an earlier holder had released it. */
-  | "lock_held_twice"
-  /** Two increments of a Redis counter were added to the same total. */
-  | "count_returned_twice"
+  /** C1, C3: no order of a key's conditional requests and plain reads explains their responses. */
+  | "not_linearizable"
+  /** C2: two attempts of one conditional request got different definite answers. */
+  | "attempts_disagree"
+  /** One ETag named two values. */
+  | "etag_reused"
   /** Long after healing, a bucket's usage differs from the number of keys that clients can read. */
   | "usage_miscounted"
-  /** Two concurrent deletes both reported that they had removed the same value. */
-  | "key_deleted_twice"
   /**
    * Gossip: an older entry for a node replaced a newer one, or a node's current incarnation did not reach all
    * nodes.

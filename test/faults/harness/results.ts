@@ -115,9 +115,6 @@ function summarizeCoverage(results: readonly StoredResult[]): string {
 
 function simulatorRow(exploration: ExplorationSummary): string {
   const { at, seeds, operations, rechecked } = exploration;
-  const known = Object.entries(exploration.known)
-    .map(([kind, count]) => `\`${kind}\` in ${count} seeds`)
-    .join(", ");
   return markdownRow([
     "Simulator",
     `${commits([exploration])}, ${at.slice(0, 10)}` +
@@ -125,7 +122,7 @@ function simulatorRow(exploration: ExplorationSummary): string {
         ? ""
         : `; seed ${rechecked.seeds.join(", ")} again on ${commits([rechecked])}`),
     `${seeds} seeds, ${operations} operations`,
-    listFailures(exploration).join("; ") || `no violations${known === "" ? "" : ` except ${known}`}`,
+    listFailures(exploration).join("; ") || "no violations",
   ]);
 }
 

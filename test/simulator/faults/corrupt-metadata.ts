@@ -71,6 +71,7 @@ function flipIdentityBit(cluster: Cluster, host: SimulatedHost, random: SeededRa
   const bytes = flipBit(encodeIdentity(identity, simulatedHash), random);
   host.disk[name].replaceIdentity(decodeIdentity(bytes, simulatedHash));
   if (name === "data") cluster.losses.onDatabaseLoss(host.id, "emptied");
+  if (name === "data") cluster.exemptions.onLoss(host);
   cluster.recordDataLoss(host);
   cluster.claims.markPossiblyStale(host.id);
   cluster.marks.hit("bit flipped in an identity row");

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { DESTRUCTIVE_FAULTS, type FaultKind, type Scenario } from "../scenario.ts";
+import { DESTRUCTIVE_FAULTS, type FaultKind, ROUND_FAULT_KINDS, type Scenario } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { type CorruptMetadata, generateCorruptMetadata } from "./corrupt-metadata.ts";
 
@@ -123,14 +123,18 @@ const CORRUPT_METADATA_RATIO = 0.2;
 export function timedKinds({ faults, dataLossNodes }: Scenario): TimedKind[] {
   return [...faults].filter(
     (kind) =>
-      kind !== "crash_in_commit" &&
-      kind !== "pre_gc_restore" &&
-      kind !== "corrupt_metadata" &&
+      !UNTIMED_KINDS.some((each) => each === kind) &&
       (dataLossNodes.size > 0 || !DESTRUCTIVE_FAULTS.has(kind)),
   ) as TimedKind[];
 }
 
-type TimedKind = Exclude<FaultKind, "crash_in_commit" | "pre_gc_restore" | "corrupt_metadata">;
+const UNTIMED_KINDS = [
+  "crash_in_commit",
+  "pre_gc_restore",
+  "corrupt_metadata",
+  ...ROUND_FAULT_KINDS,
+] as const;
+type TimedKind = Exclude<FaultKind, (typeof UNTIMED_KINDS)[number]>;
 
 /** Generates a random fault. Destructive faults target only `Scenario.dataLossNodes`. */
 export function generateFault(scenario: Scenario, random: SeededRandom): FaultAction {

@@ -4,11 +4,11 @@ import { type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";
 import { SeededRandom } from "../world/seeded-random.ts";
-import { emptyFile } from "../world/simulated-disk.ts";
+import { emptyFile, type FileImage } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";
 import { corruptMetadata } from "./corrupt-metadata.ts";
-import type { CommitCrash, FaultAction, PreGcRestore } from "./fault-action.ts";
+import type { CommitCrash, Database, FaultAction, PreGcRestore } from "./fault-action.ts";
 import { RingChanger } from "./ring-changer.ts";
 
 /**
@@ -200,10 +200,10 @@ export class FaultExecutor {
     this.#cluster.recordDataLoss(host);
     this.#cluster.losses.onRowLoss(host.id);
     this.#cluster.marks.hit(fault.kind === "corrupt_row" ? "row corrupted" : "row lost");
-    if (fault.kind === "corrupt_row") {
-      return file.flipBit(random.pick(rowKeys), random);
-    }
-    file.loseRow(random.pick(rowKeys));
+    const rowKey = random.pick(rowKeys);
+    if (fault.database === "data") this.#cluster.exemptions.onRowLoss(rowKey);
+    if (fault.kind === "corrupt_row") return file.flipBit(rowKey, random);
+    file.loseRow(rowKey);
     this.#cluster.corruptTrees.add(host.id);
   }
 
@@ -237,11 +237,22 @@ export class FaultExecutor {
       marks.hit(isEmpty ? "database lost" : "old snapshot restored");
       if (!fault.databases.includes("data"))
         marks.hit(isEmpty ? "only hints lost" : "only hints rolled back");
-      fault.databases.forEach((name, i) => host.disk[name].restore(images[i]!));
+      this.#restore(host, fault.databases, images);
       // The fault affects the whole volume, including the acknowledgments file.
       if (fault.includesAcks) host.disk.acknowledgments = savedAcks;
       loop.after(fault.downMs, () => this.#start(host));
     });
+  }
+
+  #restore(host: SimulatedHost, databases: readonly Database[], images: readonly FileImage[]): void {
+    for (const [i, image] of images.entries()) {
+      const file = host.disk[databases[i]!];
+      const changed = [...file.rows.keys()].filter(
+        (rowKey) => file.rows.get(rowKey) !== image.rows.get(rowKey),
+      );
+      if (file === host.disk.data) this.#cluster.exemptions.onLoss(host, image === emptyFile ? [] : changed);
+      file.restore(image);
+    }
   }
 
   /** Snapshots the disk now and restores the snapshot after tombstone GC has purged later deletes. */
@@ -258,7 +269,7 @@ export class FaultExecutor {
       this.#cluster.claims.markPossiblyStale(host.id);
       if (fault.downPeer !== undefined) this.#crash(this.#host(fault.downPeer), "kill", PEER_DOWNTIME_MS);
       marks.hit("snapshot restored after a GC round");
-      fault.databases.forEach((name, i) => host.disk[name].restore(images[i]!));
+      this.#restore(host, fault.databases, images);
       if (fault.isWholeVolume) {
         Object.assign(host.disk, { acknowledgments, ring });
         this.#cluster.rings.onRingStoreLost(host.id);
@@ -301,6 +312,7 @@ export class FaultExecutor {
       if (core === undefined || ring === undefined) return this.#recover(node);
       const survivors = ring.members.map(({ id }) => id).filter((id) => !this.#lostNodes.has(id));
       const { generation, epoch } = ring;
+      this.#cluster.exemptions.onRingRecovery();
       void core.ringChanges.recover({ survivors, generation, epoch }).then(({ kind }) => {
         if (kind === "recovered") this.#cluster.onRingRecovered();
         else this.#recover(node);

@@ -1,4 +1,5 @@
 import type { Cluster } from "../cluster.ts";
+import type { RoundStep } from "../round-observer.ts";
 import type { Scenario } from "../scenario.ts";
 import type { ScheduledFaults } from "../schedule.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -13,6 +14,7 @@ import {
   timedKinds,
 } from "./fault-action.ts";
 import { FaultExecutor } from "./fault-executor.ts";
+import { generateRoundFault, type RoundFault } from "./round-faults.ts";
 
 /**
  * Injects faults until it is stopped, and records them. Faults are either generated from the seed, in which
@@ -22,9 +24,11 @@ export class Nemesis {
   readonly injected: {
     readonly timed: { atMs: number; fault: FaultAction }[];
     readonly commits: CommitCrash[];
+    readonly rounds: RoundFault[];
   } = {
     timed: [],
     commits: [],
+    rounds: [],
   };
   readonly #cluster: Cluster;
   readonly #scenario: Scenario;
@@ -32,6 +36,7 @@ export class Nemesis {
   readonly #schedule: ScheduledFaults | undefined;
   readonly #executor: FaultExecutor;
   readonly #commitCounts = new Map<SimulatedHost, number>();
+  readonly #stepCounts = new Map<string, number>();
   #count = 0;
 
   constructor(cluster: Cluster, schedule: ScheduledFaults | undefined) {
@@ -77,6 +82,26 @@ export class Nemesis {
     if (crash === undefined) return;
     this.injected.commits.push(crash);
     this.#executor.injectCommitCrash(crash, durationMs);
+  }
+
+  /** Called just before a node sends a message of a round. Occasionally injects a fault there. */
+  onRoundStep(message: RoundStep): void {
+    if (this.#executor.isStopped || this.#scenario.conditional === undefined) return;
+    const { step, node } = message;
+    const count = (this.#stepCounts.get(step + node) ?? 0) + 1;
+    this.#stepCounts.set(step + node, count);
+    const found =
+      this.#schedule === undefined
+        ? generateRoundFault(this.#scenario, message, this.#random.fork(step, node, count))
+        : this.#schedule.rounds?.find(
+            (each) => each.step === step && each.node === node && each.count === count,
+          );
+    if (found === undefined) return;
+    this.injected.rounds.push({ step, node, count, ...found });
+    this.#cluster.combinations.record(found.kind);
+    // A network fault must catch this message. A process cannot stop in the middle of sending it.
+    if (found.fault.kind === "clog" || found.fault.kind === "isolation") this.#executor.inject(found.fault);
+    else this.#cluster.loop.after(0, () => this.#executor.isStopped || this.#executor.inject(found.fault));
   }
 
   #findCommitCrash(target: Pick<CommitCrash, "node" | "commit">): CommitCrash | undefined {

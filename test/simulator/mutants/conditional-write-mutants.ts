@@ -1,174 +1,180 @@
-import type { Mutant } from "./mutant.ts";
+import type { Edit, Mutant } from "./mutant.ts";
 
-/** Mutants of conditional writes. */
-export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
+const editing =
+  (file: string) =>
+  (search: string, replace: string): Edit => ({ file: `node/core/${file}`, search, replace });
+const acceptor = editing("coordinator/acceptor.ts");
+const proposer = editing("coordinator/proposer.ts");
+const requests = editing("coordinator/conditional-request.ts");
+
+const MUTANTS: readonly Mutant[] = [
   {
-    name: "increment_on_any_node",
-    breaks: "every receiving node applies an increment itself instead of forwarding it to the first owner",
-    needs: ["create_races"],
+    name: "accept_ignores_promise",
+    breaks: "an owner stores a proposal below the ballot that it has promised",
+    needs: ["spare_owner", "round_delay"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "for (const owner of owners) {",
-        replace: "for (const owner of owners.map(() => self)) {",
-      },
+      acceptor("const refusal = this.#promise(ballot, name);", "const refusal = this.#checkRing(ballot);"),
     ],
   },
   {
-    name: "create_skips_recheck",
-    breaks: "a create does not check whether another node created the key concurrently",
+    name: "prepare_overtakes_accept",
+    breaks: "a prepare reads the row while an accept is still being written",
+    needs: ["spare_owner", "owner_races"],
+    edits: [acceptor("await this.#accepting.get(toLatin1(position));", "")],
+  },
+  {
+    name: "proposal_not_adopted",
+    breaks: "a proposer builds on the committed versions alone",
+    needs: ["spare_owner", "proposer_cut_off"],
+    edits: [proposer("merge(versions, decodeRecord(proposal))", "versions")],
+  },
+  {
+    name: "no_request_log",
+    breaks: "a repeated request is executed again",
+    edits: [requests("requests.find((each) => each.id === id)", "requests.find(() => false)")],
+  },
+  {
+    name: "repeat_not_logged",
+    breaks: "a repeat that changes nothing leaves no entry in the log",
+    edits: [requests("key.record !== record || isRetry", "key.record !== record")],
+  },
+  {
+    name: "trimmed_log_trusted",
+    breaks: "a request that is older than the log counts as new",
+    edits: [requests("checkStamp(log, ", "checkStamp(EMPTY_LOG, ")],
+  },
+  {
+    name: "shortcut_on_majority",
+    breaks: "a request that changes nothing is answered without a decision, although an owner is silent",
+    needs: ["spare_owner", "proposer_cut_off"],
+    edits: [proposer("if (!(await this.awaitAll())) return 0;", "await this.awaitAll();")],
+  },
+  {
+    name: "expiry_not_decided",
+    breaks: "an expired value is reported as absent without a decision",
+    needs: ["wall_jump"],
+    edits: [requests("key.removeIfExpired();", "")],
+  },
+  {
+    name: "reply_before_commit",
+    breaks: "the client is answered after the accept",
+    needs: ["spare_owner"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "if (creators.size === 0 || current === undefined) return executions;",
-        replace: "if (creators.size === 0 || nowMs !== 0) return executions;",
-      },
+      proposer(
+        "const tracker = await storeAndReplicate(",
+        "const tracker = { reached: true };\nvoid storeAndReplicate(",
+      ),
     ],
   },
   {
-    name: "create_overwrites_concurrent_create",
-    breaks: "a create discards the value that another node has just created",
-    needs: ["create_races", "three_replicas"],
-    workloads: ["locks"],
+    name: "plain_read_sees_proposal",
+    breaks: "a plain get returns a value that has only been proposed",
+    needs: ["spare_owner", "proposer_cut_off"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "version.tombstone ? lastWriteWins : keepSiblings",
-        replace: "lastWriteWins",
-      },
+      editing("version/context.ts")(
+        "const siblings = visibleValues(record, nowMs, policy);",
+        "const proposal = record.consensus?.proposal;\n" +
+          "const siblings = visibleValues(proposal ? decodeRecord(proposal) : record, nowMs, policy);",
+      ),
     ],
   },
   {
-    name: "delete_on_any_node",
-    breaks: "every receiving node applies a delete itself",
-    needs: ["delete_failover"],
+    name: "plain_put_drops_consensus",
+    breaks: "a plain put rebuilds the record without its consensus field",
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "for (const owner of owners) {",
-        replace: "for (const owner of canRepeat ? [self, ...owners] : owners) {",
-      },
+      editing("version/record.ts")("unknownFields },\n    consensus,", "unknownFields },\n    undefined,"),
     ],
   },
   {
-    name: "delete_never_fails_over",
-    breaks: "a delete fails if the first owner does not respond",
-    needs: ["delete_failover"],
+    name: "bound_not_durable",
+    breaks: "a restarted owner has forgotten its promises",
+    needs: ["spare_owner", "owner_races"],
+    edits: [acceptor("deps.identity.opened().ballotBound ?? NO_BALLOT", "NO_BALLOT")],
+  },
+  {
+    name: "recovering_node_votes",
+    breaks: "an owner votes before it has recovered its lost disk",
+    needs: ["spare_owner", "owner_races"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "const canRepeat = isRepeatable(operations);",
-        replace: 'const canRepeat = isRepeatable(operations) && operations[0]!.kind !== "delete";',
-      },
+      acceptor("order === 0 && this.#deps.mayVote()", "order === 0"),
+      proposer(" &&\n      this.#deps.countsForQuorum(node)", ""),
     ],
   },
   {
-    name: "late_delete_applied",
-    breaks: "an owner that was paused applies a delete that has since failed over",
-    needs: ["delete_failover"],
+    name: "floor_not_learned",
+    breaks: "an owner that has lost its disk does not take over the promises of its peers",
+    needs: ["spare_owner", "owner_races"],
+    edits: [editing("repair/recovery/recovery.ts")("this.#deps.promises.raiseFloor(ballot)", "void ballot")],
+  },
+  {
+    name: "vote_survives_restart",
+    breaks: "a vote still counts after its owner has come back, possibly without its disk",
+    needs: ["spare_owner", "owner_races"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "monotonicMs() - ageMs + body.timeoutMs",
-        replace: "monotonicMs() + 0 * ageMs + body.timeoutMs",
-      },
+      proposer(
+        " &&\n      granted.connection === this.#connections.get(node) &&\n      this.#deps.countsForQuorum(node)",
+        "",
+      ),
+      proposer(
+        'if (vote?.status === "granted") this',
+        'if (vote?.status === "granted" && this.#deps.countsForQuorum(node)) this',
+      ),
     ],
   },
   {
-    name: "touch_never_fails_over",
-    breaks: "a new TTL fails if the first owner does not respond",
-    needs: ["delete_failover"],
+    name: "no_epoch_in_ballot",
+    breaks: "the ballots of a new ring do not outrank those of the old one",
+    needs: ["ring_change"],
+    edits: [editing("version/consensus.ts")("a.epoch - b.epoch || ", "")],
+  },
+  {
+    name: "no_joint_quorum",
+    breaks: "during a ring change, a round needs only a majority of the owners that serve reads",
+    needs: ["spare_owner", "owner_races", "ring_change", "fallback_nodes"],
+    edits: [proposer("this.#plan.routes.writeSets.every(", "[this.#plan.routes.read].every(")],
+  },
+  {
+    name: "sync_omits_consensus",
+    breaks: "anti-entropy and transfers do not notice that only the consensus field differs",
+    needs: ["spare_owner", "proposer_cut_off"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "each.conditions.length === 0",
-        replace: "each.conditions.length < 0",
-      },
+      editing("repair/anti-entropy/server.ts")("consensus: summarize(consensus),", "consensus: undefined,"),
+      editing("repair/anti-entropy/diff.ts")(
+        "if (compareConsensus(record.consensus, other.consensus) < 0) return false;\n" +
+          "  if ((record.consensus?.retainUntilMs ?? 0) < (other.consensus?.retainUntilMs ?? 0)) return false;",
+        "",
+      ),
     ],
   },
   {
-    name: "batched_writes_share_result",
-    breaks: "every write of a batch gets the result of the first",
-    needs: ["create_races"],
+    name: "sweep_ignores_silent_owner",
+    breaks: "a decision expires although a silent owner may hold an older proposal",
+    needs: ["spare_owner", "removal_races"],
+    edits: [proposer("deps.isRingSettled(ring) && (await promises.awaitAll())", "deps.isRingSettled(ring)")],
+  },
+  {
+    name: "sweep_ignores_former_owner",
+    breaks: "a decision expires although a former owner may hold an older proposal",
+    needs: ["spare_owner", "removal_races", "ring_change"],
     edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "found: state.stored }",
-        replace: "found }",
-      },
+      proposer("deps.isRingSettled(ring) && (await promises.awaitAll())", "(await promises.awaitAll())"),
     ],
   },
   {
-    name: "increment_writes_plain_value",
-    breaks: "an increment stores its result as a plain value, which overwrites those of another owner",
+    name: "gc_ignores_proposal",
+    breaks: "tombstone GC compares only the versions of a record",
+    needs: ["spare_owner", "removal_races"],
     edits: [
-      {
-        file: "node/core/coordinator/key-operations.ts",
-        search: "if (this.#isReplaced) return undefined;",
-        replace: "if (this.#isReplaced || this.#increment !== undefined) return undefined;",
-      },
-    ],
-  },
-  {
-    name: "new_expiry_rewrites_counter",
-    breaks: "a new expiry stores a counter as a plain value, which undoes the increments of another owner",
-    edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "isDocumentOrInteger(record!, found!, nowMs)",
-        replace: "(isDocumentOrInteger(record!, found!, nowMs) && nowMs < 0)",
-      },
-    ],
-  },
-  {
-    name: "created_counter_is_plain_value",
-    breaks: "a create stores an integer as a plain value, which hides the increments of another owner",
-    edits: [
-      {
-        file: "node/core/coordinator/key-operations.ts",
-        search: "if (count !== undefined) {",
-        replace: "if (count !== undefined && value.length === 0) {",
-      },
-    ],
-  },
-  {
-    name: "incremented_create_repeated",
-    breaks: "a create that met a rival starts over, although its increments have been applied",
-    needs: ["contested_counters", "three_replicas"],
-    workloads: ["counters"],
-    edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "if (applied.some(isIncrement))",
-        replace: "if (applied.some(isIncrement) && nowMs < 0)",
-      },
-    ],
-  },
-  {
-    name: "field_increment_folded_into_value",
-    breaks:
-      "an increment of a field that the same write has set is stored as its value, which another owner's hides",
-    edits: [
-      {
-        file: "node/core/coordinator/key-operations.ts",
-        search: "this.#added.set(name, (this.#added.get(name) ?? 0n) + BigInt(amount));",
-        replace:
-          "if (this.#written.has(name)) this.#written.set(name, String(sum)); " +
-          "else this.#added.set(name, (this.#added.get(name) ?? 0n) + BigInt(amount));",
-      },
-    ],
-  },
-  {
-    name: "superseded_create_not_withdrawn",
-    breaks: "a create that lost leaves its integer in place if the winner has changed the expiry since",
-    needs: ["contested_counters", "three_replicas"],
-    workloads: ["counters"],
-    edits: [
-      {
-        file: "node/core/coordinator/conditional-write.ts",
-        search: "return created !== undefined && registers",
-        replace: "return created !== undefined && registers.length === 0 && registers",
-      },
+      editing("version/gc.ts")(
+        "const consensus = summarize(local.consensus);",
+        "const consensus = candidate.consensus;",
+      ),
     ],
   },
 ];
+
+/** Mutants of conditional writes. Most need a race that few seeds have, so they run without other workloads. */
+export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = MUTANTS.map((mutant) => ({
+  workloads: ["conditional_writes"],
+  ...mutant,
+}));

@@ -363,6 +363,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...needing(["registers", "ring_change"], RING_MUTANTS),
   ...needing(["last_write_wins"], LWW_MUTANTS),
   ...needing(["documents"], DOCUMENT_MUTANTS),
-  ...needing(["contested_counters"], CONDITIONAL_WRITE_MUTANTS),
+  ...needing(["conditional_writes"], CONDITIONAL_WRITE_MUTANTS),
   ...needing(["registers", "quotas"], QUOTA_MUTANTS),
 ];

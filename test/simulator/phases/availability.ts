@@ -1,4 +1,4 @@
-import type { RequestError, RequestOptions } from "../../../node/core/coordinator/types.ts";
+import type { PutRequest, RequestError, RequestOptions } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { partitionOf, positionOf, redisBucket, type Ring } from "../../../node/core/ring/ring.ts";
@@ -139,6 +139,8 @@ async function exerciseKey(
     request(cluster, { host, outage, label: `${operation} ${key}`, needs, invoke }, random.fork(operation));
 
   const value = encodeValue({ id: key, key, observedIds: [] }, 0);
+  if (cluster.scenario.conditional !== undefined && random.fork("conditional").chance(0.5))
+    return createKey(cluster, { host, outage, common }, random);
   const put = await send("put", { r: 0, w }, (node) =>
     node.put({ ...common, value, contentType: "", context: new Uint8Array(0), timeToLive }),
   );
@@ -150,6 +152,47 @@ async function exerciseKey(
     const deletion = { ...common, requestId: `${key}.delete`, context: put.context };
     await send("delete", { r: 0, w }, (node) => node.delete(deletion));
   } else acknowledged.push({ id: key, position: positionOf(common, simulatedHash) });
+}
+
+/**
+ * C5: a conditional put succeeds if the node reaches a majority of the owners, in each replica set, that are writable
+ * and reach each other.
+ */
+async function createKey(
+  cluster: Cluster,
+  {
+    host,
+    outage,
+    common,
+  }: { host: SimulatedHost; outage: Outage; common: Omit<PutRequest, "value" | "contentType" | "context"> },
+  random: SeededRandom,
+): Promise<void> {
+  const { partitions, readQuorum, writeQuorum } = cluster.scenario;
+  const { ring } = host.node!;
+  const { writeSets, writeOwners } = ring.routes(partitionOf(positionOf(common, simulatedHash), partitions));
+  const reachable = writeOwners.filter((id) => outage.canReach(host.id, id) && outage.isWritable(id));
+  const voters = reachable.filter((id) => reachable.every((other) => outage.canReach(id, other)));
+  const hasMajority = writeSets.every(({ owners }) => {
+    const needed = Math.min(
+      owners.length,
+      Math.max(Math.floor(owners.length / 2) + 1, readQuorum, writeQuorum),
+    );
+    return owners.filter((id) => voters.includes(id)).length >= needed;
+  });
+  const digest = ring.hash();
+  const label = `conditional put ${common.requestId}`;
+  const put = { ...common, value: utf8.encode(label), contentType: "", context: new Uint8Array(0) };
+  const invoke = (node: DynamoNode) => node.put({ ...put, precondition: { kind: "absent" } });
+  const call = { label, timeoutMs: DEFAULTS.timeoutMs!, clientTimeoutMs: MAX_STEP_MS, invoke };
+  const response = await callNode(cluster, host, call, random);
+  // The side may have continued a ring change, which can give the key other owners.
+  const isSameRing = [host.id, ...voters].every((id) => cluster.host(id).node?.ring.hash() === digest);
+  if (!hasMajority || !isSameRing || response.kind !== "response") return;
+  cluster.marks.hit("conditional request with a majority during an outage");
+  if (response.result.kind === "written") return;
+  const { code, message } = response.result;
+  const location = `on ${host.id.slice(-2)}, ${outage.description}`;
+  cluster.reportViolation("unavailable_with_quorum", `${label} ${location}: ${code}: ${message}`);
 }
 
 interface Request<T> {

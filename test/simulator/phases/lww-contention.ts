@@ -114,12 +114,15 @@ async function configureBucket(cluster: Cluster): Promise<boolean> {
   const [first] = nodes();
   const ring = first?.ring.current();
   if (first === undefined || ring === undefined || ring.change !== null) return false;
-  const buckets = [{ name: CONFIGURED_LWW_BUCKET, conflicts: "last-write-wins" as const }];
+  const buckets = [
+    { name: CONFIGURED_LWW_BUCKET, conflicts: "last-write-wins" as const },
+    ...(ring.buckets ?? []),
+  ];
   const result = await first.ringChanges.configure({ epoch: ring.epoch, buckets });
   if (result.kind !== "decided") return false;
   const untilMs = cluster.loop.nowMs + TIMEOUT_MS;
   const hasSetting = (node: DynamoNode): boolean =>
-    node.ring.current()?.buckets?.[0]?.name === CONFIGURED_LWW_BUCKET;
+    node.ring.current()?.buckets?.some(({ name }) => name === CONFIGURED_LWW_BUCKET) === true;
   while (!nodes().every(hasSetting) && cluster.loop.nowMs < untilMs) await cluster.sleep(100);
   return nodes().every(hasSetting);
 }

@@ -10,9 +10,19 @@ export const BUCKET = utf8.encode("simulated");
 export const LWW_PREFIX = "lww";
 const LWW_BUCKET = utf8.encode(redisBucket(1));
 
+/** Keys with this prefix go to a bucket that is configured as last-write-wins (`Scenario.hasLatestBucket`). */
+export const LATEST_PREFIX = "latest";
+export const LATEST_BUCKET = "latest-values";
+
 /** Keys with this prefix are documents. They have a bucket of their own, which the scans do not read. */
 export const DOCUMENT_PREFIX = "doc";
 const DOCUMENT_BUCKET = utf8.encode("documents");
+
+const BUCKETS = [
+  [DOCUMENT_PREFIX, DOCUMENT_BUCKET],
+  [LWW_PREFIX, LWW_BUCKET],
+  [LATEST_PREFIX, utf8.encode(LATEST_BUCKET)],
+] as const;
 
 /** The workload calls an item "key/sort". `sort` is undefined for a plain key. */
 export function splitItem(name: string): { key: string; sort: string | undefined } {
@@ -23,11 +33,7 @@ export function splitItem(name: string): { key: string; sort: string | undefined
 /** The stored name of a key or item of the workload. */
 export function bucketAndKey(name: string): { bucket: Uint8Array; key: Uint8Array } {
   const { key, sort } = splitItem(name);
-  const bucket = key.startsWith(DOCUMENT_PREFIX)
-    ? DOCUMENT_BUCKET
-    : key.startsWith(LWW_PREFIX)
-      ? LWW_BUCKET
-      : BUCKET;
+  const bucket = BUCKETS.find(([prefix]) => key.startsWith(prefix))?.[1] ?? BUCKET;
   return toStoredName({ bucket, key: utf8.encode(key), sort: sort === undefined ? sort : utf8.encode(sort) });
 }
 

@@ -8,7 +8,7 @@ import { rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped, MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { bucketAndKey, DOCUMENT_PREFIX, LWW_PREFIX } from "./bucket.ts";
+import { bucketAndKey, DOCUMENT_PREFIX, LATEST_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import { DocumentHistory } from "./document-history.ts";
 import { DocumentRequests, remove } from "./document-requests.ts";
@@ -32,7 +32,10 @@ const NO_CONTEXT = new Uint8Array(0);
 
 /** The documents workload: two of the kinds of document. */
 export function documentClients(cluster: Cluster): Workload {
-  const keys = [...Object.keys(MIXES).map((kind) => `${DOCUMENT_PREFIX}-${kind}`), `${LWW_PREFIX}-replaced`];
+  const keys = [
+    ...Object.keys(MIXES).map((kind) => `${DOCUMENT_PREFIX}-${kind}`),
+    `${LATEST_PREFIX}-replaced`,
+  ];
   const chosen = cluster.random.fork("documents").shuffled(keys).slice(0, 2);
   return allOf(chosen.map((key) => new DocumentClients(cluster, key)));
 }
@@ -172,7 +175,7 @@ export class DocumentClients implements Workload {
     const context = random.pick([NO_CONTEXT, ...this.#contexts.slice(-4)]);
     const value = random.chance(0.5) ? this.#requests.generateValue(id, random) : undefined;
     const writes = value?.writes ?? [];
-    const readsFirst = this.key.startsWith(LWW_PREFIX) && value !== undefined && context.length === 0;
+    const readsFirst = this.key.startsWith(LATEST_PREFIX) && value !== undefined && context.length === 0;
     const request: DocumentRequest = {
       id,
       kind: "replacement",
@@ -247,7 +250,7 @@ export class DocumentClients implements Workload {
     if (!this.#history.isComplete) return;
     const values = siblings.map(({ value }) => new TextDecoder().decode(value));
     const read = { past, shown: this.#requests.parse(values), ...this.#timeBounds(), earliestMs };
-    const rules = { ...this.#cluster.settings, isLww: this.key.startsWith(LWW_PREFIX) };
+    const rules = { ...this.#cluster.settings, isLww: this.key.startsWith(LATEST_PREFIX) };
     for (const violation of checkDocumentRead(read, rules)) this.#report(violation);
   }
 

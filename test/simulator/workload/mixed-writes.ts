@@ -20,7 +20,7 @@ import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { WALL_ORIGIN_MS } from "../world/skewed-clock.ts";
-import { bucketAndKey, DOCUMENT_PREFIX, LWW_PREFIX } from "./bucket.ts";
+import { bucketAndKey, DOCUMENT_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import { callNode } from "./client-link.ts";
 import { inBursts, type Workload } from "./workload.ts";
 
@@ -81,7 +81,9 @@ export class MixedWrites implements Workload {
     this.#cluster = cluster;
     this.#keys = Array.from({ length: 2 * KEYS_PER_BURST }, (_, i) => {
       const random = cluster.random.fork("mixed writes", i);
-      const key = `${random.pick([DOCUMENT_PREFIX, LWW_PREFIX])}-mixed`;
+      // Updates in a Redis database are conditional writes.
+      const lwwPrefix = cluster.scenario.hasLatestBucket === true && i % 3 > 0 ? LATEST_PREFIX : LWW_PREFIX;
+      const key = `${random.pick([DOCUMENT_PREFIX, lwwPrefix])}-mixed`;
       return new KeyClients(cluster, random.chance(0.3) ? `${key}/${i}` : `${key}${i}`, random);
     });
   }
@@ -182,7 +184,7 @@ class KeyClients {
     const hasLostData = hosts.some(({ id }) => this.#cluster.dataLossMs(id) !== undefined);
     const violations = checkMixedWrites({
       ...settings,
-      isLww: this.#key.startsWith(LWW_PREFIX),
+      isLww: !this.#key.startsWith(DOCUMENT_PREFIX),
       quorumsOverlap: this.#options.pr !== undefined && !hasLostData,
       clockErrorMs: scenario.faults.has("wall_jump") ? Infinity : MAX_TIME_ERROR_MS,
       writes: this.#writes,

@@ -59,6 +59,7 @@ export class SimulatedNetwork {
   /** Directed links whose messages are delayed until the given time. */
   readonly #clogged = new Map<string, number>();
   readonly #links = new Map<string, Link>();
+  readonly #holds = new Set<Hold>();
   #dials = 0;
   #latestArrivalMs = 0;
   #faultsEnabled = false;
@@ -151,6 +152,25 @@ export class SimulatedNetwork {
     this.#clogged.set(linkName(from, to), untilMs);
   }
 
+  /**
+   * Holds back the messages that match, and lets others overtake them. The result ends that, and sends them on the
+   * connection that they were meant for.
+   */
+  hold(matches: Hold["matches"]): () => void {
+    const hold: Hold = { matches, held: [] };
+    this.#holds.add(hold);
+    return () => this.#release(hold);
+  }
+
+  releaseAll(): void {
+    for (const hold of this.#holds) this.#release(hold);
+  }
+
+  #release(hold: Hold): void {
+    if (this.#holds.delete(hold))
+      for (const [connection, packet] of hold.held) this.#sendInOrder(connection, packet);
+  }
+
   send(from: Incarnation, to: NodeId, message: Uint8Array, priority: Priority): boolean {
     const connection = this.#connections.get(pairName(from.nodeId, to));
     if (connection === undefined || !isUsable(connection, from)) return false;
@@ -165,9 +185,15 @@ export class SimulatedNetwork {
     const payload = message.slice();
     this.#hooks.sent(from.nodeId, to, payload);
     const random = this.#nextMessageRandom(linkName(from.nodeId, to));
-    if (this.#conditions.kind === "datagrams" && this.#faultsEnabled)
-      this.#sendDatagram(connection, { from: from.nodeId, to, priority, payload, random });
-    else this.#sendInOrder(connection, { from: from.nodeId, to, priority, payload, random });
+    const packet = { from: from.nodeId, to, priority, payload, random };
+    const hold =
+      this.#holds.size === 0
+        ? undefined
+        : [...this.#holds].find(({ matches }) => matches(from.nodeId, to, payload));
+    if (hold !== undefined) hold.held.push([connection, packet]);
+    else if (this.#conditions.kind === "datagrams" && this.#faultsEnabled)
+      this.#sendDatagram(connection, packet);
+    else this.#sendInOrder(connection, packet);
     return true;
   }
 
@@ -361,6 +387,11 @@ interface Packet {
   readonly priority: Priority;
   readonly payload: Uint8Array;
   readonly random: SeededRandom;
+}
+
+interface Hold {
+  readonly matches: (from: NodeId, to: NodeId, message: Uint8Array) => boolean;
+  readonly held: [Connection, Packet][];
 }
 
 /** The self-description that a node sends in its handshake. */

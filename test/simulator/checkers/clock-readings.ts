@@ -1,0 +1,21 @@
+/**
+ * Every reading of cluster time that any node has taken. It bounds the time at which a request can have been
+ * executed exactly, however wrong the clocks are.
+ */
+export class ClockReadings {
+  /** The highest reading so far. */
+  maxMs = -Infinity;
+  /** The readings that are lower than all later ones, in order. `atMs` is virtual time. */
+  readonly #minima: { readonly atMs: number; readonly readingMs: number }[] = [];
+
+  record(atMs: number, readingMs: number): void {
+    this.maxMs = Math.max(this.maxMs, readingMs);
+    while ((this.#minima.at(-1)?.readingMs ?? -Infinity) >= readingMs) this.#minima.pop();
+    this.#minima.push({ atMs, readingMs });
+  }
+
+  /** The lowest reading at or after this virtual time, or Infinity if there was none. */
+  minSince(sinceMs: number): number {
+    return this.#minima[this.#minima.findLastIndex(({ atMs }) => atMs < sinceMs) + 1]?.readingMs ?? Infinity;
+  }
+}

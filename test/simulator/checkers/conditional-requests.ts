@@ -1,0 +1,121 @@
+import type { Answer, Command } from "../workload/conditional-commands.ts";
+import {
+  type Attempt,
+  type Finding,
+  isBinding,
+  type Request,
+  type Response,
+  toAnswer,
+  uncertainUntil,
+} from "../workload/conditional-history.ts";
+import { checkLinearizable, MISMATCH, type Operation, type Value } from "./linearizability.ts";
+
+/** C1 to C3: judges the history of a key whose writes are all conditional, from requests and responses alone. */
+
+export interface Rules {
+  /** Bounds the cluster time of a request that got no response. */
+  readonly clocks: { minSince(sinceMs: number): number; readonly maxMs: number };
+  /** Whether a node may lengthen a TTL, because it distrusts the clocks (`ClusterClock.ttlMarginMs`). */
+  readonly hasTtlMargin: boolean;
+  onTooLarge(): void;
+}
+
+export function checkConditionalRequests(requests: readonly Request[], rules: Rules): Finding | undefined {
+  const disagreement = requests.map(findDisagreement).find((each) => each !== undefined);
+  if (disagreement !== undefined) return disagreement;
+  const texts = new Map<string, string | undefined>([["none", undefined]]);
+  for (const { response } of requests.flatMap(({ attempts }) => attempts)) {
+    const { tagged, current } = toAnswer(response?.result) ?? {};
+    for (const each of [tagged, current?.value]) {
+      if (each === undefined) continue;
+      if (texts.has(each.etag) && texts.get(each.etag) !== each.text)
+        return { kind: "etag_reused", detail: `${each.etag} names ${texts.get(each.etag)} and ${each.text}` };
+      texts.set(each.etag, each.text);
+    }
+  }
+  const verdict = checkLinearizable(requests.flatMap((request) => toOperations(request, texts, rules)));
+  if (verdict.kind === "too large") rules.onTooLarge();
+  return verdict.kind === "not linearizable"
+    ? { kind: "not_linearizable", detail: verdict.detail }
+    : undefined;
+}
+
+/** C2: every attempt that gets an answer gets the first one. */
+export function findDisagreement(request: Request): Finding | undefined {
+  const answers = request.attempts
+    .filter((attempt) => isBinding(attempt, request))
+    .map(({ response }) => toAnswer(response!.result)!)
+    .map(({ reply, tagged, expiresAtMs }) => [reply, tagged?.etag, expiresAtMs].join(" "));
+  if (new Set(answers).size <= 1) return undefined;
+  return { kind: "attempts_disagree", detail: `${request.id} got the answers ${answers.join(", ")}` };
+}
+
+/** `texts` has the value for each ETag that some response has explained. */
+function toOperations(request: Request, texts: Map<string, string | undefined>, rules: Rules): Operation[] {
+  const { id, command, attempts } = request;
+  const label = `${id} (${command.name})`;
+  const startMs = attempts[0]?.startMs ?? Infinity;
+  const answered = attempts
+    .filter((each): each is Required<Attempt> => each.response?.result.kind === "answer")
+    .sort((a, b) => a.response.endMs - b.response.endMs);
+  const toOperation = ({ result, ...times }: Response): Operation => {
+    const answer = toAnswer(result)!;
+    const isPlain = command.kind === "majority get" || command.kind === "sloppy get";
+    return {
+      ...times,
+      label: `${label}: ${answer.reply}`,
+      kind: isPlain ? command.kind : answer.isChange ? "write" : "read",
+      startMs,
+      step: (value) => step(command, answer, value, times, rules),
+    };
+  };
+  const binding = answered.find((each) => isBinding(each, request));
+  const main = binding && toOperation(binding.response);
+  const operations = main === undefined ? [] : [main];
+  for (const attempt of answered) {
+    const own = main !== undefined && isBinding(attempt, request) ? main : toOperation(attempt.response);
+    if (own !== main) operations.push(own);
+    const { result, ...times } = attempt.response;
+    const { current } = toAnswer(result)!;
+    if (current === undefined) continue;
+    const fits = (text: string | undefined): boolean =>
+      texts.has(current.etag) ? text === texts.get(current.etag) : text !== undefined;
+    operations.push({
+      ...times,
+      label: `${label}: now ${current.value?.text ?? current.etag}`,
+      kind: "read",
+      startMs,
+      follows: own,
+      step: (value) => (fits(value?.text) ? value : MISMATCH),
+    });
+  }
+  const endMs = uncertainUntil(attempts);
+  if (main !== undefined || endMs === undefined || command.kind.endsWith("get")) return operations;
+  const times = { minClockMs: rules.clocks.minSince(startMs), maxClockMs: rules.clocks.maxMs };
+  const uncertain = (value: Value | undefined) => step(command, undefined, value, times, rules);
+  return [...operations, { ...times, label, kind: "uncertain", startMs, endMs, step: uncertain }];
+}
+
+function step(
+  command: Command,
+  answer: Answer | undefined,
+  value: Value | undefined,
+  { minClockMs, maxClockMs }: Pick<Operation, "minClockMs" | "maxClockMs">,
+  { hasTtlMargin }: Rules,
+): ReturnType<Operation["step"]> {
+  const { reply, write } = command.specify(value?.text);
+  if (answer !== undefined && answer.reply !== reply) return MISMATCH;
+  let next = value;
+  if (write) {
+    const { text, ttlMs } = write;
+    const expiry =
+      ttlMs === undefined
+        ? (value ?? { minExpiryMs: Infinity, maxExpiryMs: Infinity })
+        : { minExpiryMs: minClockMs + ttlMs, maxExpiryMs: hasTtlMargin ? Infinity : maxClockMs + ttlMs };
+    next = text === undefined ? undefined : { ...expiry, text };
+  }
+  const expiryMs = answer?.expiresAtMs;
+  if (next === undefined || expiryMs === undefined) return next;
+  if (expiryMs < next.minExpiryMs || expiryMs > next.maxExpiryMs) return MISMATCH;
+  return write ? { text: next.text, minExpiryMs: expiryMs, maxExpiryMs: expiryMs } : next;
+}

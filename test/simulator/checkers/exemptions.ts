@@ -1,0 +1,84 @@
+import type { NodeId } from "../../../node/core/node-id.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { rowKeyFor } from "./durable-records.ts";
+
+/** The events that the guarantees of conditional requests do not cover (docs/concepts/conditional-requests.md). */
+export type Exemption = "ring recovery" | "two lost disks" | "an undetected rollback" | "a damaged row";
+
+interface ExemptionsDeps {
+  readonly loop: { readonly nowMs: number };
+  readonly changesRing: boolean;
+  preferenceList(key: string): { readonly owners: readonly NodeId[] };
+}
+
+interface Loss {
+  readonly node: NodeId;
+  readonly atMs: number;
+  /** The rows that the node does not know to be lost until `detectedMs`. */
+  readonly rowKeys: readonly string[];
+  detectedMs: number;
+  recoveredMs: number;
+}
+
+/** Records those events. Each exempts only the keys that it can affect, and only from its time on. */
+export class Exemptions {
+  readonly #cluster: ExemptionsDeps;
+  readonly #losses: Loss[] = [];
+  readonly #rowLosses: { readonly rowKey: string; readonly atMs: number }[] = [];
+  #ringRecoveredMs = Infinity;
+
+  constructor(cluster: ExemptionsDeps) {
+    this.#cluster = cluster;
+  }
+
+  onRingRecovery(): void {
+    this.#ringRecoveredMs = Math.min(this.#ringRecoveredMs, this.#cluster.loop.nowMs);
+  }
+
+  /** The host loses data.db, or has it rolled back. A node must notice an empty database, so that has no `rowKeys`. */
+  onLoss({ id }: SimulatedHost, rowKeys: readonly string[] = []): void {
+    const atMs = this.#cluster.loop.nowMs;
+    this.#losses.push({ node: id, atMs, rowKeys, detectedMs: Infinity, recoveredMs: Infinity });
+  }
+
+  /** A row that is missing or corrupt never starts a recovery. */
+  onRowLoss(rowKey: string): void {
+    this.#rowLosses.push({ rowKey, atMs: this.#cluster.loop.nowMs });
+  }
+
+  onRecoveryStarted(node: NodeId): void {
+    for (const loss of this.#losses)
+      if (loss.node === node) loss.detectedMs = Math.min(loss.detectedMs, this.#cluster.loop.nowMs);
+  }
+
+  onRecovered(node: NodeId): void {
+    for (const loss of this.#losses)
+      if (loss.node === node) loss.recoveredMs = Math.min(loss.recoveredMs, this.#cluster.loop.nowMs);
+  }
+
+  /** Returns the first exemption of a key whose requests ran at these times. */
+  find(
+    key: string,
+    requests: readonly { readonly startMs: number; readonly endMs: number }[],
+  ): { readonly reason: Exemption; readonly sinceMs: number } | undefined {
+    const { changesRing } = this.#cluster;
+    const { owners } = this.#cluster.preferenceList(key);
+    const losses = this.#losses.filter(({ node }) => changesRing || owners.includes(node));
+    const second = losses.find(({ node, atMs }) =>
+      losses.some((first) => first.node !== node && first.atMs <= atMs && atMs < first.recoveredMs),
+    );
+    const undetected = losses.find(
+      ({ rowKeys, atMs, detectedMs }) =>
+        rowKeys.includes(rowKeyFor(key)) &&
+        requests.some(({ startMs, endMs }) => startMs < detectedMs && endMs > atMs),
+    );
+    const damaged = this.#rowLosses.find(({ rowKey }) => rowKey === rowKeyFor(key));
+    const found: { reason: Exemption; sinceMs: number }[] = [
+      { reason: "ring recovery", sinceMs: this.#ringRecoveredMs },
+      { reason: "two lost disks", sinceMs: second?.atMs ?? Infinity },
+      { reason: "an undetected rollback", sinceMs: undetected?.atMs ?? Infinity },
+      { reason: "a damaged row", sinceMs: damaged?.atMs ?? Infinity },
+    ];
+    return found.filter(({ sinceMs }) => sinceMs < Infinity).sort((a, b) => a.sinceMs - b.sinceMs)[0];
+  }
+}

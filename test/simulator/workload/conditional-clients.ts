@@ -1,0 +1,196 @@
+import { checkConditionalRequests } from "../checkers/conditional-requests.ts";
+import { rowKeyFor } from "../checkers/durable-records.ts";
+import { hasClockJumped } from "../checkers/expiry.ts";
+import type { Cluster } from "../cluster.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
+import { DOCUMENT_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
+import * as commands from "./conditional-commands.ts";
+import type { Command, Condition, Tagged } from "./conditional-commands.ts";
+import { ConditionalHistory } from "./conditional-history.ts";
+import { SharedKey } from "./conditional-shared-key.ts";
+import { allOf, inBursts, type Workload } from "./workload.ts";
+
+/** What a client knows when it chooses a write. */
+interface Choice {
+  /** No sum of other requests' amounts equals this one, even if they count twice. */
+  readonly amount: number;
+  readonly ttlMs: number;
+  /** Usually the last value that a client has seen. */
+  readonly condition: Condition;
+  readonly lastToken: string;
+}
+
+const word = ({ amount }: Choice): string => `"v${amount}"`;
+const existing = ({ condition }: Choice): Condition => (condition === "absent" ? "present" : condition);
+
+/** The writes for each kind of key. */
+const WRITES = {
+  register: [
+    (c) => commands.put(c.condition, word(c), c.ttlMs),
+    (c) => commands.put(c.condition, word(c), c.ttlMs),
+    (c) => commands.put("absent", word(c), c.ttlMs),
+    (c) => commands.remove(existing(c)),
+  ],
+  document: [
+    (c) => commands.update(c.condition, c.amount),
+    (c) => commands.update("present", c.amount),
+    (c) => commands.update("present", c.amount),
+    (c) => commands.update("absent", c.amount),
+    (c) => commands.put(c.condition, commands.toText([["total", String(c.amount)]])!, c.ttlMs),
+    (c) => commands.remove(existing(c)),
+  ],
+  lock: [
+    (c) => commands.setIf(undefined, word(c), c.ttlMs),
+    (c) => commands.setIf(undefined, word(c), c.ttlMs),
+    (c) => commands.setIf(c.lastToken, word(c), c.ttlMs),
+    (c) => commands.getSet(word(c), c.ttlMs),
+    (c) => commands.expire(c.ttlMs),
+    (c) => commands.delIfEq(c.lastToken),
+    () => commands.del(),
+    () => commands.multiGet(),
+  ],
+  counter: [
+    ...Array.from({ length: 6 }, () => (c: Choice) => commands.incrBy(c.amount)),
+    (c) => commands.expire(c.ttlMs),
+    () => commands.getDel(),
+  ],
+  hash: [
+    (c) => commands.hIncrBy(c.amount),
+    (c) => commands.hIncrBy(c.amount),
+    (c) => commands.update(undefined, c.amount),
+    (c) => commands.update(undefined, c.amount),
+    (c) => commands.hSet("owner", `v${c.amount}`),
+    (c) => commands.hSet(c.amount % 5 === 1 ? "total" : "owner", undefined),
+    (c) => commands.expire(c.ttlMs),
+  ],
+} satisfies Record<string, readonly ((choice: Choice) => Command)[]>;
+
+type KeyKind = keyof typeof WRITES;
+
+const BUSY_KEYS = 3;
+/** More than a node remembers promises for. */
+const QUIET_KEYS = 8;
+const CLIENTS = 3;
+/** With `CLIENTS`, this keeps the sum of all amounts a safe integer. */
+const REQUESTS_PER_BURST = 5;
+const MAX_BACKOFF_MS = 600;
+const DAY_MS = 86_400_000;
+/** The sweep removes a record only when every value that it replaced has expired. After a day, GC does not wait for that. */
+const TTLS_MS = [[Infinity], [Infinity], [30, 200, 1_500], [200, 1_500, 2 * DAY_MS, Infinity]];
+
+/**
+ * The workload of conditional requests: a few keys that clients compete for, some that they touch once or twice, and
+ * one that also gets plain writes.
+ */
+export function conditionalClients(cluster: Cluster): Workload {
+  const keys = Array.from({ length: BUSY_KEYS + QUIET_KEYS }, (_, i) => {
+    const random = cluster.random.fork("conditional key", i);
+    const kind = random.pick<KeyKind>(["register", "register", "document", "lock", "counter", "hash"]);
+    const isHttp = kind === "register" || kind === "document";
+    const prefix = isHttp ? random.pick([DOCUMENT_PREFIX, DOCUMENT_PREFIX, LATEST_PREFIX]) : LWW_PREFIX;
+    const key = `${prefix}-${kind}${isHttp && random.chance(0.25) ? "/" : ""}${i}`;
+    return new ConditionalKey(cluster, { key, kind, isBusy: i < BUSY_KEYS }, random);
+  });
+  return allOf([...keys, new SharedKey(cluster)]);
+}
+
+/** The clients of a key whose writes are all conditional. */
+class ConditionalKey implements Workload {
+  readonly #cluster: Cluster;
+  readonly #random: SeededRandom;
+  readonly #history: ConditionalHistory;
+  readonly #kind: KeyKind;
+  readonly #isBusy: boolean;
+  readonly #ttlsMs: readonly number[];
+  readonly #readRatio: number;
+  readonly #seen: Tagged[] = [];
+  #lastToken = "none";
+  #count = 0;
+
+  constructor(
+    cluster: Cluster,
+    { key, kind, isBusy }: { key: string; kind: KeyKind; isBusy: boolean },
+    random: SeededRandom,
+  ) {
+    this.#cluster = cluster;
+    this.#random = random;
+    this.#history = new ConditionalHistory(cluster, key);
+    this.#kind = kind;
+    this.#isBusy = isBusy;
+    this.#ttlsMs = random.pick(TTLS_MS);
+    this.#readRatio = random.pick([0.15, 0.3, 0.55]);
+  }
+
+  run(): Promise<void> {
+    const [clients, count] = this.#isBusy ? [CLIENTS, REQUESTS_PER_BURST] : [1, 1];
+    return inBursts(this.#cluster, async (burstMs) => {
+      const random = this.#random.fork("burst", this.#count);
+      // Either the requests queue up behind each other, or most have the key to themselves.
+      const maxThinkMs = random.pick([20, 200, burstMs]) / count;
+      await this.#cluster.sleep(random.between(0, burstMs - count * maxThinkMs));
+      const runClient = async (): Promise<void> => {
+        for (let n = 0; n < count; n++) await this.#request(maxThinkMs);
+      };
+      await Promise.all([this.#history.retryLate(random), ...Array.from({ length: clients }, runClient)]);
+    });
+  }
+
+  async check(): Promise<void> {
+    // This comes first, because a consistent get would clear away any proposal that was left behind.
+    if (this.#cluster.scenario.conditional!.awaitsRemoval) await checkRemoved(this.#cluster, this.#history);
+    await this.#history.readFinal();
+    judgeLinearizable(this.#cluster, this.#history);
+  }
+
+  async #request(maxThinkMs: number): Promise<void> {
+    const n = this.#count++;
+    const random = this.#random.fork(n);
+    await this.#cluster.sleep(random.between(0, maxThinkMs));
+    const choice: Choice = {
+      amount: 3 ** n,
+      ttlMs: random.pick(this.#ttlsMs),
+      condition:
+        random.pick([this.#seen.at(-1), this.#seen.at(-1), this.#seen.at(-2), "present" as const]) ??
+        "absent",
+      lastToken: this.#lastToken,
+    };
+    const plain = { pr: random.chance(0.6) ? this.#cluster.majority : undefined };
+    const command = random.chance(this.#readRatio)
+      ? commands.get(random.chance(0.6) ? "consistent" : plain)
+      : random.pick(WRITES[this.#kind])(choice);
+    const answer = await this.#history.send(command);
+    // Otherwise one outage would use up all requests.
+    if (answer === undefined) await this.#cluster.sleep(random.between(0, MAX_BACKOFF_MS));
+    if (answer?.isChange === true && command.name.startsWith("SET")) this.#lastToken = word(choice);
+    const seen = answer?.tagged ?? answer?.current?.value;
+    if (seen?.text !== undefined) this.#seen.push(seen);
+  }
+}
+
+export function judgeLinearizable(
+  { clocks, hosts, marks, scenario }: Cluster,
+  history: ConditionalHistory,
+): void {
+  const hasTtlMargin = scenario.faults.has("wall_jump") && hosts.length > 1;
+  const onTooLarge = (): void => marks.hit("conditional history too large to search");
+  history.judge((requests) => checkConditionalRequests(requests, { clocks, hasTtlMargin, onTooLarge }));
+}
+
+/** A minute until the record may go, and then two sweeps or a few rounds of tombstone GC. */
+const REMOVAL_LIMIT_MS = 400_000;
+
+/** C6: no disk keeps anything of a key that has no value. Wrong clocks suspend the sweep. */
+export async function checkRemoved(cluster: Cluster, history: ConditionalHistory): Promise<void> {
+  const { hosts, loop, marks, members } = cluster;
+  const { key } = history;
+  const answer = await history.sendTo(members[0]!, commands.get({ pr: undefined }), 8_000);
+  if (answer === undefined || answer.tagged!.text !== undefined || hosts.some(hasClockJumped)) return;
+  const findHolder = () =>
+    hosts.find(({ disk }) => [disk.data, disk.hints].some(({ rows }) => rows.has(rowKeyFor(key))));
+  const untilMs = loop.nowMs + REMOVAL_LIMIT_MS;
+  while (findHolder() !== undefined && loop.nowMs < untilMs) await cluster.sleep(2_000);
+  const holder = findHolder();
+  if (holder === undefined) marks.hit("conditional key removed from all disks");
+  else
+    cluster.reportViolation("tombstone_not_collected", `${holder.id.slice(-2)} still has a record of ${key}`);
+}

@@ -1,0 +1,237 @@
+import type { RequestError } from "../../../node/core/coordinator/types.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
+import type { Cluster } from "../cluster.ts";
+import type { Violation } from "../violation.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { bucketAndKey } from "./bucket.ts";
+import { callNode } from "./client-link.ts";
+import { type Answer, type Command, get } from "./conditional-commands.ts";
+
+export interface Request {
+  readonly id: string;
+  readonly command: Command;
+  readonly firstSentMs: number | undefined;
+  /** Those that reached a node. */
+  readonly attempts: Attempt[];
+  sentCount: number;
+}
+
+/** The times are those at the node, because a client could be that fast. */
+export interface Attempt {
+  readonly number: number;
+  readonly startMs: number;
+  /** Undefined if the node died first. */
+  readonly response?: Response;
+}
+
+export interface Response {
+  readonly result: Answer | RequestError;
+  readonly endMs: number;
+  /** The lowest cluster time that any node read since the request's first attempt, and the highest ever. */
+  readonly minClockMs: number;
+  readonly maxClockMs: number;
+}
+
+export type Finding = Omit<Violation, "atMs">;
+
+const MAX_ATTEMPTS = 3;
+const MAX_DELAY_MS = 2_000;
+const FINAL_ATTEMPTS = 5;
+const FINAL_TIMEOUT_MS = 8_000;
+/** The other errors would blame a valid request. */
+const EXPECTED_ERRORS: ReadonlySet<RequestError["code"]> = new Set([
+  "outcome_unknown",
+  "stamp_refused",
+  "invalid_quorum",
+  "too_many_siblings",
+  "no_ring",
+  "overloaded",
+  "read_only",
+  "quorum_unreachable",
+  "coordinator_lost",
+  "storage_failed",
+] as const);
+
+/** Sends the requests for one key, and records what the clients could see of them. */
+export class ConditionalHistory {
+  readonly key: string;
+  readonly requests: Request[] = [];
+  readonly #cluster: Cluster;
+  readonly #random: SeededRandom;
+
+  constructor(cluster: Cluster, key: string) {
+    this.key = key;
+    this.#cluster = cluster;
+    this.#random = cluster.random.fork("conditional requests", key);
+    cluster.keys.add(key);
+  }
+
+  /**
+   * Sends a request through random nodes. An HTTP write is retried, also when its response was merely lost, and its
+   * first attempt may arrive after the retries.
+   */
+  async send(command: Command): Promise<Answer | undefined> {
+    const random = this.#random.fork(this.requests.length);
+    const isStamped = command.kind === "HTTP write" && random.chance(0.8);
+    const stampMs = Math.floor(this.#cluster.expiry.timeMs + random.pick([0, 0, 0, -300, 300]));
+    const request = this.#add(command, isStamped ? stampMs : undefined);
+    if (command.kind !== "HTTP write") return toAnswer(await this.#attempt(request, ++request.sentCount));
+    const delayMs = isStamped && random.chance(0.15) ? random.skewed(1, MAX_DELAY_MS) : undefined;
+    if (delayMs !== undefined) {
+      request.sentCount = 1;
+      this.#cluster.recordRequest(
+        this.#cluster.loop.nowMs + delayMs + this.#cluster.scenario.requestTimeoutMs,
+      );
+      void this.#cluster.sleep(delayMs).then(() => this.#attempt(request, 1));
+    }
+    for (;;) {
+      const result = await this.#attempt(request, ++request.sentCount, { isImpatient: isStamped });
+      const isDone = result?.kind === "answer" ? random.chance(0.85) : result?.code === "outcome_unknown";
+      // Without a stamp, nothing protects against a first attempt that is still on its way.
+      const givesUp = request.sentCount === MAX_ATTEMPTS || (!isStamped && result === undefined);
+      if (isDone || givesUp || random.chance(0.2)) return toAnswer(result);
+      await this.#cluster.sleep(random.skewed(0.1, 300));
+    }
+  }
+
+  /** Sends a request once, to this node. */
+  async sendTo(host: SimulatedHost, command: Command, timeoutMs: number): Promise<Answer | undefined> {
+    const request = this.#add(command, undefined);
+    return toAnswer(await this.#attempt(request, ++request.sentCount, { host, timeoutMs }));
+  }
+
+  /** Retries some earlier write, which its key may have forgotten by now. */
+  async retryLate(random: SeededRandom): Promise<void> {
+    const stamped = this.requests.filter(({ firstSentMs }) => firstSentMs !== undefined);
+    if (stamped.length === 0) return;
+    const request = random.pick(stamped);
+    await this.#attempt(request, ++request.sentCount);
+  }
+
+  /** A consistent get in a healed cluster, which must succeed. */
+  async readFinal(): Promise<Answer | undefined> {
+    for (let i = 0; i < FINAL_ATTEMPTS; i++) {
+      const host = this.#random.fork("final", this.requests.length).pick(this.#cluster.members);
+      const answer = await this.sendTo(host, get("consistent"), FINAL_TIMEOUT_MS);
+      if (answer !== undefined) return answer;
+      await this.#cluster.sleep(1_000);
+    }
+    this.#cluster.reportViolation(
+      "wrongly_rejected",
+      `a healed cluster serves no consistent get of ${this.key}`,
+    );
+    return undefined;
+  }
+
+  /**
+   * Reports what `check` finds in the history. After an event that the guarantees do not cover, a finding is only
+   * counted, provided that the responses before that event pass.
+   */
+  judge(check: (requests: readonly Request[]) => Finding | undefined): void {
+    const { exemptions, loop, marks, trace } = this.#cluster;
+    const times = this.requests
+      .flatMap(({ attempts }) => attempts)
+      .map(({ startMs, response }) => ({ startMs, endMs: response?.endMs ?? Infinity }));
+    const exemption = exemptions.find(this.key, times);
+    let finding = check(this.requests);
+    marks.hit("conditional history checked");
+    if (exemption !== undefined) marks.hit(`conditional history with ${exemption.reason}`);
+    if (finding !== undefined && exemption !== undefined) {
+      trace.line(
+        loop.nowMs,
+        `${this.key} has ${exemption.reason} at ${exemption.sinceMs}: ${finding.detail}`,
+      );
+      marks.hit(`conditional history excused by ${exemption.reason}`);
+      finding = check(this.requests.map((request) => truncate(request, exemption.sinceMs)));
+    }
+    if (finding !== undefined) this.#cluster.reportViolation(finding.kind, `${this.key}: ${finding.detail}`);
+  }
+
+  #add(command: Command, firstSentMs: number | undefined): Request {
+    const id = `${this.key}.${this.requests.length}`;
+    const request = { id, command, firstSentMs, attempts: [], sentCount: 0 };
+    this.requests.push(request);
+    return request;
+  }
+
+  /** Resolves to undefined if the client got no response. */
+  async #attempt(
+    { id, command, firstSentMs, attempts }: Request,
+    number: number,
+    how: { host?: SimulatedHost; timeoutMs?: number; isImpatient?: boolean } = {},
+  ): Promise<Response["result"] | undefined> {
+    const cluster = this.#cluster;
+    const { clocks, hosts, loop, marks, scenario, trace } = cluster;
+    const random = this.#random.fork(id, number);
+    const { members } = cluster;
+    const candidates = members.length > 0 && random.chance(0.9) ? members : hosts;
+    const { host = random.pick(candidates), timeoutMs = scenario.requestTimeoutMs } = how;
+    const label = `${id} ${command.name} (attempt ${number}) on ${host.id.slice(-2)}`;
+    const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
+    const envelope = { ...bucketAndKey(this.key), requestId: id, options, attempt: number, firstSentMs };
+    const invoke = async (node: DynamoNode): Promise<Response["result"]> => {
+      const attempt: Attempt = { number, startMs: loop.nowMs };
+      attempts.push(attempt);
+      trace.line(loop.nowMs, `${label} starts`);
+      const result = await command.send(node, envelope);
+      const minClockMs = clocks.minSince(attempts[0]!.startMs);
+      Object.assign(attempt, {
+        response: { result, endMs: loop.nowMs, minClockMs, maxClockMs: clocks.maxMs },
+      });
+      trace.line(loop.nowMs, `${label}: ${describe(result)}`);
+      if (result.kind === "answer") marks.hit("conditional request answered");
+      else if (!EXPECTED_ERRORS.has(result.code))
+        cluster.reportViolation("wrongly_rejected", `${label}: ${describe(result)}`);
+      else marks.hit(result.maybeApplied ? "conditional request uncertain" : "conditional request failed");
+      return result;
+    };
+    const clientTimeoutMs =
+      how.isImpatient === true && random.chance(0.15) ? random.skewed(1, timeoutMs) : 3 * timeoutMs + 5_000;
+    const call = await callNode(cluster, host, { label, timeoutMs, clientTimeoutMs, invoke }, random);
+    return call.kind === "response" ? call.result : undefined;
+  }
+}
+
+export function toAnswer(result: Response["result"] | undefined): Answer | undefined {
+  return result?.kind === "answer" ? result : undefined;
+}
+
+/**
+ * The time by which a request without a definite answer has taken effect, if it ever does. Undefined if it cannot
+ * have. A 503 ends the uncertainty, but no response and `outcome_unknown` do not.
+ */
+export function uncertainUntil(attempts: readonly Attempt[]): number | undefined {
+  const ends = attempts.flatMap(({ response }) => {
+    if (response === undefined) return Infinity;
+    const { result, endMs } = response;
+    if (result.kind === "answer") return [];
+    return result.code === "outcome_unknown" ? Infinity : result.maybeApplied ? endMs : [];
+  });
+  return ends.length === 0 ? undefined : Math.max(...ends);
+}
+
+/**
+ * Whether this is an answer that holds for all attempts of its request. One that changed nothing does not if it is
+ * that of a first attempt which the client has given up on: the retry may find another value.
+ */
+export function isBinding({ number, response }: Attempt, { sentCount }: Request): boolean {
+  const answer = toAnswer(response?.result);
+  return answer !== undefined && (answer.isChange || number > 1 || sentCount === 1);
+}
+
+/** The request as it was at this time. */
+function truncate(request: Request, atMs: number): Request {
+  const attempts = request.attempts
+    .filter(({ startMs }) => startMs < atMs)
+    .map(({ response, ...rest }) => (response && response.endMs < atMs ? { ...rest, response } : rest));
+  return { ...request, attempts };
+}
+
+function describe(result: Response["result"]): string {
+  if (result.kind === "failed")
+    return `${result.code}${result.maybeApplied ? ", maybe applied" : ""}: ${result.message}`;
+  const { reply, expiresAtMs = Infinity, current } = result;
+  const expiry = expiresAtMs === Infinity ? "" : `, expires at ${expiresAtMs}`;
+  return `${reply.replaceAll("\n", " | ")}${expiry}${current ? `, now ${current.value?.text ?? current.etag}` : ""}`;
+}

@@ -1,0 +1,186 @@
+import type { RequestError } from "../../../node/core/coordinator/types.ts";
+import { findDisagreement } from "../checkers/conditional-requests.ts";
+import type { Cluster } from "../cluster.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
+import { DOCUMENT_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
+import { type Answer, type Command, get, put, update } from "./conditional-commands.ts";
+import {
+  ConditionalHistory,
+  type Finding,
+  isBinding,
+  type Request,
+  toAnswer,
+  uncertainUntil,
+} from "./conditional-history.ts";
+import { inBursts, type Workload } from "./workload.ts";
+
+/** A write adds its number to the set that is the key's value. */
+interface Addition {
+  readonly element: number;
+  /** "sloppy" and "majority" writes are plain. */
+  readonly kind: "conditional" | "majority" | "sloppy";
+  /** The value that a put replaces. */
+  readonly base?: { readonly etag: string; readonly siblings: readonly number[][] };
+}
+
+const CLIENTS = 3;
+/** With `CLIENTS`, this keeps a document's total a safe integer. */
+const REQUESTS_PER_BURST = 4;
+
+/**
+ * C4: clients add to one set with plain and conditional writes at once. The set is a list, which they read and put
+ * back, or the digits of a counter in a document.
+ */
+export class SharedKey implements Workload {
+  readonly #cluster: Cluster;
+  readonly #random: SeededRandom;
+  readonly #history: ConditionalHistory;
+  readonly #isDocument: boolean;
+  /** Of concurrent puts in a last-write-wins bucket, all but one are lost by design. */
+  readonly #keepsAll: boolean;
+  readonly #additions = new Map<Command, Addition>();
+  #count = 0;
+
+  constructor(cluster: Cluster) {
+    const random = cluster.random.fork("shared key");
+    const prefix = random.pick([
+      DOCUMENT_PREFIX,
+      DOCUMENT_PREFIX,
+      DOCUMENT_PREFIX,
+      LATEST_PREFIX,
+      LWW_PREFIX,
+    ]);
+    this.#cluster = cluster;
+    this.#random = random;
+    this.#history = new ConditionalHistory(cluster, `${prefix}-shared`);
+    this.#isDocument = prefix !== LWW_PREFIX && random.chance(0.35);
+    this.#keepsAll = this.#isDocument || prefix === DOCUMENT_PREFIX;
+  }
+
+  run(): Promise<void> {
+    return inBursts(this.#cluster, (burstMs) => {
+      const maxThinkMs = this.#random.fork("burst", this.#count).pick([50, burstMs]) / REQUESTS_PER_BURST;
+      const runClient = async (): Promise<void> => {
+        for (let n = 0; n < REQUESTS_PER_BURST; n++) await this.#add(this.#count++, maxThinkMs);
+      };
+      return Promise.all(Array.from({ length: CLIENTS }, runClient));
+    });
+  }
+
+  async check(): Promise<void> {
+    const final = await this.#history.readFinal();
+    this.#history.judge((requests) => this.#findAnomaly(requests, final));
+  }
+
+  async #add(element: number, maxThinkMs: number): Promise<void> {
+    const random = this.#random.fork(element);
+    const { hosts, majority, scenario } = this.#cluster;
+    await this.#cluster.sleep(random.between(0, maxThinkMs));
+    const kind = random.pick(["conditional", "conditional", "conditional", "majority", "sloppy"] as const);
+    const read = get(random.pick(["consistent", { pr: majority }, { pr: undefined }] as const));
+    const seen = await this.#history.send(read);
+    if (seen === undefined) return;
+    const { text, etag } = seen.tagged!;
+    const siblings = this.#parse(seen);
+    const list = JSON.stringify([...new Set([...siblings.flat(), element])]);
+    const condition = text === undefined ? "absent" : { text, etag };
+    const pw = kind === "majority" ? majority : undefined;
+    const command = this.#isDocument
+      ? withPw(update(kind !== "conditional" ? undefined : text ? "present" : "absent", 4 ** element), pw)
+      : kind === "conditional"
+        ? put(condition, list, Infinity)
+        : withPw(plainPut(list, seen.context!), pw);
+    this.#additions.set(command, { element, kind, ...(!this.#isDocument && { base: { etag, siblings } }) });
+    if (kind === "conditional") await this.#history.send(command);
+    else await this.#history.sendTo(random.pick(hosts), command, scenario.requestTimeoutMs);
+  }
+
+  /** The elements of each sibling. */
+  #parse({ tagged }: Answer): number[][] {
+    return (tagged!.text?.split("\n") ?? []).map((text) => {
+      if (!this.#isDocument) return JSON.parse(text) as number[];
+      const digits = Number((JSON.parse(text) as { total: string }).total)
+        .toString(4)
+        .split("")
+        .reverse();
+      return digits.flatMap((times, element) => Array.from({ length: Number(times) }, () => element));
+    });
+  }
+
+  #findAnomaly(requests: readonly Request[], final: Answer | undefined): Finding | undefined {
+    const writes = requests.flatMap((request) => {
+      const addition = this.#additions.get(request.command);
+      return addition === undefined ? [] : { ...addition, ...toOutcome(request), id: request.id };
+    });
+    const reads = requests.flatMap(({ id, command: { kind }, attempts: [attempt] }) => {
+      const answer = toAnswer(attempt?.response?.result);
+      if (answer === undefined || !kind.endsWith("get")) return [];
+      const times = { startMs: attempt!.startMs, endMs: attempt!.response!.endMs };
+      return { id, kind, ...times, siblings: this.#parse(answer), isFinal: answer === final };
+    });
+    const findings = requests.flatMap((request) => findDisagreement(request) ?? []);
+    const report = (kind: Finding["kind"], detail: string): void => void findings.push({ kind, detail });
+    for (const read of reads) {
+      const elements = read.siblings.flat();
+      if (read.siblings.some((each) => new Set(each).size < each.length))
+        report("update_applied_twice", `${read.id} counts an increment twice`);
+      for (const { id, element, kind, base, ackedMs, isRejected } of writes) {
+        if (isRejected && elements.includes(element))
+          report("rejected_write_applied", `${read.id} shows ${id}`);
+        const mustSee = read.kind !== "sloppy get" && (kind !== "sloppy" || read.isFinal);
+        if (!mustSee || ackedMs >= read.startMs) continue;
+        if (this.#keepsAll ? !elements.includes(element) : elements.length === 0)
+          report("acknowledged_write_lost", `${read.id} misses ${id}`);
+        // The last element of a list is that of its writer.
+        if (base?.siblings.some((old) => read.siblings.some((each) => each.at(-1) === old.at(-1))))
+          report("superseded_value_resurrected", `${read.id} shows a value that ${id} replaced`);
+      }
+      if (read.kind !== "consistent get" || !this.#keepsAll) continue;
+      for (const { id, kind, endMs, siblings } of reads)
+        if (
+          kind === read.kind &&
+          endMs < read.startMs &&
+          siblings.flat().some((each) => !elements.includes(each))
+        )
+          report("not_linearizable", `${read.id} shows less than ${id}`);
+    }
+    const swaps = writes.filter(
+      ({ kind, base, ackedMs }) => kind === "conditional" && base && ackedMs < Infinity,
+    );
+    if (new Set(swaps.map(({ base }) => base!.etag)).size < swaps.length)
+      report("not_linearizable", "two conditional puts replaced the same value");
+    return findings[0];
+  }
+}
+
+function toOutcome(request: Request): { ackedMs: number; isRejected: boolean } {
+  const responses = request.attempts
+    .filter((each) => isBinding(each, request))
+    .map(({ response }) => response!);
+  const changes = responses.filter(({ result }) => toAnswer(result)!.isChange);
+  return {
+    ackedMs: Math.min(...changes.map(({ endMs }) => endMs)),
+    isRejected:
+      changes.length === 0 && (responses.length > 0 || uncertainUntil(request.attempts) === undefined),
+  };
+}
+
+function plainPut(text: string, context: Uint8Array): Command {
+  const body = { value: new TextEncoder().encode(text), contentType: "application/json", context };
+  return {
+    name: `plain put ${text}`,
+    kind: "HTTP write",
+    async send(node, envelope): Promise<Answer | RequestError> {
+      const result = await node.put({ ...envelope, ...body });
+      return result.kind === "failed" ? result : { kind: "answer", reply: "written", isChange: true };
+    },
+    specify: () => ({ reply: "written", write: { text, ttlMs: Infinity } }),
+  };
+}
+
+function withPw(command: Command, pw: number | undefined): Command {
+  return {
+    ...command,
+    send: (node, envelope) => command.send(node, { ...envelope, options: { ...envelope.options, pw } }),
+  };
+}
