@@ -224,6 +224,11 @@ export class AdminClient {
     await this.#json("POST", "/admin/v1/identity", { body: { id } });
   }
 
+  /** Makes the node dial each peer address (host:port) once. Resolves before the connections are open. */
+  async dialPeers(addresses: readonly string[]): Promise<void> {
+    await this.#json("POST", "/admin/v1/peers/dial", { body: { addresses } });
+  }
+
   close(): void {
     this.#connections.close();
   }

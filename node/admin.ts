@@ -152,6 +152,7 @@ export function createNodeAdmin(
     quotas: node.quotas,
     timeoutScale: settings.timeoutScale,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
+    dial: (address) => transport.dialOnce(address),
     adopt: (id) => {
       writeIdentity(dataDir, id);
       const message = `${nodeName(self.id)} adopted the identity of ${nodeName(id)} and is restarting`;

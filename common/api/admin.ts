@@ -565,3 +565,15 @@ export const AdoptedIdentity = Type.Object(
   { title: "AdoptedIdentity", ...closed },
 );
 export type AdoptedIdentity = Infer<typeof AdoptedIdentity>;
+
+/** Request and 200 response of POST /admin/v1/peers/dial. */
+export const PeerAddresses = Type.Object(
+  {
+    addresses: Type.Array(Type.String({ maxLength: 261 }), {
+      maxItems: 200,
+      description: "The host:port of each node's peer listener.",
+    }),
+  },
+  { title: "PeerAddresses", ...closed },
+);
+export type PeerAddresses = Infer<typeof PeerAddresses>;

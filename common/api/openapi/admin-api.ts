@@ -12,6 +12,7 @@ import {
   BootstrapRingRequest,
   BootstrapRingResult,
   AcceptStaleDataResult,
+  PeerAddresses,
   Readiness,
 } from "../admin.ts";
 import { AccessRules, AccessVersion } from "../auth.ts";
@@ -301,6 +302,17 @@ const adminApi: Api = {
         errors: {
           409: "`identity_rejected`: the message gives the reason.",
         },
+      },
+    },
+    "/admin/v1/peers/dial": {
+      post: {
+        ...writeOperation("dialPeers", "Connect to other nodes at the given addresses", {
+          body: PeerAddresses,
+          response: PeerAddresses,
+        }),
+        description:
+          "For nodes whose advertised names still resolve to old addresses. The node dials each address " +
+          "once, and responds without waiting. `GET /admin/v1/members` shows the result.",
       },
     },
     "/admin/v1/ring/bootstrap": {

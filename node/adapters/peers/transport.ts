@@ -214,6 +214,17 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#gossipedAddresses.set(peer, parsed);
   }
 
+  /**
+   * Connects to whichever peer listens at this host:port, and returns false if it is malformed. The address is
+   * not remembered, because it may later belong to something else.
+   */
+  dialOnce(text: string): boolean {
+    const address = parsePeerAddress(text);
+    if (address === undefined) return false;
+    if (!this.#closed) this.#dialForeground({ address, peer: undefined }, () => {});
+    return true;
+  }
+
   counters(): TransportCounters {
     const peers = [...this.#registry.all()].map((peer) => ({
       ...peer.counters,

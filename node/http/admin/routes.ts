@@ -49,6 +49,7 @@ interface AdminDeps extends PeerSources {
   readonly rows: () => number;
   /** Persists the ID and restarts the node with it. */
   readonly adopt: (id: NodeId) => void;
+  readonly dial: (address: string) => boolean;
 }
 
 /** After `members_unreachable`, no node has activated the ring and the request can be retried. */
@@ -135,6 +136,11 @@ export class NodeAdmin {
     if (reason !== undefined) return withNames(coreError("identity_rejected", reason), this.#deps);
     if (id !== self.id) adopt(id);
     return { id };
+  }
+
+  /** Starts one attempt to connect. Returns false unless the address is host:port. */
+  dialPeer(address: string): boolean {
+    return this.#deps.dial(address);
   }
 }
 

@@ -1,6 +1,6 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Express, NextFunction, Request, Response } from "express";
-import { type AdminRing, AdoptedIdentity } from "../../../common/api/admin.ts";
+import { type AdminRing, AdoptedIdentity, PeerAddresses } from "../../../common/api/admin.ts";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
 import { CONTEXT_HEADER, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
@@ -38,7 +38,7 @@ import { parseName } from "../params.ts";
 import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
 import { addAuditDetails, auditRequest } from "./audit.ts";
 import { AdminAuth, ANTI_ENTROPY_ALL } from "./auth.ts";
-import { sendResult, checkBody, jsonBody } from "./bodies.ts";
+import { sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { canForward, type ClusterView } from "./cluster.ts";
 import { addConsole } from "./console.ts";
 import { addRingChangeRoutes, parseBootstrapParams, type RingAdmin } from "./ring.ts";
@@ -258,6 +258,7 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
   });
   app.all("/admin/v1/stale-data/accept", methodNotAllowed("POST"));
   addIdentity(app, admin);
+  addPeerDial(app, admin);
   const ring = (): AdminRing | undefined => status.ring();
   addRingChangeRoutes(app, { changes: ringChanges, ring });
   addAccessRoutes(app, { access: options.access, requireAuth: auth.protectReads });
@@ -282,6 +283,19 @@ function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
 }
 
 const MAX_IDENTITY_BODY_BYTES = 1_024;
+
+function addPeerDial(app: Express, admin: AdminServerOptions["admin"]): void {
+  app.post("/admin/v1/peers/dial", jsonBody(MAX_DIAL_BODY_BYTES), (request: Request, response: Response) => {
+    const { addresses } = checkBody(PeerAddresses, request.body);
+    addAuditDetails(response, { addresses });
+    for (const [index, address] of addresses.entries())
+      if (!admin.dialPeer(address)) throw invalidBody(`addresses[${index}]: expected host:port`);
+    response.json({ addresses });
+  });
+  app.all("/admin/v1/peers/dial", methodNotAllowed("POST"));
+}
+
+const MAX_DIAL_BODY_BYTES = 64 * 1024;
 
 /** Probes are registered before the concurrency limits, so they get a response under any load. */
 function addProbes(app: Express, status: AdminServerOptions["status"]): void {

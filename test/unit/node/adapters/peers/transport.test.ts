@@ -151,6 +151,13 @@ describe("peer transport", () => {
     expect([...dialedAddresses]).to.deep.equal([]);
   });
 
+  it("opens both connections to an address that it is given, although the peer advertises a stale one", async () => {
+    const stale = { advertise: "127.0.0.1:1" };
+    const [a, b] = [await startNode(stale), await startNode(stale)];
+    a.transport.dialOnce(b.address);
+    await until("bulk is open", () => b.transport.send(a.id, Uint8Array.of(0), "bulk"));
+  });
+
   it("resolves a seed host name", async () => {
     const a = await startNode();
     const b = await startNode({ seeds: [a.address.replace("127.0.0.1", "localhost")] });

@@ -14,6 +14,7 @@ const PATHS_WITH_BODY = [
   "/admin/v1/ring/changes/cancel",
   "/admin/v1/ring/recover",
   "/admin/v1/identity",
+  "/admin/v1/peers/dial",
 ];
 const TEN_GIBIBYTES = 10 * 1024 ** 3;
 

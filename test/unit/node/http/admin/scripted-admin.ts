@@ -160,6 +160,10 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     return this.adoptionResult ?? { id };
   }
 
+  dialPeer(): boolean {
+    return true;
+  }
+
   async bootstrapRing(params: BootstrapParams): Promise<ResultOf<"bootstrapRing">> {
     this.bootstraps.push(params);
     return Promise.resolve(this.bootstrapResult);
