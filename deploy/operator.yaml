@@ -208,7 +208,7 @@ spec:
                     reclaimPolicy:
                       type: string
                       description: >-
-                        Whether the volumes and the Secret outlive the DynamoCluster. If they are retained, a new
+                        Whether the volumes and the Secrets outlive the DynamoCluster. If they are retained, a new
                         DynamoCluster with the same name adopts them.
                       enum:
                         - Retain
@@ -228,11 +228,10 @@ spec:
                       message: storage.size must be at least 64Mi
                 resources:
                   type: object
-                  description: Compute resources of each node's container, as in a pod spec.
-                  default:
-                    requests:
-                      cpu: 100m
-                      memory: 384Mi
+                  description: >-
+                    Compute resources of each node's container, as in a pod spec. Each amount overrides the same amount
+                    of the default: requests of 100m CPU and 384Mi memory, and no limits.
+                  default: {}
                   properties:
                     requests:
                       type: object
@@ -285,13 +284,22 @@ spec:
                   default: IfNotPresent
                 imagePullSecrets:
                   type: array
-                  description: Names of the Secrets needed to pull the image.
+                  description: The Secrets needed to pull the image, as in a pod spec.
                   maxItems: 8
                   items:
-                    type: string
-                    minLength: 1
-                    maxLength: 253
-                  x-kubernetes-list-type: set
+                    type: object
+                    required:
+                      - name
+                    properties:
+                      name:
+                        type: string
+                        description: Name of the Secret.
+                        minLength: 1
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - name
                 updatePolicy:
                   type: string
                   description: >-
@@ -311,8 +319,8 @@ spec:
                 disruptionBudget:
                   type: boolean
                   description: >-
-                    Whether to create a PodDisruptionBudget that limits evictions to one node at a time. Ignored if size
-                    or replication.factor is 1.
+                    Whether to create a PodDisruptionBudget that allows an eviction only if it costs no quorum. Ignored
+                    if size or replication.factor is 1.
                   default: true
                 settings:
                   type: object
@@ -329,6 +337,13 @@ spec:
                         - info
                         - debug
                       default: info
+                    timeoutScale:
+                      type: integer
+                      description: >-
+                        Multiplies the timeouts of the nodes, of their probes and of the operator's requests to them.
+                        Raise it if the pods' CPUs are slow or throttled. Failures then take that much longer to detect.
+                      minimum: 1
+                      maximum: 20
                     requestTimeoutMs:
                       type: integer
                       description: Default request timeout, in milliseconds.
@@ -750,7 +765,10 @@ spec:
                       message: signedBy and unverified are mutually exclusive
                 service:
                   type: object
-                  description: The Service that clients connect to.
+                  description: >-
+                    The Service that clients connect to. Any other field of a Service's spec is passed on as well, such
+                    as loadBalancerSourceRanges or externalTrafficPolicy.
+                  x-kubernetes-preserve-unknown-fields: true
                   default:
                     type: ClusterIP
                   properties:
@@ -769,13 +787,64 @@ spec:
                       description: Annotations of the Service, for example for a load balancer.
                       additionalProperties:
                         type: string
-                        maxLength: 1024
                       maxProperties: 64
+                    labels:
+                      type: object
+                      description: Labels of the Service.
+                      additionalProperties:
+                        type: string
+                        maxLength: 63
+                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      maxProperties: 64
+                    ports:
+                      type: array
+                      description: >-
+                        Ports, as in a Service. An entry named client, plain or redis adds to that port, for example a
+                        nodePort. Any other is an additional port, whose targetPort defaults to client.
+                      maxItems: 8
+                      items:
+                        type: object
+                        required:
+                          - name
+                        properties:
+                          name:
+                            type: string
+                            description: Name of the port.
+                            maxLength: 63
+                          port:
+                            type: integer
+                            description: Number of the port.
+                            minimum: 1
+                            maximum: 65535
+                        x-kubernetes-preserve-unknown-fields: true
+                        x-kubernetes-validations:
+                          - rule: >-
+                              self.name in {'client': 8443, 'plain': 8080, 'redis': 6379} ? !has(self.port) || self.port
+                              == {'client': 8443, 'plain': 8080, 'redis': 6379}[self.name] : has(self.port)
+                            message: >-
+                              the ports client, plain and redis keep their numbers, because applications are bound to
+                              them. For another number, add a port with another name
+                      x-kubernetes-list-type: map
+                      x-kubernetes-list-map-keys:
+                        - name
+                    selector:
+                      type: object
+                      description: Reserved for the operator.
+                      additionalProperties:
+                        type: string
+                      maxProperties: 0
+                  x-kubernetes-validations:
+                    - rule: >-
+                        !has(self.labels) || self.labels.all(k, !(k in ['app.kubernetes.io/name',
+                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']) &&
+                        !k.startsWith('dynamokv.io/'))
+                      message: >-
+                        service.labels must not use the prefix dynamokv.io/ or a reserved label (app.kubernetes.io/name,
+                        app.kubernetes.io/component, app.kubernetes.io/managed-by, app.kubernetes.io/instance)
                 pod:
                   type: object
                   description: Customization of the node pods. Names that the operator reserves are rejected.
-                  default:
-                    terminationGracePeriodSeconds: 30
+                  default: {}
                   properties:
                     labels:
                       type: object
@@ -790,7 +859,6 @@ spec:
                       description: Annotations added to the pods.
                       additionalProperties:
                         type: string
-                        maxLength: 1024
                       maxProperties: 64
                     nodeSelector:
                       type: object
@@ -845,8 +913,7 @@ spec:
                       description: Whether to omit the default fsGroup, on platforms that assign one, such as OpenShift.
                     terminationGracePeriodSeconds:
                       type: integer
-                      description: Termination grace period, as in a pod spec.
-                      default: 30
+                      description: Termination grace period, as in a pod spec. Defaults to 30 times `settings.timeoutScale`.
                       minimum: 10
                       maximum: 600
                     env:
@@ -926,11 +993,12 @@ spec:
                       x-kubernetes-list-type: atomic
                   x-kubernetes-validations:
                     - rule: >-
-                        !has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') &&
+                        !has(self.labels) || self.labels.all(k, !(k in ['app.kubernetes.io/name',
+                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']) &&
                         !k.startsWith('dynamokv.io/'))
                       message: >-
-                        pod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator
-                        reserves for selecting its pods
+                        pod.labels must not use the prefix dynamokv.io/ or a reserved label (app.kubernetes.io/name,
+                        app.kubernetes.io/component, app.kubernetes.io/managed-by, app.kubernetes.io/instance)
                     - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
                       message: pod.annotations must not use the prefix dynamokv.io/, which the operator reserves
                     - rule: >-
@@ -942,20 +1010,20 @@ spec:
                         'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
                         'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
                         'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
-                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
-                        'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
-                        'DYNAMOKV_MAX_REQUESTS']))
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_TIMEOUT_SCALE',
+                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS',
+                        'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         pod.env contains a variable that the operator sets. Use the matching field in spec.settings or
                         spec.replication if there is one; otherwise it cannot be changed
-                    - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'', ''tmp'']))'
-                      message: pod.volumes must not use a reserved name (data, cluster-secret, tmp)
+                    - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'']))'
+                      message: pod.volumes must not use a reserved name (data, cluster-secret)
                     - rule: >-
                         !has(self.volumeMounts) || self.volumeMounts.all(m,
-                        !m.mountPath.matches('^([.]?/+([.]/+)*)?(var/+([.]/+)*lib/+([.]/+)*dynamokv|etc/+([.]/+)*dynamokv|tmp)(/|$)|(^|/)[.][.](/|$)'))
+                        !m.mountPath.matches('^([.]?/+([.]/+)*)?(var/+([.]/+)*lib/+([.]/+)*dynamokv|etc/+([.]/+)*dynamokv)(/|$)|(^|/)[.][.](/|$)'))
                       message: >-
                         pod.volumeMounts must not use a path that contains .. or lies in a reserved directory
-                        (/var/lib/dynamokv, /etc/dynamokv, /tmp)
+                        (/var/lib/dynamokv, /etc/dynamokv)
                     - rule: '!has(self.containers) || self.containers.all(c, c.name != ''node'')'
                       message: pod.containers must not use the name node, which is reserved for the DynamoKV container
                     - rule: '!has(self.initContainers) || self.initContainers.all(c, c.name != ''node'')'
@@ -980,7 +1048,6 @@ spec:
                       description: Annotations added to the pods.
                       additionalProperties:
                         type: string
-                        maxLength: 1024
                       maxProperties: 64
                     nodeSelector:
                       type: object
@@ -1075,11 +1142,12 @@ spec:
                       x-kubernetes-list-type: atomic
                   x-kubernetes-validations:
                     - rule: >-
-                        !has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') &&
+                        !has(self.labels) || self.labels.all(k, !(k in ['app.kubernetes.io/name',
+                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']) &&
                         !k.startsWith('dynamokv.io/'))
                       message: >-
-                        jobPod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator
-                        reserves for selecting its pods
+                        jobPod.labels must not use the prefix dynamokv.io/ or a reserved label (app.kubernetes.io/name,
+                        app.kubernetes.io/component, app.kubernetes.io/managed-by, app.kubernetes.io/instance)
                     - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
                       message: jobPod.annotations must not use the prefix dynamokv.io/, which the operator reserves
                     - rule: >-
@@ -1091,20 +1159,20 @@ spec:
                         'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
                         'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
                         'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
-                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
-                        'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
-                        'DYNAMOKV_MAX_REQUESTS']))
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_TIMEOUT_SCALE',
+                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS',
+                        'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         jobPod.env contains a variable that the operator sets. Use the matching field in spec.settings
                         or spec.replication if there is one; otherwise it cannot be changed
-                    - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'', ''tmp'']))'
-                      message: jobPod.volumes must not use a reserved name (data, cluster-secret, tmp)
+                    - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'']))'
+                      message: jobPod.volumes must not use a reserved name (data, cluster-secret)
                     - rule: >-
                         !has(self.volumeMounts) || self.volumeMounts.all(m,
-                        !m.mountPath.matches('^([.]?/+([.]/+)*)?(var/+([.]/+)*lib/+([.]/+)*dynamokv|etc/+([.]/+)*dynamokv|tmp)(/|$)|(^|/)[.][.](/|$)'))
+                        !m.mountPath.matches('^([.]?/+([.]/+)*)?(var/+([.]/+)*lib/+([.]/+)*dynamokv|etc/+([.]/+)*dynamokv)(/|$)|(^|/)[.][.](/|$)'))
                       message: >-
                         jobPod.volumeMounts must not use a path that contains .. or lies in a reserved directory
-                        (/var/lib/dynamokv, /etc/dynamokv, /tmp)
+                        (/var/lib/dynamokv, /etc/dynamokv)
                 inheritedMetadata:
                   type: object
                   description: >-
@@ -1124,18 +1192,23 @@ spec:
                       description: Annotations added to the objects.
                       additionalProperties:
                         type: string
-                        maxLength: 1024
                       maxProperties: 64
                   x-kubernetes-validations:
                     - rule: >-
-                        !has(self.labels) || self.labels.all(k, k == 'app.kubernetes.io/part-of' ||
-                        !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))
+                        !has(self.labels) || self.labels.all(k, !(k in ['app.kubernetes.io/name',
+                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']) &&
+                        !k.startsWith('dynamokv.io/'))
                       message: >-
-                        inheritedMetadata.labels must not use the prefixes app.kubernetes.io/ (except part-of) or
-                        dynamokv.io/, which the operator reserves
+                        inheritedMetadata.labels must not use the prefix dynamokv.io/ or a reserved label
+                        (app.kubernetes.io/name, app.kubernetes.io/component, app.kubernetes.io/managed-by,
+                        app.kubernetes.io/instance)
                     - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
                       message: inheritedMetadata.annotations must not use the prefix dynamokv.io/, which the operator reserves
               x-kubernetes-validations:
+                - rule: >-
+                    !has(self.service.ports) || self.service.ports.all(p, (p.name != 'plain' || self.access.plaintext)
+                    && (p.name != 'redis' || self.redis.enabled))
+                  message: service.ports names a port that is disabled. Remove it, or set access.plaintext or redis.enabled
                 - rule: >-
                     !has(self.settings.maxValueBytes) || !(has(self.resources.limits) && 'memory' in
                     self.resources.limits && isQuantity(string(self.resources.limits['memory']))) ||
@@ -1260,7 +1333,6 @@ spec:
                       type: integer
                       description: Stored size, in bytes.
                       minimum: 0
-                      format: int64
                 backupsEnabledTime:
                   type: string
                   description: Time at which the operator first saw spec.backup.
@@ -1870,7 +1942,9 @@ spec:
                   format: date-time
                 conditions:
                   type: array
-                  description: The Succeeded condition, for `kubectl wait`, and an identical Ready condition, for Flux and Helm.
+                  description: >-
+                    The Succeeded condition, for `kubectl wait`, and for GitOps tools an identical Ready condition and,
+                    after a failure, Stalled.
                   maxItems: 8
                   items:
                     type: object
@@ -2158,18 +2232,20 @@ spec:
               path: /livez
               port: health
             periodSeconds: 20
-            failureThreshold: 3
+            timeoutSeconds: 5
+            failureThreshold: 6
           readinessProbe:
             httpGet:
               path: /readyz
               port: health
             periodSeconds: 5
+            timeoutSeconds: 5
           resources:
             limits:
-              memory: 256Mi
+              memory: 384Mi
             requests:
-              cpu: 20m
-              memory: 128Mi
+              cpu: 100m
+              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -31,12 +31,13 @@ serviceAccount:
 
 # error, warn, info or debug
 logLevel: info
+# The operator uses up to 200 MiB with ten clusters.
 resources:
   requests:
-    cpu: 20m
-    memory: 128Mi
-  limits:
+    cpu: 100m
     memory: 256Mi
+  limits:
+    memory: 384Mi
 nodeSelector: {}
 tolerations: []
 affinity: {}

@@ -26,7 +26,6 @@ export const ISSUER_FIELD = "issuer.pem";
 /** Names that every node adds to the certificate that it issues to itself. */
 export const LOOPBACK_NAMES = ["localhost", "127.0.0.1", "::1"] as const;
 export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIELD}`;
-export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
 /** The subcommand that runs a node. The image's entry point is the dynamokv command. */
 export const NODE_COMMAND = "node";

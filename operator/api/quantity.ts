@@ -21,15 +21,15 @@ const MAX_EXPONENT = 24;
 
 /**
  * Converts a storage quantity to bytes, rounding up as Kubernetes does. Returns NaN for invalid input, so
- * that every comparison with the result is false.
+ * that every comparison with the result is false. With `decimals` 3, the result is in thousandths, as for CPUs.
  */
-export function parseQuantity(quantity: string): number {
+export function parseQuantity(quantity: string, decimals = 0): number {
   const match = /^\+?(\d+\.?\d*|\.\d+)(?:[eE]([+-]?\d+)|([numkMGTPE]|[KMGTPE]i))?$/.exec(quantity);
   if (match === null) return NaN;
   const [, mantissa = "", power, unit = ""] = match;
   const [integer = "", fraction = ""] = mantissa.split(".");
   const binary = BINARY_SUFFIXES.indexOf(unit) + 1;
-  const exponent = Number(power ?? DECIMAL_SUFFIXES[unit] ?? 0) - fraction.length;
+  const exponent = Number(power ?? DECIMAL_SUFFIXES[unit] ?? 0) + decimals - fraction.length;
   if (Math.abs(exponent) > MAX_EXPONENT + fraction.length) return NaN;
   const amount = BigInt(integer + fraction) << BigInt(10 * binary);
   if (exponent >= 0) return Number(amount * 10n ** BigInt(exponent));

@@ -4,7 +4,7 @@ import { isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, type ResourceKind, RESOURCES } from "../kube/client.ts";
 import type { ClusterCaches } from "../kube/informer.ts";
 import type { ObservedState } from "../observe/state.ts";
-import { countBudgetedNodes } from "../plan/scale.ts";
+import { planDisruptions } from "../plan/disruption.ts";
 import { computeDigest, disruptionBudgetName } from "../resources/metadata.ts";
 import { type DesiredObject, disruptionBudget } from "../resources/resources.ts";
 import { belongsToCluster } from "./name-check.ts";
@@ -76,30 +76,40 @@ function contentDigest(object: KubernetesObject): string {
 }
 
 /**
- * Keeps each cluster's PodDisruptionBudget in sync with the ring. It is reconciled after querying the nodes
- * and before executing the next step, so it counts new nodes before they join.
+ * Keeps each cluster's PodDisruptionBudget in sync with the nodes (operator/plan/disruption.ts). It is reconciled
+ * after querying them and before executing the next step, so it counts new nodes before they join.
  */
 export class DisruptionBudgets {
+  readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
   readonly #applier: ObjectApplier;
 
-  constructor(caches: ClusterCaches, applier: ObjectApplier) {
+  constructor(client: KubeClient, caches: ClusterCaches, applier: ObjectApplier) {
+    this.#client = client;
     this.#caches = caches;
     this.#applier = applier;
   }
 
   /** Rejects with ApiError. */
   async reconcile(observed: ObservedState): Promise<void> {
-    const { metadata, spec } = observed.cluster;
-    const name = { namespace: metadata.namespace, name: disruptionBudgetName(observed.cluster) };
+    const { cluster } = observed;
+    const desired = disruptionBudget(cluster, planDisruptions(observed));
+    if (desired !== undefined) return this.#applier.apply(desired);
+    await this.#applier.remove(cluster, RESOURCES.disruptionBudgets, disruptionBudgetName(cluster));
+  }
+
+  /**
+   * Updates only the limits of an existing budget, for when the spec must not or cannot be applied. Drains do not
+   * pause with the operator. Rejects with ApiError.
+   */
+  async adjust(observed: ObservedState): Promise<void> {
+    const { cluster } = observed;
+    const name = { namespace: cluster.metadata.namespace, name: disruptionBudgetName(cluster) };
     const live = this.#caches.disruptionBudgets.get(name.namespace, name.name);
-    const nodes = countBudgetedNodes(observed);
-    const desired = disruptionBudget(observed.cluster, nodes ?? spec.size);
-    if (desired !== undefined) {
-      // Leave the existing budget unchanged if no node can report the member count.
-      if (nodes !== undefined || live === undefined) await this.#applier.apply(desired);
-      return;
-    }
-    await this.#applier.remove(observed.cluster, RESOURCES.disruptionBudgets, name.name);
+    if (live === undefined || !belongsToCluster(live, cluster)) return;
+    const limits = planDisruptions(observed);
+    const { minAvailable, unhealthyPodEvictionPolicy } = live.spec ?? {};
+    if (computeDigest(limits) !== computeDigest({ minAvailable, unhealthyPodEvictionPolicy }))
+      await this.#client.mergePatch(RESOURCES.disruptionBudgets, name, { spec: limits });
   }
 }

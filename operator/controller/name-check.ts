@@ -27,7 +27,7 @@ export class NameCheck {
   /** Rejects with ReconcileError if a name that the cluster needs is already in use, or with ApiError. */
   async checkConflicts(observed: ObservedState): Promise<void> {
     const { cluster } = observed;
-    const budget = disruptionBudget(cluster, cluster.spec.size);
+    const budget = disruptionBudget(cluster, { minAvailable: cluster.spec.size });
     const desired: readonly KubernetesObject[] = [
       ...desiredObjects(observed, this.#operator),
       ...(budget === undefined ? [] : [budget]),

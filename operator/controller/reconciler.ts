@@ -1,12 +1,7 @@
-import type {
-  KubernetesObject,
-  V1PersistentVolumeClaim,
-  V1Pod,
-  V1Secret,
-  V1StatefulSet,
-} from "@kubernetes/client-node";
+import type { KubernetesObject, V1PersistentVolumeClaim, V1Pod, V1Secret } from "@kubernetes/client-node";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
+import { LAYOUT_ANNOTATION } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { Clock } from "../clock.ts";
 import { ApiError, isConflict, isRejected } from "../kube/api-connection.ts";
@@ -16,7 +11,10 @@ import type { EventRecorder } from "../kube/event-recorder.ts";
 import { type ClusterCaches, filterByCluster } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
-import { buildNodeViews, type ObservedState, statefulSetOf } from "../observe/state.ts";
+import { isPastSettling } from "../observe/pod-problems.ts";
+import { buildNodeViews, isUnbound, type ObservedState, statefulSetOf } from "../observe/state.ts";
+import { findClaimMismatch, findRingMismatch, layoutRecord } from "../plan/adoption.ts";
+import { findEvictionBlocker } from "../plan/disruption.ts";
 import { isPaused, nextStep } from "../plan/next-step.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { leaveToPreview } from "../plan/scale.ts";
@@ -26,6 +24,7 @@ import { initialRestore } from "../resources/jobs.ts";
 import {
   clientServiceName,
   computeDigest,
+  configMapName,
   inheritedPatch,
   initialRestoreName,
   networkPolicyName,
@@ -33,8 +32,8 @@ import {
   zoneShares,
 } from "../resources/metadata.ts";
 import { shouldBlockClients } from "../resources/network.ts";
-import { desiredObjects, type OperatorInfo } from "../resources/resources.ts";
-import { resolveTemplate, templateHash } from "../resources/statefulset.ts";
+import { desiredObjects, hasDisruptionBudget, type OperatorInfo } from "../resources/resources.ts";
+import { readSavedTemplates, resolveTemplates, templateHash } from "../resources/statefulset.ts";
 import { deriveEvents } from "../status/cluster-events.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../status/cluster-status.ts";
 import {
@@ -84,6 +83,8 @@ const IDLE_MS = 30_000;
 const HINTS_PENDING_MS = 3_000;
 /** Requeue delay while an ACL change propagates to the nodes. */
 const USERS_PENDING_MS = 1_000;
+/** Requeue delay while drains wait for the nodes to be in sync. */
+const EVICTIONS_BLOCKED_MS = 2_000;
 const RECENT_MS = 120_000;
 const DAY_MS = 24 * 3_600_000;
 /** An error that lasts this long is considered persistent. */
@@ -110,7 +111,7 @@ export class Reconciler {
     this.#deps = deps;
     this.#names = new NameCheck(deps.client, deps.caches, deps.operator);
     this.#applier = new ObjectApplier(deps.client, deps.caches);
-    this.#budgets = new DisruptionBudgets(deps.caches, this.#applier);
+    this.#budgets = new DisruptionBudgets(deps.client, deps.caches, this.#applier);
     this.#lostVolumes = new LostVolumeDetector(deps.client);
     this.#eventReader = new EventReader(deps.client);
     this.#backups = new BackupJobs(deps.client, deps.caches);
@@ -184,6 +185,8 @@ export class Reconciler {
       cluster,
       credentials && (await this.#deps.nodes.fetchReports(key, ownedPods(initialState), credentials)),
     );
+    if (credentials !== undefined) await this.#deps.nodes.introduce(key, stateWithReports, credentials);
+    if (setupError !== undefined || isPaused(initialState)) await this.#budgets.adjust(stateWithReports);
     const lostClaims = await this.#lostVolumes.find(stateWithReports);
     const podCreationErrors = await this.#eventReader.findCreationErrors(stateWithReports);
     const warnings = await this.#eventReader.findNodeWarnings(stateWithReports);
@@ -217,6 +220,7 @@ export class Reconciler {
       setupError === undefined
         ? await this.#executeNextStep(observed, credentials!)
         : resultForError(setupError, observed);
+    if (setupError === undefined && !isPaused(observed)) await this.#recordLayout(observed);
     await this.#updateStatus(observed, step, failure);
     return { step, failure, observed };
   }
@@ -239,7 +243,7 @@ export class Reconciler {
     await this.#writeStatus(cluster, status);
   }
 
-  /** Must not read the spec, which lacks defaults if the CRD is outdated. */
+  /** Must not read the spec before it has checked the CRD, because an outdated one omits defaults. */
   #findBlocker(cluster: DynamoCluster): PersistentFailure | undefined {
     const { crds, caches } = this.#deps;
     if (crds.problem !== undefined) return { reason: "CRDOutdated", message: crds.problem };
@@ -248,10 +252,13 @@ export class Reconciler {
       const message = `the operator cannot list what it manages. Check its Role or ClusterRole: ${listError}`;
       return { reason: "Forbidden", message };
     }
+    const statefulSets = filterByCluster(caches.statefulSets.list(), cluster);
+    const claims = filterByCluster(caches.claims.list(), cluster);
+    const mismatch = findClaimMismatch({ cluster, statefulSets, claims });
+    if (mismatch !== undefined) return { reason: "VolumesMismatch", message: mismatch };
     if (!this.#isInOperatorNamespace(cluster)) return undefined;
     // Abandoning a cluster that was created before this rule applied would put its data at risk.
-    const hasRun =
-      Boolean(cluster.status?.clusterId) || filterByCluster(caches.statefulSets.list(), cluster).length > 0;
+    const hasRun = Boolean(cluster.status?.clusterId) || statefulSets.length > 0;
     const message =
       "an operator that watches all namespaces does not run clusters in its own, where their pods could " +
       "read its Secrets. Create the cluster in another namespace";
@@ -357,18 +364,20 @@ export class Reconciler {
 
   /** `reports` is undefined if the nodes could not be queried. */
   #observe(cluster: DynamoCluster, reports: ObservedState["reports"] | undefined): ObservedState {
-    const { pods, claims, services } = this.#deps.caches;
+    const { pods, claims, services, configMaps } = this.#deps.caches;
     const { namespace } = cluster.metadata;
     const statefulSets = filterByCluster(this.#deps.caches.statefulSets.list(), cluster).filter(
       ({ metadata }) => metadata?.deletionTimestamp === undefined,
     );
     const restore = this.#deps.restores.find(namespace, initialRestoreName(cluster));
-    const desired = this.#buildTemplates(cluster, statefulSets);
+    const savedTemplates = readSavedTemplates(configMaps.get(namespace, configMapName(cluster)));
+    const desired = resolveTemplates({ cluster, statefulSets, savedTemplates }, this.#deps.operator.image);
     return {
       cluster,
       statefulSets,
       templates: new Map(desired.map(({ name, template }) => [name, templateHash(template)!])),
       deferredUpdates: desired.filter(({ isDeferred }) => isDeferred).map(({ name }) => name),
+      savedTemplates,
       pods: filterByCluster(pods.list(), cluster),
       claims: filterByCluster(claims.list(), cluster),
       reports: reports ?? [],
@@ -394,8 +403,13 @@ export class Reconciler {
     await this.#backups.removeIfDisabled(cluster);
     if (!cluster.spec.network.policy)
       await this.#applier.remove(cluster, RESOURCES.networkPolicies, networkPolicyName(cluster));
-    for (const claim of observed.claims)
-      if (isNodeClaim(claim.metadata!.name!, observed)) await this.#reconcileClaim(claim, cluster);
+    for (const claim of observed.claims) {
+      // A patch would conflict with the scheduler's, which then tries again and may put two pods on one host.
+      const isBeingBound =
+        isUnbound(claim) && !isPastSettling(claim.metadata?.creationTimestamp, observed.now);
+      if (isNodeClaim(claim.metadata!.name!, observed) && !isBeingBound)
+        await this.#reconcileClaim(claim, cluster);
+    }
   }
 
   /**
@@ -417,6 +431,19 @@ export class Reconciler {
     };
     const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
     await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
+  }
+
+  /** Lets a later cluster with this name be compared with the volumes (operator/plan/adoption.ts). */
+  async #recordLayout(observed: ObservedState): Promise<void> {
+    const { cluster } = observed;
+    const record = layoutRecord(cluster);
+    for (const { claim, report } of buildNodeViews(observed, expectedPods(observed))) {
+      if (claim === undefined || claim.metadata?.annotations?.[LAYOUT_ANNOTATION] === record) continue;
+      if (report?.ring === undefined || findRingMismatch(cluster, report.ring) !== undefined) continue;
+      const name = { namespace: cluster.metadata.namespace, name: claim.metadata!.name! };
+      const patch = { metadata: { annotations: { [LAYOUT_ANNOTATION]: record } } };
+      await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
+    }
   }
 
   async #updateStatus(observed: ObservedState, step: Step, failure: Error | undefined): Promise<void> {
@@ -464,14 +491,6 @@ export class Reconciler {
     this.#failingSinceMs.set(key, sinceMs);
     return toFailure(failure, { isPersistent: nowMs - sinceMs >= PERSISTENT_ERROR_MS });
   }
-
-  #buildTemplates(cluster: DynamoCluster, statefulSets: readonly V1StatefulSet[]) {
-    const image = cluster.spec.image ?? this.#deps.operator.image;
-    return zoneShares(cluster).map(({ zone, statefulSet: name }) => {
-      const live = statefulSets.find(({ metadata }) => metadata?.name === name);
-      return { name, ...resolveTemplate(cluster, { zone, image, live }) };
-    });
-  }
 }
 
 /** The step and the error, if any, that the status reports for a reconcile. */
@@ -500,11 +519,14 @@ function withStatus({ apiVersion, kind, metadata }: DynamoCluster, status: Dynam
   return { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
 }
 
-function requeueAfterMs(step: Step, { reports, users, certificates }: ObservedState): number {
+function requeueAfterMs(step: Step, observed: ObservedState): number {
+  const { cluster, reports, users, certificates } = observed;
   if (step.kind === "wait") return step.afterMs;
   if (step.kind !== "none") return AFTER_STEP_MS;
   if (step.reason === "Hibernated") return IDLE_MS;
   if (users?.kind === "pending") return USERS_PENDING_MS;
+  if (hasDisruptionBudget(cluster) && findEvictionBlocker(observed)?.reason === "NodesNotInSync")
+    return EVICTIONS_BLOCKED_MS;
   if (users?.kind === "failed" || certificates?.reason === "SwitchingNodes") return PERSISTENT_ERROR_MS;
   return reports.some((report) => report.responded && report.status.hints.count > 0)
     ? HINTS_PENDING_MS

@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import type { KubernetesObject, V1Pod, V1Secret } from "@kubernetes/client-node";
+import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { adminToken, parseSecretKeys, formatSecretFile } from "../../common/api/credentials.ts";
 import {
   ISSUER_FIELD,
@@ -11,7 +11,7 @@ import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
 import { RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
-import { isPodReady, type ObservedState } from "../observe/state.ts";
+import { isBeingDeleted, isPodReady, type ObservedState } from "../observe/state.ts";
 import { isPaused } from "../plan/next-step.ts";
 import { caSecretName, inheritedPatch, ownerReference, secretName } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
@@ -153,9 +153,10 @@ class ManagedSecret {
     }
     this.#lastValid.set(clusterKey(cluster), { uid, secret });
     if (isPaused(observed)) return;
+    const isManaged = belongsToCluster(secret, cluster);
     const metadata = {
-      ...ownerPatch(secret, cluster),
-      ...(belongsToCluster(secret, cluster) ? inheritedPatch(cluster, secret.metadata) : undefined),
+      ...ownerPatch(secret, cluster, { isManaged }),
+      ...(isManaged ? inheritedPatch(cluster, secret.metadata) : undefined),
     };
     if (Object.keys(metadata).length > 0) await this.#options.cache.patch(cluster, secret, { metadata });
   }
@@ -221,19 +222,16 @@ class ManagedSecret {
 }
 
 /** Gives the Secret the same lifetime as the volumes, unless something else provides it. */
-function ownerPatch(secret: V1Secret, cluster: DynamoCluster): object | undefined {
+export function ownerPatch(
+  secret: V1Secret,
+  cluster: DynamoCluster,
+  { isManaged }: { readonly isManaged: boolean },
+): object | undefined {
   const owners = secret.metadata?.ownerReferences ?? [];
   const others = owners.filter(({ uid }) => uid !== cluster.metadata.uid);
   const isOwned = others.length < owners.length;
   const isDeletedWithCluster = cluster.spec.storage.reclaimPolicy === "Delete";
   if (isOwned === isDeletedWithCluster) return undefined;
-  if (!isOwned && (others.length > 0 || !belongsToCluster(secret, cluster))) return undefined;
+  if (!isOwned && (others.length > 0 || !isManaged)) return undefined;
   return { ownerReferences: isOwned ? others : [ownerReference(cluster)] };
-}
-
-/** Whether the object is being deleted or belongs to a deleted cluster with the same name. */
-function isBeingDeleted({ metadata }: KubernetesObject, cluster: DynamoCluster): boolean {
-  const owners = metadata?.ownerReferences ?? [];
-  const hasOtherOwner = owners.some(({ kind, uid }) => kind === KIND && uid !== cluster.metadata.uid);
-  return hasOtherOwner || metadata?.deletionTimestamp !== undefined;
 }

@@ -2,14 +2,16 @@ import type { V1Pod } from "@kubernetes/client-node";
 import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { isConflict } from "../kube/api-connection.ts";
-import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import { type KubeClient, type Preconditions, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { ObservedState } from "../observe/state.ts";
+import { findEvictionBlocker } from "../plan/disruption.ts";
 import type { Step } from "../plan/step.ts";
 import { initialRestore } from "../resources/jobs.ts";
 import { computeDigest } from "../resources/metadata.ts";
 import { clientService } from "../resources/network.ts";
+import { hasDisruptionBudget } from "../resources/resources.ts";
 import { clusterKey } from "./errors.ts";
 
 /**
@@ -36,11 +38,8 @@ export class StepExecutor {
     this.#events.record(observed.cluster, { ...step.event, note: step.message }, occurrence);
   }
 
-  async #perform(
-    step: Step,
-    { cluster, pods }: ObservedState,
-    credentials: NodeCredentials,
-  ): Promise<unknown> {
+  async #perform(step: Step, observed: ObservedState, credentials: NodeCredentials): Promise<unknown> {
+    const { cluster, pods } = observed;
     const adminClient = (pod: string) =>
       this.#nodes.getClient(clusterKey(cluster), findPod(pods, pod), credentials);
     switch (step.kind) {
@@ -73,7 +72,7 @@ export class StepExecutor {
       case "admit_clients":
         return this.#client.apply(clientService(cluster, { areClientsBlocked: false }));
       case "restart_pod":
-        return this.#restartPod(step, cluster);
+        return this.#restartPod(step, observed);
       case "replace_stateful_set":
         return this.#client.delete(RESOURCES.statefulSets, objectName(cluster, step.name), {
           preconditions: { uid: step.uid },
@@ -92,7 +91,7 @@ export class StepExecutor {
         return this.#client.delete(RESOURCES.claims, objectName(cluster, step.claim), { preconditions });
       }
       case "replace_volume":
-        return this.#replaceVolume(step, cluster);
+        return this.#replaceVolume(step, observed);
     }
   }
 
@@ -105,15 +104,25 @@ export class StepExecutor {
     }
   }
 
-  /** Healthy pods are evicted rather than deleted, so that the disruption budget applies. */
   #restartPod(
     { pod, uid, resourceVersion, method }: Extract<Step, { kind: "restart_pod" }>,
-    cluster: DynamoCluster,
+    observed: ObservedState,
   ): Promise<void> {
-    const name = objectName(cluster, pod);
     const preconditions = { uid, resourceVersion };
-    if (method === "evict") return this.#client.evict(name, preconditions);
-    return this.#client.delete(RESOURCES.pods, name, { preconditions });
+    if (method === "evict") return this.#evict(pod, preconditions, observed);
+    return this.#client.delete(RESOURCES.pods, objectName(observed.cluster, pod), { preconditions });
+  }
+
+  /**
+   * Healthy pods are evicted rather than deleted, so that the operator and a drain cannot each take one. If the
+   * budget allows no eviction at all, no drain can take one, and the planner has checked this particular pod,
+   * which is often the reason for the block.
+   */
+  #evict(pod: string, preconditions: Preconditions, observed: ObservedState): Promise<void> {
+    const name = objectName(observed.cluster, pod);
+    if (hasDisruptionBudget(observed.cluster) && findEvictionBlocker(observed) !== undefined)
+      return this.#client.delete(RESOURCES.pods, name, { preconditions });
+    return this.#client.evict(name, preconditions);
   }
 
   /**
@@ -150,9 +159,10 @@ export class StepExecutor {
    */
   async #replaceVolume(
     { pod, podUid, isServing, claim, claimUid, claimVersion }: Extract<Step, { kind: "replace_volume" }>,
-    cluster: DynamoCluster,
+    observed: ObservedState,
   ): Promise<void> {
-    if (isServing) await this.#client.evict(objectName(cluster, pod), { uid: podUid! });
+    const { cluster } = observed;
+    if (isServing) await this.#evict(pod, { uid: podUid! }, observed);
     const claimPreconditions = { uid: claimUid, resourceVersion: claimVersion };
     await this.#client.delete(RESOURCES.claims, objectName(cluster, claim), {
       preconditions: claimPreconditions,

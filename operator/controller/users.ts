@@ -27,6 +27,7 @@ import {
 } from "../resources/users.ts";
 import { type UserResult, buildUserStatus } from "../status/user-status.ts";
 import { clusterKey } from "./errors.ts";
+import { ownerPatch } from "./secrets.ts";
 
 /**
  * Reconciles the users of each cluster and their Secrets.
@@ -201,11 +202,14 @@ export class UserReconciler {
       if (secret.object !== undefined) {
         const password = secret.kind === "stored" && isApplied ? secret.password : undefined;
         const data = encodeSecretData(findOutdatedFields(cluster, user, secret.object, { password, ca }));
-        const inherits =
-          user.secret.namespace === cluster.metadata.namespace && isCreatedByOperator(secret.object);
-        const metadata = inherits ? inheritedPatch(cluster, secret.object.metadata) : undefined;
-        if (Object.keys(data).length > 0 || metadata !== undefined)
-          await polled.patch(cluster, secret.object, { data, metadata: metadata ?? {} });
+        const isManaged = isCreatedByOperator(secret.object);
+        const inherits = isManaged && user.secret.namespace === cluster.metadata.namespace;
+        const metadata = {
+          ...(user.resource === undefined ? ownerPatch(secret.object, cluster, { isManaged }) : undefined),
+          ...(inherits ? inheritedPatch(cluster, secret.object.metadata) : undefined),
+        };
+        if (Object.keys({ ...data, ...metadata }).length > 0)
+          await polled.patch(cluster, secret.object, { data, metadata });
       }
     } catch (error) {
       // The Secret has changed, or one with this name is about to be deleted. The next reconcile checks again.

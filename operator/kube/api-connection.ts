@@ -4,7 +4,8 @@ import { KubeConfig } from "@kubernetes/client-node";
 
 /**
  * A minimal JSON client for the Kubernetes API server, with keep-alive connections. The Kubernetes library
- * supplies only credentials, TLS and proxy settings.
+ * supplies only credentials, TLS and proxy settings. Importing just its config module would save no memory, because
+ * that loads all API classes too.
  *
  * The library's API classes are not used because they open a TLS connection per request, have no timeout, and
  * convert timestamps to objects, which a server-side apply would send back altered. Here every request has a

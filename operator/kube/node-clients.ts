@@ -1,8 +1,8 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
-import type { LeavePreview, NodeReport } from "../observe/state.ts";
+import { PEER_PORT, TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
+import { isConnected, type LeavePreview, type NodeReport, type ObservedState } from "../observe/state.ts";
 
 const TIMEOUT_MS = 3_000;
 
@@ -49,6 +49,29 @@ export class NodeClients {
     return Promise.all(
       running.map((pod) => this.#fetchReport(this.getClient(cluster, pod, credentials), pod.metadata!.name!)),
     );
+  }
+
+  /**
+   * Gives nodes that are not connected to each other their current IP addresses. They would otherwise have to wait
+   * for DNS caches, which keep a pod's old address, or the absence of a new one, for half a minute or more.
+   *
+   * Never rejects: the next reports show which connections are still missing.
+   */
+  async introduce(
+    cluster: string,
+    { pods, reports }: Pick<ObservedState, "pods" | "reports">,
+    credentials: NodeCredentials,
+  ): Promise<void> {
+    const responses = reports.filter((report) => report.responded);
+    const podOf = (name: string): V1Pod => pods.find(({ metadata }) => metadata?.name === name)!;
+    const requests = responses.map(async (report) => {
+      const addresses = responses
+        .filter((other) => other.pod > report.pod && !isConnected(report, other))
+        .map(({ pod }) => `${formatHost(podOf(pod).status!.podIP!)}:${PEER_PORT}`);
+      if (addresses.length > 0)
+        await this.getClient(cluster, podOf(report.pod), credentials).dialPeers(addresses);
+    });
+    await Promise.allSettled(requests);
   }
 
   /** The pods that do not present a certificate from `credentials.ca` on a new connection. Never rejects. */

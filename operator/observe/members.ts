@@ -125,12 +125,12 @@ export function latestRing(nodes: readonly NodeView[]): AdminRing | undefined {
 }
 
 /** Whether this DynamoCluster has ever had a ring. The `Bootstrapped` condition never reverts to False. */
-export function wasBootstrapped(observed: ObservedState): boolean {
+export function wasBootstrapped(observed: Pick<ObservedState, "cluster">): boolean {
   return bootstrapTime(observed) !== undefined;
 }
 
 /** When the operator first observed a ring, as an RFC 3339 timestamp. Undefined if it never has. */
-export function bootstrapTime({ cluster }: ObservedState): string | undefined {
+export function bootstrapTime({ cluster }: Pick<ObservedState, "cluster">): string | undefined {
   return cluster.status?.conditions?.find(({ type, status }) => type === "Bootstrapped" && status === "True")
     ?.lastTransitionTime;
 }

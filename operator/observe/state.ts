@@ -1,11 +1,17 @@
-import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
+import type {
+  KubernetesObject,
+  V1PersistentVolumeClaim,
+  V1Pod,
+  V1StatefulSet,
+} from "@kubernetes/client-node";
 import type { AdminMember, AdminRing, AdminStatus, NodeState } from "../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../common/api/ring.ts";
 import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
 import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
 import type { DynamoRestore } from "../api/v1alpha1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
+import type { SavedTemplates } from "../resources/statefulset.ts";
 import {
   describeExit,
   explainEviction,
@@ -32,6 +38,8 @@ export interface ObservedState {
   readonly templates: ReadonlyMap<string, string>;
   /** StatefulSets whose new template is deferred until the spec changes. */
   readonly deferredUpdates: readonly string[];
+  /** The copies of deferred templates in the ConfigMap. */
+  readonly savedTemplates?: SavedTemplates;
   /** Pods of the cluster's StatefulSets, including terminating ones. */
   readonly pods: readonly V1Pod[];
   readonly claims: readonly V1PersistentVolumeClaim[];
@@ -270,6 +278,11 @@ export function describeFault(node: NodeView, { areNodesStarting = false } = {})
   return undefined;
 }
 
+/** Whether the first node has a connection to the second. */
+export function isConnected({ members }: SuccessfulReport, { status }: SuccessfulReport): boolean {
+  return members.some(({ id, reachable }) => id === status.node.id && reachable);
+}
+
 /** Whether the node responds to the operator, but is connected to none of the other members. */
 export function isIsolated({ report }: NodeView): boolean {
   const ownId = report?.status.node.id;
@@ -433,6 +446,13 @@ function parseSummary(message: string): BackupSummary | undefined {
 /** The ID of the decommissioned node that the PVC is annotated with, if any. */
 export function decommissionedNodeId({ metadata }: V1PersistentVolumeClaim): string | undefined {
   return metadata?.annotations?.[DECOMMISSIONED_ANNOTATION];
+}
+
+/** Whether the object is being deleted or belongs to a deleted cluster with the same name. */
+export function isBeingDeleted({ metadata }: KubernetesObject, cluster: DynamoCluster): boolean {
+  const owners = metadata?.ownerReferences ?? [];
+  const hasOtherOwner = owners.some(({ kind, uid }) => kind === KIND && uid !== cluster.metadata.uid);
+  return hasOtherOwner || metadata?.deletionTimestamp !== undefined;
 }
 
 /** Whether the PVC has no volume yet, in which case no node has ever stored data in it. */

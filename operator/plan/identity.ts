@@ -55,7 +55,7 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
             ? ", but its keys are lost because they had no other replica. Restore them from a backup"
             : " and recovers its data from the other nodes"),
         operation: { type: "Rejoin", node: pod },
-        event: { type: "Warning", reason: "NodeRejoined" },
+        event: { type: hasSingleReplica(ring) ? "Warning" : "Normal", reason: "NodeRejoined" },
       };
     }
     const otherUnresponsive = unresponsive.filter((id) => id !== lost);

@@ -1,6 +1,7 @@
 import { PAUSED_ANNOTATION } from "../api/v1alpha1/annotations.ts";
 import { latestRing } from "../observe/members.ts";
 import { type NodeView, buildNodeViews, type ObservedState, describeUnhealthy } from "../observe/state.ts";
+import { findRingMismatch } from "./adoption.ts";
 import {
   bucketStep,
   deriveClusterId,
@@ -8,11 +9,11 @@ import {
   findRingConflict,
   preBootstrapScaleStep,
 } from "./bootstrap.ts";
-import { countConfirmingMembers } from "./data-safety.ts";
+import { countConfirmingMembers, decisionRequired } from "./data-safety.ts";
 import { hibernationStep } from "./hibernation.ts";
 import { identityStep } from "./identity.ts";
 import { expectedPods, missingStatefulSets } from "./pods.ts";
-import { brokenPodStep, rolloutStep } from "./rollout.ts";
+import { brokenPodStep, remountStep, rolloutStep } from "./rollout.ts";
 import { unblockStep, scaleStep } from "./scale.ts";
 import type { Step } from "./step.ts";
 import { storageClassStep } from "./storage-class.ts";
@@ -45,7 +46,12 @@ export function nextStep(observed: ObservedState): Step {
       "this persists, check the Reconciled condition";
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
   }
-  const repair = hibernationStep(observed, nodes) ?? brokenPodStep(observed, nodes) ?? volumeStep(observed);
+  const repair =
+    hibernationStep(observed, nodes) ??
+    mismatchStep(observed, nodes) ??
+    brokenPodStep(observed, nodes) ??
+    volumeStep(observed) ??
+    remountStep(observed, nodes);
   if (repair !== undefined) return repair;
   const conflict = findRingConflict(nodes);
   if (conflict !== undefined)
@@ -64,6 +70,14 @@ export function nextStep(observed: ObservedState): Step {
     healthStep(nodes) ??
     restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" }
   );
+}
+
+function mismatchStep({ cluster }: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  const ring = latestRing(nodes);
+  // If the nodes disagree, one of the volumes is the mistake rather than the spec.
+  const mismatch =
+    ring && findRingConflict(nodes) === undefined ? findRingMismatch(cluster, ring) : undefined;
+  return mismatch === undefined ? undefined : decisionRequired(mismatch);
 }
 
 /**

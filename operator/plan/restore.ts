@@ -217,5 +217,6 @@ function buildStatus(
     lastTransitionTime: previous?.status === statusByPhase[phase] ? previous.lastTransitionTime : now,
     observedGeneration: restore.metadata.generation,
   };
-  return { phase, ...fields, conditions: [condition, { ...condition, type: "Ready" }] };
+  const stalled = phase === "Failed" ? [{ ...condition, type: "Stalled", status: "True" } as const] : [];
+  return { phase, ...fields, conditions: [condition, { ...condition, type: "Ready" }, ...stalled] };
 }

@@ -2,6 +2,7 @@ import type { AdminRing, NodeState } from "../../common/api/admin.ts";
 import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
   describeFault,
+  isConnected,
   isIsolated,
   isRunning,
   type NodeView,
@@ -13,7 +14,7 @@ import {
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { outdatedNodes } from "./pods.ts";
 import type { Step } from "./step.ts";
-import { isVolumeTerminating } from "./volumes.ts";
+import { isVolumeTerminating, needsRemount } from "./volumes.ts";
 
 /**
  * Rolling updates: replaces outdated pods one at a time.
@@ -65,6 +66,36 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
   return broken === undefined ? undefined : restartStep(broken, "delete", outdated);
 }
 
+/**
+ * Restarts a pod whose file system is expanded only when it is mounted. Full disks usually come together, and only
+ * this step can cure them, so a read-only node does not wait for others to accept writes. It never returns a wait,
+ * which would block the steps that follow.
+ */
+export function remountStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  const pending = nodes.filter((node) => needsRemount(node, observed));
+  const ring = latestRing(nodes);
+  const dataNodes = ring === undefined ? [] : nodesWithData(nodes, ring);
+  const mayRestart = (node: NodeView): boolean => {
+    if (nodes.length === 1 || isBroken(node, observed.recentCutoff)) return true;
+    if (node.report?.status.state !== "read_only")
+      return (
+        ring?.change === null && findRestartBlocker(node, dataNodes, { keepsVolume: true }) === undefined
+      );
+    const others = dataNodes.filter((other) => other !== node && other.report?.status.state !== "left");
+    const servesReads = ({ isReady, report }: NodeView): boolean =>
+      isReady && ["serving", "read_only"].includes(report?.status.state ?? "");
+    return others.every(servesReads) && findMissingConnection(others) === undefined;
+  };
+  const next = pending.find(mayRestart);
+  if (next === undefined) return undefined;
+  return {
+    ...restartStep(next, nodes.length > 1 && next.isReady ? "evict" : "delete", pending),
+    reason: "VolumeResizing",
+    message: `restarting ${next.pod} because its file system is expanded only when it is mounted`,
+    operation: { type: "VolumeResize", node: next.pod, message: `${pending.length} remaining` },
+  };
+}
+
 /** States in which a node serves its peers, even if its pod is not ready. */
 const PARTICIPATING_STATES: readonly NodeState[] = ["serving", "recovering", "read_only"];
 
@@ -80,7 +111,7 @@ function isBroken(node: NodeView, recentCutoff: string): boolean {
  * Members, and departed nodes that are still handing off data. Excludes unjoined nodes and departed nodes
  * that do not respond.
  */
-function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): readonly NodeView[] {
+export function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): readonly NodeView[] {
   const memberships = resolveMemberships(nodes, ring);
   const areAllKnown =
     memberships.filter(({ membership }) => membership === "member").length === ring.members.length;
@@ -91,14 +122,18 @@ function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): readonly No
   return dataNodes.map(({ node }) => node);
 }
 
-/** Why this node cannot be restarted now, as a sentence. Undefined if it can. */
+/**
+ * Why this node cannot be restarted now, as a sentence. Undefined if it can. Without a target, this checks that
+ * any one of the nodes could be restarted.
+ */
 export function findRestartBlocker(
-  target: NodeView,
+  target: NodeView | undefined,
   dataNodes: readonly NodeView[],
   { keepsVolume }: { readonly keepsVolume: boolean },
 ): string | undefined {
   const others = dataNodes.filter((node) => node !== target);
-  const isTargetWorking = target.report !== undefined && describeFault(target) === undefined;
+  const isTargetWorking =
+    target === undefined || (target.report !== undefined && describeFault(target) === undefined);
   for (const node of others) {
     const { pod, isTerminating, isReady, report, noReportReason } = node;
     if (isTerminating || node.object === undefined)
@@ -106,26 +141,42 @@ export function findRestartBlocker(
     // A node that has left only hands off data. Its hints are checked below.
     if (report?.status.state === "left") continue;
     // Two pods that are both not ready must not wait for each other.
-    if (!isReady && target.isReady) return `${pod} must be ready first: ${describeUnhealthy(node)}`;
+    if (!isReady && (target?.isReady ?? true))
+      return `${pod} must be ready first: ${describeUnhealthy(node)}`;
     if (report === undefined) return `${pod} must respond first: ${noReportReason}`;
     if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
     const fault = isTargetWorking ? describeFault(node) : undefined;
     if (fault !== undefined) return `${pod} must be working first: ${fault}`;
   }
-  if (target.report === undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
+  if (
+    target !== undefined &&
+    target.report === undefined &&
+    others.some((node) => uptimeOf(node) < SETTLED_SECONDS)
+  )
     return `${target.pod} is not responding and may hold hints for nodes that started recently`;
   const members = others.filter(({ report }) => report!.status.state !== "left");
   const hashes = new Set(members.map(({ report }) => report!.status.ring.hash));
   if (hashes.size > 1) return "The other nodes do not agree on the ring yet";
+  const disconnected = isTargetWorking ? findMissingConnection(members) : undefined;
+  if (disconnected !== undefined) return disconnected;
   const responding = dataNodes.filter(({ report }) => report !== undefined);
   // An isolated node cannot deliver its hints until it is replaced, for example by a compatible version.
-  const hintHolders = keepsVolume && isIsolated(target) ? others : responding;
+  const hintHolders = keepsVolume && target !== undefined && isIsolated(target) ? others : responding;
   for (const { pod, report } of hintHolders) {
     const { count, pending } = report!.status.hints;
-    const hintsForOthers = count - (pending[target.report?.status.node.id ?? ""] ?? 0);
+    const hintsForOthers = count - (pending[target?.report?.status.node.id ?? ""] ?? 0);
     if (hintsForOthers > 0) return `${pod} still has ${hintsForOthers} hints to deliver to other nodes`;
   }
   return findUnsyncedNode(target, responding);
+}
+
+/** Describes two of these responding nodes that are not connected. */
+function findMissingConnection(nodes: readonly NodeView[]): string | undefined {
+  for (const node of nodes) {
+    const other = nodes.find((each) => each !== node && !isConnected(node.report!, each.report!));
+    if (other !== undefined) return `${node.pod} is not connected to ${other.pod}`;
+  }
+  return undefined;
 }
 
 /**
@@ -139,7 +190,7 @@ const SETTLED_SECONDS = 300;
  * longer-running peer replica since it started. If two nodes started in the same second, either can count as
  * the older one.
  */
-function findUnsyncedNode(target: NodeView, nodes: readonly NodeView[]): string | undefined {
+function findUnsyncedNode(target: NodeView | undefined, nodes: readonly NodeView[]): string | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
   const replicaSets = readOwners(ring);

@@ -134,6 +134,21 @@ export function isVolumeTerminating({ object, claim, isTerminating }: NodeView):
   return claim.metadata?.deletionTimestamp !== undefined || claim.status?.phase === "Lost";
 }
 
+/**
+ * Whether the volume has been expanded, but its file system waits for the pod to be replaced. Drivers that expand
+ * a mounted file system set the same condition for a short time. A pod is replaced only once per expansion.
+ */
+export function needsRemount(node: NodeView, { recentCutoff }: ObservedState): boolean {
+  const { object, claim, isTerminating } = node;
+  const pending = claim?.status?.conditions?.find(
+    ({ type, status }) => type === "FileSystemResizePending" && status === "True",
+  );
+  // Timestamps are strings at runtime, despite the declared type.
+  const since = pending?.lastTransitionTime as string | undefined;
+  if (since === undefined || object === undefined || isTerminating || isVolumeTerminating(node)) return false;
+  return since <= recentCutoff && String(object.metadata?.creationTimestamp ?? "") <= since;
+}
+
 /** The capacity of the largest volume. Undefined if there are no volumes yet. */
 export function volumeSize({ claims }: ObservedState): string | undefined {
   const sizes = claims.flatMap(({ status }) => status?.capacity?.["storage"] ?? []);

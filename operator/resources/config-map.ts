@@ -12,6 +12,7 @@ import { SPEC_SETTINGS } from "../api/v1alpha1/pod.ts";
 import {
   clientEndpoint,
   configMapName,
+  type Labels,
   nodesServiceName,
   objectMetadata,
   podNames,
@@ -24,11 +25,11 @@ import {
  * Changing the seeds does not restart nodes: they are read only at startup, and scaling up must not cause a
  * rollout. The same applies to the endpoints that the dynamokv CLI uses inside a pod.
  */
-export function configMap(cluster: DynamoCluster): V1ConfigMap {
+export function configMap(cluster: DynamoCluster, annotations: Labels = {}): V1ConfigMap {
   return {
     apiVersion: "v1",
     kind: "ConfigMap",
-    metadata: objectMetadata(cluster, configMapName(cluster)),
+    metadata: objectMetadata(cluster, configMapName(cluster), { annotations }),
     data: {
       ...nodeSettings(cluster),
       [ENV.seeds]: seeds(cluster).join(","),

@@ -6,7 +6,6 @@ import type {
   V1PodFailurePolicy,
   V1PodTemplateSpec,
   V1PodSpec,
-  V1ResourceRequirements,
   V1Volume,
   V1VolumeMount,
 } from "@kubernetes/client-node";
@@ -15,18 +14,16 @@ import {
   CLI_ENV,
   CONTAINER_SECRET_DIRECTORY,
   CONTAINER_SECRET_FILE,
-  CONTAINER_TEMPORARY_DIRECTORY,
   ENV,
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
-import { parseQuantity } from "../api/quantity.ts";
 import {
   API_GROUP,
   API_VERSION,
   type DynamoCluster,
   type DynamoClusterSpec,
 } from "../api/v1alpha1/cluster.ts";
-import { SECRET_VOLUME, TEMPORARY_VOLUME } from "../api/v1alpha1/pod.ts";
+import { SECRET_VOLUME } from "../api/v1alpha1/pod.ts";
 import { type DynamoRestore, RESTORE_KIND } from "../api/v1alpha1/restore.ts";
 import { cliSettings, nodeUrls } from "./config-map.ts";
 import {
@@ -41,7 +38,7 @@ import {
   serviceAccountName,
   withInherited,
 } from "./metadata.ts";
-import { podSecurity, secretVolume } from "./pod.ts";
+import { podSecurity, secretVolume, withDefaultResources } from "./pod.ts";
 
 /** Builds the backup CronJob and the restore Jobs. */
 
@@ -169,6 +166,8 @@ function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec 
       labels: { ...inherited.labels, ...overrides.labels, ...options.labels },
       annotations: {
         ...inherited.annotations,
+        // An evicted Job starts over, or fails.
+        "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
         "kubectl.kubernetes.io/default-container": options.name,
         ...overrides.annotations,
       },
@@ -179,14 +178,11 @@ function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec 
       enableServiceLinks: false,
       securityContext: podSecurity(cluster),
       ...Object.fromEntries(Object.entries(optional).filter(([, value]) => value !== undefined)),
-      ...(imagePullSecrets.length === 0
-        ? {}
-        : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),
+      ...(imagePullSecrets.length === 0 ? {} : { imagePullSecrets: [...imagePullSecrets] }),
       containers: [container(cluster, options, overrides)],
       volumes: [
         // The Job needs the cluster secret to authenticate to the nodes, but not the CA's private key.
         secretVolume(cluster, [CA_FIELD]),
-        { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
         ...optionalVolumes(options).map(({ volume }) => volume),
         ...volumes,
       ],
@@ -206,7 +202,7 @@ function container(cluster: DynamoCluster, options: JobOptions, overrides: JobOv
     args: [...args, ...(privateKeySecretName === undefined ? [] : [`--key=${KEY_PATH}/${KEY_FILE}`])],
     env: environment(cluster, options, overrides),
     ...(secretName === undefined ? {} : { envFrom: [{ secretRef: { name: secretName } }] }),
-    resources: withDefaultResources(resources),
+    resources: withDefaultResources(resources ?? {}, DEFAULT_RESOURCES),
     terminationMessagePolicy: "FallbackToLogsOnError",
     securityContext: {
       allowPrivilegeEscalation: false,
@@ -215,26 +211,14 @@ function container(cluster: DynamoCluster, options: JobOptions, overrides: JobOv
     },
     volumeMounts: [
       { name: SECRET_VOLUME, mountPath: CONTAINER_SECRET_DIRECTORY, readOnly: true },
-      { name: TEMPORARY_VOLUME, mountPath: CONTAINER_TEMPORARY_DIRECTORY },
       ...optionalVolumes(options).map(({ mount }) => mount),
       ...volumeMounts,
     ],
   };
 }
 
-/** A memory default gives way to an override that it conflicts with, because a request must not exceed its limit. */
-function withDefaultResources({ requests, limits }: V1ResourceRequirements = {}): V1ResourceRequirements {
-  const [request, limit] = [String(requests?.["memory"]), String(limits?.["memory"])];
-  // Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB.
-  return {
-    requests: {
-      cpu: "100m",
-      memory: parseQuantity(limit) < parseQuantity("256Mi") ? limit : "256Mi",
-      ...requests,
-    },
-    limits: { memory: parseQuantity(request) > parseQuantity("512Mi") ? request : "512Mi", ...limits },
-  };
-}
+/** Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB. */
+const DEFAULT_RESOURCES = { requests: { cpu: "100m", memory: "256Mi" }, limits: { memory: "512Mi" } };
 
 /** The volumes for the backups, the private key and the CA of the S3 endpoint, as far as the Job has them. */
 function optionalVolumes({

@@ -33,15 +33,20 @@ export function clientService(
   cluster: DynamoCluster,
   { areClientsBlocked }: { readonly areClientsBlocked: boolean },
 ): V1Service {
-  const { type, annotations } = cluster.spec.service;
+  const { annotations, labels = {}, ports = [], ...passedOn } = cluster.spec.service;
+  const own = clientPorts(cluster);
+  const additional = ports.filter(({ name }) => !own.some((port) => port.name === name));
   return {
     apiVersion: "v1",
     kind: "Service",
-    metadata: objectMetadata(cluster, clientServiceName(cluster), { annotations }),
+    metadata: objectMetadata(cluster, clientServiceName(cluster), { labels, annotations }),
     spec: {
-      type,
+      ...passedOn,
       selector: { ...selectorLabels(cluster), ...(areClientsBlocked ? { [RESTORING_LABEL]: "true" } : {}) },
-      ports: clientPorts(cluster),
+      ports: [
+        ...own.map((port) => ({ ...port, ...ports.find(({ name }) => name === port.name) })),
+        ...additional.map((port) => ({ ...servicePort("client", TLS_CLIENT_PORT), ...port })),
+      ],
     },
   };
 }
@@ -144,7 +149,7 @@ const OWN_NAMESPACE: V1NetworkPolicyPeer = { podSelector: {} };
  * Returns undefined for an exposed Service, whose traffic arrives from addresses that are not known here.
  */
 function defaultClients({ spec }: DynamoCluster): readonly V1NetworkPolicyPeer[] | undefined {
-  if (spec.service.type !== "ClusterIP") return undefined;
+  if (spec.service.type !== "ClusterIP" || "externalIPs" in spec.service) return undefined;
   const namespaces = (spec.access.namespaces ?? []).map((namespace) => ({
     namespaceSelector: namespace === "*" ? {} : { matchLabels: { "kubernetes.io/metadata.name": namespace } },
   }));

@@ -5,6 +5,7 @@ import type {
   V1PodSecurityContext,
   V1PodTemplateSpec,
   V1Probe,
+  V1ResourceRequirements,
   V1TopologySpreadConstraint,
   V1Volume,
   V1VolumeMount,
@@ -18,7 +19,6 @@ import {
   CONTAINER_DATA_DIRECTORY,
   CONTAINER_SECRET_DIRECTORY,
   CONTAINER_SECRET_FILE,
-  CONTAINER_TEMPORARY_DIRECTORY,
   ENV,
   LIVENESS_PATH,
   NODE_COMMAND,
@@ -38,7 +38,6 @@ import {
   NODE_CONTAINER,
   POD_NAME_ENV,
   SECRET_VOLUME,
-  TEMPORARY_VOLUME,
 } from "../api/v1alpha1/pod.ts";
 import { nodeSettings } from "./config-map.ts";
 import {
@@ -57,7 +56,7 @@ import {
 
 /**
  * Builds the pod template of a node. The pod meets the restricted Pod Security Standard and has a read-only
- * root file system.
+ * root file system. It has no emptyDir, because `kubectl drain` and the cluster autoscaler refuse to evict those.
  *
  * The template is annotated with a digest of itself and the node settings, which rollouts compare.
  */
@@ -98,6 +97,7 @@ export function podSecurity(cluster: DynamoCluster): V1PodSecurityContext {
 
 /** Makes `kubectl logs` and `kubectl exec` default to the node container even if the user adds sidecars. */
 const DEFAULT_CONTAINER = { "kubectl.kubernetes.io/default-container": NODE_CONTAINER };
+const DEFAULT_RESOURCES = { requests: { cpu: "100m", memory: "384Mi" } };
 /** Exceeds a node's shutdown delay plus its waits for clients and storage. */
 const TERMINATION_GRACE_SECONDS = 30;
 
@@ -125,7 +125,6 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       containers: [container(cluster, input), ...(overrides.containers ?? [])],
       volumes: [
         secretVolume(cluster, [CA_FIELD, ISSUER_FIELD], cluster.spec.tls.secretName),
-        { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
         ...(overrides.volumes ?? []),
       ],
       ...placement(cluster, input.zone),
@@ -160,7 +159,7 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
       { name: "probes", containerPort: ADMIN_PORT },
       { name: "peer", containerPort: PEER_PORT },
     ],
-    resources: asQuantities(resources),
+    resources: withDefaultResources(resources, DEFAULT_RESOURCES),
     // Surfaces a crashing node's last log lines in the pod status, and from there in the cluster status.
     terminationMessagePolicy: "FallbackToLogsOnError",
     securityContext: {
@@ -186,7 +185,6 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
     volumeMounts: [
       { name: DATA_VOLUME, mountPath: CONTAINER_DATA_DIRECTORY },
       { name: SECRET_VOLUME, mountPath: CONTAINER_SECRET_DIRECTORY, readOnly: true },
-      { name: TEMPORARY_VOLUME, mountPath: CONTAINER_TEMPORARY_DIRECTORY },
       ...(overrides.volumeMounts ?? []),
     ],
   };
@@ -287,9 +285,7 @@ function placement(cluster: DynamoCluster, zone: string) {
     ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
     ...(pod.tolerations === undefined ? {} : { tolerations: [...pod.tolerations] as object[] }),
     ...(pod.priorityClassName === undefined ? {} : { priorityClassName: pod.priorityClassName }),
-    ...(imagePullSecrets.length === 0
-      ? {}
-      : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),
+    ...(imagePullSecrets.length === 0 ? {} : { imagePullSecrets: [...imagePullSecrets] }),
   };
 }
 
@@ -316,14 +312,25 @@ function probe(path: string, timing: Omit<V1Probe, "httpGet">): V1Probe {
   return { httpGet: { path, port: "probes" }, ...timing };
 }
 
-/** Converts numbers to strings as the API server does, so that a second apply sees no difference. */
-function asQuantities({ requests, limits }: DynamoCluster["spec"]["resources"]) {
-  const stringify = (amounts: Readonly<Record<string, string | number>>) =>
-    Object.fromEntries(Object.entries(amounts).map(([name, amount]) => [name, String(amount)]));
-  return {
-    ...(requests === undefined ? {} : { requests: stringify(requests) }),
-    ...(limits === undefined ? {} : { limits: stringify(limits) }),
+type Resources = DynamoCluster["spec"]["resources"];
+
+/**
+ * Each amount overrides the same amount of the defaults. A default also gives way to an amount that it conflicts
+ * with, because a request must not exceed its limit.
+ */
+export function withDefaultResources(resources: Resources, defaults: Resources): V1ResourceRequirements {
+  const amounts = (list: keyof Resources): Record<string, string> => {
+    const opposite = resources[list === "requests" ? "limits" : "requests"] ?? {};
+    const fitted = Object.entries(defaults[list] ?? {}).map(([name, amount]) => {
+      const excess = parseQuantity(String(amount), 3) - parseQuantity(String(opposite[name]), 3);
+      return [name, (list === "requests" ? excess > 0 : excess < 0) ? opposite[name]! : amount] as const;
+    });
+    // The API server converts numbers to strings, and a second apply must see no difference.
+    const all = [...fitted, ...Object.entries(resources[list] ?? {})];
+    return Object.fromEntries(all.map(([name, amount]) => [name, String(amount)]));
   };
+  const limits = amounts("limits");
+  return { requests: amounts("requests"), ...(Object.keys(limits).length === 0 ? {} : { limits }) };
 }
 
 /**

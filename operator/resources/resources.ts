@@ -24,7 +24,7 @@ import {
   zoneShares,
 } from "./metadata.ts";
 import { clientService, networkPolicy, nodesService } from "./network.ts";
-import { statefulSet } from "./statefulset.ts";
+import { resolveTemplates, saveTemplates, statefulSet } from "./statefulset.ts";
 
 /**
  * Builds the desired objects of a cluster. Secrets are reconciled separately, in
@@ -59,7 +59,13 @@ export interface OperatorInfo {
 export function desiredObjects(
   observed: Pick<
     ObservedState,
-    "cluster" | "statefulSets" | "pods" | "areClientsBlocked" | "isRestoring" | "backupBlocker"
+    | "cluster"
+    | "statefulSets"
+    | "savedTemplates"
+    | "pods"
+    | "areClientsBlocked"
+    | "isRestoring"
+    | "backupBlocker"
   >,
   operator: OperatorInfo,
 ): readonly DesiredObject[] {
@@ -73,6 +79,7 @@ export function desiredObjects(
       share,
       image,
       live,
+      saved: observed.savedTemplates?.[share.statefulSet],
       orphanedPods: impliedReplicas(share.statefulSet, observed),
     });
   });
@@ -82,7 +89,7 @@ export function desiredObjects(
   const policy = networkPolicy(cluster, operator);
   return [
     serviceAccount(cluster),
-    configMap(cluster),
+    configMap(cluster, saveTemplates(resolveTemplates(observed, operator.image))),
     nodesService(cluster),
     clientService(cluster, { areClientsBlocked }),
     ...(policy === undefined ? [] : [policy]),
@@ -101,24 +108,32 @@ function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
   };
 }
 
+/** There is no budget with a single node or a single replica, where it could only block drains forever. */
+export function hasDisruptionBudget({ spec }: DynamoCluster): boolean {
+  return spec.disruptionBudget && spec.size > 1 && spec.replication.factor > 1;
+}
+
+/** The fields of the budget that follow the state of the nodes (operator/plan/disruption.ts). */
+export interface BudgetLimits {
+  readonly minAvailable: number;
+  readonly unhealthyPodEvictionPolicy?: "AlwaysAllow" | "IfHealthyBudget";
+}
+
 /**
- * Allows evicting one of `nodes` at a time (operator/plan/scale.ts). The operator computes `minAvailable`
- * itself because Kubernetes would derive it from the pod count. Pods that have not joined yet or have left
- * are not ready, and would then prevent any member from being drained.
- *
- * There is no budget with a single node or a single replica, where it could only block drains forever. Pods
- * that are not ready can always be evicted.
+ * The operator computes `minAvailable` itself because Kubernetes would derive it from the pod count. Pods that
+ * have not joined yet or have left are not ready, and would then prevent any member from being drained.
  */
-export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDisruptionBudget | undefined {
-  const { size, replication, disruptionBudget: isEnabled } = cluster.spec;
-  if (!isEnabled || size === 1 || replication.factor === 1) return undefined;
+export function disruptionBudget(
+  cluster: DynamoCluster,
+  limits: BudgetLimits,
+): V1PodDisruptionBudget | undefined {
+  if (!hasDisruptionBudget(cluster)) return undefined;
   return {
     apiVersion: "policy/v1",
     kind: "PodDisruptionBudget",
     metadata: objectMetadata(cluster, disruptionBudgetName(cluster)),
     spec: {
-      minAvailable: nodes - 1,
-      unhealthyPodEvictionPolicy: "AlwaysAllow",
+      ...limits,
       selector: { matchLabels: { ...selectorLabels(cluster) } },
     },
   };

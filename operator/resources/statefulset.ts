@@ -1,16 +1,29 @@
-import type { V1PersistentVolumeClaim, V1PodTemplateSpec, V1StatefulSet } from "@kubernetes/client-node";
+import type {
+  V1ConfigMap,
+  V1PersistentVolumeClaim,
+  V1PodTemplateSpec,
+  V1StatefulSet,
+} from "@kubernetes/client-node";
 import { parseQuantity } from "../api/quantity.ts";
-import { SPEC_HASH, STORAGE_HASH, TEMPLATE_HASH, ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
+import {
+  SAVED_TEMPLATES,
+  SPEC_HASH,
+  STORAGE_HASH,
+  TEMPLATE_HASH,
+  ZONE_LABEL,
+} from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { DATA_VOLUME } from "../api/v1alpha1/pod.ts";
 import {
   computeDigest,
+  type Labels,
   nodesServiceName,
   objectLabels,
   objectMetadata,
   selectorLabels,
   withTrackedInherited,
   type ZoneShare,
+  zoneShares,
 } from "./metadata.ts";
 import { podTemplate } from "./pod.ts";
 
@@ -28,6 +41,7 @@ export interface StatefulSetInput {
   readonly image: string;
   /** The existing StatefulSet. */
   readonly live: V1StatefulSet | undefined;
+  readonly saved?: SavedTemplate | undefined;
   /**
    * Number of pods orphaned by a deleted StatefulSet. They may include members, whatever the current size is.
    */
@@ -36,10 +50,10 @@ export interface StatefulSetInput {
 
 export function statefulSet(
   cluster: DynamoCluster,
-  { share, image, live, orphanedPods = 0 }: StatefulSetInput,
+  { share, image, live, saved, orphanedPods = 0 }: StatefulSetInput,
 ): V1StatefulSet {
   const { zone } = share;
-  const template = resolveTemplate(cluster, { zone, image, live });
+  const template = resolveTemplate(cluster, { zone, image, live, saved });
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
@@ -68,18 +82,62 @@ export function templateHash(template: V1PodTemplateSpec | undefined): string | 
   return template?.metadata?.annotations?.[TEMPLATE_HASH];
 }
 
+/** A pod template, and the digest of the spec fields that it was built from. */
+interface SavedTemplate {
+  readonly template: V1PodTemplateSpec;
+  readonly specHash: string;
+}
+
+/** Deferred templates by StatefulSet. They cannot be built again, so a copy must outlive the StatefulSet. */
+export type SavedTemplates = Readonly<Record<string, SavedTemplate>>;
+
+type ResolvedTemplate = SavedTemplate & { readonly isDeferred: boolean };
+
+/** The template of each StatefulSet, by name. `defaultImage` is the operator's. */
+export function resolveTemplates(
+  { cluster, statefulSets, savedTemplates }: TemplateSources,
+  defaultImage: string,
+): readonly (ResolvedTemplate & { readonly name: string })[] {
+  const image = cluster.spec.image ?? defaultImage;
+  return zoneShares(cluster).map(({ zone, statefulSet: name }) => {
+    const live = statefulSets.find(({ metadata }) => metadata?.name === name);
+    return { name, ...resolveTemplate(cluster, { zone, image, live, saved: savedTemplates?.[name] }) };
+  });
+}
+
+interface TemplateSources {
+  readonly cluster: DynamoCluster;
+  readonly statefulSets: readonly V1StatefulSet[];
+  readonly savedTemplates?: SavedTemplates;
+}
+
+/** The annotations in which the ConfigMap keeps the deferred templates. */
+export function saveTemplates(templates: ReturnType<typeof resolveTemplates>): Labels {
+  const deferred = templates.flatMap(({ name, isDeferred, ...saved }) => (isDeferred ? [[name, saved]] : []));
+  return deferred.length === 0 ? {} : { [SAVED_TEMPLATES]: JSON.stringify(Object.fromEntries(deferred)) };
+}
+
+export function readSavedTemplates(configMap: V1ConfigMap | undefined): SavedTemplates {
+  return JSON.parse(configMap?.metadata?.annotations?.[SAVED_TEMPLATES] ?? "{}") as SavedTemplates;
+}
+
 /**
  * A new operator version may build a different template from the same spec. Unless updatePolicy is Automatic,
  * the live template is kept until the spec changes, so upgrading the operator does not restart nodes.
  */
 export function resolveTemplate(
   cluster: DynamoCluster,
-  { zone, image, live }: { zone: string; image: string; live: V1StatefulSet | undefined },
-): { template: V1PodTemplateSpec; specHash: string; isDeferred: boolean } {
+  {
+    zone,
+    image,
+    live,
+    saved,
+  }: { readonly zone: string } & Pick<StatefulSetInput, "image" | "live" | "saved">,
+): ResolvedTemplate {
   const desired = podTemplate(cluster, { zone, image });
   const specHash = computeSpecHash(cluster);
-  const current = live?.spec?.template;
-  const isSpecUnchanged = live?.metadata?.annotations?.[SPEC_HASH] === specHash;
+  const current = live?.spec?.template ?? saved?.template;
+  const isSpecUnchanged = (live?.metadata?.annotations?.[SPEC_HASH] ?? saved?.specHash) === specHash;
   const differs = templateHash(current) !== templateHash(desired);
   if (current === undefined || !differs || !isSpecUnchanged || cluster.spec.updatePolicy === "Automatic") {
     return { template: desired, specHash, isDeferred: false };
@@ -94,7 +152,14 @@ function computeSpecHash({ spec }: DynamoCluster): string {
   const { ca: _ca, ...tls } = spec.tls;
   const { plaintext } = access;
   const containerFields = { replication, settings, resources, image, imagePullPolicy, tls, plaintext };
-  return computeDigest({ ...containerFields, imagePullSecrets, pod, metadata: spec.inheritedMetadata });
+  const redis = spec.redis.enabled ? spec.redis : undefined;
+  return computeDigest({
+    ...containerFields,
+    imagePullSecrets,
+    pod,
+    redis,
+    metadata: spec.inheritedMetadata,
+  });
 }
 
 // Kubernetes creates each new pod's PVC from the PVC template. Every PVC carries a digest of its request, so

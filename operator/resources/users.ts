@@ -102,13 +102,14 @@ export function bindingSecret(
   };
   // Labels and annotations instruct other controllers, so a cluster's author may not set them elsewhere.
   const isLocal = user.secret.namespace === cluster.metadata.namespace;
+  const isRetained = user.resource === undefined && cluster.spec.storage.reclaimPolicy === "Retain";
   return {
     apiVersion: "v1",
     kind: "Secret",
     metadata: {
       ...user.secret,
       ...(isLocal ? withTrackedInherited(cluster, { labels }) : { labels }),
-      ownerReferences: [user.owner],
+      ...(isRetained ? {} : { ownerReferences: [user.owner] }),
     },
     type: `servicebinding.io/${user.resource?.spec.redis === undefined ? "dynamokv" : "redis"}`,
     stringData: {

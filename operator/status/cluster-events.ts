@@ -25,6 +25,7 @@ export type EventReason =
   | "CRDOutdated"
   | "Forbidden"
   | "OperatorNamespace"
+  | "VolumesMismatch"
   | "QuorumLost"
   | "QuorumRestored"
   | "RingConflict"

@@ -25,8 +25,9 @@ import {
 export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
   const { cluster } = summary.observed;
   const conditions = evaluateConditions(summary);
-  const { factor: n, readQuorum: r, writeQuorum: w } = cluster.spec.replication;
+  const { factor, readQuorum: r, writeQuorum: w } = cluster.spec.replication;
   const { ring, nodes } = summary;
+  const n = ring?.parameters.replicas ?? factor;
   const largestVolume = volumeSize(summary.observed);
   const versions = [...new Set(nodes.flatMap(({ report }) => report?.status.node.version ?? []))].sort();
   return {
@@ -61,7 +62,7 @@ export function buildBlockedStatus(
 ): DynamoClusterStatus {
   const conditions = previous?.conditions ?? [];
   const failed = ["Ready", "Reconciled"];
-  const types = new Set([...failed, ...conditions.map(({ type }) => type)]);
+  const types = new Set([...failed, "Stalled", ...conditions.map(({ type }) => type)]);
   const isBootstrapped = conditions.some(({ type, status }) => type === "Bootstrapped" && status === "True");
   return {
     ...previous,
@@ -77,9 +78,9 @@ export function buildBlockedStatus(
         const overdue = "a scheduled backup is not known to have completed; see the condition Reconciled";
         return { ...before!, status: "False", reason: "Overdue", message: overdue, lastTransitionTime: now };
       }
-      const status = failed.includes(type) ? "False" : "Unknown";
+      const status = type === "Stalled" ? "True" : failed.includes(type) ? "False" : "Unknown";
       const lastTransitionTime = before?.status === status ? before.lastTransitionTime : now;
-      const text = status === "False" ? message : "see the condition Reconciled";
+      const text = status === "Unknown" ? "see the condition Reconciled" : message;
       return {
         type,
         status,

@@ -225,7 +225,8 @@ export type FailureReason =
   | "SecretTerminating"
   | "CRDOutdated"
   | "Forbidden"
-  | "OperatorNamespace";
+  | "OperatorNamespace"
+  | "VolumesMismatch";
 
 export interface Failure {
   readonly reason: FailureReason;

@@ -1,14 +1,20 @@
 import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
 import { readOwners, wasBootstrapped } from "../observe/members.ts";
 import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
+import { deriveClusterId } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
+import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
+import type { StepReason } from "../plan/step.ts";
 import { nodesToMove } from "../plan/storage-class.ts";
+import { needsRemount } from "../plan/volumes.ts";
 import { caSecretName, claimName } from "../resources/metadata.ts";
+import { hasDisruptionBudget } from "../resources/resources.ts";
 import {
   type ClusterSummary,
   isJustBootstrapped,
+  isPersistentFailure,
   isServing,
   isStarting,
   lastingProblem,
@@ -26,6 +32,8 @@ export type ConditionType =
   | "Available"
   | "Progressing"
   | "Degraded"
+  | "Stalled"
+  | "Drainable"
   | "PodsHealthy"
   | "Bootstrapped"
   | "VolumesRetained"
@@ -55,6 +63,8 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     available(summary),
     progressing(summary),
     degraded(summary),
+    stalled(summary),
+    ...(hasDisruptionBudget(summary.observed.cluster) ? [drainable(summary)] : []),
     podsHealthy(summary),
     bootstrapped(summary),
     volumesRetained(summary),
@@ -79,7 +89,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
       const status = STATUS_WHILE_HIBERNATED[condition.type];
       return status === undefined ? condition : { type: condition.type, status, ...cause };
     });
-    return [{ type: "Ready", status: "False", ...cause }, ...stopped];
+    return [readyWhileHibernated(summary, stopped), ...stopped];
   }
   const cause = explainUnknownNodes(summary);
   const masked = all.map((condition): ConditionResult =>
@@ -93,6 +103,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
 const STATUS_WHILE_HIBERNATED: Partial<Record<ConditionType, ConditionResult["status"]>> = {
   Available: "False",
   Degraded: "False",
+  Drainable: "True",
   PodsHealthy: "Unknown",
   Scaled: "Unknown",
   VolumesResized: "Unknown",
@@ -137,8 +148,22 @@ const REQUIRED_FOR_READY: readonly ConditionType[] = [
   "Restored",
 ];
 
+/** A cluster that is stopped on request matches its spec, and GitOps tools wait for nothing else. */
+function readyWhileHibernated(summary: ClusterSummary, others: readonly ConditionResult[]): ConditionResult {
+  const blocking = others.find(
+    ({ type, status }) => status === "False" && (type === "Reconciled" || type === "VolumesRetained"),
+  );
+  if (blocking !== undefined) return no("Ready", blocking.reason, blocking.message);
+  const { cluster, pods } = summary.observed;
+  if (cluster.spec.hibernated !== true) return no("Ready", summary.step.reason, summary.step.message);
+  if (pods.length > 0) return no("Ready", "Hibernating", messageOf(others, "Hibernated"));
+  return yes("Ready", "Hibernated", "the cluster is hibernated, as its spec requests");
+}
+
 /** True when the cluster fully matches its spec. `kubectl wait --for=condition=Ready` relies on this. */
 function ready(summary: ClusterSummary, others: readonly ConditionResult[]): ConditionResult {
+  const stall = others.find(({ type, status }) => type === "Stalled" && status === "True");
+  if (stall !== undefined) return no("Ready", stall.reason, stall.message);
   const unready = summary.serving.find((node) => !node.isReady || !isServing(node));
   if (summary.ring === undefined && !wasBootstrapped(summary.observed))
     return no("Ready", "NoRing", messageOf(others, "Bootstrapped"));
@@ -240,6 +265,29 @@ function degraded(summary: ClusterSummary): ConditionResult {
   return yes("Degraded", "NodesDown", message);
 }
 
+const WAITING_FOR_ADMINISTRATOR: readonly StepReason[] = [
+  "DecisionRequired",
+  "RingConflict",
+  "MigrationRefused",
+  "RestoreFailed",
+];
+
+/** True if waiting will not make the cluster Ready. Flux then fails at once instead of at its timeout. */
+function stalled({ failure, step, scaleBlocker }: ClusterSummary): ConditionResult {
+  const cause =
+    (isPersistentFailure(failure) && failure.reason !== "SecretTerminating" ? failure : undefined) ??
+    (WAITING_FOR_ADMINISTRATOR.includes(step.reason) ? step : scaleBlocker);
+  if (cause !== undefined) return yes("Stalled", cause.reason, cause.message);
+  return no("Stalled", "NoActionNeeded", "the operator is not waiting for an administrator");
+}
+
+/** Informational: explains the PodDisruptionBudget. */
+function drainable({ observed }: ClusterSummary): ConditionResult {
+  const blocker = findEvictionBlocker(observed);
+  if (blocker !== undefined) return no("Drainable", blocker.reason, blocker.message);
+  return yes("Drainable", "InSync", "any one pod can be evicted");
+}
+
 /** The time that a node has to connect to its peers and fetch the ACL from them. */
 const STARTUP_GRACE_SECONDS = 30;
 
@@ -323,6 +371,11 @@ function volumesResized({
       "Migrating",
       `not yet moved to StorageClass ${className}: ${moving.join(", ")}`,
     );
+  const remounting = nodes.filter((node) => needsRemount(node, observed)).map(({ pod }) => pod);
+  if (remounting.length > 0) {
+    const message = `the file systems of ${remounting.join(", ")} are expanded by restarting one pod at a time`;
+    return no("VolumesResized", "Resizing", message);
+  }
   if (expanding.length > 0) {
     const uid = observed.claims.find(({ metadata }) => metadata?.name === expanding[0])?.metadata?.uid;
     const cause = observed.warnings?.get(uid ?? "") ?? `See \`kubectl describe pvc ${expanding[0]}\``;
@@ -382,8 +435,9 @@ function replicasShareHost({ ring, nodes }: ClusterSummary): ConditionResult {
 }
 
 /** Informational: does not affect Ready. */
-function quorumsOverlap({ observed, outdated }: ClusterSummary): ConditionResult {
-  const { factor: n, readQuorum: r, writeQuorum: w } = observed.cluster.spec.replication;
+function quorumsOverlap({ observed, outdated, ring }: ClusterSummary): ConditionResult {
+  const { factor, readQuorum: r, writeQuorum: w } = observed.cluster.spec.replication;
+  const n = ring?.parameters.replicas ?? factor;
   const previous = observed.cluster.status?.conditions?.find(({ type }) => type === "QuorumsOverlap");
   if (r + w > n && previous?.status === "False" && outdated.length > 0)
     return no("QuorumsOverlap", "ReadsMayBeStale", "some pods still use the previous quorums");
@@ -404,7 +458,7 @@ function requiresUpdate({ observed }: ClusterSummary): ConditionResult {
     return no("RequiresUpdate", "UpToDate", "the pod template is up to date with this operator version");
   const message =
     "this operator version generates a different pod template, which will be rolled out with the next " +
-    "spec change. To roll it out now, set updatePolicy: Automatic";
+    "spec change that restarts the pods. To roll it out now, set updatePolicy: Automatic";
   return yes("RequiresUpdate", "OperatorChanged", message);
 }
 
@@ -503,7 +557,13 @@ function certificatesReady({ observed: { certificates }, nodes }: ClusterSummary
   return { type, status: certificates.reason === "UpToDate" ? "True" : "False", ...certificates };
 }
 
-function restored({ observed, nodes }: ClusterSummary): ConditionResult {
+function restored({ observed, nodes, ring }: ClusterSummary): ConditionResult {
+  if (
+    !observed.areClientsBlocked &&
+    ring !== undefined &&
+    ring.clusterId !== deriveClusterId(observed.cluster)
+  )
+    return yes("Restored", "VolumesAdopted", "nothing was restored, because the volumes already held data");
   if (!observed.areClientsBlocked) return yes("Restored", "ClientsAdmitted", "clients are admitted");
   const step = initialRestoreStep(observed, nodes);
   if (step?.reason === "RestoreFailed") return no("Restored", step.reason, step.message);

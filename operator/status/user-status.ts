@@ -24,7 +24,18 @@ export function buildUserStatus(
   const isUnchecked = reason === "WaitingForOperator";
   // Keep the binding while a permission change propagates, or waits to be applied.
   const isBound = isReady || ((reason === "Pending" || isUnchecked) && status?.binding !== undefined);
-  const previous = status?.conditions?.find(({ type }) => type === "Ready");
+  const condition = (type: string, value: "True" | "False" | "Unknown") => {
+    const previous = status?.conditions?.find((each) => each.type === type);
+    const lastTransitionTime = previous?.status === value ? previous.lastTransitionTime : now;
+    return {
+      type,
+      status: value,
+      reason,
+      message,
+      lastTransitionTime,
+      observedGeneration: metadata.generation,
+    };
+  };
   const readyStatus = isReady ? "True" : isUnchecked ? "Unknown" : "False";
   return {
     // `findRejectedUsers` infers from this which permissions the ACL already has.
@@ -32,14 +43,16 @@ export function buildUserStatus(
     username: `${metadata.name}.${metadata.namespace}`,
     ...(isBound ? { binding: { name: metadata.name } } : {}),
     conditions: [
-      {
-        type: "Ready",
-        status: readyStatus,
-        reason,
-        message,
-        lastTransitionTime: previous?.status === readyStatus ? previous.lastTransitionTime : now,
-        observedGeneration: metadata.generation,
-      },
+      condition("Ready", readyStatus),
+      ...(NEEDS_ADMINISTRATOR.includes(reason) ? [condition("Stalled", "True")] : []),
     ],
   };
 }
+
+/** A missing cluster is not among them, because GitOps tools may apply it later. */
+const NEEDS_ADMINISTRATOR: readonly UserResult["reason"][] = [
+  "NameConflict",
+  "NamespaceNotAllowed",
+  "RedisDisabled",
+  "Failed",
+];

@@ -86,7 +86,7 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
   [
     "a label that the operator reserves",
     { size: 3, pod: { labels: { "app.kubernetes.io/name": "mine" } } },
-    "pod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator reserves for selecting its pods",
+    "pod.labels must not use the prefix dynamokv.io/ or a reserved label (app.kubernetes.io/name, app.kubernetes.io/component, app.kubernetes.io/managed-by, app.kubernetes.io/instance)",
   ],
   [
     "an invalid label value",
@@ -103,8 +103,9 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
       ["jobPod", "labels", { "app.kubernetes.io/component": "node" }],
       ["jobPod", "annotations", { "dynamokv.io/template-hash": "0" }],
       ["jobPod", "env", [{ name: "DYNAMOKV_ENDPOINTS", value: "" }]],
-      ["jobPod", "volumes", [{ name: "tmp" }]],
+      ["jobPod", "volumes", [{ name: "data" }]],
       ["jobPod", "volumeMounts", [{ mountPath: "/etc/dynamokv" }]],
+      ["service", "labels", { "dynamokv.io/cluster": "other" }],
       ["inheritedMetadata", "labels", { "dynamokv.io/allow-jobs": "true" }],
       ["inheritedMetadata", "annotations", { "dynamokv.io/lost": "true" }],
     ] as const
@@ -159,7 +160,7 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
   [
     "a volume name that the operator reserves",
     { size: 3, pod: { volumes: [{ name: "data", emptyDir: {} }] } },
-    "pod.volumes must not use a reserved name (data, cluster-secret, tmp)",
+    "pod.volumes must not use a reserved name (data, cluster-secret)",
   ],
   ...[
     "/var/lib/dynamokv",
@@ -172,13 +173,24 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
       [
         `a mount at ${mountPath}`,
         { size: 3, pod: { volumeMounts: [{ name: "x", mountPath }] } },
-        "pod.volumeMounts must not use a path that contains .. or lies in a reserved directory (/var/lib/dynamokv, /etc/dynamokv, /tmp)",
+        "pod.volumeMounts must not use a path that contains .. or lies in a reserved directory (/var/lib/dynamokv, /etc/dynamokv)",
       ] as const,
   ),
   [
     "an invalid Service type",
     { size: 3, service: { type: "Public" } },
     'supported values: "ClusterIP", "NodePort", "LoadBalancer"',
+  ],
+  ["a Service selector", { size: 3, service: { selector: { app: "mine" } } }, "spec.service.selector"],
+  [
+    "another number for the client port",
+    { size: 3, service: { ports: [{ name: "client", port: 443 }] } },
+    "keep their numbers",
+  ],
+  [
+    "a node port for a disabled port",
+    { size: 3, service: { type: "NodePort", ports: [{ name: "redis", nodePort: 30_001 }] } },
+    "service.ports names a port that is disabled",
   ],
   [
     "a termination grace period that is too short",
@@ -247,6 +259,17 @@ const VALID_SPECS: readonly (readonly [string, object])[] = [
   [
     "a maximum value size that just fits the memory limit",
     { resources: { limits: { memory: "448Mi" } }, settings: { maxValueBytes: 16_777_216 } },
+  ],
+  [
+    "what a pod spec accepts",
+    {
+      imagePullSecrets: [{ name: "pull" }],
+      pod: {
+        labels: { "app.kubernetes.io/part-of": "shop" },
+        annotations: { "example.com/template": "x".repeat(4_000) },
+        volumeMounts: [mountAt("/tmp")],
+      },
+    },
   ],
   ["requests that equal the limits", { resources: { requests: { cpu: 1 }, limits: { cpu: "1000m" } } }],
 ];

@@ -12,8 +12,8 @@ const MEASURED_MS = 40_000;
  * every five minutes. It also polls each cluster's three Secrets every five seconds.
  */
 const MAX_REQUESTS_PER_MINUTE = 20 + CLUSTERS * 3 * 14;
-/** Leaves a quarter of the chart's memory limit of 256 MiB for bursts of work. */
-const MAX_RESIDENT_BYTES = 192 * 1024 * 1024;
+/** The chart's memory request. */
+const MAX_RESIDENT_BYTES = 256 * 1024 * 1024;
 
 describe("kubernetes: an idle operator", function () {
   this.timeout(400_000);

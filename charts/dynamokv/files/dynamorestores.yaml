@@ -232,7 +232,9 @@ spec:
                   format: date-time
                 conditions:
                   type: array
-                  description: The Succeeded condition, for `kubectl wait`, and an identical Ready condition, for Flux and Helm.
+                  description: >-
+                    The Succeeded condition, for `kubectl wait`, and for GitOps tools an identical Ready condition and,
+                    after a failure, Stalled.
                   maxItems: 8
                   items:
                     type: object

@@ -28,3 +28,7 @@ export const RESTORING_LABEL = "dynamokv.io/restoring";
 export const HIBERNATED_PODS = "dynamokv.io/hibernated-pods";
 /** The keys of `spec.inheritedMetadata` that a PVC or Secret has received, so that they can be removed again. */
 export const INHERITED_KEYS = "dynamokv.io/inherited-keys";
+/** Set on the ConfigMap while an update is deferred. The value is the pod templates in use, as JSON. */
+export const SAVED_TEMPLATES = "dynamokv.io/saved-templates";
+/** Set on a PVC once its node has a ring. The value lists the immutable fields of the spec. */
+export const LAYOUT_ANNOTATION = "dynamokv.io/layout";

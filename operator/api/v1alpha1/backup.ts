@@ -193,7 +193,7 @@ export const restoreStatusSchema = {
     conditions: {
       type: "array",
       description:
-        "The Succeeded condition, for `kubectl wait`, and an identical Ready condition, for Flux and Helm.",
+        "The Succeeded condition, for `kubectl wait`, and for GitOps tools an identical Ready condition and, after a failure, Stalled.",
       maxItems: 8,
       items: condition,
       "x-kubernetes-list-type": "map",

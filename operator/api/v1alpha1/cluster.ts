@@ -1,6 +1,15 @@
+import { CLIENT_PORT, REDIS_PORT, TLS_CLIENT_PORT } from "../../../common/api/deployment.ts";
 import { accessSchema, networkSchema, redisSchema, tlsSchema } from "./access-schema.ts";
 import { backupSchema, name, restoreFromSchema } from "./backup.ts";
-import { inheritedMetadataSchema, jobPodSchema, podSchema, settingsSchema, stringMap } from "./pod.ts";
+import {
+  inheritedMetadataSchema,
+  jobPodSchema,
+  labelMap,
+  podSchema,
+  reservedLabelsRule,
+  settingsSchema,
+  stringMap,
+} from "./pod.ts";
 import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
 import type { statusSchema } from "./status-schema.ts";
 
@@ -184,7 +193,7 @@ const storage = {
     reclaimPolicy: {
       type: "string",
       description:
-        "Whether the volumes and the Secret outlive the DynamoCluster. If they are retained, a new " +
+        "Whether the volumes and the Secrets outlive the DynamoCluster. If they are retained, a new " +
         "DynamoCluster with the same name adopts them.",
       enum: ["Retain", "Delete"],
       default: "Retain",
@@ -234,8 +243,10 @@ const minMemoryRule = (list: "requests" | "limits"): string => {
 
 const resources = {
   type: "object",
-  description: "Compute resources of each node's container, as in a pod spec.",
-  default: { requests: { cpu: "100m", memory: "384Mi" } },
+  description:
+    "Compute resources of each node's container, as in a pod spec. Each amount overrides the same amount of " +
+    "the default: requests of 100m CPU and 384Mi memory, and no limits.",
+  default: {},
   properties: { requests: quantities, limits: quantities },
   "x-kubernetes-validations": [
     {
@@ -257,9 +268,14 @@ const resources = {
   ],
 } as const satisfies Schema;
 
+const FIXED_PORTS = `{'client': ${TLS_CLIENT_PORT}, 'plain': ${CLIENT_PORT}, 'redis': ${REDIS_PORT}}`;
+
 const service = {
   type: "object",
-  description: "The Service that clients connect to.",
+  description:
+    "The Service that clients connect to. Any other field of a Service's spec is passed on as well, such as " +
+    "loadBalancerSourceRanges or externalTrafficPolicy.",
+  "x-kubernetes-preserve-unknown-fields": true,
   default: { type: "ClusterIP" },
   properties: {
     type: {
@@ -271,7 +287,36 @@ const service = {
       default: "ClusterIP",
     },
     annotations: stringMap("Annotations of the Service, for example for a load balancer."),
+    labels: labelMap("Labels of the Service."),
+    ports: {
+      type: "array",
+      description:
+        "Ports, as in a Service. An entry named client, plain or redis adds to that port, for example a nodePort. " +
+        "Any other is an additional port, whose targetPort defaults to client.",
+      maxItems: 8,
+      items: {
+        type: "object",
+        required: ["name"],
+        properties: {
+          name: { type: "string", description: "Name of the port.", maxLength: 63 },
+          port: { type: "integer", description: "Number of the port.", minimum: 1, maximum: 65_535 },
+        },
+        "x-kubernetes-preserve-unknown-fields": true,
+        "x-kubernetes-validations": [
+          {
+            rule: `self.name in ${FIXED_PORTS} ? !has(self.port) || self.port == ${FIXED_PORTS}[self.name] : has(self.port)`,
+            message:
+              "the ports client, plain and redis keep their numbers, because applications are bound to them. " +
+              "For another number, add a port with another name",
+          },
+        ],
+      },
+      "x-kubernetes-list-type": "map",
+      "x-kubernetes-list-map-keys": ["name"],
+    },
+    selector: { ...stringMap("Reserved for the operator."), maxProperties: 0 },
   },
+  "x-kubernetes-validations": [reservedLabelsRule("service")],
 } as const satisfies Schema;
 
 /**
@@ -283,6 +328,11 @@ const MEMORY = "string(self.resources.limits['memory'])";
 const IS_MEMORY_LIMITED = `has(self.resources.limits) && 'memory' in self.resources.limits && isQuantity(${MEMORY})`;
 
 const rules: readonly ValidationRule[] = [
+  {
+    rule: "!has(self.service.ports) || self.service.ports.all(p, (p.name != 'plain' || self.access.plaintext) && (p.name != 'redis' || self.redis.enabled))",
+    message:
+      "service.ports names a port that is disabled. Remove it, or set access.plaintext or redis.enabled",
+  },
   {
     rule: `!has(self.settings.maxValueBytes) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
     message:
@@ -416,10 +466,11 @@ export const specSchema = {
     },
     imagePullSecrets: {
       type: "array",
-      description: "Names of the Secrets needed to pull the image.",
+      description: "The Secrets needed to pull the image, as in a pod spec.",
       maxItems: 8,
-      items: { type: "string", minLength: 1, maxLength: 253 },
-      "x-kubernetes-list-type": "set",
+      items: { type: "object", required: ["name"], properties: { name: name("Name of the Secret.") } },
+      "x-kubernetes-list-type": "map",
+      "x-kubernetes-list-map-keys": ["name"],
     },
     updatePolicy: {
       type: "string",
@@ -442,7 +493,7 @@ export const specSchema = {
     disruptionBudget: {
       type: "boolean",
       description:
-        "Whether to create a PodDisruptionBudget that limits evictions to one node at a time. Ignored " +
+        "Whether to create a PodDisruptionBudget that allows an eviction only if it costs no quorum. Ignored " +
         "if size or replication.factor is 1.",
       default: true,
     },

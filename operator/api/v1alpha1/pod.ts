@@ -2,7 +2,6 @@ import {
   CLI_ENV,
   CONTAINER_DATA_DIRECTORY,
   CONTAINER_SECRET_DIRECTORY,
-  CONTAINER_TEMPORARY_DIRECTORY,
   ENV,
   MAX_TIMEOUT_SCALE,
   type SettingName,
@@ -79,7 +78,6 @@ export const SPEC_SETTINGS = Object.keys(
 export const NODE_CONTAINER = "node";
 export const DATA_VOLUME = "data";
 export const SECRET_VOLUME = "cluster-secret";
-export const TEMPORARY_VOLUME = "tmp";
 export const POD_NAME_ENV = "POD_NAME";
 /** Read by the C library's allocator, which manages all memory outside the JavaScript heap. */
 export const MMAP_THRESHOLD_ENV = "MALLOC_MMAP_THRESHOLD_";
@@ -120,8 +118,12 @@ const RESERVED_ENV = [
   CLI_ENV.caFile,
   ...SET_BY_OPERATOR.map((name) => ENV[name]),
 ];
-const RESERVED_VOLUMES = [DATA_VOLUME, SECRET_VOLUME, TEMPORARY_VOLUME];
-const RESERVED_PATHS = [CONTAINER_DATA_DIRECTORY, CONTAINER_SECRET_DIRECTORY, CONTAINER_TEMPORARY_DIRECTORY];
+/** GitOps tools may prune what has the label `instance` (operator/resources/metadata.ts). */
+const RESERVED_LABELS = ["name", "component", "managed-by", "instance"].map(
+  (name) => `app.kubernetes.io/${name}`,
+);
+const RESERVED_VOLUMES = [DATA_VOLUME, SECRET_VOLUME];
+const RESERVED_PATHS = [CONTAINER_DATA_DIRECTORY, CONTAINER_SECRET_DIRECTORY];
 /** Matches any spelling of a path separator: `/etc/./dynamokv/` and `//etc/dynamokv` are `/etc/dynamokv`. */
 const SLASH = "/+([.]/+)*";
 const RESERVED_PATH_PATTERN = `^([.]?${SLASH})?(${RESERVED_PATHS.map((path) => path.slice(1).replaceAll("/", SLASH)).join("|")})(/|$)`;
@@ -130,12 +132,12 @@ export const stringMap = (description: string) =>
   ({
     type: "object",
     description,
-    additionalProperties: { type: "string", maxLength: 1_024 },
+    additionalProperties: { type: "string" },
     maxProperties: 64,
   }) as const satisfies Schema;
 
 /** A map whose values must be valid label values. */
-const labelMap = (description: string) =>
+export const labelMap = (description: string) =>
   ({
     ...stringMap(description),
     additionalProperties: {
@@ -267,24 +269,14 @@ export const inheritedMetadataSchema = {
     annotations: stringMap("Annotations added to the objects."),
   },
   "x-kubernetes-validations": [
-    {
-      rule: "!has(self.labels) || self.labels.all(k, k == 'app.kubernetes.io/part-of' || !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))",
-      message:
-        "inheritedMetadata.labels must not use the prefixes app.kubernetes.io/ (except part-of) or " +
-        "dynamokv.io/, which the operator reserves",
-    },
+    reservedLabelsRule("inheritedMetadata"),
     reservedAnnotationsRule("inheritedMetadata"),
   ],
 } as const satisfies Schema;
 
 function reservedNameRules(field: string): readonly ValidationRule[] {
   return [
-    {
-      rule: "!has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))",
-      message:
-        `${field}.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator ` +
-        "reserves for selecting its pods",
-    },
+    reservedLabelsRule(field),
     reservedAnnotationsRule(field),
     {
       rule: `!has(self.env) || self.env.all(e, !(e.name in ${toCelList(RESERVED_ENV)}))`,
@@ -303,6 +295,13 @@ function reservedNameRules(field: string): readonly ValidationRule[] {
         `(${RESERVED_PATHS.join(", ")})`,
     },
   ];
+}
+
+export function reservedLabelsRule(field: string): ValidationRule {
+  return {
+    rule: `!has(self.labels) || self.labels.all(k, !(k in ${toCelList(RESERVED_LABELS)}) && !k.startsWith('dynamokv.io/'))`,
+    message: `${field}.labels must not use the prefix dynamokv.io/ or a reserved label (${RESERVED_LABELS.join(", ")})`,
+  };
 }
 
 function reservedAnnotationsRule(field: string): ValidationRule {

@@ -124,7 +124,7 @@ export const statusSchema = {
           description: "Whether the backup contains every write that was acknowledged before it.",
         },
         keys: count("Number of keys."),
-        bytes: { ...count("Stored size, in bytes."), format: "int64" },
+        bytes: count("Stored size, in bytes."),
       },
     },
     backupsEnabledTime: {

@@ -26,9 +26,9 @@ export function makeCluster(spec: Partial<DynamoClusterSpec> = {}): DynamoCluste
     spec: {
       size: 3,
       replication: { factor: 3, readQuorum: 2, writeQuorum: 2 },
-      partitions: 256,
+      partitions: 8,
       storage: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Delete" },
-      resources: { requests: { cpu: "100m", memory: "384Mi" } },
+      resources: {},
       imagePullPolicy: "IfNotPresent",
       updatePolicy: "OnSpecChange",
       paused: false,

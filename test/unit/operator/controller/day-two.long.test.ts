@@ -34,7 +34,7 @@ describe("operator: a running cluster", () => {
     await harness.advance(600_000);
     expect(list("Pod")).to.deep.equal([]);
     expect(harness.condition("BackedUp")).to.include({ status: "Unknown", reason: "Hibernated" });
-    expect(harness.condition("Ready")).to.include({ status: "False", reason: "Hibernated" });
+    expect(harness.condition("Ready")).to.include({ status: "True", reason: "Hibernated" });
     harness.change({ hibernated: false });
     await harness.untilReady();
     await harness.until("backups are resumed", () => !isSuspended());
@@ -69,6 +69,62 @@ describe("operator: a running cluster", () => {
     await harness.untilReady();
   });
 
+  it("expands its volumes without starting an update that is deferred", async () => {
+    const uids = () => list("Pod").map(({ metadata }) => metadata.uid);
+    const before = uids();
+    await harness.stopOperator();
+    harness.image = "example/dynamokv:2";
+    harness.change({ storage: { size: "20Gi" } });
+    await harness.startOperator();
+    await harness.until("the StatefulSet is recreated", () =>
+      JSON.stringify(list("StatefulSet")).includes("20Gi"),
+    );
+    await harness.untilReady();
+    expect(harness.condition("RequiresUpdate")!.status).to.equal("True");
+    expect(JSON.stringify(list("StatefulSet"))).not.to.include(harness.image);
+    expect(uids()).to.deep.equal(before);
+  });
+
+  it("blocks evictions while a node is failing, even if it is paused", async () => {
+    const requires = (pods: number) => () => list("PodDisruptionBudget")[0]!.spec!["minAvailable"] === pods;
+    for (const paused of [false, true]) {
+      harness.change({ paused });
+      await harness.until("an eviction is allowed", requires(2));
+      harness.pods.storageHealth = { error: "I/O error" };
+      await harness.until("no eviction is allowed", requires(3));
+      harness.pods.storageHealth = { error: "" };
+    }
+  });
+
+  it("leaves its Secrets and a record on its volumes, which stops a different cluster with its name", async () => {
+    const { objects } = harness.api;
+    const isOwned = () => list("Secret").map(({ metadata }) => (metadata.ownerReferences ?? []).length > 0);
+    for (const reclaimPolicy of ["Retain", "Delete", "Retain"]) {
+      harness.change({ storage: { reclaimPolicy } });
+      await harness.until(reclaimPolicy, () =>
+        isOwned().every((each) => each === (reclaimPolicy === "Delete")),
+      );
+    }
+    expect(list("Secret").map(({ metadata }) => metadata.name)).to.include("demo-app");
+    await harness.stopOperator();
+    for (const { kind, metadata } of ["DynamoCluster", "StatefulSet", "Pod"].flatMap(list))
+      objects.delete(kind, metadata.namespace, metadata.name);
+    const { version } = objects;
+    harness.create({
+      partitions: 1_024,
+      storage: { size: "10Gi", reclaimPolicy: "Delete", whenScaled: "Delete" },
+    });
+    await harness.startOperator();
+    expect(await harness.untilReason("Ready", "VolumesMismatch")).to.include(
+      "partitions is 1024 in the spec, but 8",
+    );
+    await harness.advance(60_000);
+    const changed = objects.changes
+      .filter((change) => change.version > version)
+      .map(({ object }) => object.kind);
+    expect([...new Set(changed)]).to.have.members(["DynamoCluster", "Event"]);
+  });
+
   it("records the events of each of two identical rollouts", async () => {
     for (const [index, logLevel] of ["debug", "info"].entries()) {
       harness.change({ settings: { logLevel } });
@@ -82,7 +138,7 @@ describe("operator: a running cluster", () => {
     harness.change({ replication: null });
     expect(await harness.untilReason("Reconciled", "Failed")).to.include("TypeError");
     const stillTrue = harness.status!.conditions!.filter(({ status }) => status === "True");
-    expect(stillTrue.map(({ type }) => type)).to.deep.equal(["Bootstrapped"]);
+    expect(stillTrue.map(({ type }) => type)).to.deep.equal(["Stalled", "Bootstrapped"]);
     harness.change({ replication: { factor: 3, readQuorum: 2, writeQuorum: 2 } });
     await harness.untilReady();
   });

@@ -145,7 +145,7 @@ describe("operator: permissions and CRDs", () => {
       .to.contain("older than the operator and lacks spec.access;")
       .and.to.contain("DynamoUser is not installed");
     const stillTrue = harness.status!.conditions!.filter(({ status }) => status === "True");
-    expect(stillTrue.map(({ type }) => type)).to.deep.equal(["Bootstrapped"]);
+    expect(stillTrue.map(({ type }) => type)).to.deep.equal(["Stalled", "Bootstrapped"]);
     await harness.advance(60_000);
     expect(count("Pod")).to.equal(3);
     harness.change({ access, size: 3 });

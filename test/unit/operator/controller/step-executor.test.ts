@@ -4,6 +4,8 @@ import { ApiConnection, isConflict } from "../../../../operator/kube/api-connect
 import { KubeClient } from "../../../../operator/kube/client.ts";
 import type { EventRecorder } from "../../../../operator/kube/event-recorder.ts";
 import { NodeClients } from "../../../../operator/kube/node-clients.ts";
+import { nextStep } from "../../../../operator/plan/next-step.ts";
+import type { Step } from "../../../../operator/plan/step.ts";
 import type { ClusterEvent } from "../../../../operator/status/cluster-events.ts";
 import { ApiServerDouble } from "../double/api-server-double.ts";
 import { makeCluster, makeObservedState } from "../observed-cluster.ts";
@@ -22,6 +24,17 @@ describe("operator: StepExecutor", () => {
   beforeEach(() => (recorded = []));
 
   after(() => api.stop());
+
+  it("deletes a pod that the planner has cleared if the budget allows no eviction because of that pod", async () => {
+    const header = { apiVersion: "v1", kind: "Pod", metadata: { name: "demo-0", namespace: "shop" } };
+    const { uid, resourceVersion } = api.objects.create(header).metadata;
+    const observed = makeObservedState(makeCluster(), [{ state: "read_only", upToDate: false }]);
+    await steps.execute({ ...nextStep(observed), uid, resourceVersion } as Step, observed, {
+      token: "",
+      ca: "",
+    });
+    expect(api.requests.at(-1)).to.equal("DELETE /api/v1/namespaces/shop/pods/demo-0");
+  });
 
   for (const method of ["evict", "delete"] as const) {
     it(`restarts only the exact pod that was observed (${method})`, async () => {

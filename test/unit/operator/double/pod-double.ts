@@ -259,10 +259,10 @@ export class PodsDouble {
           ? { status: 404, body: { error: { code: "no_ring", message: "none", requestId: "1" } } }
           : { status: 200, body: toAdminRing(volume.ring) };
       case "/admin/v1/ring/bootstrap": {
-        const { clusterId, members } = JSON.parse(body) as { clusterId: string; members: string[] };
-        this.bootstraps.push(members);
+        const { clusterId, members, replicas } = JSON.parse(body) as RingDouble;
+        this.bootstraps.push([...members]);
         for (const each of this.volumes.values())
-          if (members.includes(each.id)) each.ring ??= { clusterId, members, epoch: 1 };
+          if (members.includes(each.id)) each.ring ??= { clusterId, members, replicas, epoch: 1 };
         return { status: 200, body: { clusterId, epoch: 1, hash: "abc" } };
       }
       case "/admin/v1/identity":
@@ -342,9 +342,9 @@ export class PodsDouble {
   #advanceChange(): void {
     const ring = this.#ring();
     if (ring?.change === undefined || (this.#polls += 1) < this.pollsPerChange) return;
-    const { change, members, clusterId, epoch } = ring;
+    const { change, members, clusterId, replicas, epoch } = ring;
     const after = [...members.filter((id) => !change.leaving.includes(id)), ...change.joining];
-    this.#commitRing({ clusterId, members: after, epoch: epoch + 2 });
+    this.#commitRing({ clusterId, replicas, members: after, epoch: epoch + 2 });
   }
 
   #status(name: string, { id, ring }: Volume) {

@@ -5,6 +5,7 @@ export interface RingDouble {
   readonly clusterId: string;
   readonly members: readonly string[];
   readonly epoch: number;
+  readonly replicas: number;
   readonly buckets?: BucketList["buckets"];
   readonly change?: {
     readonly changeId: string;
@@ -15,7 +16,7 @@ export interface RingDouble {
 }
 
 export function toAdminRing(ring: RingDouble): AdminRing {
-  const { clusterId, members, epoch, change, buckets = [] } = ring;
+  const { clusterId, members, epoch, replicas, change, buckets = [] } = ring;
   const states = new Map<string, string>(members.map((id) => [id, "active"]));
   for (const id of change?.joining ?? []) states.set(id, "joining");
   for (const id of change?.leaving ?? []) states.set(id, "leaving");
@@ -27,7 +28,7 @@ export function toAdminRing(ring: RingDouble): AdminRing {
     generation: 0,
     epoch,
     hash: fakeRingHash(ring),
-    parameters: { partitions: 8, replicas: 3, hash: "md5", leafFormat: 1 },
+    parameters: { partitions: 8, replicas, hash: "md5", leafFormat: 1 },
     featureLevel: 1,
     members: [...states].map(([id, state]) => ({ id, name: "", zone: "", state })),
     owners: Array.from({ length: 8 }, (_, partition) => partition % members.length),

@@ -6,6 +6,7 @@ import { expect } from "chai";
 import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
 import { type NodeCredentials, NodeClients } from "../../../../operator/kube/node-clients.ts";
+import { makeCluster, makeObservedState, nodeIdOf } from "../observed-cluster.ts";
 
 const RESPONSE_DELAY_MS = 150;
 const [A, B, UNREACHABLE] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"] as const;
@@ -13,6 +14,7 @@ const [A, B, UNREACHABLE] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"] as const;
 describe("operator: NodeClients", () => {
   const servers: Server[] = [];
   const ports = new Map<string | undefined, number>();
+  const dialed: string[] = [];
   const tokens = new Set<string | undefined>();
   let clients: NodeClients;
   let credentials: NodeCredentials;
@@ -25,6 +27,7 @@ describe("operator: NodeClients", () => {
     for (const address of [A, B]) {
       const server = createServer({ SNICallback: (_, done) => done(null, context) }, (request, response) => {
         tokens.add(request.headers.authorization);
+        request.on("data", (chunk) => dialed.push(`${address} ${chunk}`));
         const body = request.url === "/admin/v1/members" ? { members: [] } : { epoch: 1, storage: {} };
         setTimeout(() => response.end(JSON.stringify(body)), RESPONSE_DELAY_MS);
       });
@@ -54,6 +57,15 @@ describe("operator: NodeClients", () => {
     await clients.fetchReports("shop/b", [], credentials);
     expect(await secondReports).to.have.nested.property("[0].responded", true);
     expect([...tokens]).to.deep.equal(["Bearer secret"]);
+  });
+
+  it("gives a node the IP address of a peer that it is not connected to", async () => {
+    const pods = [pod("a-0", A), pod("a-1", B), pod("a-2", "fd00::3")];
+    const reports = makeObservedState(makeCluster(), [{}, {}, { id: nodeIdOf(9) }]).reports.map(
+      (report, index) => ({ ...report, pod: `a-${index}` }),
+    );
+    await clients.introduce("shop/a", { pods, reports }, credentials);
+    expect(dialed).to.have.members([A, B].map((address) => `${address} {"addresses":["[fd00::3]:7080"]}`));
   });
 
   it("reports why a node is unreachable and skips pods without an IP address", async () => {

@@ -345,7 +345,7 @@ describe("operator: a lost volume", () => {
       `demo-1 came back with an empty volume. It rejoins as member ${nodeIdOf(1)} and recovers its data ` +
       "from the other nodes",
     operation: { type: "Rejoin", node: "demo-1" },
-    event: { type: "Warning", reason: "NodeRejoined" },
+    event: { type: "Normal", reason: "NodeRejoined" },
   };
 
   it("assigns the empty node the ID of the member that was at its address", () => {

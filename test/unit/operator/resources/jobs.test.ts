@@ -28,7 +28,7 @@ describe("operator: the backup CronJob", () => {
     const { args, variables, envFrom, volumeMounts } = backupPod({ s3 });
     expect(args).to.equal("backup --to s3://b/p --keep 7 --output json");
     expect(envFrom).to.deep.equal([{ secretRef: { name: "keys" } }]);
-    expect(volumeMounts!.map(({ mountPath }) => mountPath)).to.deep.equal(["/etc/dynamokv", "/tmp"]);
+    expect(volumeMounts!.map(({ mountPath }) => mountPath)).to.deep.equal(["/etc/dynamokv"]);
     expect(variables).to.include({
       AWS_REGION: "eu",
       AWS_ENDPOINT_URL_S3: "https://s3.example",

@@ -35,7 +35,7 @@ describe("operator: desired objects", () => {
     const cluster = makeCluster();
     const all = [
       ...desiredObjects(makeObservedState(cluster), OPERATOR),
-      disruptionBudget(cluster, 3),
+      disruptionBudget(cluster, { minAvailable: 3 }),
       managedSecret(cluster, "demo-secret", {}),
     ];
     expect(all).to.have.length(8);
@@ -43,12 +43,45 @@ describe("operator: desired objects", () => {
     expect(JSON.stringify(all)).to.not.contain("app.kubernetes.io/instance");
   });
 
+  it("have no volume that makes kubectl drain or the cluster autoscaler refuse an eviction", () => {
+    const backup = { schedule: "@daily", retentionCount: 1, destination: { volumeClaim: "backups" } };
+    const objects = desiredObjects({ ...emptyState, cluster: makeCluster({ backup }) }, OPERATOR);
+    expect(JSON.stringify(objects))
+      .to.include("CronJob")
+      .and.not.match(/emptyDir|hostPath/);
+  });
+
+  it("pass the other fields of the Service on, and merge its ports by name", () => {
+    const fields = { type: "LoadBalancer", loadBalancerSourceRanges: ["10.0.0.0/8"] } as const;
+    const service = {
+      ...fields,
+      labels: { team: "shop" },
+      ports: [
+        { name: "client", nodePort: 30_443 },
+        { name: "https", port: 443 },
+      ],
+    } as const;
+    const { spec, metadata } = clientService(makeCluster({ service }), { areClientsBlocked: false });
+    expect(spec)
+      .to.deep.include(fields)
+      .and.have.all.keys("type", "loadBalancerSourceRanges", "selector", "ports");
+    expect(spec!.ports![0]).to.include({ port: 8443, nodePort: 30_443 });
+    expect(spec!.ports![1]).to.include({ port: 443, targetPort: "client" });
+    expect(metadata!.labels).to.include({ team: "shop" });
+  });
+
   it("include a disruption budget only if it cannot block drains forever", () => {
     const single = { factor: 1, readQuorum: 1, writeQuorum: 1 };
-    expect(disruptionBudget(makeCluster(), 3)?.spec).to.include({ minAvailable: 2 });
-    expect(disruptionBudget(makeCluster({ size: 1, replication: single }), 1)).to.equal(undefined);
-    expect(disruptionBudget(makeCluster({ size: 3, replication: single }), 3)).to.equal(undefined);
-    expect(disruptionBudget(makeCluster({ disruptionBudget: false }), 3)).to.equal(undefined);
+    expect(disruptionBudget(makeCluster(), { minAvailable: 2 })?.spec).to.include({ minAvailable: 2 });
+    expect(disruptionBudget(makeCluster({ size: 1, replication: single }), { minAvailable: 1 })).to.equal(
+      undefined,
+    );
+    expect(disruptionBudget(makeCluster({ size: 3, replication: single }), { minAvailable: 3 })).to.equal(
+      undefined,
+    );
+    expect(disruptionBudget(makeCluster({ disruptionBudget: false }), { minAvailable: 3 })).to.equal(
+      undefined,
+    );
   });
 
   it("include one StatefulSet per zone, pinned to that zone, with the nodes spread evenly", () => {
@@ -118,7 +151,7 @@ describe("operator: desired objects", () => {
     const [node, shipper] = spec!.containers;
     expect(shipper).to.deep.equal(additions.containers[0]);
     expect(spec!.initContainers).to.deep.equal(additions.initContainers);
-    expect(spec!.volumes?.map(({ name }) => name)).to.deep.equal(["cluster-secret", "tmp", "logs"]);
+    expect(spec!.volumes?.map(({ name }) => name)).to.deep.equal(["cluster-secret", "logs"]);
     expect(node!.env?.at(-1)).to.deep.equal(additions.env[0]);
     expect(node!.volumeMounts?.at(-1)).to.deep.equal(additions.volumeMounts[0]);
     const [constraint, ...others] = spec!.topologySpreadConstraints!;
@@ -190,6 +223,26 @@ describe("operator: pod templates", () => {
     expect([node!.livenessProbe!.timeoutSeconds, node!.readinessProbe!.timeoutSeconds]).to.deep.equal([
       15, 6,
     ]);
+  });
+
+  it("follow every field that the pods depend on, rather than deferring it like an operator upgrade", () => {
+    for (const spec of [
+      { redis: { enabled: true } },
+      { access: { ...makeCluster().spec.access, plaintext: true } },
+      { imagePullSecrets: [{ name: "pull" }] },
+      { tls: { names: ["kv.example.com"] } },
+    ]) {
+      const { template } = resolveTemplate(makeCluster(spec), { zone: "", image: IMAGE, live });
+      expect(template, JSON.stringify(spec)).not.to.equal(live.spec!.template);
+    }
+  });
+
+  it("keep the default resources that the spec does not name, unless they exceed a limit", () => {
+    const resourcesOf = (resources: object) =>
+      podTemplate(makeCluster({ resources }), { zone: "", image: IMAGE }).spec!.containers[0]!.resources;
+    expect(resourcesOf({ requests: { cpu: 2 } })).to.deep.equal({ requests: { cpu: "2", memory: "384Mi" } });
+    const limits = { cpu: "50m", memory: "1Gi" };
+    expect(resourcesOf({ limits })).to.deep.equal({ requests: { cpu: "50m", memory: "384Mi" }, limits });
   });
 
   it("are unchanged by an operator upgrade unless updatePolicy is Automatic or the spec changes", () => {

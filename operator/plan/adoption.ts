@@ -1,0 +1,117 @@
+import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
+import type { AdminRing } from "../../common/api/admin.ts";
+import { parseQuantity } from "../api/quantity.ts";
+import { LAYOUT_ANNOTATION } from "../api/v1alpha1/annotations.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { wasBootstrapped } from "../observe/members.ts";
+import { decommissionedNodeId, isBeingDeleted, isUnbound, type ObservedState } from "../observe/state.ts";
+import { claimName } from "../resources/metadata.ts";
+import { hasOtherClass } from "./volumes.ts";
+
+/**
+ * Compares a new DynamoCluster with the volumes that an earlier one of the same name has left. The API server
+ * rejects some changes to a running cluster, and deleting and recreating it must not be a way around that.
+ *
+ * Each PVC records the immutable fields, so a mismatch is found before any object is created. A PVC that was made
+ * by hand has no record, and is compared once its node reports the ring.
+ */
+
+/** The immutable fields by their path in the spec, formatted as in a manifest. */
+type Layout = Readonly<Record<"replication.factor" | "partitions" | "zones", string>>;
+
+function layoutOf({ spec }: DynamoCluster): Layout {
+  return {
+    "replication.factor": String(spec.replication.factor),
+    partitions: String(spec.partitions),
+    zones: spec.zones === undefined ? "unset" : `[${spec.zones.toSorted().join(", ")}]`,
+  };
+}
+
+/** The value of LAYOUT_ANNOTATION for the PVC of a node whose ring matches the spec. */
+export function layoutRecord(cluster: DynamoCluster): string {
+  const fields = Object.entries(layoutOf(cluster));
+  return fields.map(([field, value]) => `${field}: ${value}`).join("; ");
+}
+
+function recordedLayout({ metadata }: V1PersistentVolumeClaim): Partial<Layout> {
+  const fields = metadata?.annotations?.[LAYOUT_ANNOTATION]?.split("; ") ?? [];
+  return Object.fromEntries(fields.map((field) => field.split(": "))) as Partial<Layout>;
+}
+
+/** Why a cluster that has not started yet must not adopt its volumes, and what to do. Undefined if it may. */
+export function findClaimMismatch(
+  observed: Pick<ObservedState, "cluster" | "statefulSets" | "claims">,
+): string | undefined {
+  const { cluster, statefulSets, claims } = observed;
+  const hasStarted = statefulSets.some(({ metadata }) =>
+    metadata?.ownerReferences?.some(({ uid }) => uid === cluster.metadata.uid),
+  );
+  if (hasStarted || wasBootstrapped(observed)) return undefined;
+  const retained = claims.filter(
+    (claim) =>
+      zoneOfClaim(claim, cluster) !== undefined &&
+      !isUnbound(claim) &&
+      !isBeingDeleted(claim, cluster) &&
+      decommissionedNodeId(claim) === undefined,
+  );
+  const differences = retained.map((claim) => compareClaim(claim, cluster)).find(({ length }) => length > 0);
+  if (differences === undefined) return undefined;
+  const names = retained.map(({ metadata }) => metadata!.name!).toSorted();
+  return (
+    `${describe(differences)}. Nothing was changed. To keep the data, recreate the DynamoCluster with the ` +
+    "values of the volumes, or give it another name. To discard the data, run " +
+    `\`kubectl -n ${cluster.metadata.namespace} delete pvc ${names.join(" ")}\``
+  );
+}
+
+/** Why the cluster must not go on with the ring that its nodes have found on their volumes. */
+export function findRingMismatch(cluster: DynamoCluster, { parameters }: AdminRing): string | undefined {
+  const differences = compareLayout(cluster, {
+    "replication.factor": String(parameters.replicas),
+    partitions: String(parameters.partitions),
+  });
+  if (differences.length === 0) return undefined;
+  const precaution =
+    cluster.spec.storage.reclaimPolicy === "Delete" ? "set storage.reclaimPolicy: Retain, and then " : "";
+  return `${describe(differences)}. To keep the data, ${precaution}recreate the DynamoCluster with the values of the volumes`;
+}
+
+type Difference = readonly [field: string, inSpec: string, onVolumes: string];
+
+function describe(differences: readonly Difference[]): string {
+  const clauses = differences.map(
+    ([field, inSpec, onVolumes]) => `${field} is ${inSpec} in the spec, but ${onVolumes} on the volumes`,
+  );
+  return `the volumes hold the data of an earlier cluster with this name: ${clauses.join("; ")}`;
+}
+
+function compareLayout(cluster: DynamoCluster, stored: Partial<Layout>): Difference[] {
+  return Object.entries(layoutOf(cluster)).flatMap(([field, inSpec]): Difference[] => {
+    const onVolumes = stored[field as keyof Layout] ?? inSpec;
+    return onVolumes === inSpec ? [] : [[field, inSpec, onVolumes]];
+  });
+}
+
+function compareClaim(claim: V1PersistentVolumeClaim, cluster: DynamoCluster): Difference[] {
+  const { zones = [""], storage, replication } = cluster.spec;
+  const zone = zoneOfClaim(claim, cluster)!;
+  const differences = compareLayout(cluster, {
+    ...(zones.includes(zone) ? {} : { zones: zone === "" ? "unset" : `a list with ${zone}` }),
+    ...recordedLayout(claim),
+  });
+  // A provisioner may round a request up, and an expansion may have failed.
+  const sizes = [claim.spec?.resources?.requests?.["storage"], claim.status?.capacity?.["storage"]];
+  if (sizes.every((size = "") => parseQuantity(size) > parseQuantity(storage.size)))
+    differences.push(["storage.size", storage.size, sizes[0]!]);
+  if (replication.factor === 1 && hasOtherClass(claim, cluster))
+    differences.push(["storage.className", storage.className!, claim.spec?.storageClassName ?? "unset"]);
+  return differences;
+}
+
+/** The zone in the name of a node's PVC, or empty if it has none. Undefined for any other PVC. */
+function zoneOfClaim({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): string | undefined {
+  const prefix = claimName(`${cluster.metadata.name}-`);
+  if (metadata?.name?.startsWith(prefix) !== true) return undefined;
+  const match = /^(?:(.+)-)?\d+$/.exec(metadata.name.slice(prefix.length));
+  return match === null ? undefined : (match[1] ?? "");
+}

@@ -1,0 +1,63 @@
+import { expect } from "chai";
+import { LAYOUT_ANNOTATION } from "../../../../operator/api/v1alpha1/annotations.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import { findClaimMismatch, layoutRecord } from "../../../../operator/plan/adoption.ts";
+import { nextStep } from "../../../../operator/plan/next-step.ts";
+import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
+import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
+import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+
+type Spec = Partial<DynamoClusterSpec>;
+
+const SINGLE: Spec = { size: 1, replication: { factor: 1, readQuorum: 1, writeQuorum: 1 } };
+const storage = (fields: object): Spec => ({ storage: { ...makeCluster().spec.storage, ...fields } });
+
+function recreate(before: Spec, after: Spec, metadata?: object): string | undefined {
+  const earlier = makeCluster(before);
+  const annotations = { [LAYOUT_ANNOTATION]: layoutRecord(earlier) };
+  const claims = makeObservedState(earlier).claims.map((claim) => ({
+    ...claim,
+    metadata: { ...claim.metadata, annotations, ...metadata },
+  }));
+  return findClaimMismatch({ cluster: makeCluster(after), statefulSets: [], claims });
+}
+
+describe("operator: a new cluster over retained volumes", () => {
+  for (const [before, after, message] of [
+    [SINGLE, {}, "replication.factor is 3 in the spec, but 1 on the volumes"],
+    [{}, { partitions: 1_024 }, "partitions is 1024 in the spec, but 8 on"],
+    [{}, { zones: ["a"] }, "zones is [a] in the spec, but unset on"],
+    [{ zones: ["eu-1", "eu-2"] }, {}, "zones is unset in the spec, but [eu-1, eu-2] on"],
+    [{ zones: ["a", "b"] }, { zones: ["a", "b", "c"] }, "zones is [a, b, c] in the spec, but [a, b] on"],
+    [{}, storage({ size: "1Gi" }), "storage.size is 1Gi in the spec, but 10Gi on"],
+    [SINGLE, { ...SINGLE, ...storage({ className: "fast" }) }, "storage.className is fast in the spec"],
+  ] satisfies [Spec, Spec, string][])
+    it(`is refused if ${message}`, () => expect(recreate(before, after)).to.include(message));
+
+  it("may differ in whatever a running cluster can change", () => {
+    const replication = { factor: 3, readQuorum: 1, writeQuorum: 3 };
+    const after = { size: 6, zones: ["b", "a"], replication, ...storage({ size: "1Ti", className: "fast" }) };
+    expect(recreate({ zones: ["a", "b"] }, after)).to.equal(undefined);
+  });
+
+  it("ignores volumes that are being deleted", () => {
+    expect(recreate(SINGLE, {}, { deletionTimestamp: "2026-01-01T00:00:00Z" })).to.equal(undefined);
+  });
+
+  it("finds other zones in the names of PVCs that have no record", () => {
+    expect(recreate({ zones: ["eu-1"] }, {}, { annotations: {} })).to.include("but a list with eu-1");
+  });
+
+  it("adds no node to the ring on PVCs that have no record, and reports that ring's replicas", () => {
+    const earlier = makeObservedState(makeCluster(SINGLE));
+    const observed = { ...earlier, cluster: makeCluster() };
+    const step = nextStep(observed);
+    expect(step.kind).to.equal("wait");
+    const { quorum, conditions } = buildClusterStatus(
+      summarizeCluster({ observed, step, failure: undefined }),
+    );
+    expect(quorum).to.equal("1/2/2");
+    expect(conditions![0]).to.include({ type: "Ready", status: "False", message: step.message });
+    expect(step.message).to.include("replication.factor is 3 in the spec, but 1 on the volumes");
+  });
+});
