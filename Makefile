@@ -2,7 +2,7 @@
 
 .DEFAULT_GOAL := help
 .PHONY: help up shop down wipe status build lint test test-unit test-integration test-long test-e2e test-faults \
-  test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-release test-all coverage image \
+  test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-skaffold test-release test-all coverage image \
   fixtures release demo demo-down sim faults bench bench-bulk bench-overload docs docs-build fmt clean node
 
 # Size of the local cluster, 1 to 9. Defaults to its current size, or 3 for a new cluster.
@@ -126,6 +126,10 @@ test-kubernetes: build ## Test the operator and the chart (needs: root, micromam
 
 test-kubernetes-smoke: build ## Test installation, reads and writes, scaling and restarts (same requirements)
 	@DYNAMOKV_TEST_FIXTURES= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/kubernetes/smoke.test.ts
+
+test-skaffold: build ## Compile skaffold and deploy with it (same requirements, and Go)
+	@test/kubernetes/harness/build.sh --skaffold
+	@DYNAMOKV_TEST_FIXTURES= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/skaffold
 
 test-release: build ## Rehearse a release of HEAD with a local registry and key (also needs: sudo ./install.sh release)
 	@./install.sh --check release

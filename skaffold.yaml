@@ -32,3 +32,26 @@ deploy:
                 -c,
                 'kubectl --context "$SKAFFOLD_KUBE_CONTEXT" --namespace default apply --filename examples/cluster.yaml',
               ]
+profiles:
+  # Needs no Docker engine, but a registry: skaffold run --profile buildah --default-repo registry.example.com/team
+  - name: buildah
+    build:
+      artifacts:
+        - image: dynamokv
+          custom:
+            buildCommand: buildah build --layers $BUILDAH_OPTIONS --tag "$IMAGE" . && buildah push "$IMAGE"
+            dependencies:
+              paths:
+                [
+                  Dockerfile,
+                  package*.json,
+                  tsconfig*.json,
+                  release/bundle.ts,
+                  cli,
+                  client,
+                  common,
+                  node,
+                  operator,
+                ]
+      local:
+        push: true

@@ -1,7 +1,6 @@
 /**
- * Tests the rendered chart without installing it. Requires helm and skaffold; only the NOTES need a cluster.
+ * Tests the rendered chart without installing it. Requires helm; only the NOTES need a cluster.
  */
-import { spawnSync } from "node:child_process";
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -153,46 +152,6 @@ describe("kubernetes: the chart", function () {
     });
   }
 });
-
-/**
- * skaffold takes minutes to compile, so `harness/build.sh --skaffold` is needed only when changing
- * skaffold.yaml.
- */
-const hasSkaffold = spawnSync("skaffold", ["version"]).status === 0;
-if (!hasSkaffold)
-  process.stdout.write("skipping the skaffold.yaml tests because skaffold is not installed\n");
-
-describe("kubernetes: skaffold.yaml", function () {
-  this.timeout(120_000);
-  if (!hasSkaffold) return;
-
-  it("passes skaffold diagnose, which finds the image and the release", async () => {
-    const output = await skaffold("diagnose", "--yaml-only");
-    expect(output).to.contain("image: dynamokv");
-    expect(output).to.match(/chartPath: \S*charts\/dynamokv\n/);
-    expect(output).to.match(/hooks:\n +after:[\s\S]+ apply --filename examples\/cluster\.yaml\n/);
-  });
-
-  it("renders the chart with the image that it builds, and nothing that a fresh Kubernetes would reject", async () => {
-    const text = await skaffold("render", "--offline=true", "--digest-source=none", "--images=dynamokv:test");
-    // Skaffold prints its own messages before the manifests.
-    const manifests = loadAll(text.slice(text.indexOf("apiVersion:")));
-    const objects = manifests.filter((object) => object !== null && object !== undefined) as Manifest[];
-    const operator = objects.find(({ kind }) => kind === "Deployment");
-    expect(JSON.stringify(operator?.spec)).to.match(/"image":"dynamokv(:[^"]+)?"/);
-    // Helm validates every kind before it creates the CRD, so the first DynamoCluster must be applied
-    // afterward.
-    expect(objects.map(({ kind }) => kind))
-      .to.include("CustomResourceDefinition")
-      .and.to.not.include("DynamoCluster");
-  });
-});
-
-/** Runs skaffold without building, contacting a cluster or checking for updates. */
-function skaffold(...args: string[]): Promise<string> {
-  const quiet = ["--interactive=false", "--update-check=false", "--filename", projectFile("skaffold.yaml")];
-  return run("skaffold", [...args, ...quiet], { timeoutMs: 100_000, directory: projectFile("") });
-}
 
 /**
  * Returns the NOTES that helm prints after an installation. Helm first queries the cluster for its version

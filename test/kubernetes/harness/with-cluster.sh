@@ -8,7 +8,7 @@
 #
 # The command's environment contains:
 #
-# - KUBECONFIG, and a PATH with kubectl, helm and skaffold
+# - KUBECONFIG, and a PATH with kubectl and helm, and skaffold if build.sh has built it
 # - DYNAMOKV_TEST_IMAGE and DYNAMOKV_TEST_IMAGE_NEXT
 # - DYNAMOKV_TEST_REGISTRY: a registry that tests can push to and the hosts can pull from
 # - DYNAMOKV_TEST_FAULT: a program that kills and restarts hosts and the API server (disposable clusters only)
