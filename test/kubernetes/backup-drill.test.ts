@@ -115,6 +115,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
     await namespace.untilSettled(NAME, MAX_COPY_MS);
     // The new cluster has a different CA and different passwords.
     await shell.start();
+    await shell.untilServiceResolves(NAME);
     const mismatches = await withClient(`
       const wrong = [];
       let next = 0;

@@ -279,6 +279,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
     const after = await namespace.untilSettled(NAME, 120_000);
     expect(after.status?.clusterId).to.equal(before.status?.clusterId);
     expect(after.status?.ring).to.deep.equal(before.status?.ring);
+    await shell.untilServiceResolves(NAME);
     expect((await shell.dynamokv(NAME, "get", "stored", "for-years")).trim()).to.equal("yes");
   });
 
@@ -317,7 +318,8 @@ describe("kubernetes: the lifecycle of a cluster", function () {
 /** Evicts only the pods of this cluster, not those of other clusters, the shell pod or the operator. */
 async function drain(host: string, cluster: string): Promise<void> {
   const selector = `app.kubernetes.io/component=node,dynamokv.io/cluster=${cluster}`;
-  const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=90s"];
+  // One of the clusters adds an emptyDir to its pods.
+  const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=90s"];
   await kubectl(["drain", host, ...options, "--pod-selector", selector], { timeoutMs: 100_000 });
 }
 

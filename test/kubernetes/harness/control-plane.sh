@@ -95,8 +95,9 @@ END
   kubernetes cluster.local in-addr.arpa {
     kubeconfig $KUBECONFIG harness
     pods insecure
-    ttl 1
+    ttl $DNS_CACHE_SECONDS
   }
+  cache $DNS_CACHE_SECONDS
 }
 END
   start registry crane registry serve --address="$REGISTRY"

@@ -19,6 +19,8 @@ POD_NETWORK=10.244.0.0/16
 SERVICE_NETWORK=10.96.0.0/16
 BRIDGE=kube0
 ETCD_PORT=12379
+# How long DNS answers are cached, including negative ones. Most Kubernetes distributions use 30 seconds.
+DNS_CACHE_SECONDS=${DNS_CACHE_SECONDS:-30}
 # All hosts share one kernel and therefore one registry. It uses plain HTTP, which Kubernetes allows for localhost.
 REGISTRY=localhost:5000
 

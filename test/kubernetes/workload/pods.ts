@@ -4,7 +4,7 @@
  */
 import { readFile } from "node:fs/promises";
 
-import type { V1Secret } from "@kubernetes/client-node";
+import type { V1Secret, V1Service } from "@kubernetes/client-node";
 
 import { CONTAINER_SECRET_FILE } from "../../../common/api/deployment.ts";
 import { readLog } from "../harness/api-reader.ts";
@@ -102,6 +102,15 @@ export class ShellPod {
         if (!NOT_CONNECTED.test(String(error)) || performance.now() > deadlineMs) throw error;
       }
     }
+  }
+
+  /** A recreated Service has a new address, and DNS caches keep the old one for a while. */
+  async untilServiceResolves(name: string): Promise<void> {
+    const { clusterIP } = (await this.#namespace.get<V1Service>("service", name))!.spec!;
+    await until(`${name} resolves to ${clusterIP}`, 300_000, async () => {
+      const answer = await this.run("getent", "hosts", `${name}.${this.#namespace.name}.svc`);
+      return answer.startsWith(`${clusterIP} `) ? true : undefined;
+    });
   }
 
   /** Copies local files into a directory of the pod. `files` are arguments for tar. */
