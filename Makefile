@@ -99,6 +99,7 @@ test-e2e: build ## Test the console, the Python client, S3, examples and docs (n
 test-faults: build ## Kill, partition and corrupt real nodes (needs: sudo ./install.sh faults)
 	@./install.sh --check faults
 	@failed=0; $(if $(findstring upgrade,$(call files,faults)),test/faults/build-previous-release.sh || failed=1;) \
+	  go build -C test/faults/porcupine -buildvcs=false -o $(CURDIR)/.local/porcupine . || failed=1; \
 	  $(IN_NAMESPACES) $(call files,faults) && exit $$failed
 
 test-faults-smoke: build ## Run a short subset of the fault tests (needs: sudo ./install.sh namespaces)

@@ -7,8 +7,8 @@
 #
 # Groups:
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
-#   faults      namespaces, Chromium and Prometheus
-#   e2e         faults, Python, Go, shells, proxies, a Redis server and an S3 server
+#   faults      namespaces, Go, Chromium and Prometheus
+#   e2e         faults, Python, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
 #   release     an image builder, Python, cosign and syft
@@ -48,28 +48,26 @@ namespaces() {
   [ -e /usr/include/stdio.h ] || debian="$debian libc6-dev"
 }
 
+go_toolchain() { has go || conda="$conda go>=1.26"; }
+
 faults() {
   namespaces
+  go_toolchain
   commands chromium:chromium
   has prometheus && has promtool || prometheus=prometheus
 }
 
 python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"; }
 
-python_and_go() {
-  python
-  has go || conda="$conda go>=1.26"
-}
-
 redis_server() {
   commands redis-cli:redis-tools
   # Debian's package would start a service.
-  has redis-server || conda="$conda redis-server>=7.4"
+  has redis-server || conda="$conda redis-server>=8.4"
 }
 
 e2e() {
   faults
-  python_and_go
+  python
   redis_server
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
   rclone serve s3 --help 2>/dev/null | grep -q -- --auth-key || conda="$conda rclone>=1.65"
@@ -77,7 +75,8 @@ e2e() {
 
 redis() {
   namespaces
-  python_and_go
+  python
+  go_toolchain
   redis_server
   commands haproxy:haproxy mvn:maven javac:default-jdk-headless
   ruby -e 'gem "railties"; gem "redis"' 2>/dev/null || debian="$debian ruby-railties ruby-redis"

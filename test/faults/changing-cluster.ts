@@ -67,8 +67,8 @@ export class ChangingCluster {
   }
 
   /** Starts the nodes and bootstraps the ring without starting the clients. */
-  async bootstrap(): Promise<void> {
-    await this.cluster.bootstrap();
+  async bootstrap(env: FaultNode["env"] = {}): Promise<void> {
+    await this.cluster.bootstrap(env);
     const { token } = this.cluster;
     for (const node of this.nodes)
       this.#admins.set(

@@ -47,6 +47,12 @@ export class PacketFilter {
 
   /** Replaces the current cuts. Throws if the probes do not confirm the new ones. */
   async cut(cuts: readonly Cut[], mode: CutMode): Promise<void> {
+    await this.apply(cuts, mode);
+    await this.#assertCut(cuts, mode);
+  }
+
+  /** Like `cut` without the probes, for a test that must act before the nodes notice and shows the cut itself. */
+  async apply(cuts: readonly Cut[], mode: CutMode): Promise<void> {
     const verdict = mode === "drop" ? "drop" : "reject with tcp reset";
     const rules = cuts.map(
       ({ from, to }) =>
@@ -56,7 +62,6 @@ export class PacketFilter {
     const allowResets = mode === "reject" ? "tcp flags & rst == rst accept\n" : "";
     const chain = `chain arriving {\ntype filter hook input priority 0; policy accept;\n${allowResets}${rules.join("")}}\n`;
     await runNft(`${RESET_TABLE}table ip faults {\n${chain}}\n`);
-    await this.#assertCut(cuts, mode);
   }
 
   /** Removes all cuts. Throws if an address is still unreachable. */
