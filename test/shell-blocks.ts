@@ -5,7 +5,12 @@ import { readFileSync } from "node:fs";
  * …" comment are skipped. `page` is relative to the project root.
  */
 export function readShellBlocks(page: string): string[] {
-  return findBlocks(readPage(page), "sh").filter((block) => !block.trimStart().startsWith("# Needs "));
+  return readBlocks(page, "sh").filter((block) => !block.trimStart().startsWith("# Needs "));
+}
+
+/** Returns the code blocks of a page that are in this language, in order. */
+export function readBlocks(page: string, language: string): string[] {
+  return findBlocks(readPage(page), language);
 }
 
 /** Returns the code blocks in this language under a second-level heading of the README. Throws if it has none. */

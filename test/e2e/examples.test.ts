@@ -5,12 +5,20 @@ import http from "node:http";
 import os from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
+import {
+  CONTEXT_HEADER,
+  MAX_CONTEXT_HEADER_LENGTH,
+  MAX_KEY_BYTES,
+  MAX_WAIT_MS,
+} from "../../common/api/http.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { readBlocks } from "../shell-blocks.ts";
 import { request as rawRequest, sendRequest } from "../unit/node/http/raw-http.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
@@ -152,32 +160,96 @@ describe("examples on a three-node cluster", function () {
   });
 
   describe("the proxy configurations", () => {
-    const page = readFileSync(path.join(ROOT, "docs/how-to/behind-a-proxy.md"), "utf8");
     const proxies = {
       nginx: { endpoint: "http://127.0.0.1:8080/kv", args: ["-g", "daemon off;", "-c"] },
       haproxy: { endpoint: "http://127.0.0.1:8090", args: ["-db", "-f"] },
     };
-    let proxy: ChildProcess | undefined;
-    afterEach(() => proxy?.kill());
+    const processes: ChildProcess[] = [];
 
-    for (const [name, { endpoint, args }] of Object.entries(proxies)) {
-      it(`${name} forwards all requests, including while a node is down`, async () => {
+    before(async () => {
+      for (const [name, { endpoint, args }] of Object.entries(proxies)) {
         const settings = nodes.reduce(
           (text, { index, client, admin }) =>
             text
               .replaceAll(`127.0.0.1:808${index}`, client)
               .replaceAll(`port 908${index}`, `port ${admin.split(":")[1]}`),
-          new RegExp(`\`\`\`${name}\\n([^]*?)\`\`\``).exec(page)![1]!,
+          readBlocks("docs/how-to/behind-a-proxy.md", name)[0]!,
         );
         const file = path.join(scratch, `${name}.conf`);
         writeFileSync(file, settings);
-        proxy = spawn(name, [...args, file], { stdio: ["ignore", "ignore", "inherit"] });
+        processes.push(spawn(name, [...args, file], { stdio: ["ignore", "ignore", "inherit"] }));
+        await run("curl", [
+          "-sSf",
+          "--retry",
+          "30",
+          "--retry-all-errors",
+          "--retry-delay",
+          "1",
+          `${endpoint}/v1/time`,
+        ]);
+      }
+    });
+    after(() => {
+      for (const proxy of processes) proxy.kill();
+    });
+
+    // Both at once, because this takes a minute.
+    it("serve hundreds of the longest watches, and other requests meanwhile and afterwards", async () => {
+      const statusOf = async (url: string, headers = {}): Promise<number> => {
+        const response = await fetch(url, { headers });
+        await response.arrayBuffer();
+        return response.status;
+      };
+      const check = async ({ endpoint }: { endpoint: string }): Promise<void> => {
+        const url = `${endpoint}/v1/kv/watched/missing?timeout_ms=30000`;
+        const watch = (): Promise<number> =>
+          statusOf(`${url}&wait_ms=${MAX_WAIT_MS}`, { "If-None-Match": 'W/"none"' });
+        const watches = Promise.all(Array.from({ length: 300 }, watch));
+        const gets = new Set<number>();
+        do gets.add(await statusOf(url));
+        while ((await Promise.race([watches, sleep(1_000)])) === undefined);
+        gets.add(await statusOf(url));
+        expect([...new Set(await watches)], endpoint).to.deep.equal([304]);
+        expect([...gets], endpoint).to.deep.equal([404]);
+      };
+      await Promise.all(Object.values(proxies).map(check));
+    });
+
+    for (const [name, { endpoint }] of Object.entries(proxies)) {
+      it(`${name} forwards requests up to the limits of a node, and refuses larger ones as a node does`, async () => {
+        const MIB = 1024 * 1024;
+        const send = async (method: string, target: string, init: RequestInit = {}) => {
+          const response = await fetch(`${endpoint}/v1/${target}?timeout_ms=30000`, { method, ...init });
+          return { status: response.status, text: await response.text() };
+        };
+        const longest = `items/${name}/${"%FF".repeat(MAX_KEY_BYTES)}/${"%FE".repeat(MAX_KEY_BYTES)}`;
+        expect((await send("PUT", longest, { body: "v".repeat(MIB) })).status).to.equal(204);
+        expect((await send("GET", longest)).text).to.have.length(MIB);
+
+        const body = JSON.stringify({ operations: [{ op: "get", bucket: name, key: "k" }] }).padEnd(8 * MIB);
+        expect((await send("POST", "batch", { body })).status).to.equal(200);
+
+        const headers = Object.fromEntries(Array.from({ length: 240 }, (_, i) => [`x-${i}`, "v"]));
+        headers[CONTEXT_HEADER] = "A".repeat(MAX_CONTEXT_HEADER_LENGTH);
+        expect((await send("DELETE", `kv/${name}/k`, { headers })).text).to.include('"invalid_context"');
+
+        for (const bytes of [MIB + 1, 7 * MIB, 16 * MIB]) {
+          const { status, text } = await send("PUT", `kv/${name}/k`, { body: Buffer.alloc(bytes) });
+          expect([status, /"code":"(\w+)"/.exec(text)?.[1]], text).to.deep.equal([413, "value_too_large"]);
+        }
+      });
+
+      it(`${name} forwards all requests, including while a node is down`, async () => {
         const client = new DynamoClient({ endpoints: [endpoint], timeoutMs: 30_000, retries: 20 });
         try {
-          for (const key of ["..", "a/b?c", "%2e", "ü"]) {
+          for (const key of ["..", "../../../../x", "a//b+c", "a/b?c", "%2e", "ü"]) {
             await client.putBlind(name, key, "x");
             await client.update(name, key, ([sibling]) => `${sibling!.text()}y`);
             expect((await client.get(name, key)).text(), key).to.equal("xy");
+          }
+          for (const count of [1, 2]) {
+            await client.update(name, "atomic", ([sibling]) => `${sibling?.text() ?? ""}x`, { atomic: true });
+            expect((await client.get(name, "atomic", { consistent: true })).text()).to.have.length(count);
           }
           const { port, pathname } = new URL(`${endpoint}/v1/ring`);
           const rebound = rawRequest("GET", pathname).replace("localhost", "rebound.example");
