@@ -109,7 +109,7 @@ function hintForError(error: DynamoError): string {
     case "timeout":
       return "Try again, or increase --timeout-ms.";
     case "no_ring":
-      return "The cluster has not been bootstrapped yet: `dynamokv ring bootstrap --cluster-id NAME`.";
+      return "If the cluster is new, bootstrap it: `dynamokv ring bootstrap --cluster-id NAME`.";
     case "too_many_siblings":
       return "Resolve the siblings first: `dynamokv put BUCKET KEY VALUE --resolve`.";
     case "change_in_progress":

@@ -91,10 +91,17 @@ export function authorize(
   permission: Permission,
   bucket: Uint8Array | undefined,
 ): void {
-  if (!principal.hasPermission(permission, bucket))
-    throw new HttpError(
-      403,
-      "forbidden",
-      `permission denied: this client has no ${permission} permission here; see \`dynamokv user list\``,
-    );
+  if (principal.hasPermission(permission, bucket)) return;
+  const isAnonymous = principal.name === "";
+  const who = isAnonymous ? "a client without credentials" : `user ${principal.name}`;
+  const where =
+    bucket === undefined ? "all buckets" : `bucket ${JSON.stringify(Buffer.from(bucket).toString())}`;
+  const fix = isAnonymous
+    ? "authenticate as a user who has it"
+    : "an administrator can grant it with `dynamokv user set`";
+  throw new HttpError(
+    403,
+    "forbidden",
+    `permission denied: ${who} has no ${permission} permission on ${where}; ${fix}`,
+  );
 }

@@ -29,7 +29,7 @@ import {
   MAX_TIME_MS,
   parseAttempt,
   parseContentType,
-  parseContext,
+  decodeContext,
   NO_CONTEXT,
   parseName,
   parseKvQuery,
@@ -374,7 +374,7 @@ function decodeBase64(wrapped: string): Uint8Array | undefined {
 function parseContextField({ context }: JsonObject): Uint8Array | undefined {
   if (context === undefined) return undefined;
   if (typeof context !== "string") throw invalid("context must be a string");
-  return parseContext({ "x-dynamo-context": context });
+  return decodeContext(context, "context");
 }
 
 function parseTtl({ ttlSeconds, maxAgeSeconds }: JsonObject): RequestedTimeToLive {

@@ -200,7 +200,7 @@ export function handleConnectionErrors(server: Server, observer: HttpObserver): 
     if (state.isMalformed) return;
     observer.connectionRejected(error.code ?? "unknown");
     if (socket.writable)
-      handleMalformedInput(socket, state, PARSER_ERRORS.get(error.code ?? "") ?? MALFORMED_REQUEST);
+      handleMalformedInput(socket, state, PARSER_ERRORS.get(error.code ?? "") ?? malformedRequest(error));
     else socket.destroy();
   });
   server.on("connect", (_request, socket) => {
@@ -229,7 +229,12 @@ export function handleConnectionErrors(server: Server, observer: HttpObserver): 
 const PARSER_ERRORS: ReadonlyMap<string, ErrorResponse> = new Map([
   [
     "HPE_HEADER_OVERFLOW",
-    { status: 431, code: "headers_too_large", message: "request line and headers exceed the size limit" },
+    {
+      status: 431,
+      code: "headers_too_large",
+      message:
+        "the request line and headers exceed the size limit: send fewer or shorter headers, such as cookies",
+    },
   ],
   [
     "HPE_CHUNK_EXTENSIONS_OVERFLOW",
@@ -246,15 +251,30 @@ const PARSER_ERRORS: ReadonlyMap<string, ErrorResponse> = new Map([
   ],
   [
     "ERR_HTTP_REQUEST_TIMEOUT",
-    { status: 408, code: "request_timeout", message: "timed out waiting for the complete request" },
+    {
+      status: 408,
+      code: "request_timeout",
+      message: "timed out waiting for the complete request: check that Content-Length matches the body",
+    },
   ],
 ]);
 
-const MALFORMED_REQUEST: ErrorResponse = {
-  status: 400,
-  code: "invalid_request",
-  message: "malformed HTTP/1.1 request",
-};
+const URL_ADVICE = "percent-encode spaces and everything outside printable ASCII in the URL";
+const PROTOCOL_ADVICE = "this port speaks only HTTP/1.1, not HTTP/2 or the Redis protocol";
+const PARSER_ADVICE: ReadonlyMap<string | undefined, string> = new Map([
+  ["HPE_INVALID_URL", URL_ADVICE],
+  // What follows a space in the URL is taken for the protocol version.
+  ["HPE_INVALID_CONSTANT", URL_ADVICE],
+  ["HPE_INVALID_METHOD", PROTOCOL_ADVICE],
+  ["HPE_PAUSED_H2_UPGRADE", PROTOCOL_ADVICE],
+]);
+
+/** `reason` is a constant of the parser, never a part of the input. */
+function malformedRequest({ code, reason }: NodeJS.ErrnoException & { reason?: string }): ErrorResponse {
+  const details = [reason, PARSER_ADVICE.get(code)].filter((text) => text !== undefined).join("; ");
+  const message = `malformed HTTP/1.1 request${details === "" ? "" : `: ${details}`}`;
+  return { status: 400, code: "invalid_request", message };
+}
 
 function handleMalformedInput(socket: Duplex, state: ConnectionState, errorResponse: ErrorResponse): void {
   state.isMalformed = true;

@@ -102,7 +102,7 @@ export function toErrorResponse(
 
 /** The core's messages also go to Redis clients, which have no request IDs. */
 function withRetryAdvice(message: string): string {
-  return `${message.replace(/\.$/, "")}. To retry safely, send the same request ID with a higher attempt number.`;
+  return `${message.replace(/\.$/, "")}. An HTTP client can safely resend it with the same request ID and a higher attempt number.`;
 }
 
 export function isAboutStamp(code: RequestErrorCode): boolean {

@@ -405,16 +405,17 @@ export function parseContext(
   name: typeof CONTEXT_HEADER | typeof FAILED_CONTEXT_HEADER = CONTEXT_HEADER,
 ): Uint8Array | undefined {
   const text = headers[name.toLowerCase()] as string | undefined;
-  if (text === undefined) return undefined;
+  return text === undefined ? undefined : decodeContext(text, name);
+}
+
+/** `name` is the header or field, for errors. */
+export function decodeContext(text: string, name: string): Uint8Array {
   if (text === EMPTY_CONTEXT_TOKEN) return NO_CONTEXT;
   if (text.length > MAX_CONTEXT_HEADER_LENGTH) {
     throw invalidContext(name, `exceeds the limit of ${MAX_CONTEXT_HEADER_LENGTH} characters`);
   }
   if (!BASE64URL.test(text) || text.length % 4 === 1 || hasStrayBits(text)) {
-    throw invalidContext(
-      name,
-      "must be unpadded base64url; send exactly what a get returned, or omit the header",
-    );
+    throw invalidContext(name, "must be unpadded base64url; send exactly what a get returned, or omit it");
   }
   return Buffer.from(text, "base64url");
 }

@@ -338,7 +338,8 @@ export function declaredLength(
 }
 
 export function valueTooLarge(maxValueBytes: number): HttpError {
-  return new HttpError(413, "value_too_large", `the value exceeds the limit of ${maxValueBytes} bytes`);
+  const message = `the value exceeds the limit of ${maxValueBytes} bytes: split it, or raise DYNAMOKV_MAX_VALUE_BYTES on every node`;
+  return new HttpError(413, "value_too_large", message);
 }
 
 /** Whether the request has a body, which must be consumed before the next request on the connection. */

@@ -153,7 +153,12 @@ function createClientApp({ kv, routingTable, observer }: ClientServerOptions): E
   app.get("/v1/ring", limitConcurrentReads(), (_request, response) => {
     const table = routingTable();
     if (table !== undefined) response.type("json").end(table);
-    else sendError(response, { status: 503, code: "no_ring", message: "this node is not in a ring yet" });
+    else
+      sendError(response, {
+        status: 503,
+        code: "no_ring",
+        message: "this node is not in a ring yet: use another node",
+      });
   });
   app.get("/v1/time", (_request, response) => {
     response.set("Cache-Control", "no-store").json({ time: new Date(kv.nowMs()).toISOString() });

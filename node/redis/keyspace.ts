@@ -333,6 +333,12 @@ function toRedisError(
 ): RedisError {
   if (!maybeApplied && (code === "quorum_unreachable" || (code === "overloaded" && isExceeded)))
     return new TransientError("LOADING", message);
+  // The store's second sentence advises merging siblings, which a Redis client cannot see.
+  if (code === "too_many_siblings" || (code === "record_too_large" && message.includes("siblings")))
+    return new RedisError(
+      "TOOLARGE",
+      `${message.split(". ")[0]}: too many clients wrote it at once; DEL it and retry`,
+    );
   return new RedisError(REDIS_ERROR_CODES.get(code) ?? "LOADING", message);
 }
 
@@ -342,7 +348,6 @@ const REDIS_ERROR_CODES: ReadonlyMap<RequestErrorCode, ErrorCode> = new Map([
   ["quota_exceeded", "OOM"],
   ["wrong_type", "WRONGTYPE"],
   ["record_too_large", "TOOLARGE"],
-  ["too_many_siblings", "TOOLARGE"],
   ["key_collision", "UNSUPPORTED"],
   ["invalid_ttl", "UNSUPPORTED"],
 ]);

@@ -145,7 +145,7 @@ export function verifyContext(context: Uint8Array, scope: ContextScope, hash: Ha
   if (context[0] !== CONTEXT_VERSION) return invalid(`unknown version ${context[0]}`);
   const body = context.subarray(HEADER_BYTES);
   const expected = hash.mac(context[1]!, startMacInput(scope, body.length).raw(body).finish());
-  if (expected === undefined) return invalid("signed with an unknown or retired key; read the key again");
+  if (expected === undefined) return invalid("signed with an unknown or retired key");
   if (!equalInConstantTime(expected, context.subarray(2, HEADER_BYTES))) {
     return {
       ok: false,
@@ -185,7 +185,11 @@ function startMacInput(scope: ContextScope, bodyBytes: number): ByteWriter {
 }
 
 function invalid(reason: string): ContextVerification {
-  return { ok: false, code: "invalid_context", message: `invalid context: ${reason}` };
+  return {
+    ok: false,
+    code: "invalid_context",
+    message: `invalid context: ${reason}; read the key again, and send its context unchanged`,
+  };
 }
 
 function equalInConstantTime(left: Uint8Array, right: Uint8Array): boolean {

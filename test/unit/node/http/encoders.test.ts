@@ -144,6 +144,16 @@ describe("what ordinary HTTP libraries send", () => {
     });
   });
 
+  it("says what is wrong with a request that cannot be parsed", async () => {
+    for (const [text, advice] of [
+      [request("GET", "/v1/kv/b/a b"), "percent-encode"],
+      [request("GET", "/v1/kv/b/\xc3\xbc"), "percent-encode"],
+      ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "only HTTP/1.1"],
+      ["*1\r\n$4\r\nPING\r\n", "only HTTP/1.1"],
+    ] as const)
+      expect((await sendRequest(harness, text)).body.toString(), text).to.include(advice);
+  });
+
   describe("as an oversized body", () => {
     const head = (bytes: number): string => request("PUT", "/v1/kv/b/k", [`Content-Length: ${bytes}`]);
 

@@ -481,6 +481,17 @@ describe("RedisServer", () => {
     await until("they are charged", () => harness.inflightBytes > 1_000_000);
   });
 
+  it("replaces advice that only an HTTP client can follow", async () => {
+    await start();
+    const client = await harness.connect();
+    harness.http.service.failure = failed("too_many_siblings", "101 siblings. Put it with the context.");
+    client.send(["SET", "k", "v"]);
+    await expectText(
+      client,
+      "-TOOLARGE 101 siblings: too many clients wrote it at once; DEL it and retry\r\n",
+    );
+  });
+
   describe("releases all memory", () => {
     const value = Buffer.alloc(200_000, "v");
 

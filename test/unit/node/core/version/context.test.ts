@@ -172,7 +172,8 @@ describe("a context", () => {
     expect(verify(oldContext, scope, hashWith(oldKey, newKey))).to.deep.equal(seen);
     expect(expectRejected(oldContext, scope, hashWith(newKey))).to.deep.equal({
       code: "invalid_context",
-      message: "invalid context: signed with an unknown or retired key; read the key again",
+      message:
+        "invalid context: signed with an unknown or retired key; read the key again, and send its context unchanged",
     });
   });
 
@@ -215,7 +216,7 @@ describe("a context", () => {
     later[0] = 2;
     expect(expectRejected(later)).to.deep.equal({
       code: "invalid_context",
-      message: "invalid context: unknown version 2",
+      message: "invalid context: unknown version 2; read the key again, and send its context unchanged",
     });
   });
 
