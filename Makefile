@@ -94,6 +94,7 @@ test-e2e: build ## Test the console, the Python client, S3, examples and docs (n
 	@./install.sh --check e2e
 	@failed=0; $(IN_NAMESPACES) $(call files,e2e) || failed=1; \
 	  for check in $(if $(FILE),,client/python/check.sh common/api/openapi/check.sh); do $$check || failed=1; done; \
+	  $(if $(FILE),,$(MOCHA) test/e2e/generated-clients.ts || failed=1;) \
 	  exit $$failed
 
 test-faults: build ## Kill, partition and corrupt real nodes (needs: sudo ./install.sh faults)

@@ -8,7 +8,7 @@
 # Groups:
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
 #   faults      namespaces, Go, Chromium and Prometheus
-#   e2e         faults, Python, shells, proxies, a Redis server and an S3 server
+#   e2e         faults, Python, Java, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
 #   release     an image builder, Python, cosign and syft
@@ -70,6 +70,7 @@ e2e() {
   python
   redis_server
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
+  commands mvn:maven javac:default-jdk-headless
   rclone serve s3 --help 2>/dev/null | grep -q -- --auth-key || conda="$conda rclone>=1.65"
 }
 

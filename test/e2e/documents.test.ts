@@ -42,6 +42,8 @@ const PAGES = {
 const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** documented-ca.test.ts covers it. */
 const TLS = "docs/how-to/tls-and-secrets.md";
+/** generated-clients.ts covers them. */
+const GENERATED_CLIENTS = ["docs/how-to/go.md", "docs/how-to/java.md"];
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
 const IN_KUBERNETES = ["install-in-kubernetes", "operate-in-kubernetes", "recovery"].map(
   (name) => `docs/how-to/${name}.md`,
@@ -95,6 +97,7 @@ describe("the commands in the documentation run as written", function () {
       ...Object.keys({ ...TUTORIALS, ...PAGES }),
       THREE_MACHINES,
       TLS,
+      ...GENERATED_CLIENTS,
       ...IN_KUBERNETES,
     ]).to.have.members(withCommands);
   });
