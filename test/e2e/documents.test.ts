@@ -9,8 +9,10 @@ import { readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
-/** The tutorials, each with a pattern for the results that its text promises, in order. */
-const TUTORIALS = {
+/** Pages, each with a pattern for the results that its text promises, in order. */
+const WALKTHROUGHS = {
+  "docs/how-to/compare-and-set.md":
+    /^204\n412\ntaken by 17\n5 tickets sold\n204\n.*worker-1', token: \d.*\n.*worker-2', token: \d.*\nworker-1 has lost the lease$/m,
   "docs/tutorials/cart-in-nodejs.md":
     /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in/m,
   "docs/tutorials/cart-in-python.md":
@@ -27,7 +29,6 @@ const PAGES = {
   "docs/how-to/backups.md": /^\["book"\]$/,
   "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
-  "docs/how-to/compare-and-set.md": /^worker-1 has lost the lease$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
   "docs/how-to/inbox.md": /^2026-12-20T17:45:00Z_90c1$/,
@@ -94,7 +95,7 @@ describe("the commands in the documentation run as written", function () {
     );
     const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
     expect([
-      ...Object.keys({ ...TUTORIALS, ...PAGES }),
+      ...Object.keys({ ...WALKTHROUGHS, ...PAGES }),
       THREE_MACHINES,
       TLS,
       ...GENERATED_CLIENTS,
@@ -120,10 +121,11 @@ describe("the commands in the documentation run as written", function () {
     );
   });
 
-  for (const [page, results] of Object.entries(TUTORIALS)) {
+  for (const [page, results] of Object.entries(WALKTHROUGHS)) {
     it(page, async () => {
       const commands = readShellBlocks(page)
         .join("")
+        .replace("make up", "./dynamokv local up")
         .replace("make shop", () => START_SHOP)
         .replace("make wipe", "./dynamokv local wipe");
       expect(await shell(commands)).to.match(results);
