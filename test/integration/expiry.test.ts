@@ -49,7 +49,7 @@ describe("cluster: values with a TTL", () => {
       method: "PATCH",
     });
     expect(response.status).to.equal(409);
-    expect(await response.text()).to.match(/not_renewable.*max_age_s/);
+    expect(await response.text()).to.match(/not_renewable.*maximum age/);
   });
 
   it("are neither read nor deleted by a request with a TTL, which would have no effect", async () => {
@@ -78,11 +78,11 @@ describe("cluster: values with a TTL", () => {
 
   it("have no visible siblings in a last-write-wins bucket, however many clients write concurrently", async () => {
     expectCode(
-      await harness.cli(3, ["bucket", "set", "logins", "--conflicts", "last-write-wins", "--ttl", "1h"]),
+      await harness.cli(3, ["bucket", "set", "logouts", "--conflicts", "last-write-wins", "--ttl", "1h"]),
       0,
     );
     const at = (node: number, method: string, headers: Record<string, string> = {}) =>
-      fetch(`http://${nodes[node]!.client}/v1/kv/logins/hot`, {
+      fetch(`http://${nodes[node]!.client}/v1/kv/logouts/hot`, {
         method,
         headers,
         ...(method === "PUT" ? { body: `by ${node}` } : {}),
@@ -102,7 +102,7 @@ describe("cluster: values with a TTL", () => {
     expect(await all("GET"), "a write with a context from before the delete is ignored").to.deep.equal([
       404, 404, 404,
     ]);
-    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/logins`);
+    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/logouts`);
     expect(await list.json(), "the key is not listed")
       .to.include({ progress: 1 })
       .and.deep.include({ keys: [] });
