@@ -100,7 +100,7 @@ export function parseQuorum(text: string): number {
 function showJson(entry: Entry, io: CliIo): ExitCode {
   const { siblings, context, etag, owners } = entry;
   io.out(
-    `${JSON.stringify({ siblings: siblings.map(siblingJson), context, etag, ...(owners && { owners }) })}\n`,
+    `${JSON.stringify({ siblings: siblings.map(siblingJson), context, etag: etag || undefined, ...(owners && { owners }) })}\n`,
   );
   return entry.exists ? EXIT.ok : EXIT.notFound;
 }
