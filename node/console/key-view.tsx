@@ -185,7 +185,7 @@ async function fetchReplicas(key: string, name: string): Promise<ReplicaSummary[
       return {
         node,
         versions: [...dots, ...clock.map(String).toSorted()].join(),
-        text: text.join("\n"),
+        text: text.join("\n") || "no value",
       };
     }),
   );

@@ -14,7 +14,7 @@ import {
   timeCodec,
   type Timestamps,
 } from "./record.ts";
-import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-clock.ts";
+import { type VectorClock, type Dot, emptyVectorClock, isEmptyVectorClock, withDot } from "./vector-clock.ts";
 
 /**
  * The context of Dynamo §4.1: an opaque token that identifies the versions that a get returned or a put
@@ -80,7 +80,8 @@ export function signMiss(
   policy: ConflictPolicy,
 ): Uint8Array {
   const timestamps = policy.missTimestamps(found, nowMs);
-  if (found === emptyContext && timestamps.newestMs === 0) return new Uint8Array(0);
+  // A record that has only the field `consensus` must look like none. A restore would take it for a deleted key.
+  if (isEmptyVectorClock(found.vectorClock) && timestamps.newestMs === 0) return new Uint8Array(0);
   return signContext({ ...found, ...timestamps }, scope, hash);
 }
 
