@@ -149,10 +149,10 @@ async function settleOnDocument(
   const { document } = record;
   const nowMs = deps.clusterTimeMs();
   const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
-  if (mayBeInCounterOrCollection(record, write, sinceMs)) return outcomeUnknown;
+  const seen = seenFrom === "read" ? emptyVectorClock : write.seen;
+  if (mayBeInCounterOrCollection(record, write, { sinceMs, seen })) return outcomeUnknown;
   // A retry that supersedes its own first attempt would remove the cells that another node has made of it.
   if (document === undefined && !(seenFrom === "read" && mayConvert(write))) return undefined;
-  const seen = seenFrom === "read" ? emptyVectorClock : write.seen;
   const stored = findAttempt(record, write);
   const attempts = [
     ...(stored ? [stored] : []),
@@ -177,12 +177,20 @@ async function settleOnDocument(
   return { kind: "written", context: signContext(context, plan, deps.hash), expiresAtMs };
 }
 
-/** Redis commands store their results as plain values, which do not record the put that they have built on. */
-function mayBeInCounterOrCollection(record: KeyRecord, write: Write, sinceMs: number): boolean {
+/**
+ * Redis commands store their results as plain values, which do not record the put that they have built on. One that
+ * the client has `seen` precedes all attempts.
+ */
+function mayBeInCounterOrCollection(
+  record: KeyRecord,
+  write: Write,
+  { sinceMs, seen }: { readonly sinceMs: number; readonly seen: VectorClock },
+): boolean {
   return (
     (record.consensus?.proposedMs ?? -Infinity) >= sinceMs - MAX_CLOCK_SKEW_MS &&
     record.siblings.some(
-      ({ contentType, requestId }) => contentType === DOCUMENT_CONTENT_TYPE && requestId === "",
+      ({ contentType, requestId, dot }) =>
+        contentType === DOCUMENT_CONTENT_TYPE && requestId === "" && !covers(seen, dot),
     ) &&
     findAttempt(record, write) === undefined
   );
