@@ -3,6 +3,7 @@ import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { CoreEvent } from "../ports/events.ts";
 import { type BucketSettings, BucketTable, isRedisBucket } from "../ring/ring.ts";
+import { toClientName } from "../version/item-name.ts";
 import { toStamp } from "../version/request-log.ts";
 import { type AppliedOperations, canWrite, type Command, type Decision } from "./conditional-request.ts";
 import { canFailOver, type ForwardedRequest, Forwarder, type OperationResult } from "./forward.ts";
@@ -113,7 +114,7 @@ export class Coordinator {
       if (isError(update)) return update;
       const { precondition } = request;
       // Redis commands replace a hash or set as a whole, and would hide an update that they have not seen.
-      if (precondition === undefined && !isRedisBucket(toLatin1(request.bucket)))
+      if (precondition === undefined && !isRedisBucket(toLatin1(toClientName(request).bucket)))
         return this.#execute("read", { operation: "update", request: update }, plan);
       const command = { ...update, kind: "update", precondition } as const;
       return checkKind("read", true, await this.#decide(request, command, plan, bucket));
