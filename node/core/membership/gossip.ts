@@ -128,8 +128,10 @@ export class Gossip {
   }
 
   #round(): void {
-    const { detector } = this.#deps;
+    const { detector, table } = this.#deps;
     const connected = detector.connectedPeers();
+    // A node without peers still needs its own entry, to know that its ring is settled.
+    if (connected.length === 0) table.describeSelf(this.#deps.describeSelf());
     const live = connected.filter((peer) => detector.isHealthy(peer));
     this.#exchangeWithOneOf(live);
     this.#rounds += 1;
