@@ -1,6 +1,6 @@
 import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { Ring } from "../ring/ring.ts";
+import { compareRings, type Ring, type RingVersion } from "../ring/ring.ts";
 import { backoffMs, sleep, withTimeout } from "../scheduling.ts";
 import { decodeRecord, encodeRecord } from "../version/codec.ts";
 import type { Ballot, Consensus } from "../version/consensus.ts";
@@ -140,6 +140,9 @@ export class Proposer {
       member: ring.members.findIndex(({ id }) => id === self),
     };
 
+    if (compareRings(acceptor.highest(), deps.ring.current() ?? ring) > 0)
+      return { result: "unreachable", error: ringIsBehind(ring, acceptor.highest()) };
+
     // Its own promise comes first, so that this node never uses the ballot again, and can report it to a peer.
     const prepare = { ballot, position, bucket, key };
     const refusal = await acceptor.promise(prepare);
@@ -252,7 +255,12 @@ class Poll {
       if (this.#isMajority(mayVote) && remainingMs(plan, deps) > 0)
         isOverdue = !(await this.#nextResponse()) || isOverdue;
       else if (this.#isOutbid) return CONFLICT;
-      else return { result: "unreachable", error: noMajority(this.ownersResponded(), plan) };
+      else {
+        // A round that cannot succeed ends early, without waiting for the owners that could vote.
+        const isInTime = remainingMs(plan, deps) > 0;
+        const count = isInTime ? plan.routes.read.owners.filter(mayVote).length : this.ownersResponded();
+        return { result: "unreachable", error: noMajority(count, plan) };
+      }
     }
     return undefined;
   }
@@ -330,6 +338,16 @@ function noMajority(responded: number, plan: RequestPlan): RequestError {
     "quorum_unreachable",
     `a conditional request needs ${majorityOf(read.owners, plan.quorum)} of the key's ${read.owners.length} owners${during} ` +
       `and ${responded} could take part: retry when the others are back`,
+  );
+}
+
+/** This lasts only until the node has fetched the ring, unless the ring was bootstrapped again over existing data. */
+function ringIsBehind(ring: RingVersion, promised: RingVersion): RequestError {
+  return requestError(
+    "quorum_unreachable",
+    `this node has taken part in conditional requests in generation ${promised.generation}, epoch ${promised.epoch}, ` +
+      `but its ring is at generation ${ring.generation}, epoch ${ring.epoch}: retry, or if the ring was bootstrapped ` +
+      'again, see "data_quarantined" in the troubleshooting guide',
   );
 }
 

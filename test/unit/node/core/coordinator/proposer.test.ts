@@ -7,6 +7,7 @@ import { partitionOf, positionOf, redisBucket, type Ring } from "../../../../../
 import type { NodeSettings } from "../../../../../node/core/settings.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { entityTag } from "../../../../../node/core/version/context.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, type Message, startCluster, type TestNode } from "../cluster-harness.ts";
@@ -110,8 +111,9 @@ const RING: Ring = {
   buckets: [{ name: LWW, conflicts: "last-write-wins" }],
 };
 
-async function connect(bucket: string, settings: Partial<NodeSettings> = {}): Promise<Client> {
-  const cluster = await startCluster({ nodes: 5, ring: RING, settings, tasks: ["membership", "rebalance"] });
+async function connect(bucket: string, settings: Partial<NodeSettings> = {}, ring = RING): Promise<Client> {
+  const nodes = ring.members.length;
+  const cluster = await startCluster({ nodes, ring, settings, tasks: ["membership", "rebalance"] });
   // Until then, the nodes have not told each other that they have no misplaced rows.
   await cluster.advance(10_000);
   return new Client(cluster, bucket);
@@ -141,9 +143,44 @@ describe("conditional requests", () => {
     const client = await connect(SIBLINGS);
     for (const node of client.owners.slice(1)) node.crash();
     await client.cluster.settle();
-    expect(await client.put("a", { precondition: ABSENT })).to.equal("quorum_unreachable");
+    const result = await client.cluster.run(client.startPut("a", { precondition: ABSENT }));
+    expect(result).to.include({ code: "quorum_unreachable", maybeApplied: false });
+    expect(result).to.have.property("message").that.includes("needs 2 of the key's 3 owners and 1 could");
     expect(await client.put("b", {})).to.equal("ok");
   });
+
+  it("write nothing for a read in a cluster of one node", async () => {
+    const client = await connect(SIBLINGS, {}, makeRing({ members: makeMembers(1), partitions: 8 }));
+    const [node] = client.owners;
+    await client.get(true, node);
+    expect(client.recordOn(node)).to.equal(undefined);
+  });
+
+  it("say which epoch they wait for after a second bootstrap over existing data", async () => {
+    const client = await connect(SIBLINGS);
+    const { cluster, owners } = client;
+    await cluster.install({ ...RING, epoch: 3 });
+    await client.put("a", { precondition: ABSENT });
+    for (const node of cluster.nodes) node.crash();
+    for (const node of cluster.nodes) node.writeRing(undefined);
+    await cluster.start();
+    await cluster.advance(20_000);
+    const result = await cluster.run(client.startPut("b", { precondition: PRESENT }, owners[0]));
+    expect(result).to.have.property("message").that.includes("in generation 0, epoch 3");
+    await cluster.install({ ...RING, epoch: 3 });
+    expect(await client.put("b", { precondition: PRESENT })).to.equal("ok");
+    expect((await client.get(true)).text).to.equal("b");
+  });
+
+  for (const bucket of [SIBLINGS, LWW])
+    it(`do not make an unknown key of "${bucket}" look deleted, or a restore would skip it`, async () => {
+      const client = await connect(bucket);
+      const unknown = await client.get(false);
+      await client.cluster.partition(client.owners[2]);
+      await client.get(true);
+      expect(client.recordOn(client.owners[0])).to.have.property("consensus");
+      expect((await client.get(false)).context).to.have.length(unknown.context.length);
+    });
 
   it("make progress on two owners that cannot reach each other", async () => {
     const client = await connect(REDIS);
@@ -302,6 +339,28 @@ describe("conditional requests", () => {
         client.apply({ ...common, kind: "incrementField", name: "count", amount: "3" }),
       );
       expect((await client.get(false)).text).to.equal('{"count":3,"nested":{"n":1},"text":"2"}');
+    });
+
+    it("include the updates of items", async () => {
+      const client = await connect(REDIS);
+      for (const node of client.owners.slice(1)) node.crash();
+      await client.cluster.settle();
+      const name = toStoredName({ ...client.name, sort: encodeUtf8("s") });
+      const operations = [{ op: "set", path: ["a"], value: "1" } as const];
+      const update = client.other.core.update({ ...client.request(), ...name, operations });
+      expect(await client.cluster.run(update)).to.include({ code: "quorum_unreachable" });
+    });
+
+    it("refuse the retry of a put only if it has not seen the counter that may contain it", async () => {
+      const client = await connect(REDIS);
+      await client.cluster.run(client.apply(INCR));
+      const { context } = await client.get(false);
+      expect(await client.put("7", { context, requestId: "restore", attempt: 3 })).to.equal("ok");
+      await client.cluster.run(client.apply(INCR));
+      expect(await client.put("7", { context, requestId: "restore", attempt: 4 })).to.equal(
+        "outcome_unknown?",
+      );
+      expect((await client.get(false)).text).to.equal("8");
     });
 
     it("lose against a plain put that they have not seen, however busy a counter is", async () => {
