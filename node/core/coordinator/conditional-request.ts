@@ -26,7 +26,13 @@ import {
   recordVisibleUntil,
   timeCodec,
 } from "../version/record.ts";
-import { type Stamp, trimLog, type TrimTimes, UNSTAMPED_RETRY_MS } from "../version/request-log.ts";
+import {
+  isPlausibleStamp,
+  type Stamp,
+  trimLog,
+  type TrimTimes,
+  UNSTAMPED_RETRY_MS,
+} from "../version/request-log.ts";
 import {
   type KeyOperation,
   keyOperationCodec,
@@ -178,6 +184,10 @@ export function applyRequests(
     if (remainingMs(plan, deps) <= 0) return timedOut;
     const isRetry = request.isRetry || request.wasProposed;
     const refusal = checkStamp(log, { ...request, isRetry }, nowMs);
+    const stampMs = request.firstSentMs ?? request.receivedMs;
+    // The client will read the key to learn the outcome, after which a delayed first attempt must not change it.
+    if (refusal === outcomeUnknown && isPlausibleStamp(stampMs, nowMs))
+      requests.push({ id, stampMs, isRetry, result: EMPTY });
     if (refusal !== undefined) return refusal;
 
     const { record } = key;
@@ -185,12 +195,7 @@ export function applyRequests(
     // A repeat is logged even if it changed nothing, or its delayed first attempt could still succeed.
     const isFinal = key.record !== record || isRetry;
     if (isFinal) {
-      requests.push({
-        id,
-        stampMs: request.firstSentMs ?? request.receivedMs,
-        isRetry,
-        result: toLogged(result),
-      });
+      requests.push({ id, stampMs, isRetry, result: toLogged(result) });
       request.wasProposed = true;
     }
     return { kind: "decided", isFinal, result };
@@ -396,7 +401,7 @@ interface LoggedRequest {
   readonly id: number;
   readonly stampMs: number;
   readonly isRetry: boolean;
-  /** Empty if the result was too large. */
+  /** Empty if the result was too large, or is unknown. */
   readonly result: Uint8Array;
 }
 

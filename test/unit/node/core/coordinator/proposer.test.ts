@@ -229,6 +229,17 @@ describe("conditional requests", () => {
   });
 
   describe("with an unknown outcome", () => {
+    it("are settled by a retry that is too old for the log", async () => {
+      const client = await connect(SIBLINGS, { maxLoggedRequests: 1 });
+      const firstSentMs = client.other.core.clusterClock.nowMs();
+      await client.put("a", { precondition: ABSENT });
+      await client.delete(PRESENT);
+      const delayed = { precondition: ABSENT, requestId: "delayed", firstSentMs };
+      expect(await client.put("late", { ...delayed, attempt: 2 })).to.equal("outcome_unknown?");
+      await client.put("late", delayed);
+      expect((await client.get(true)).text).to.equal("");
+    });
+
     it("fail only at their deadline, after which a paused owner does not apply them", async () => {
       const client = await connect(SIBLINGS);
       const { cluster, owners, other } = client;
