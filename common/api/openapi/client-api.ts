@@ -226,7 +226,7 @@ export const VALUE: Content = { "application/octet-stream": { schema: BYTES }, "
  * No response lists SIBLINGS_TYPE. Generated clients would send it in Accept, and then mistake the siblings
  * format for the value.
  */
-const SIBLINGS: Content = { "*/*": { schema: Siblings } };
+const SIBLINGS: Content = { "application/*+json": { schema: Siblings } };
 
 const get: Operation = {
   operationId: "get",
