@@ -187,35 +187,14 @@ export class Reconciler {
     );
     if (credentials !== undefined) await this.#deps.nodes.introduce(key, stateWithReports, credentials);
     if (setupError !== undefined || isPaused(initialState)) await this.#budgets.adjust(stateWithReports);
-    const lostClaims = await this.#lostVolumes.find(stateWithReports);
-    const podCreationErrors = await this.#eventReader.findCreationErrors(stateWithReports);
-    const warnings = await this.#eventReader.findNodeWarnings(stateWithReports);
-    const isClassMissing = await this.#isClassMissing(stateWithReports);
-    const backups = await this.#backups.observe(stateWithReports);
-    // An object that the API server rejects must not delay a new password or a revocation.
-    const canSyncUsers = hasSecrets && credentials !== undefined && !isPaused(stateWithReports);
-    const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials) : undefined;
-    const certificates =
-      users &&
-      (await this.#ca.reconcile(
-        { ...stateWithReports, users },
-        this.#secrets.caSecret(cluster)!,
-        credentials!,
-      ));
-    const observed = await this.#withPreview(
-      {
-        ...stateWithReports,
-        users,
-        lostClaims,
-        podCreationErrors,
-        certificates,
-        backupBlocker,
-        warnings,
-        isClassMissing,
-        ...backups,
-      },
-      credentials,
-    );
+    const observed = await this.#investigate(
+      { ...stateWithReports, backupBlocker },
+      { credentials, hasSecrets },
+    ).catch(async (error: unknown) => {
+      // Drains go on while the reconcile fails. The caller reports the original error.
+      await this.#budgets.adjust(stateWithReports).catch(() => undefined);
+      throw error;
+    });
     const { step, failure } =
       setupError === undefined
         ? await this.#executeNextStep(observed, credentials!)
@@ -223,6 +202,41 @@ export class Reconciler {
     if (setupError === undefined && !isPaused(observed)) await this.#recordLayout(observed);
     await this.#updateStatus(observed, step, failure);
     return { step, failure, observed };
+  }
+
+  /** Adds what takes further requests to find out, and syncs the users and the CA on the way. */
+  async #investigate(
+    state: ObservedState,
+    {
+      credentials,
+      hasSecrets,
+    }: { readonly credentials: NodeCredentials | undefined; readonly hasSecrets: boolean },
+  ): Promise<ObservedState> {
+    const { cluster } = state;
+    const lostClaims = await this.#lostVolumes.find(state);
+    const podCreationErrors = await this.#eventReader.findCreationErrors(state);
+    const warnings = await this.#eventReader.findNodeWarnings(state);
+    const isClassMissing = await this.#isClassMissing(state);
+    const backups = await this.#backups.observe(state);
+    // An object that the API server rejects must not delay a new password or a revocation.
+    const canSyncUsers = hasSecrets && credentials !== undefined && !isPaused(state);
+    const users = canSyncUsers ? await this.#users.reconcile(state, credentials) : undefined;
+    const certificates =
+      users &&
+      (await this.#ca.reconcile({ ...state, users }, this.#secrets.caSecret(cluster)!, credentials!));
+    return this.#withPreview(
+      {
+        ...state,
+        users,
+        lostClaims,
+        podCreationErrors,
+        certificates,
+        warnings,
+        isClassMissing,
+        ...backups,
+      },
+      credentials,
+    );
   }
 
   /** The previous status must not stay in place, unless the API server had only a brief outage. */

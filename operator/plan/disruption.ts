@@ -1,8 +1,16 @@
+import type { AdminRing } from "../../common/api/admin.ts";
 import { latestRing, respondingIds } from "../observe/members.ts";
-import { buildNodeViews, describeUnhealthy, isPodReady, type ObservedState } from "../observe/state.ts";
+import {
+  buildNodeViews,
+  describeFault,
+  describeUnhealthy,
+  isPodReady,
+  type NodeView,
+  type ObservedState,
+} from "../observe/state.ts";
 import type { BudgetLimits } from "../resources/resources.ts";
-import { expectedPods } from "./pods.ts";
-import { findRestartBlocker, nodesWithData } from "./rollout.ts";
+import { expectedPods, isOutdated } from "./pods.ts";
+import { findRestartBlocker, nodesWithData, PARTICIPATING_STATES } from "./rollout.ts";
 import { countBudgetedNodes } from "./scale.ts";
 
 /**
@@ -12,7 +20,7 @@ import { countBudgetedNodes } from "./scale.ts";
  */
 
 export interface EvictionBlocker {
-  /** `NoSpareReplica` lasts until the spec changes. */
+  /** `NoSpareReplica` lasts until the spec has changed and the pods have restarted. */
   readonly reason: "NodesNotInSync" | "NoSpareReplica";
   readonly message: string;
 }
@@ -31,11 +39,38 @@ export function planDisruptions(observed: ObservedState): BudgetLimits {
 function needsUnreadyPod(observed: ObservedState): boolean {
   const nodes = buildNodeViews(observed, expectedPods(observed));
   const ring = latestRing(nodes);
-  const unready = nodes.find(({ isReady, report }) => !isReady && report?.status.state === "serving");
-  if (ring === undefined || unready === undefined) return false;
-  return nodesWithData(nodes, ring).some(
-    (node) => node !== unready && !(node.isReady && node.report?.status.state === "serving"),
+  const unready = nodes.find(
+    ({ isReady, report }) =>
+      !isReady && report !== undefined && PARTICIPATING_STATES.includes(report.status.state),
   );
+  if (ring === undefined || unready === undefined) return false;
+  const isHealthy = (node: NodeView): boolean =>
+    node.isReady && node.report?.status.state === "serving" && describeFault(node) === undefined;
+  return (
+    explainNoSpareReplica(observed, nodes, ring) !== undefined ||
+    nodesWithData(nodes, ring).some((node) => node !== unready && !isHealthy(node))
+  );
+}
+
+/** Undefined if the quorums can do without one replica. */
+function explainNoSpareReplica(
+  observed: ObservedState,
+  nodes: readonly NodeView[],
+  { parameters }: AdminRing,
+): string | undefined {
+  const { spec, status } = observed.cluster;
+  const { readQuorum, writeQuorum } = spec.replication;
+  // A fallback node can complete W for a plain write, but not for a conditional one.
+  if (Math.max(readQuorum, writeQuorum) >= parameters.replicas)
+    return (
+      `with R = ${readQuorum}, W = ${writeQuorum} and N = ${parameters.replicas}, requests fail while any node is ` +
+      "down. Lower the quorums, or set disruptionBudget: false to accept that"
+    );
+  // Nodes read their quorums at startup, and do not report them.
+  const previous = status?.conditions?.find(({ type }) => type === "Drainable");
+  if (previous?.reason === "NoSpareReplica" && nodes.some((node) => isOutdated(node, observed)))
+    return "some pods still use the previous quorums, which need every replica";
+  return undefined;
 }
 
 /** Undefined if any one pod can be evicted. */
@@ -43,19 +78,13 @@ export function findEvictionBlocker(observed: ObservedState): EvictionBlocker | 
   const nodes = buildNodeViews(observed, expectedPods(observed));
   const ring = latestRing(nodes);
   if (ring === undefined) return { reason: "NodesNotInSync", message: "no node reports a ring" };
-  const { readQuorum, writeQuorum } = observed.cluster.spec.replication;
-  const { members, parameters } = ring;
-  if (readQuorum >= parameters.replicas || writeQuorum >= members.length) {
-    const message =
-      `with R = ${readQuorum}, W = ${writeQuorum}, N = ${parameters.replicas} and ${members.length} nodes, ` +
-      "requests fail while any node is down. Lower the quorums, or set disruptionBudget: false to accept that";
-    return { reason: "NoSpareReplica", message };
-  }
+  const noSpare = explainNoSpareReplica(observed, nodes, ring);
+  if (noSpare !== undefined) return { reason: "NoSpareReplica", message: noSpare };
   const message = findRestartBlocker(undefined, nodesWithData(nodes, ring), { keepsVolume: true });
   if (message !== undefined) return { reason: "NodesNotInSync", message };
   // A node with an empty volume is not a member yet, but its pod becomes ready as soon as it has rejoined.
   const responding = respondingIds(nodes);
-  if (members.every(({ id }) => responding.has(id))) return undefined;
+  if (ring.members.every(({ id }) => responding.has(id))) return undefined;
   const empty = nodes.find(({ report }) => report?.ring === undefined);
   const cause = empty === undefined ? "" : `. ${empty.pod}: ${describeUnhealthy(empty)}`;
   return { reason: "NodesNotInSync", message: `a member is missing${cause}` };

@@ -97,7 +97,7 @@ export function remountStep(observed: ObservedState, nodes: readonly NodeView[])
 }
 
 /** States in which a node serves its peers, even if its pod is not ready. */
-const PARTICIPATING_STATES: readonly NodeState[] = ["serving", "recovering", "read_only"];
+export const PARTICIPATING_STATES: readonly NodeState[] = ["serving", "recovering", "read_only"];
 
 /** A running node that has been unresponsive only briefly may just be busy. */
 function isBroken(node: NodeView, recentCutoff: string): boolean {

@@ -175,8 +175,10 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
   if (unready !== undefined) {
     return no("Ready", "NodesNotReady", `${unready.pod}: ${describeUnhealthy(unready)}`);
   }
-  if (summary.observed.cluster.spec.hibernated === true && !summary.paused)
-    return no("Ready", "Hibernating", messageOf(others, "Hibernated"));
+  if (summary.observed.cluster.spec.hibernated === true)
+    return summary.paused
+      ? no("Ready", "Paused", "the cluster must be hibernated, but the operator is paused")
+      : no("Ready", "Hibernating", messageOf(others, "Hibernated"));
   const blocking = others.find(
     ({ type, status }) =>
       (REQUIRED_FOR_READY.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
@@ -273,10 +275,16 @@ const WAITING_FOR_ADMINISTRATOR: readonly StepReason[] = [
 ];
 
 /** True if waiting will not make the cluster Ready. Flux then fails at once instead of at its timeout. */
-function stalled({ failure, step, scaleBlocker }: ClusterSummary): ConditionResult {
+function stalled(summary: ClusterSummary): ConditionResult {
+  const { failure, step, scaleBlocker, observed } = summary;
+  // A Secret that is applied together with the cluster, such as a CA from cert-manager, takes a while to appear.
+  const isNew = (observed.cluster.metadata.creationTimestamp ?? "") > observed.recentCutoff;
+  const mayPass = failure?.reason === "SecretTerminating" || (failure?.reason === "SecretMissing" && isNew);
+  const retained = volumesRetained(summary);
   const cause =
-    (isPersistentFailure(failure) && failure.reason !== "SecretTerminating" ? failure : undefined) ??
-    (WAITING_FOR_ADMINISTRATOR.includes(step.reason) ? step : scaleBlocker);
+    (isPersistentFailure(failure) && !mayPass ? failure : undefined) ??
+    (WAITING_FOR_ADMINISTRATOR.includes(step.reason) ? step : scaleBlocker) ??
+    (step.kind === "none" && retained.status === "False" ? retained : undefined);
   if (cause !== undefined) return yes("Stalled", cause.reason, cause.message);
   return no("Stalled", "NoActionNeeded", "the operator is not waiting for an administrator");
 }
@@ -285,7 +293,11 @@ function stalled({ failure, step, scaleBlocker }: ClusterSummary): ConditionResu
 function drainable({ observed }: ClusterSummary): ConditionResult {
   const blocker = findEvictionBlocker(observed);
   if (blocker !== undefined) return no("Drainable", blocker.reason, blocker.message);
-  return yes("Drainable", "InSync", "any one pod can be evicted");
+  const caveat =
+    observed.cluster.spec.replication.factor === 2
+      ? ", but conditional requests need both replicas and fail meanwhile"
+      : "";
+  return yes("Drainable", "InSync", `any one pod can be evicted${caveat}`);
 }
 
 /** The time that a node has to connect to its peers and fetch the ACL from them. */

@@ -10,15 +10,20 @@ import type { ObservedState } from "../../operator/observe/state.ts";
 import { nextStep } from "../../operator/plan/next-step.ts";
 import { planRestore } from "../../operator/plan/restore.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../../operator/status/cluster-status.ts";
-import { summarizeCluster } from "../../operator/status/cluster-summary.ts";
+import { type Failure, summarizeCluster } from "../../operator/status/cluster-summary.ts";
 import { buildUserStatus, type UserResult } from "../../operator/status/user-status.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE } from "../unit/operator/observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  type NodeOverrides,
+  UNRESPONSIVE,
+} from "../unit/operator/observed-cluster.ts";
 import { makeRestore } from "../unit/operator/restore-sample.ts";
 
 const NOW = "2026-01-01T00:00:00Z";
 
-function cluster(observed: ObservedState) {
-  const summary = summarizeCluster({ observed, step: nextStep(observed), failure: undefined });
+function cluster(observed: ObservedState, failure?: Failure) {
+  const summary = summarizeCluster({ observed, step: nextStep(observed), failure });
   return { ...observed.cluster, status: buildClusterStatus(summary) };
 }
 
@@ -28,6 +33,19 @@ function hibernated(isRequested: boolean) {
   set!.metadata!.annotations = { [HIBERNATED_PODS]: "3" };
   set!.spec!.replicas = 0;
   return cluster({ ...observed, pods: [], reports: [] });
+}
+
+function withoutSecret(creationTimestamp: string) {
+  const { metadata, ...rest } = makeCluster();
+  const observed = makeObservedState({ ...rest, metadata: { ...metadata, creationTimestamp } });
+  const failure = { reason: "SecretMissing", message: "no CA" } as const;
+  return cluster({ ...observed, statefulSets: [], pods: [], claims: [], reports: [] }, failure);
+}
+
+function withDeletedClaim(nodes: readonly NodeOverrides[]) {
+  const observed = makeObservedState(makeCluster(), nodes);
+  observed.claims[0]!.metadata!.deletionTimestamp = NOW as never;
+  return cluster(observed);
 }
 
 function user(reason: UserResult["reason"]) {
@@ -77,6 +95,12 @@ const CASES: readonly [
     "Suspended",
   ],
   ["a hibernated cluster", hibernated(true), "Current", "Healthy"],
+  [
+    "a paused hibernation",
+    cluster(makeObservedState(makeCluster({ paused: true, hibernated: true }))),
+    "InProgress",
+    "Suspended",
+  ],
   ["a resuming cluster", hibernated(false), "InProgress", "Progressing"],
   ["a cluster without a quorum", cluster(twoDown), "InProgress", "Degraded"],
   [
@@ -86,6 +110,10 @@ const CASES: readonly [
     "Degraded",
     "You must decide",
   ],
+  ["a new cluster whose CA is still being issued", withoutSecret(NOW), "InProgress", "Progressing"],
+  ["a cluster whose CA never came", withoutSecret("2025-12-31T23:00:00Z"), "Failed", "Degraded", "no CA"],
+  ["a deleted PVC", withDeletedClaim([]), "Failed", "Degraded", "kubectl rollout restart"],
+  ["a deleted PVC that is being replaced", withDeletedClaim(outdated), "InProgress", "Progressing"],
   ["a blocked cluster", { ...makeCluster(), status: blocked } as never, "Failed", "Degraded", "other zones"],
   ["a user", user("Applied"), "Current", "Healthy"],
   ["a user that is applied before its cluster", user("ClusterNotFound"), "InProgress", "Progressing"],

@@ -143,12 +143,17 @@ describe("operator: a running cluster", () => {
     await harness.untilReady();
   });
 
-  it("reports a read that keeps failing", async () => {
+  it("reports a read that keeps failing, and still maintains the budget", async () => {
     harness.api.beforeRead = (isWatch) => {
       if (!isWatch) throw new StatusError(500, "InternalError", "etcd is down");
     };
     const metadata = { name: "now", namespace: "shop", labels: { "dynamokv.io/cluster": "demo" } };
     harness.api.objects.create({ apiVersion: "batch/v1", kind: "Job", metadata });
     expect(await harness.untilReason("Reconciled", "Failed")).to.include("etcd is down");
+    harness.pods.storageHealth = { error: "I/O error" };
+    await harness.until(
+      "no eviction is allowed",
+      () => list("PodDisruptionBudget")[0]!.spec!["minAvailable"] === 3,
+    );
   });
 });

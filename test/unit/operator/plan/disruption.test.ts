@@ -2,6 +2,8 @@ import { expect } from "chai";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { findEvictionBlocker, planDisruptions } from "../../../../operator/plan/disruption.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
+import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
+import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
 import {
   makeCluster,
   makeObservedState,
@@ -13,6 +15,8 @@ import {
 import { makeScalingState } from "../resizing-cluster.ts";
 
 const minAvailableOf = (observed: ObservedState): number => planDisruptions(observed).minAvailable;
+const statusOf = (observed: ObservedState) =>
+  buildClusterStatus(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }));
 const withSecond = (node: NodeOverrides): ObservedState => makeObservedState(makeCluster(), [{}, node]);
 
 /** demo-0 and demo-1 have no connection to each other. */
@@ -52,14 +56,25 @@ describe("operator: the disruption budget", () => {
     ["no node responds", makeObservedState(makeCluster(), Array(3).fill(UNRESPONSIVE)), "no node"],
     ["reads need every replica", quorums(3, 3, 1), "R = 3"],
     ["writes need every node", quorums(3, 1, 3), "W = 3"],
+    ["conditional writes need every replica", quorums(3, 1, 3, 4), "W = 3"],
   ] as const)
     it(`allows none if ${situation}`, () => {
-      expect(minAvailableOf(observed)).to.equal(3);
+      expect(minAvailableOf(observed)).to.equal(observed.cluster.spec.size);
       expect(findEvictionBlocker(observed)?.message).to.include(cause);
     });
 
-  it("allows one if a fallback can complete the write quorum", () => {
-    expect(minAvailableOf(quorums(3, 1, 3, 4))).to.equal(3);
+  it("allows none until lowered quorums have reached every pod", () => {
+    const lowered = { ...makeCluster(), status: statusOf(quorums(3, 3, 2)) };
+    const rolling = makeObservedState(lowered, [{}, {}, { upToDate: false }]);
+    expect(minAvailableOf(rolling)).to.equal(3);
+    expect(nextStep(rolling).kind).to.equal("restart_pod");
+    expect(minAvailableOf(makeObservedState({ ...lowered, status: statusOf(rolling) }))).to.equal(2);
+  });
+
+  it("allows one with two replicas and quorums of one, and says what that costs", () => {
+    const drainable = statusOf(quorums(2, 1, 1)).conditions!.find(({ type }) => type === "Drainable")!;
+    expect(drainable.status).to.equal("True");
+    expect(drainable.message).to.include("conditional requests");
   });
 
   it("allows at most one while the pods of nodes that have left are still ready", () => {
@@ -76,6 +91,15 @@ describe("operator: the disruption budget", () => {
     expect(policy(UNRESPONSIVE, UNRESPONSIVE)).to.equal("AlwaysAllow");
     expect(policy({ ready: false }, { state: "recovering" })).to.equal("IfHealthyBudget");
     expect(policy({ ready: false }, { ready: false })).to.equal("IfHealthyBudget");
+    expect(policy({ ready: false, state: "recovering" })).to.equal("AlwaysAllow");
+    for (const state of ["read_only", "recovering"] as const)
+      expect(policy({ ready: false, state }, UNRESPONSIVE)).to.equal("IfHealthyBudget");
+    const unready = makeObservedState(makeCluster(), [{ ready: false }]);
+    for (const observed of [
+      withNodeStatus(unready, "demo-1", { storage: { error: "I/O error" } }),
+      { ...unready, cluster: quorums(3, 3, 2).cluster },
+    ])
+      expect(planDisruptions(observed).unhealthyPodEvictionPolicy).to.equal("IfHealthyBudget");
   });
 
   it("applies the check for connections to rollouts too", () => {
