@@ -50,7 +50,7 @@ export function findClaimMismatch(
   const retained = claims.filter(
     (claim) =>
       zoneOfClaim(claim, cluster) !== undefined &&
-      !isUnbound(claim) &&
+      mayHoldData(claim) &&
       !isBeingDeleted(claim, cluster) &&
       decommissionedNodeId(claim) === undefined,
   );
@@ -62,6 +62,13 @@ export function findClaimMismatch(
     "values of the volumes, or give it another name. To discard the data, run " +
     `\`kubectl -n ${cluster.metadata.namespace} delete pvc ${names.join(" ")}\``
   );
+}
+
+/** A PVC that is restored from a snapshot, or by a backup tool, may stay unbound until a pod uses it. */
+function mayHoldData(claim: V1PersistentVolumeClaim): boolean {
+  const { metadata, spec } = claim;
+  const origin = spec?.dataSourceRef ?? spec?.dataSource ?? metadata?.annotations?.[LAYOUT_ANNOTATION];
+  return !isUnbound(claim) || origin !== undefined;
 }
 
 /** Why the cluster must not go on with the ring that its nodes have found on their volumes. */

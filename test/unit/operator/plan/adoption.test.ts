@@ -48,6 +48,18 @@ describe("operator: a new cluster over retained volumes", () => {
     expect(recreate({ zones: ["eu-1"] }, {}, { annotations: {} })).to.include("but a list with eu-1");
   });
 
+  it("counts an unbound PVC only if it is being restored", () => {
+    const find = (spec: object, annotations = {}) => {
+      const claims = [{ metadata: { name: "data-demo-a-0", annotations }, spec }];
+      return findClaimMismatch({ cluster: makeCluster(), statefulSets: [], claims });
+    };
+    expect(find({})).to.equal(undefined);
+    expect(find({ dataSource: { kind: "VolumeSnapshot", name: "old" } })).to.include("zones is unset");
+    expect(find({}, { [LAYOUT_ANNOTATION]: layoutRecord(makeCluster({ zones: ["a"] })) })).to.include(
+      "zones is unset",
+    );
+  });
+
   it("adds no node to the ring on PVCs that have no record, and reports that ring's replicas", () => {
     const earlier = makeObservedState(makeCluster(SINGLE));
     const observed = { ...earlier, cluster: makeCluster() };
