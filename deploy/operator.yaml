@@ -647,8 +647,8 @@ spec:
                       type: array
                       description: >-
                         Sources that may connect to the client ports. Defaults to the cluster's namespace and those in
-                        access.namespaces, or to all sources if service.type is not ClusterIP. Same format as `from` in
-                        a NetworkPolicy.
+                        access.namespaces, or to all sources if service.type is not ClusterIP or there are
+                        service.externalIPs. Same format as `from` in a NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object
@@ -915,7 +915,6 @@ spec:
                       type: integer
                       description: Termination grace period, as in a pod spec. Defaults to 30 times `settings.timeoutScale`.
                       minimum: 10
-                      maximum: 600
                     env:
                       type: array
                       description: Additional environment variables of the node container.

@@ -166,7 +166,7 @@ function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec 
       labels: { ...inherited.labels, ...overrides.labels, ...options.labels },
       annotations: {
         ...inherited.annotations,
-        // An evicted Job starts over, or fails.
+        // An evicted Job resumes, but finishes later and repeats the files that were in progress.
         "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
         "kubectl.kubernetes.io/default-container": options.name,
         ...overrides.annotations,

@@ -4,6 +4,7 @@ import type {
   V1NetworkPolicyPeer,
   V1Service,
   V1ServicePort,
+  V1ServiceSpec,
 } from "@kubernetes/client-node";
 import {
   ADMIN_PORT,
@@ -149,7 +150,8 @@ const OWN_NAMESPACE: V1NetworkPolicyPeer = { podSelector: {} };
  * Returns undefined for an exposed Service, whose traffic arrives from addresses that are not known here.
  */
 function defaultClients({ spec }: DynamoCluster): readonly V1NetworkPolicyPeer[] | undefined {
-  if (spec.service.type !== "ClusterIP" || "externalIPs" in spec.service) return undefined;
+  const { type, externalIPs } = spec.service as V1ServiceSpec;
+  if (type !== "ClusterIP" || (externalIPs ?? []).length > 0) return undefined;
   const namespaces = (spec.access.namespaces ?? []).map((namespace) => ({
     namespaceSelector: namespace === "*" ? {} : { matchLabels: { "kubernetes.io/metadata.name": namespace } },
   }));

@@ -268,6 +268,7 @@ const VALID_SPECS: readonly (readonly [string, object])[] = [
         labels: { "app.kubernetes.io/part-of": "shop" },
         annotations: { "example.com/template": "x".repeat(4_000) },
         volumeMounts: [mountAt("/tmp")],
+        terminationGracePeriodSeconds: 3_600,
       },
     },
   ],

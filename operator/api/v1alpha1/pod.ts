@@ -207,7 +207,6 @@ export const podSchema = {
       description:
         "Termination grace period, as in a pod spec. Defaults to 30 times `settings.timeoutScale`.",
       minimum: 10,
-      maximum: 600,
     },
     env: passthroughList("name", "Additional environment variables of the node container."),
     volumeMounts: passthroughList("mountPath", "Additional volume mounts of the node container."),
