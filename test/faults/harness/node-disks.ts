@@ -2,6 +2,7 @@ import { execFileSync } from "node:child_process";
 import {
   closeSync,
   cpSync,
+  existsSync,
   fsyncSync,
   openSync,
   readdirSync,
@@ -14,6 +15,7 @@ import {
 } from "node:fs";
 import path from "node:path";
 import Sqlite from "better-sqlite3";
+import { PAGE_BYTES } from "../../../node/adapters/sqlite/data-dir.ts";
 import { assertPrivateNetwork } from "../../private-network.ts";
 import type { FaultNode } from "./fault-node.ts";
 
@@ -74,6 +76,7 @@ export function slowDiskEnvironment(node: FaultNode, library: string): Record<st
     LD_PRELOAD: library,
     SLOW_DISK_ROOT: node.dataDir,
     SLOW_DISK_CONTROL: slowDiskControl(node),
+    SLOW_DISK_READS: slowReadsFile(node),
     // Syncs through io_uring would bypass the shim.
     UV_USE_IO_URING: "0",
   };
@@ -86,6 +89,25 @@ export function slowDown(node: FaultNode, syncMs: number): void {
 
 function slowDiskControl(node: FaultNode): string {
   return path.join(node.directory, "slow-disk");
+}
+
+/**
+ * From the node's next start, counts the reads of data.db that miss a page cache of `cacheBytes`, and adds
+ * `readMs` to each. Resets the count.
+ */
+export function slowDownReads(node: FaultNode, disk: { readMs: number; cacheBytes: number }): void {
+  const fields = Uint32Array.of(1_000 * disk.readMs, Math.ceil(disk.cacheBytes / PAGE_BYTES), 0);
+  // A running node has mapped the file, so it must not be truncated.
+  writeFileSync(slowReadsFile(node), fields, { flag: existsSync(slowReadsFile(node)) ? "r+" : "w" });
+}
+
+/** The number of reads that have missed the cache since `slowDownReads`. */
+export function countDiskReads(node: FaultNode): number {
+  return readFileSync(slowReadsFile(node)).readUInt32LE(8);
+}
+
+function slowReadsFile(node: FaultNode): string {
+  return path.join(node.directory, "slow-reads");
 }
 
 /** The node must be stopped. */
