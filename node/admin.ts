@@ -1,5 +1,6 @@
 import type { AdminStatus } from "../common/api/admin.ts";
 import type { Log } from "../common/log.ts";
+import { memoryLimitBytes } from "../common/heap.ts";
 import { writeIdentity } from "./adapters/node-identity.ts";
 import type { PeerTransport } from "./adapters/peers/transport.ts";
 import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
@@ -62,6 +63,7 @@ function storageStatus(storage: Storage): AdminStatus["storage"] {
     keys: dataRows,
     bytes: dataBytes + dataWalBytes,
     volumeFreeBytes: freeBytes,
+    memoryBytes: memoryLimitBytes(),
     error: storage.recentFailure(),
     quarantined: quarantined.directories,
   };

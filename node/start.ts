@@ -30,6 +30,7 @@ import { defaultSettings, type NodeSettings } from "./core/settings.ts";
 import { createQueryHandler, type ClusterView } from "./http/admin/cluster.ts";
 import type { NodeAdmin } from "./http/admin/routes.ts";
 import { AdminServer } from "./http/admin/server.ts";
+import { serveStartupProbes } from "./http/admin/startup-probes.ts";
 import { knownNames, type NodeStatus, RoutingTableCache } from "./http/admin/status.ts";
 import { adminHttpLimits, defaultHttpLimits } from "./http/limits.ts";
 import { shutDownGracefully } from "./http/listen.ts";
@@ -95,6 +96,7 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
     nodeEnvironment.requestRestart();
   };
   const isDraining = (): boolean => draining;
+  const releaseProbePort = config.probeListen && (await serveStartupProbes(config.probeListen));
   const member = await openMember(config, {
     ...nodeEnvironment,
     self,
@@ -111,6 +113,8 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
   registerGauges(registry, { ...member, certificate, version, admission, redis, cluster });
   await node.clusterClock.settled(member.timers);
   await startListeners(config, servers, certificates);
+  releaseProbePort?.();
+  if (config.probeListen) await probeServer.start(config.probeListen, { allowedHosts: config.allowedHosts });
   // Until this completes, each port accepts only one connection per event loop iteration.
   const listenersCopied = copyListeners(
     [transport, adminServer, clients, ...(config.probeListen ? [probeServer] : [])].flatMap(
@@ -434,10 +438,10 @@ interface Servers {
 /** Starts all client and admin listeners. */
 async function startListeners(
   config: NodeConfig,
-  { clients, redis, adminServer, probeServer, handshakes }: Servers,
+  { clients, redis, adminServer, handshakes }: Servers,
   certificates: NodeCertificates,
 ): Promise<void> {
-  const { allowedHosts, plaintextClientListen, redisListen, probeListen, consoleListen } = config;
+  const { allowedHosts, plaintextClientListen, redisListen, consoleListen } = config;
   const tlsWith = (certificate?: Certificate): ServerTls | undefined =>
     certificate && new ServerTls(certificate, handshakes);
   await clients.start(config.clientListen, {
@@ -449,13 +453,12 @@ async function startListeners(
   const allowPlaintext = certificates.clients === undefined || plaintextClientListen !== undefined;
   if (redisListen !== undefined)
     await redis.start({ ...redisListen, tls: tlsWith(certificates.clients), allowPlaintext });
-  // Start these last, because they report whether the node is ready for clients.
+  // Start this last, because it reports whether the node is ready for clients.
   await adminServer.start(config.adminListen, {
     allowedHosts,
     tls: tlsWith(certificates.admin),
     plaintextAddress: consoleListen,
   });
-  if (probeListen !== undefined) await probeServer.start(probeListen, { allowedHosts });
 }
 
 function createRedisServer({

@@ -4,7 +4,14 @@ import { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode, HealthIssue } from "../../common/api/cluster.ts";
 import { isDown, withSeverity } from "../../common/api/health.ts";
-import { formatWord, NodeNames, formatDuration, HEALTH_LABELS, sortByName } from "../../common/format.ts";
+import {
+  formatBytes,
+  formatWord,
+  NodeNames,
+  formatDuration,
+  HEALTH_LABELS,
+  sortByName,
+} from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
@@ -214,7 +221,12 @@ export function findLatentIssues(
       message: `${name} runs, but ${reportedBy} cannot reach it.`,
       action: "Fix the network between them. Both sides will then catch up automatically.",
     });
-  return [...issues, ...checkQuorumSettings(views), ...nodes.flatMap(checkTrends)].map(withSeverity);
+  return [
+    ...issues,
+    ...checkQuorumSettings(views),
+    ...nodes.flatMap(checkTrends),
+    ...nodes.flatMap(checkMemory),
+  ].map(withSeverity);
 }
 
 function checkQuorumSettings(views: readonly AdminCluster[]): UnratedIssue[] {
@@ -231,6 +243,28 @@ function checkQuorumSettings(views: readonly AdminCluster[]): UnratedIssue[] {
       nodes: [...nodeByQuorums.values()],
       message,
       action: "Start all nodes with the same quorums.",
+    },
+  ];
+}
+
+/** Every put looks up its key in an index, which takes this much of the page cache per key. */
+const INDEX_BYTES_PER_KEY = 28;
+/** What the process itself uses under load. */
+const PROCESS_BYTES = 384 * 1024 ** 2;
+
+function checkMemory({ name, report }: ClusterNode): UnratedIssue[] {
+  if (report === null) return [];
+  const indexBytes = INDEX_BYTES_PER_KEY * report.keys;
+  // A small node also has smaller buffers, which leaves it some room.
+  if (indexBytes <= Math.max(report.memoryBytes - PROCESS_BYTES, report.memoryBytes / 8)) return [];
+  return [
+    {
+      code: "index_exceeds_memory",
+      nodes: [name],
+      message:
+        `The index of ${name} takes about ${formatBytes(indexBytes)}, more than its ` +
+        `${formatBytes(report.memoryBytes)} of memory can cache, so puts wait for disk reads.`,
+      action: `Give it at least ${formatBytes(indexBytes + PROCESS_BYTES)} of memory, or add nodes.`,
     },
   ];
 }

@@ -170,7 +170,7 @@ async function requireStableRing({ admins }: ResizeContext, reporter: ProgressRe
   const { ring, admin } = await latestRing(admins);
   if (ring.change === null) return ring;
   const progress = await admin.ringChangeProgress();
-  if (progress !== undefined) reporter.report(progress);
+  if (progress !== undefined) await reporter.report(progress);
   throw new NotReadyError(progress?.waitingFor || `change ${ring.change.changeId} is in progress`);
 }
 
@@ -245,23 +245,27 @@ function isMember({ members }: AdminRing, id: string): boolean {
 }
 
 /**
- * Logs a change's progress in steps of 10 %, and extends the wait as long as replicas are being transferred.
+ * Logs a change's progress in steps of 10 %, and extends the wait as long as keys are being transferred.
  */
 class ProgressReporter {
   readonly #resize: ResizeContext;
   readonly #farthest = new MonotonicProgress();
-  #moved = -1;
+  #counts = "";
   #lastMessage = "";
 
   constructor(resize: ResizeContext) {
     this.#resize = resize;
   }
 
-  report(update: RingChangeProgress): void {
-    const { wait, progress } = this.#resize;
+  async report(update: RingChangeProgress): Promise<void> {
+    const { admins, wait, progress } = this.#resize;
     const { phase, moved, total } = this.#farthest.update(update);
-    if (moved !== this.#moved) wait.noteProgress();
-    this.#moved = moved;
+    // Replicas complete in a few large groups, each of which can take longer than the wait.
+    const statuses = await Promise.all(admins.map((admin) => admin.status()));
+    const keysLeft = statuses.map(({ transfer }) => transfer && transfer.keysTotal - transfer.keysDone);
+    const counts = [moved, ...keysLeft].join();
+    if (counts !== this.#counts) wait.noteProgress();
+    this.#counts = counts;
     const tenth = total === 0 ? 10 : Math.floor((moved / total) * 10);
     const text =
       phase === "transfer"

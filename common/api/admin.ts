@@ -89,6 +89,18 @@ export const BucketListResult = Type.Object(
 );
 export type BucketListResult = Infer<typeof BucketListResult>;
 
+/** Present while a node receives partitions, because it is recovering lost data or gains them in a ring change. */
+export const TransferProgress = Type.Object(
+  {
+    keysDone: Type.Integer({ description: "Keys that the node has in the partitions that it is receiving." }),
+    keysTotal: Type.Integer({ description: "An estimate of the keys that its sources have in them." }),
+    keysPerSecond: Type.Integer({ description: "The average rate so far." }),
+    secondsLeft: Type.Union([Type.Integer(), Type.Null()], { description: "Null until a key has arrived." }),
+  },
+  { title: "TransferProgress" },
+);
+export type TransferProgress = Infer<typeof TransferProgress>;
+
 /** Response of GET /admin/v1/quotas: the usage in the whole cluster, as this node last measured it. */
 export const AdminQuotas = Type.Object(
   {
@@ -388,6 +400,9 @@ export const AdminStatus = Type.Object(
         }),
         bytes: Type.Number({ description: "Size of data.db and its write-ahead log." }),
         volumeFreeBytes: Type.Number({ description: "Bytes available to unprivileged users." }),
+        memoryBytes: Type.Number({
+          description: "The node's memory limit, or else the machine's memory. It includes the page cache.",
+        }),
         error: Type.String({
           description:
             "Describes a database that is corrupt beyond repair, or else a commit that failed in the last " +
@@ -414,7 +429,7 @@ export const AdminStatus = Type.Object(
       recovering: Type.Boolean({
         description:
           "True until this node has recovered the data that its disk lost. Meanwhile it counts toward " +
-          "write quorums but not read quorums.",
+          "write quorums, but toward read quorums only in the partitions that it has finished.",
       }),
       partitionsRemaining: Type.Integer({
         description:
@@ -432,6 +447,7 @@ export const AdminStatus = Type.Object(
           "node exchanges no data with them. Normally empty.",
       }),
     }),
+    transfer: Type.Optional(TransferProgress),
     certificateError: Type.Optional(
       Type.String({
         description:

@@ -1,5 +1,5 @@
 import { Type } from "typebox";
-import { NodeState, PeerStatus } from "./admin.ts";
+import { NodeState, PeerStatus, TransferProgress } from "./admin.ts";
 import { ISSUE_SEVERITIES } from "./health-issues.ts";
 import { RingChangeProgress } from "./ring.ts";
 import { withDescription, dictionary, type Infer } from "./schema.ts";
@@ -64,6 +64,7 @@ export const NodeReport = Type.Object(
     tombstones: Type.Integer(),
     bytes: Type.Number(),
     freeBytes: Type.Number(),
+    memoryBytes: Type.Number({ description: "`storage.memoryBytes` of the node's status." }),
     hintsByOwner: dictionary(Type.Integer(), {
       description:
         "Number of hints stored on this node, by owner ID. Limited to the 32 owners with the most hints.",
@@ -76,6 +77,7 @@ export const NodeReport = Type.Object(
     partitionsRemaining: Type.Integer({
       description: "Number of partitions still to be recovered after data loss. 0 if none.",
     }),
+    transfer: Type.Optional(TransferProgress),
     outOfSync: Type.Array(Type.Object({ peer: Type.String(), lastSyncAgeMs: Type.Number() }), {
       description:
         "Peer replicas, by ID, that have not been in sync with this node for over an hour. Limited to " +

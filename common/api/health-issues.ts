@@ -31,4 +31,5 @@ export const ISSUE_SEVERITIES = {
   clock_skew: "ok",
   certificate_expiring: "ok",
   sibling_explosion: "ok",
+  index_exceeds_memory: "ok",
 } as const satisfies Readonly<Record<string, "ok" | "degraded" | "down">>;

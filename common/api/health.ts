@@ -215,7 +215,8 @@ const dataRecovering: Rule = ({ nodes, ring, owners }) =>
       `${name} is recovering lost data` +
       (report === null
         ? "."
-        : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions remaining.`);
+        : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions remaining.`) +
+      describeTransfer(node, "It");
     const issue = { code: "data_recovering", nodes: [name] } as const;
     const peers = new Set(owners.filter((indexes) => indexes.includes(index)).flat());
     const down = nodes.find((other, otherIndex) => other !== node && peers.has(otherIndex) && isDown(other));
@@ -233,6 +234,17 @@ const dataRecovering: Rule = ({ nodes, ring, owners }) =>
         "`dynamokv ring replace`.",
     };
   });
+
+/** A sentence with a leading space, or "" if the node is receiving no partitions. */
+function describeTransfer({ report }: ClusterNode, subject: string): string {
+  if (report?.transfer === undefined) return "";
+  const { keysDone, keysTotal, keysPerSecond, secondsLeft } = report.transfer;
+  const pace =
+    secondsLeft === null
+      ? ""
+      : `, at ${keysPerSecond} a second, with ${formatDuration(1_000 * secondsLeft)} left`;
+  return ` ${subject} has ${keysDone} of about ${keysTotal} keys${pace}.`;
+}
 
 const staleData: Rule = ({ nodes }) =>
   nodes
@@ -378,6 +390,10 @@ const rebalancing: Rule = ({ change, nodes }) => {
     change.joining.length > 0 ? [change.joining, "joining"] : [change.leaving, "leaving"];
   const changedNames = changedIds.map((id) => names.get(id) ?? id);
   const cancelHint = change.phase === "transfer" ? ", or cancel the change with `dynamokv ring cancel`" : "";
+  const transfers = nodes
+    .filter(({ report }) => report?.transfer !== undefined)
+    .slice(0, MAX_LISTED_NAMES)
+    .map((node) => describeTransfer(node, node.name));
   const waitingText = change.waitingFor === "" ? "" : ` Waiting: ${change.waitingFor}.`;
   return [
     {
@@ -385,7 +401,7 @@ const rebalancing: Rule = ({ change, nodes }) => {
       nodes: changedNames,
       message:
         `${formatList(changedNames)} ${changedNames.length === 1 ? "is" : "are"} ${verb}: ${change.moved} of ` +
-        `${change.total} partition replicas transferred.${waitingText}`,
+        `${change.total} partition replicas transferred.${transfers.join("")}${waitingText}`,
       action: nodes.some(isDown) ? `Start the nodes that the change is waiting for${cancelHint}.` : "",
     },
   ];

@@ -133,8 +133,8 @@ export class DynamoNode {
     const mayExchangeData = (peer: NodeId): boolean => this.recovery.staleData.mayExchange(peer);
     const isReachable = (peer: NodeId): boolean =>
       isConnected(peer) && mayExchangeData(peer) && isHealthy(peer);
-    const countsForQuorum = (node: NodeId): boolean =>
-      this.recovery.countsForQuorum(node) && (node !== self || this.ring.mayAcknowledge());
+    const countsForQuorum = (node: NodeId, partitions?: readonly number[]): boolean =>
+      this.recovery.countsForQuorum(node, partitions) && (node !== self || this.ring.mayAcknowledge());
     const onCorrupt = (position: Uint8Array): void => this.antiEntropy.corruptRowFound(position);
     const compareSoon = (peer: NodeId): void => this.antiEntropy.compareSoon(peer);
 
@@ -239,7 +239,7 @@ export class DynamoNode {
       store: this.cache,
       // A node without a ring does not count for a quorum. It may be a member that has lost its ring and does
       // not yet know what else it has lost.
-      countsForQuorum: () => ring.ringState().state !== "none" && countsForQuorum(self),
+      countsForQuorum: (partitions) => ring.ringState().state !== "none" && countsForQuorum(self, partitions),
     });
     this.#coordinator = new Coordinator({
       ...runtime,
@@ -287,6 +287,7 @@ export class DynamoNode {
       isReachable,
       store: this.cache,
       merkle: store,
+      rowCount: () => store.rows().data,
       lacksOwnedData: () => this.recovery.lacksOwnedData,
     });
     this.hintLosses = new HintLosses({

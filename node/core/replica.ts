@@ -3,9 +3,9 @@ import type { NodeId } from "./node-id.ts";
 import type { PageStore } from "./ports/node-store.ts";
 import type { ReplicaRead, ReplicaStore, StoreResult } from "./ports/replica-store.ts";
 import type { Runtime } from "./ports/runtime.ts";
-import type { PageRead } from "./ports/scan.ts";
+import { type PageQuery, type PageRead, partitionsIn, type RangeQuery } from "./ports/scan.ts";
 import type { PlanningRing } from "./ring/preference-list.ts";
-import { fence, type RingVersion } from "./ring/ring.ts";
+import { fence, partitionOf, type RingVersion } from "./ring/ring.ts";
 import {
   PAGE,
   type FencedRequest,
@@ -33,8 +33,8 @@ export interface ReplicaDeps extends Runtime {
   readonly rpc: Rpc;
   readonly store: ReplicaStore;
   readonly pages: PageStore;
-  /** False while this node is recovering from data loss. */
-  readonly countsForQuorum: () => boolean;
+  /** False while this node is recovering any of these partitions from data loss. */
+  readonly countsForQuorum: (partitions: readonly number[]) => boolean;
   /** Called for each corrupt row that a read finds, so that it can be repaired from another replica. */
   readonly onCorrupt: (position: Uint8Array) => void;
 }
@@ -47,10 +47,10 @@ export class Replica {
     deps.rpc.handle(REPLICATE, (request, from) => this.#replicate(request, from));
     deps.rpc.handle(READ, (request, from, reservation) => this.#read(request, from, reservation));
     deps.rpc.handle(PAGE, ({ ringVersion, body }, from, reservation) =>
-      this.#readPage(() => deps.pages.readPage(body), ringVersion, from, reservation),
+      this.#readPage(body, ringVersion, from, reservation),
     );
     deps.rpc.handle(RANGE, ({ ringVersion, body }, from, reservation) =>
-      this.#readPage(() => deps.pages.readRange(body), ringVersion, from, reservation),
+      this.#readPage(body, ringVersion, from, reservation),
     );
   }
 
@@ -84,18 +84,23 @@ export class Replica {
     if (decision === "fetch") decision = await this.#catchUpAndCheck(from, senderRing);
     if (decision === "stale") return this.#rejectStale(from);
     if (decision === "fetch") return { status: "failed", message: ringFetchFailed(senderRing) };
+    const partitions = [partitionOf(request.position, this.#partitionCount())];
+    // Also checked before the read, which may miss a row that completes the recovery in the meantime.
+    const counted = this.#deps.countsForQuorum(partitions);
     const read = await this.#deps.store.read(request);
     if (this.#checkFence(senderRing) === "stale") return this.#rejectStale(from);
     if (read.status === "found" && read.record !== undefined) reservation.grow(read.record.length);
     if (reservation.isExceeded) return { status: "failed", message: OVERLOADED };
     if (read.status === "corrupt") this.#deps.onCorrupt(request.position);
     const hasFailed = read.status === "corrupt" || read.status === "failed";
-    return hasFailed || this.#deps.countsForQuorum() ? read : { ...read, recovering: true };
+    return hasFailed || (counted && this.#deps.countsForQuorum(partitions))
+      ? read
+      : { ...read, recovering: true };
   }
 
-  /** Serves one page of a scan or range read. Fails while recovering, because rows may be missing. */
+  /** Serves one page of a scan or range read. Fails while recovering its partitions, because rows may be missing. */
   async #readPage(
-    readRows: () => Promise<PageRead>,
+    query: PageQuery | RangeQuery,
     senderRing: RingVersion,
     from: NodeId,
     reservation: Reservation,
@@ -104,9 +109,12 @@ export class Replica {
     if (decision === "fetch") decision = await this.#catchUpAndCheck(from, senderRing);
     if (decision === "stale") return this.#rejectStale(from);
     if (decision === "fetch") return { status: "failed", message: ringFetchFailed(senderRing) };
-    const read = await readRows();
+    const { pages, hash } = this.#deps;
+    const partitions = partitionsIn(query, this.#partitionCount(), hash);
+    if (!this.#deps.countsForQuorum(partitions)) return { status: "failed", message: RECOVERING };
+    const read = await ("ranges" in query ? pages.readPage(query) : pages.readRange(query));
     if (this.#checkFence(senderRing) === "stale") return this.#rejectStale(from);
-    if (!this.#deps.countsForQuorum()) return { status: "failed", message: RECOVERING };
+    if (!this.#deps.countsForQuorum(partitions)) return { status: "failed", message: RECOVERING };
     if (read.status === "failed") return read;
     for (const position of read.corrupt) this.#deps.onCorrupt(position);
     for (const { record } of read.rows) reservation.grow(record?.length ?? 0);
@@ -126,6 +134,11 @@ export class Replica {
     if (current === undefined) return "fetch";
     const decision = fence(current, senderRing);
     return decision === "serve" && !ring.isMember() ? "stale" : decision;
+  }
+
+  /** The node must have a ring. */
+  #partitionCount(): number {
+    return this.#deps.ring.current()!.parameters.partitions;
   }
 
   #rejectStale(from: NodeId): StaleRing {

@@ -1,4 +1,4 @@
-import type { CancelTimer, Timers, Runtime } from "./ports/runtime.ts";
+import type { CancelTimer, Clock, Timers, Runtime } from "./ports/runtime.ts";
 
 /** Waiting, retrying and throttling, on the injected timers so that they also run in the simulator. */
 
@@ -51,6 +51,22 @@ export function every(
     cancelTimer();
   };
 }
+
+/** Whether a step has used up its time. */
+export type StepTimer = () => boolean;
+
+/**
+ * Starts the timer of one step of background work on a storage thread. Steps are bounded by time, because a row
+ * takes microseconds if it is cached and milliseconds if not, and client requests wait for the same thread.
+ */
+export function stepTimer(clock: Pick<Clock, "monotonicMs">): StepTimer {
+  const untilMs = clock.monotonicMs() + STEP_MS;
+  return () => clock.monotonicMs() >= untilMs;
+}
+
+export const STEP_MS = 50;
+/** How many rows a step reads from the database between two looks at its timer. */
+export const ROWS_PER_CHUNK = 32;
 
 /**
  * Duty-cycle throttle for all background work of a node: scans, anti-entropy, hinted handoff, rebalancing,

@@ -68,6 +68,11 @@ export interface NodeSettings {
   readonly antiEntropyRecheckMs: number;
   /** The scrub verifies every local row once per interval. */
   readonly scrubIntervalMs: number;
+  /**
+   * Background work on fewer rows than this reads them by position, and not in a pass over the file
+   * (storage/reader/listing.ts). Only tests change it.
+   */
+  readonly minFileOrderKeys: number;
   /** The interval between scans for collectable tombstones. With 0, this node starts no GC rounds. */
   readonly tombstoneGcIntervalMs: number;
   /**
@@ -128,6 +133,7 @@ export const defaultSettings: NodeSettings = {
   antiEntropyIntervalMs: 60_000,
   antiEntropyRecheckMs: 1_000,
   scrubIntervalMs: 86_400_000,
+  minFileOrderKeys: 10_000,
   tombstoneGcIntervalMs: 600_000,
   tombstoneGcGraceMs: 120_000,
   departedNodeTimeoutMs: 86_400_000,

@@ -49,6 +49,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
       servedBytes.inc(responseBytes);
     },
   },
+  rows_prefilled: { count: ({ prefilled }, { rows }) => prefilled.inc(rows) },
   scrub_batch_finished: {
     count: ({ rows, corruptRows, leaves }, { rows: rowsRead, corrupt, leavesRebuilt }) => {
       rows.inc(rowsRead);
@@ -154,6 +155,10 @@ export function antiEntropyMetrics(registry: Registry) {
     servedBytes: counter(
       "dynamokv_anti_entropy_served_bytes_total",
       "response bytes sent in exchanges initiated by peers",
+    ),
+    prefilled: counter(
+      "dynamokv_anti_entropy_prefill_rows_total",
+      "rows of peers that were compared in file order, during a refill, a ring change or a large repair",
     ),
     rows: counter(
       "dynamokv_anti_entropy_scrub_rows_total",

@@ -163,7 +163,10 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   replicas_out_of_sync: persistentIssue("replicas_out_of_sync"),
   rebalancing: {
     fires: [{ dynamokv_ring_change_blockers: "9x200" }],
-    quiet: [{ dynamokv_ring_change_blockers: "900-1x200" }],
+    quiet: [
+      { dynamokv_ring_change_blockers: "900-1x200" },
+      { dynamokv_ring_change_blockers: "9x200", dynamokv_anti_entropy_prefill_rows_total: "0+2048x200" },
+    ],
   },
   overloaded: {
     fires: [

@@ -75,6 +75,7 @@ function buildResponses({ nodes: count, isDegraded }: FakeClusterOptions) {
       tombstones: 12,
       bytes: (2.1 + i / 40) * GIB,
       freeBytes: isFull(i) ? 0 : (41 - i / 3) * GIB,
+      memoryBytes: 2 ** 30,
       hintsByOwner: {},
       handoffAgeMsByOwner: {},
       partitionsRemaining: 0,

@@ -60,7 +60,7 @@ const STRUCTURES = [
   "record_hint_for",
   "record_item",
   "record_position",
-  "record_tombstone",
+  "row_count",
   "sqlite_autoindex_superseded_1",
   "sqlite_schema",
   "superseded",

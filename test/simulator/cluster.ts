@@ -504,9 +504,12 @@ export class Cluster {
       checkDetectedLoss(this, id, event);
     if (event.kind === "recovery_started") this.exemptions.onRecoveryStarted(id);
     if (event.kind === "recovery_finished") {
-      this.losses.onRecovered(id);
+      this.losses.checkRecovered(id, () => true);
       this.exemptions.onRecovered(id);
     }
+    const recovery = this.host(id).node?.recovery;
+    if (recovery?.isRecovering === true)
+      this.losses.checkRecovered(id, (partition) => recovery.countsForQuorum(id, [partition]));
     if (event.kind === "anti_entropy_exchange_finished")
       this.#antiEntropy.onExchangeFinished(id, event, this.loop.nowMs);
     if (event.kind === "ring_installed" && this.rings.isWithoutRing(id))

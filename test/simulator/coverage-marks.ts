@@ -39,6 +39,7 @@ export const REQUIRED_MARKS = [
   "data loss recovery finished",
   "recovering node restarted",
   "recovered data checked",
+  "rows prefilled",
   "read repaired",
   "request forwarded",
   "hint delivered",

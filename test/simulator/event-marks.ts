@@ -60,6 +60,7 @@ const MARK_HANDLERS: MarkHandlers = {
   stale_data_detected: () => "stale data detected",
   gc_clock_conflict: () => "GC epoch conflict",
   recovery_finished: () => "data loss recovery finished",
+  rows_prefilled: ({ rows }) => rows > 0 && "rows prefilled",
   row_corrupt: () => "corrupt row detected",
   rows_expired: () => "expired rows purged",
   batch_committed: ({ writes }) => writes > 1 && "two writes in one commit",

@@ -152,6 +152,7 @@ export type ScenarioSettings = Pick<
 > &
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
+  Partial<Pick<NodeSettings, "minFileOrderKeys">> &
   Partial<
     Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests" | "maxPromises" | "ballotBoundStep">
   >;
@@ -340,6 +341,7 @@ const TRAITS = {
     Math.min(nodes.length - unjoinedNodes.length, replicas) > Math.max(2, readQuorum, writeQuorum),
   fallback_nodes: ({ nodes, unjoinedNodes = [], replicas }: Scenario) =>
     nodes.length - unjoinedNodes.length > replicas,
+  file_order: ({ settings }: Scenario) => (settings.minFileOrderKeys ?? Infinity) < 10,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
   overlapping_quorums: ({ readQuorum, writeQuorum, replicas }: Scenario) =>
     readQuorum + writeQuorum > replicas,
@@ -458,6 +460,7 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
     antiEntropyIntervalMs: random.fork("anti-entropy").pick([2_000, 5_000, 15_000]),
     antiEntropyRecheckMs: random.fork("recheck").pick([10, 200, 1_000]),
     scrubIntervalMs: random.fork("scrub").pick([2_000, 5_000, 15_000]),
+    minFileOrderKeys: random.fork("file order").pick([1, 3, 10_000]),
     maxSiblings: random.fork("siblings").pick([100, 100, 100, 4]),
     readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
     // Small limits make counters busy and requests forgotten within a short run.

@@ -182,6 +182,7 @@ groups:
         expr: >-
           max by (namespace, cluster) (dynamokv_ring_change_blockers) > 0
           and max by (namespace, cluster) (changes(dynamokv_ring_change_blockers[1h])) == 0
+          unless max by (namespace, cluster) (changes(dynamokv_anti_entropy_prefill_rows_total[1h])) > 0
         for: 1h
         labels: { code: rebalancing, severity: warning }
         annotations:

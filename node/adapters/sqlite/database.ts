@@ -2,6 +2,7 @@ import Sqlite from "better-sqlite3";
 import {
   type Database,
   DatabaseError,
+  type FileRow,
   type HintCounts,
   type ItemRange,
   type RebuiltIndexes,
@@ -22,6 +23,7 @@ import {
   REBUILD_INDEXES,
   reloadSchema,
   removeIndexes,
+  ROW_KIND,
   toDatabaseFailure,
 } from "./schema.ts";
 import {
@@ -31,6 +33,7 @@ import {
   SideTable,
   SqliteExpiryTable,
   SqliteIdentity,
+  SqliteRowCounts,
   SqliteSupersededTable,
   SqliteTree,
   encodeHintOwners,
@@ -71,10 +74,14 @@ export class SqliteDatabase implements Database {
   readonly #scan: Sqlite.Statement;
   readonly #digests: Sqlite.Statement;
   readonly #positions: Sqlite.Statement;
+  readonly #locate: Sqlite.Statement;
+  readonly #inFileOrder: Sqlite.Statement;
+  readonly #lastRowId: Sqlite.Statement;
   readonly #itemsAscending: Sqlite.Statement;
   readonly #itemsDescending: Sqlite.Statement;
   readonly #count: Sqlite.Statement;
-  readonly #countTombstones: Sqlite.Statement;
+  readonly #rowKind: Sqlite.Statement;
+  readonly #rowCounts: SqliteRowCounts;
   readonly #usedBytes: Sqlite.Statement;
   readonly #identity: SqliteIdentity;
   readonly #isWriter: boolean;
@@ -133,11 +140,15 @@ export class SqliteDatabase implements Database {
     this.#positions = connection
       .prepare("SELECT position FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?")
       .pluck();
+    this.#locate = connection.prepare("SELECT position, digest, id FROM record WHERE position = ?").raw(true);
+    this.#inFileOrder = connection
+      .prepare("SELECT position, digest, id FROM record WHERE id > ? ORDER BY id LIMIT +?")
+      .raw(true);
+    this.#lastRowId = connection.prepare("SELECT max(id) FROM record").pluck();
     const items = "SELECT item FROM record INDEXED BY record_item WHERE item >= ? AND item < ? ORDER BY item";
     // With a bare parameter as its limit, SQLite would compile the statement again for every call.
     this.#itemsAscending = connection.prepare(`${items} LIMIT +?`).pluck();
     this.#itemsDescending = connection.prepare(`${items} DESC LIMIT +?`).pluck();
-    // Reads in file order, because position order would cost a random page read per row.
     const hints = "record INDEXED BY record_hint_for WHERE hint_for <> ''";
     this.#countHints = connection
       .prepare(`SELECT hint_for, count(*) FROM ${hints} GROUP BY hint_for`)
@@ -157,16 +168,16 @@ export class SqliteDatabase implements Database {
       )
       .pluck();
     this.#count = connection.prepare("SELECT count(*) FROM record INDEXED BY record_position").raw(true);
-    this.#countTombstones = connection
-      .prepare("SELECT count(*) FROM record INDEXED BY record_tombstone WHERE tombstone = 1")
-      .pluck();
+    this.#rowKind = connection.prepare(`SELECT ${ROW_KIND} FROM record WHERE position = ?`).pluck();
     this.tree = new SqliteTree(connection, file);
     const tableOptions = { file: options.path, isWriter: this.#isWriter };
-    const [expiry, superseded] = [
+    const [expiry, superseded, rowCounts] = [
       new SideTable(connection, "expiry", tableOptions),
       new SideTable(connection, "superseded", tableOptions),
+      new SideTable(connection, "row_count", tableOptions),
     ];
-    this.#sideTables = [expiry, superseded];
+    this.#sideTables = [expiry, superseded, rowCounts];
+    this.#rowCounts = new SqliteRowCounts(connection, rowCounts);
     this.expiry = new SqliteExpiryTable(connection, expiry);
     this.superseded = new SqliteSupersededTable(connection, superseded);
   }
@@ -234,20 +245,21 @@ export class SqliteDatabase implements Database {
 
   write({ position, digest, localActor, hintFor, record }: StoredRow): void {
     const tombstone = Number(isTombstoneRecord(record));
-    this.#mutate(
-      this.#write,
-      position,
-      digest,
-      encodeLocalActor(localActor),
-      encodeHintOwners(hintFor, record),
-      record,
-      tombstone,
-      itemIndexKey(record) ?? null,
-    );
+    const [actor, owners] = [encodeLocalActor(localActor), encodeHintOwners(hintFor, record)];
+    const item = itemIndexKey(record) ?? null;
+    this.#mutate(() => {
+      const kind = this.#rowKind.get(position);
+      this.#write.run(position, digest, actor, owners, record, tombstone, item);
+      this.#rowCounts.changed(kind, owners || (tombstone === 1 ? TOMBSTONE_KIND : null));
+    });
   }
 
   remove(position: Uint8Array): void {
-    this.#mutate(this.#remove, position);
+    this.#mutate(() => {
+      const kind = this.#rowKind.get(position);
+      this.#remove.run(position);
+      this.#rowCounts.changed(kind, null);
+    });
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
@@ -258,22 +270,11 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  /**
-   * All owners of a hint share one column, so this skip-scans the index, one step per distinct set of owners,
-   * and reads the positions of the sets that include `owner`.
-   */
+  /** All owners of a hint share one column, so this reads the positions of each set that includes `owner`. */
   hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     const positions: Uint8Array[] = [];
-    const seen = new Set<unknown>();
     try {
-      for (
-        let ownerSet = this.#ownerSetAfter("");
-        ownerSet !== undefined;
-        ownerSet = this.#ownerSetAfter(ownerSet)
-      ) {
-        // A corrupt index order would otherwise make this loop forever.
-        if (typeof ownerSet !== "string" || seen.has(ownerSet)) throw this.#ownerIndexError();
-        seen.add(ownerSet);
+      for (const ownerSet of this.#ownerSets()) {
         if (!matchesOwner(decodeHintOwners(ownerSet), owner)) continue;
         const found = this.#hintPositions.all(ownerSet, after ?? MIN_POSITION, limit);
         if (!found.every(isPosition)) throw this.#ownerIndexError();
@@ -296,6 +297,32 @@ export class SqliteDatabase implements Database {
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     try {
       return this.#positions.all(after, before, limit).filter(isPosition);
+    } catch (error) {
+      throw this.#handleError(error);
+    }
+  }
+
+  locate(position: Uint8Array): FileRow | undefined {
+    try {
+      return (this.#locate.all(position) as unknown[][]).flatMap(toFileRows)[0];
+    } catch (error) {
+      throw this.#handleError(error);
+    }
+  }
+
+  inFileOrder(afterId: number, limit: number): FileRow[] {
+    try {
+      const rows = (this.#inFileOrder.all(afterId, limit) as unknown[][]).flatMap(toFileRows);
+      // A corrupt ID must not move the caller's cursor backwards.
+      return rows.filter(({ id }) => id > afterId && Number.isSafeInteger(id));
+    } catch (error) {
+      throw this.#handleError(error);
+    }
+  }
+
+  lastRowId(): number {
+    try {
+      return Math.min(Math.max(0, Number(this.#lastRowId.get())), Number.MAX_SAFE_INTEGER);
     } catch (error) {
       throw this.#handleError(error);
     }
@@ -333,11 +360,7 @@ export class SqliteDatabase implements Database {
   }
 
   countTombstones(): number {
-    try {
-      return Number(this.#countTombstones.get());
-    } catch (error) {
-      throw this.#handleError(error);
-    }
+    return this.#rowCounts.read().get(TOMBSTONE_KIND) ?? 0;
   }
 
   rebuildIndexes(disposal: Disposal = "drop"): void {
@@ -346,6 +369,7 @@ export class SqliteDatabase implements Database {
       const displaced = toRows(this.#connection.prepare(READ_DISPLACED).raw(true).all() as unknown[][]);
       this.#displaced = [...(this.#displaced ?? []), ...displaced];
       this.#connection.exec(REBUILD_INDEXES);
+      this.#rowCounts.recount();
     } catch (error) {
       this.#areIndexesSuspect = isCorruptionError(error) && this.#mayRebuild;
       throw toDatabaseFailure(error, this.#file);
@@ -379,14 +403,26 @@ export class SqliteDatabase implements Database {
   }
 
   countHints(): Omit<HintCounts, "hints"> {
-    const hintsByOwner = new Map<string, number>();
-    let markers = 0;
-    for (const [hintFor, count] of this.#countWithFallback(this.#countHints) as [unknown, number][]) {
-      if (typeof hintFor !== "string") continue;
-      if (hintFor.startsWith(MARKER_PREFIX)) markers += count;
-      for (const owner of decodeHintOwners(hintFor) ?? []) addTo(hintsByOwner, owner, count);
+    // The writer counts after it has met a corrupt row, which the running counts may have under another kind.
+    if (this.#isWriter && this.#connection.inTransaction) this.#rowCounts.recount();
+    return sumByOwner(this.#countWithFallback(this.#countHints) as [unknown, number][]);
+  }
+
+  /**
+   * Like `count` and `countHints`, but from the running counts. A node must not miss an owner for which it has
+   * hints, so the rows are counted after all if the index has other sets of owners.
+   */
+  storedHintCounts(): HintCounts {
+    try {
+      const counts = this.#rowCounts.read();
+      const ownerSets = [...this.#ownerSets()];
+      if (ownerSets.length === counts.size && ownerSets.every((ownerSet) => counts.has(ownerSet)))
+        return { hints: [...counts.values()].reduce((sum, count) => sum + count, 0), ...sumByOwner(counts) };
+    } catch (error) {
+      const failure = this.#handleError(error);
+      if (!isCorruption(failure)) throw failure;
     }
-    return { markers, hintsByOwner };
+    return { hints: this.count(), ...this.countHints() };
   }
 
   /**
@@ -417,13 +453,17 @@ export class SqliteDatabase implements Database {
    * Runs a write, rebuilding the indexes if necessary. A bit flip in an index or an indexed column makes the
    * two disagree, and every update or delete of that row would fail until the rebuild.
    */
-  #mutate(statement: Sqlite.Statement, ...values: readonly unknown[]): void {
+  #mutate(write: () => void): void {
     try {
-      statement.run(...values);
+      return write();
     } catch (error) {
       if (!isIndexCorrupt(error) || this.#isBeyondRepair) throw this.#handleError(error);
-      this.rebuildIndexes();
-      this.#run(statement, ...values);
+    }
+    this.rebuildIndexes();
+    try {
+      write();
+    } catch (error) {
+      throw this.#handleError(error);
     }
   }
 
@@ -448,17 +488,24 @@ export class SqliteDatabase implements Database {
     return failure;
   }
 
-  #ownerSetAfter(ownerSet: string): unknown {
-    return this.#nextOwnerSet.get(ownerSet);
+  /** Skip-scans the index for the distinct values of the hint_for column. */
+  *#ownerSets(): Generator<string, void, undefined> {
+    const seen = new Set<string>();
+    for (let set = this.#nextOwnerSet.get(""); set !== undefined; set = this.#nextOwnerSet.get(set)) {
+      // A corrupt index order would otherwise make this loop forever.
+      if (typeof set !== "string" || seen.has(set)) throw this.#ownerIndexError();
+      seen.add(set);
+      yield set;
+    }
   }
 
   #ownerIndexError(): DatabaseError {
     return corruptFileError(this.#file, "the hint owner index");
   }
 
-  #run(statement: Sqlite.Statement, ...parameters: unknown[]): void {
+  #run(statement: Sqlite.Statement): void {
     try {
-      statement.run(...parameters);
+      statement.run();
     } catch (error) {
       throw this.#handleError(error);
     }
@@ -478,4 +525,22 @@ function isIndexCorrupt(error: unknown): boolean {
   return error instanceof Sqlite.SqliteError && error.code === "SQLITE_CORRUPT_INDEX";
 }
 
+function toFileRows(columns: readonly unknown[]): FileRow[] {
+  return toDigests(columns).map(({ position, digest }) => ({ position, digest, id: Number(columns[2]) }));
+}
+
+/** @param counts pairs of a hint_for column and its number of rows */
+function sumByOwner(counts: Iterable<[unknown, number]>): Omit<HintCounts, "hints"> {
+  const hintsByOwner = new Map<string, number>();
+  let markers = 0;
+  for (const [hintFor, count] of counts) {
+    if (typeof hintFor !== "string") continue;
+    if (hintFor.startsWith(MARKER_PREFIX)) markers += count;
+    for (const owner of decodeHintOwners(hintFor) ?? []) addTo(hintsByOwner, owner, count);
+  }
+  return { markers, hintsByOwner };
+}
+
+/** See ROW_KIND. */
+const TOMBSTONE_KIND = "tombstone";
 const MIN_POSITION = new Uint8Array(0);

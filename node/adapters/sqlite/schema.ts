@@ -11,20 +11,18 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  */
 
 /** Increment this with any change to the SQL below, because a file whose schema differs counts as corrupt. */
-export const SCHEMA_VERSION = 2;
+export const SCHEMA_VERSION = 3;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
 export const APPLICATION_ID = 0x444b5631;
 
 /**
  * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs
- * data.db nothing. record_tombstone and its column exist only for a gauge, so they need no checksum.
- * record_item orders the items that are not deleted. The scrub verifies it against the records.
+ * data.db nothing. record_item orders the items that are not deleted. The scrub verifies it against the records.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);
   CREATE INDEX record_hint_for ON record (hint_for, position) WHERE hint_for <> '';
-  CREATE INDEX record_tombstone ON record (tombstone) WHERE tombstone = 1;
   CREATE INDEX record_item ON record (item) WHERE item IS NOT NULL;
 `;
 
@@ -41,8 +39,7 @@ export type Disposal = "drop" | "abandon";
  */
 export function removeIndexes(connection: Sqlite.Database, disposal: Disposal): void {
   if (disposal === "drop") {
-    for (const name of ["position", "hint_for", "tombstone", "item"])
-      connection.exec(`DROP INDEX record_${name}`);
+    for (const name of ["position", "hint_for", "item"]) connection.exec(`DROP INDEX record_${name}`);
     return;
   }
   connection.unsafeMode(true).pragma("writable_schema = ON");
@@ -67,6 +64,17 @@ export const REBUILD_INDEXES = `
   ${INDEXES}
 `;
 
+/**
+ * The kind under which row_count counts a row: the owners of a hint, "tombstone", or null for any other row. The
+ * tombstone column exists only for this count, so it needs no checksum.
+ */
+export const ROW_KIND = "CASE WHEN hint_for <> '' THEN hint_for WHEN tombstone = 1 THEN 'tombstone' END";
+/** Reads every row. */
+export const RECOUNT_ROWS = `
+  DELETE FROM row_count;
+  INSERT INTO row_count SELECT ${ROW_KIND} AS kind, count(*) FROM record NOT INDEXED
+  WHERE typeof(kind) = 'text' GROUP BY kind;`;
+
 /** Tables whose contents the node can afford to lose (see SideTable in tables.ts). */
 const SIDE_TABLES = {
   /**
@@ -90,6 +98,13 @@ const SIDE_TABLES = {
       entries BLOB NOT NULL,
       UNIQUE (latest_ms, id)
     ) STRICT;`,
+  /** Running counts, so that neither the start of a node nor a gauge has to scan an index. */
+  row_count: `
+    CREATE TABLE row_count (
+      kind TEXT PRIMARY KEY,
+      total INTEGER NOT NULL
+    ) STRICT, WITHOUT ROWID;
+    ${RECOUNT_ROWS}`,
 };
 export type SideTableName = keyof typeof SIDE_TABLES;
 

@@ -21,6 +21,7 @@ import {
   corruptFileError,
   type Disposal,
   isCorruptionError,
+  RECOUNT_ROWS,
   recreateSideTable,
   type SideTableName,
   toDatabaseFailure,
@@ -214,6 +215,43 @@ export class SqliteSupersededTable implements SupersededTable {
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {
     const pages = this.#table.run(() => this.#pagesWith.all(afterMs, name), []);
     return pages.map(verifyCrc).filter((entries) => entries !== undefined);
+  }
+}
+
+/** The number of rows of each kind (ROW_KIND in schema.ts), updated in the same transactions as the rows. */
+export class SqliteRowCounts {
+  readonly #connection: Sqlite.Database;
+  readonly #table: SideTable;
+  readonly #add: Sqlite.Statement;
+  readonly #list: Sqlite.Statement;
+
+  constructor(connection: Sqlite.Database, table: SideTable) {
+    this.#connection = connection;
+    this.#table = table;
+    this.#add = connection.prepare(
+      "INSERT INTO row_count VALUES (?, ?) ON CONFLICT (kind) DO UPDATE SET total = total + excluded.total",
+    );
+    this.#list = connection
+      .prepare("SELECT kind, total FROM row_count WHERE typeof(total) = 'integer' AND total > 0")
+      .raw(true);
+  }
+
+  /** Records that a row has changed its kind. Anything but a string means that it is not counted. */
+  changed(before: unknown, after: unknown): void {
+    if (before === after) return;
+    this.#table.run(() => {
+      if (typeof before === "string") this.#add.run(before, -1);
+      if (typeof after === "string") this.#add.run(after, 1);
+    }, undefined);
+  }
+
+  /** Omits the kinds that have no rows. */
+  read(): Map<unknown, number> {
+    return new Map(this.#table.run(() => this.#list.all(), []) as [unknown, number][]);
+  }
+
+  recount(): void {
+    this.#table.run(() => void this.#connection.exec(RECOUNT_ROWS), undefined);
   }
 }
 

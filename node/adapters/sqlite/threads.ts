@@ -276,8 +276,8 @@ class RunningStorage implements Storage {
   static async start(options: StorageOptions, deps: StorageDeps): Promise<RunningStorage> {
     const storage = new RunningStorage(options, deps);
     await storage.#watermark.start();
-    // An empty sweep begins a transaction in both databases, which rebuilds any index that was found corrupt
-    // when the rows were counted.
+    // An empty sweep begins a transaction in both databases, which repairs what was found corrupt when the
+    // hints were counted.
     await storage.store.sweep({ expiredBeforeMs: 0, maxRows: 0 });
     await storage.#countTombstones();
     storage.#stopCounting = every(TOMBSTONE_COUNT_INTERVAL_MS, options.timers, () =>

@@ -1,4 +1,6 @@
 import { type MessagePort, workerData } from "node:worker_threads";
+import { DatabaseError } from "../../core/ports/database.ts";
+import { TreeReader } from "../../core/storage/merkle/tree.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply.ts";
 import { GroupCommit } from "../../core/storage/writer/group-commit.ts";
 import { CryptoRandom, md5Digester, wallClock } from "../runtime.ts";
@@ -23,6 +25,16 @@ interface WriterThreadData {
 const RESTART_WAIT_MS = 20;
 
 const { dataDir, cacheBytes, maxFileBytes, limits, shared, port } = workerData as WriterThreadData;
+
+/** An unreadable tree must not prevent the start, because the running node decides what becomes of the file. */
+function countRows(data: SqliteDatabase): number {
+  try {
+    return new TreeReader(data.tree).rowCount();
+  } catch (error) {
+    if (error instanceof DatabaseError) return 0;
+    throw error;
+  }
+}
 
 serveThread(() => {
   const files = storageFiles(dataDir);
@@ -51,7 +63,7 @@ serveThread(() => {
 
   return {
     info: {
-      rows: { data: data.count(), hints: hints.count(), ...hints.countHints() },
+      rows: { data: countRows(data), ...hints.storedHintCounts() },
       hintBytes: hints.usedBytes(),
       opened: engine.opened,
     },

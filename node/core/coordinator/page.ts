@@ -1,7 +1,7 @@
 import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PageStore } from "../ports/node-store.ts";
-import type { PageRead, PageRow } from "../ports/scan.ts";
+import { type PageQuery, type PageRead, type PageRow, type RangeQuery, partitionsIn } from "../ports/scan.ts";
 import { BucketTable } from "../ring/ring.ts";
 import type { Endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, isStale, type StaleRing } from "../rpc/replica-endpoints.ts";
@@ -237,7 +237,7 @@ interface OwnerQuery<Query> {
   readonly timeoutMs: number;
 }
 
-export async function queryOwner<Query>(
+export async function queryOwner<Query extends PageQuery | RangeQuery>(
   node: NodeId,
   { endpoint, query, readLocally, timeoutMs }: OwnerQuery<Query>,
   plan: RequestPlan,
@@ -261,7 +261,9 @@ export async function queryOwner<Query>(
   const pending = isLocal ? readLocally() : readFromPeer();
   const read = await beforeDeadline(pending, { deadlineMs }, deps);
   if (read === undefined) return unavailable;
-  return isLocal && (isFencedLocally(plan, deps) || !deps.countsForQuorum(node)) ? unavailable : read;
+  if (!isLocal) return read;
+  const partitions = partitionsIn(query, plan.ring.parameters.partitions, deps.hash);
+  return isFencedLocally(plan, deps) || !deps.countsForQuorum(node, partitions) ? unavailable : read;
 }
 
 const unavailable = { status: "failed", message: "this node cannot serve the page right now" } as const;

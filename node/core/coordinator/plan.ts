@@ -66,10 +66,10 @@ export interface CoordinatorDeps extends Runtime {
    */
   readonly probe: (node: NodeId) => void;
   /**
-   * False while the node may have lost data (repair/recovery/), in which case its reads do not count toward
-   * R.
+   * False while the node may have lost data (repair/recovery/) of these partitions, or of any if none are given.
+   * Its reads then do not count toward R.
    */
-  readonly countsForQuorum: (node: NodeId) => boolean;
+  readonly countsForQuorum: (node: NodeId, partitions?: readonly number[]) => boolean;
 }
 
 /** The replicas, quorum and deadline of one request. */

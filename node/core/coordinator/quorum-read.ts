@@ -156,7 +156,7 @@ class ReadRound {
   }
 
   #count(node: NodeId, read: ReplicaRead): void {
-    const countsForQuorum = !("recovering" in read && read.recovering) && this.#deps.countsForQuorum(node);
+    const countsForQuorum = !("recovering" in read && read.recovering) && this.#countsForQuorum(node);
     if (read.status === "found") {
       const { digest, record, cached, hintFor } = read;
       const found = { kind: "found", digest, record, cached, hintFor: hintFor as NodeId[] } as const;
@@ -181,10 +181,14 @@ class ReadRound {
   #read(node: NodeId, want: "record" | "digest"): Promise<ReplicaRead | StaleRing> {
     const { bucket, key } = this.#key;
     const query = { bucket, key, position: this.#plan.position, want };
-    if (node === this.#deps.self) {
-      return this.#deps.store.read(query);
-    }
-    return this.#readFromPeer(node, query);
+    if (node !== this.#deps.self) return this.#readFromPeer(node, query);
+    const pending = this.#deps.store.read(query);
+    // The read may miss a row that completes the recovery before the result is counted.
+    return this.#countsForQuorum(node) ? pending : pending.then((read) => ({ ...read, recovering: true }));
+  }
+
+  #countsForQuorum(node: NodeId): boolean {
+    return this.#deps.countsForQuorum(node, [this.#plan.routes.read.partition]);
   }
 
   async #readFromPeer(node: NodeId, body: ReadRequest): Promise<ReplicaRead | StaleRing> {

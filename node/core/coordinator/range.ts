@@ -103,7 +103,9 @@ function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Prom
   const { r } = plan.quorum;
   // The same order as in a get, so that reading an item again repairs the owner whose list was outdated.
   const owners = nextOwnerFirst(plan.routes.read.owners, deps.self);
-  const candidates = rankNodes(owners, plan, deps).filter(deps.countsForQuorum);
+  const candidates = rankNodes(owners, plan, deps).filter((node) =>
+    deps.countsForQuorum(node, [plan.routes.read.partition]),
+  );
   if (candidates.length < r) return Promise.resolve(undefined);
   return new Promise((resolve) => {
     const lists: OwnerList[] = [];

@@ -113,7 +113,9 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
     const end = endOfShard(partition, partitions);
     if (compareBytes(from, end) >= 0) continue;
     const { owners } = deps.ring.routes(partition).read;
-    const candidates = rankNodes(owners, plan, deps).filter(deps.countsForQuorum);
+    const candidates = rankNodes(owners, plan, deps).filter((node) =>
+      deps.countsForQuorum(node, [partition]),
+    );
     for (const node of candidates) nodes.add(node);
     if (spans.length > 0 && (nodes.size > MAX_NODES || spans.length >= MAX_PARTITIONS)) break;
     const until = compareBytes(end, through) < 0 ? end : through;

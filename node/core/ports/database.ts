@@ -38,13 +38,23 @@ export interface Database {
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[];
   /** Like `digests`, but returns only positions. It reads no rows, so it is much cheaper. */
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
+  /** Looks up a row without reading its record. */
+  locate(position: Uint8Array): FileRow | undefined;
+  /**
+   * Returns up to `limit` rows with id > `afterId`, in ascending order of ID. These are adjacent in the file,
+   * whereas consecutive positions cost a random read each.
+   */
+  inFileOrder(afterId: number, limit: number): FileRow[];
+  /** The highest ID of any row, or 0. */
+  lastRowId(): number;
   /**
    * Returns the stored keys of up to `limit` items in the range, in its order, from the index alone. Deleted
    * items are not indexed (`itemIndexKey` in storage/rows.ts), so they add nothing to the cost.
    */
   itemKeys(range: ItemRange, limit: number): Uint8Array[];
+  /** Scans an entire index. `TreeReader.rowCount` does not. */
   count(): number;
-  /** Counts the rows whose siblings are all tombstones. The cost is proportional to the result. */
+  /** The number of rows of data.db whose siblings are all tombstones. It is a running count, so it is cheap. */
   countTombstones(): number;
   /**
    * Counts the hint markers and the hints for each owner, by scanning the entire owner index. Rows with a
@@ -79,6 +89,11 @@ export interface Database {
   readonly tree: TreeTables;
   readonly expiry: ExpiryTable;
   readonly superseded: SupersededTable;
+}
+
+export interface FileRow extends RowDigest {
+  /** Positive. A row keeps its ID when it is replaced, and a new row usually gets a higher one than all others. */
+  readonly id: number;
 }
 
 /** The stored keys (version/item-name.ts) with from <= key < to. */

@@ -140,6 +140,8 @@ export type AntiEntropyEvent =
       /** The size of the response. */
       readonly bytes: number;
     }
+  /** A step of a prefill compared this many of a peer's rows, and repaired those that differed. */
+  | { readonly kind: "rows_prefilled"; readonly peerId: string; readonly rows: number }
   /** The scrub verified a batch of rows against their digests and the Merkle tree. */
   | {
       readonly kind: "scrub_batch_finished";

@@ -171,6 +171,8 @@ export type ReplicaRead =
  * A leaf's hash is the XOR of the digests of its rows in data.db, and a partition's root is the XOR of its
  * leaves, so both are zero when empty. They are updated in the same transaction as the rows. Promises never
  * reject: errors are returned as values.
+ *
+ * A read of rows ends after about 50 ms (`stepTimer`) and says where to continue. It covers at least one row.
  */
 export interface MerkleStore {
   /** Returns the root and key count of each partition, in order, for a ring with `partitions` partitions. */
@@ -179,6 +181,10 @@ export interface MerkleStore {
   leafHashes(range: LeafRange): Promise<LeavesRead>;
   /** Returns the positions and digests of the data.db rows in these leaves, in ascending order. */
   leafRows(query: LeafRowsQuery): Promise<LeafRowsRead>;
+  /** Returns the positions and digests of the next data.db rows in file order that are in these partitions. */
+  fileRows(query: FileRowsQuery): Promise<FileRowsRead>;
+  /** Looks up the digests of data.db rows. */
+  digestsAt(positions: readonly Uint8Array[]): Promise<DigestsRead>;
   /** Reads complete records from data.db. */
   recordsAt(query: RecordsQuery): Promise<RecordsRead>;
   /**
@@ -186,6 +192,8 @@ export interface MerkleStore {
    * every row and leaf exactly once. Reads fewer than `maxRows` if the rows are large.
    */
   verifyRows(query: VerifyQuery): Promise<VerifyRead>;
+  /** Like `verifyRows`, but in file order, so it cannot verify the leaves or find spurious index entries. */
+  verifyFileRows(query: FileQuery): Promise<VerifyFileRead>;
   /**
    * Recomputes the leaves from their rows, each within a single transaction. Resolves when they are durable,
    * or to `storage_lost` if the disk hangs for 30 s.
@@ -193,11 +201,11 @@ export interface MerkleStore {
   rebuildLeaves(leaves: readonly number[]): Promise<StoreResult>;
   /**
    * Handles rows that `verifyRows` cannot read, by having the writer read some rows from disk starting at
-   * `leaf`. If the writer also hits the corruption, it rebuilds the indexes, as it would for a write.
+   * `leaf`, and some after `afterId`. If the writer also hits the corruption, it rebuilds the indexes, as it would for a write.
    * Resolves when that is durable, to `storage_failed` if it did not help, or to `storage_lost` if the disk
    * hangs for 30 s.
    */
-  rereadRows(leaf: number): Promise<StoreResult>;
+  rereadRows(leaf: number, afterId?: number): Promise<StoreResult>;
   /** Recomputes the expiry index entries of these rows. Resolves like `rebuildLeaves`. */
   reindexExpiry(positions: readonly Uint8Array[]): Promise<StoreResult>;
 }
@@ -263,6 +271,36 @@ export type LeafRowsRead =
     }
   | ReadError;
 
+export interface FileQuery {
+  /** Exclusive lower bound of the row IDs. 0 starts at the beginning of the file. */
+  readonly afterId: number;
+  readonly maxRows: number;
+}
+
+export interface FileRowsQuery extends FileQuery {
+  readonly partitions: readonly number[];
+  /** The number of partitions in the ring. */
+  readonly partitionCount: number;
+}
+
+export interface FileCursor {
+  /** The `afterId` for the next call. A pass is complete when this reaches the `lastId` of its first call. */
+  readonly nextId: number;
+  readonly lastId: number;
+}
+
+/** The rows are in file order. There may be none even though the pass is not complete. */
+export type FileRowsRead =
+  (FileCursor & { readonly status: "read"; readonly rows: readonly RowDigest[] }) | ReadError;
+
+export type DigestsRead =
+  | {
+      readonly status: "read";
+      /** For a prefix of the positions. Undefined where there is no row. */
+      readonly digests: readonly (Uint8Array | undefined)[];
+    }
+  | ReadError;
+
 export interface RecordsQuery {
   readonly positions: readonly Uint8Array[];
   /**
@@ -280,7 +318,7 @@ export type RecordsRead =
       readonly status: "read";
       /** In request order. Missing and corrupt rows are omitted. */
       readonly rows: readonly RecordRow[];
-      /** How many of the positions were read, which is fewer than requested if `maxBytes` was reached. */
+      /** How many of the positions were read, which may be fewer than requested. */
       readonly positionsRead: number;
       /** The positions of the rows that failed verification. */
       readonly corrupt: readonly Uint8Array[];
@@ -293,20 +331,20 @@ export interface VerifyQuery {
   readonly maxRows: number;
 }
 
-export type VerifyRead =
-  | {
-      readonly status: "read";
-      readonly rowsChecked: number;
-      /** The positions of the rows whose record does not match its digest. */
-      readonly corrupt: readonly Uint8Array[];
-      /**
-       * Leaves to rebuild because their hash, key count or block root is wrong, or they contain another
-       * leaf's row.
-       */
-      readonly invalidLeaves: readonly number[];
-      /** Positions whose expiry index entry may be missing or spurious (storage/writer/gc.ts). */
-      readonly misindexed: readonly Uint8Array[];
-      /** The `after` for the next call, or undefined at the end of the hash space. */
-      readonly next: Uint8Array | undefined;
-    }
-  | ReadError;
+export interface VerifyFindings {
+  readonly status: "read";
+  readonly rowsChecked: number;
+  /** The positions of the rows whose record does not match its digest. */
+  readonly corrupt: readonly Uint8Array[];
+  /**
+   * Leaves to rebuild because their hash, key count or block root is wrong, or they contain another leaf's row.
+   */
+  readonly invalidLeaves: readonly number[];
+  /** Positions whose expiry index entry may be missing or spurious (storage/writer/gc.ts). */
+  readonly misindexed: readonly Uint8Array[];
+}
+
+/** `next` is the `after` for the next call, or undefined at the end of the hash space. */
+export type VerifyRead = (VerifyFindings & { readonly next: Uint8Array | undefined }) | ReadError;
+
+export type VerifyFileRead = (VerifyFindings & FileCursor) | ReadError;

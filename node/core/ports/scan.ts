@@ -11,7 +11,11 @@ import {
   type TypeOf,
   varint,
 } from "../codec/codec.ts";
+import { endOfShard, partitionOf, positionOf } from "../ring/ring.ts";
+import { ITEM_BUCKET } from "../version/item-name.ts";
 import { policyCodec } from "../version/last-write-wins.ts";
+import { compareBytes } from "../version/record.ts";
+import type { Digester } from "./runtime.ts";
 
 /**
  * The queries that a scan and a range read send to an owner, and their result. The same encoding is used
@@ -61,6 +65,20 @@ export const rangeQueryCodec = struct({
   maxRows: varint,
 });
 export type RangeQuery = TypeOf<typeof rangeQueryCodec>;
+
+/** The partitions that a query reads, in a ring with `count` of them. */
+export function partitionsIn(query: PageQuery | RangeQuery, count: number, hash: Digester): number[] {
+  // All items of a collection are in one partition.
+  if (!("ranges" in query))
+    return [partitionOf(positionOf({ bucket: ITEM_BUCKET, key: query.from }, hash), count)];
+  const partitions: number[] = [];
+  for (const { after, through } of query.ranges) {
+    const first = Math.max(partitionOf(after, count), (partitions.at(-1) ?? -1) + 1);
+    for (let partition = first; partition <= partitionOf(through, count); partition++)
+      if (compareBytes(after, endOfShard(partition, count)) < 0) partitions.push(partition);
+  }
+  return partitions;
+}
 
 const rowCodec = struct({
   position: md5,

@@ -1,9 +1,10 @@
 import type { NodeId } from "../node-id.ts";
-import { MAX_LEAVES_PER_READ, type MerkleStore, type VerifyRead } from "../ports/replica-store.ts";
+import { MAX_LEAVES_PER_READ, type MerkleStore, type VerifyFindings } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { RingView } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
 import { sleep, type Throttle } from "../scheduling.ts";
+import type { NodeSettings } from "../settings.ts";
 import { leafOf } from "../storage/merkle/leaves.ts";
 import { compareBytes } from "../version/record.ts";
 import {
@@ -16,8 +17,8 @@ import { areOwners } from "./anti-entropy/diff.ts";
 import { pullRecords, type RecordSyncDeps } from "./anti-entropy/sync.ts";
 
 /**
- * The scrubber: a slow background check that reads all of this node's rows and Merkle leaves about once per
- * interval, a few rows at a time, and verifies them. It finds errors that neither reads nor anti-entropy can
+ * The scrubber: a slow background check that reads all of this node's rows about once per
+ * interval, a few rows at a time, and verifies them and their Merkle leaves. It finds errors that neither reads nor anti-entropy can
  * detect:
  *
  * - A bit has flipped in a row that no client reads. The row's digest, and therefore the tree, still reflect
@@ -29,18 +30,23 @@ import { pullRecords, type RecordSyncDeps } from "./anti-entropy/sync.ts";
  * Incorrect leaves are rebuilt and missing index entries restored. `CorruptRows` fetches corrupt rows from
  * peer replicas.
  *
- * After a step that covers 1% of the hash space, the scrubber waits 1% of the interval, so its pace does not
- * depend on the number of rows. It starts at a random position, so that a node that restarts every hour still
- * covers everything eventually.
+ * Verifying a leaf means reading its rows by position, at a random read each. That walk checks everything, and
+ * is the only one in a small store. A large store is walked in file order once per interval, and by position up
+ * to MAX_SLOWDOWN times more slowly.
  *
- * If a position fails twice, the scrubber continues from another random position. At most once an hour, it
- * also asks the writer to read the failing position, which makes the writer rebuild a corrupt index.
+ * After a step that covers 1% of the data, the scrubber waits 1% of the interval. It starts at a random place,
+ * so that a node that restarts every hour still covers everything eventually.
+ *
+ * If a step fails twice, the scrubber continues from another random place. At most once an hour, it
+ * also asks the writer to read the failing rows, which makes the writer rebuild a corrupt index.
  */
 
 interface ScrubDeps extends Runtime {
   readonly merkle: MerkleStore;
   readonly throttle: Throttle;
-  readonly scrubIntervalMs: number;
+  readonly settings: NodeSettings;
+  /** The number of rows in data.db. */
+  readonly rowCount: () => number;
   readonly onCorrupt: (position: Uint8Array) => void;
 }
 
@@ -49,12 +55,20 @@ const ROWS_PER_STEP = 256;
 /** The delay before the first step and after a failed one. */
 const SETTLE_MS = 10_000;
 const POSITION_BYTES = 16;
+/** The walk by position takes one more interval for each such number of rows, up to MAX_SLOWDOWN intervals. */
+const ROWS_PER_SLOWDOWN = 10_000;
+const MAX_SLOWDOWN = 16;
 /** Rebuilding an index reads the entire file while writes wait, so it must be rare. */
 const REREAD_INTERVAL_MS = 3_600_000;
 
 export class Scrub {
   readonly #deps: ScrubDeps;
   #after: Uint8Array | undefined;
+  /** The cursor of the walk in file order, or undefined until the last row ID is known. */
+  #afterId: number | undefined;
+  #lastId = 0;
+  /** How many rows the walk by position must cover to keep up with the walk in file order. */
+  #rowsOwed = 0;
   #hasFailed = false;
   #rereadNotBeforeMs = 0;
 
@@ -68,38 +82,63 @@ export class Scrub {
   }
 
   async #run(): Promise<never> {
-    const { timers, scrubIntervalMs } = this.#deps;
-    await sleep(Math.min(SETTLE_MS, scrubIntervalMs), timers);
+    const { timers, settings } = this.#deps;
+    await sleep(Math.min(SETTLE_MS, settings.scrubIntervalMs), timers);
     for (;;) await sleep(await this.#step(), timers);
   }
 
   /** Returns the delay before the next step, in milliseconds. */
   async #step(): Promise<number> {
-    const { merkle, clock, throttle, scrubIntervalMs } = this.#deps;
+    const { clock, throttle, settings, rowCount } = this.#deps;
     const startMs = clock.monotonicMs();
-    const after = this.#after;
-    const read = await merkle.verifyRows({ after, maxRows: ROWS_PER_STEP });
-    if (read.status === "failed") {
-      await this.#reread(after);
-      return this.#onFailure(read.message);
-    }
-    for (const position of read.corrupt) this.#deps.onCorrupt(position);
-    const failure = await this.#repairMetadata(read);
-    if (failure !== undefined) return this.#onFailure(failure);
-    this.#after = read.next;
+    const isLarge = rowCount() >= settings.minFileOrderKeys;
+    const isFileStep = isLarge && this.#rowsOwed <= 0;
+    const share = isFileStep ? await this.#stepInFileOrder() : await this.#stepByPosition();
+    if (typeof share === "string") return this.#onFailure(share, isFileStep);
     this.#hasFailed = false;
-    const share =
-      (read.next === undefined ? 1 : toFraction(read.next)) - (after === undefined ? 0 : toFraction(after));
-    return Math.max(throttle.pauseMs(startMs), share * scrubIntervalMs);
+    if (!isLarge) this.#rowsOwed = 0;
+    return Math.max(throttle.pauseMs(startMs), isLarge && !isFileStep ? 0 : share * settings.scrubIntervalMs);
   }
 
-  /** Repairs leaves and index entries. Returns an error message, or undefined on success. */
-  async #repairMetadata({
-    rowsChecked,
-    corrupt,
-    invalidLeaves,
-    misindexed: mislisted,
-  }: VerifyRead & { status: "read" }) {
+  /** Returns the share of the hash space that it has covered, or an error message. */
+  async #stepByPosition(): Promise<number | string> {
+    const after = this.#after;
+    const read = await this.#deps.merkle.verifyRows({ after, maxRows: ROWS_PER_STEP });
+    if (read.status === "failed") return this.#reread(read.message);
+    const failure = await this.#repair(read);
+    if (failure !== undefined) return failure;
+    this.#after = read.next;
+    this.#rowsOwed -= Math.max(1, read.rowsChecked);
+    return (
+      (read.next === undefined ? 1 : toFraction(read.next)) - (after === undefined ? 0 : toFraction(after))
+    );
+  }
+
+  /** Returns the share of the rows that it has covered, or an error message. */
+  async #stepInFileOrder(): Promise<number | string> {
+    const { merkle, rowCount } = this.#deps;
+    const afterId = this.#afterId;
+    const read = await merkle.verifyFileRows({
+      afterId: afterId ?? Number.MAX_SAFE_INTEGER,
+      maxRows: ROWS_PER_STEP,
+    });
+    if (read.status === "failed") return this.#reread(read.message);
+    const failure = await this.#repair(read);
+    if (failure !== undefined) return failure;
+    this.#lastId = read.lastId;
+    this.#afterId = afterId === undefined ? this.#randomId() : read.nextId < read.lastId ? read.nextId : 0;
+    const [rows, total] = [Math.max(1, read.rowsChecked), Math.max(1, rowCount())];
+    this.#rowsOwed += rows / Math.min(MAX_SLOWDOWN, Math.ceil(total / ROWS_PER_SLOWDOWN));
+    return Math.min(1, rows / total);
+  }
+
+  #randomId(): number {
+    return Math.floor(this.#lastId * toFraction(this.#deps.random.bytes(POSITION_BYTES)));
+  }
+
+  /** Repairs rows, leaves and index entries. Returns an error message, or undefined on success. */
+  async #repair({ rowsChecked, corrupt, invalidLeaves, misindexed: mislisted }: VerifyFindings) {
+    for (const position of corrupt) this.#deps.onCorrupt(position);
     if (mislisted.length > 0) {
       const relisted = await this.#deps.merkle.reindexExpiry(mislisted);
       if (!relisted.ok) return relisted.message;
@@ -117,17 +156,27 @@ export class Scrub {
 
   /**
    * An index can be corrupt on disk but valid in the writer's cache, in which case no write would detect it.
+   * Returns the `message` of the failed read.
    */
-  async #reread(after: Uint8Array | undefined): Promise<void> {
+  async #reread(message: string): Promise<string> {
     const nowMs = this.#deps.clock.monotonicMs();
-    if (nowMs < this.#rereadNotBeforeMs) return;
+    if (nowMs < this.#rereadNotBeforeMs) return message;
     this.#rereadNotBeforeMs = nowMs + REREAD_INTERVAL_MS;
-    await this.#deps.merkle.rereadRows(after === undefined ? 0 : leafOf(after));
+    await this.#deps.merkle.rereadRows(
+      this.#after === undefined ? 0 : leafOf(this.#after),
+      this.#afterId ?? 0,
+    );
+    return message;
   }
 
-  #onFailure(message: string): number {
+  #onFailure(message: string, isFileStep: boolean): number {
     this.#deps.observer.event({ kind: "scrub_failed", message });
-    if (this.#hasFailed) this.#after = this.#deps.random.bytes(POSITION_BYTES);
+    if (this.#hasFailed) {
+      if (isFileStep) this.#afterId = this.#randomId();
+      else this.#after = this.#deps.random.bytes(POSITION_BYTES);
+      // The other walk gets a turn, in case this one fails everywhere.
+      this.#rowsOwed = isFileStep ? 1 : 0;
+    }
     this.#hasFailed = !this.#hasFailed;
     return SETTLE_MS;
   }

@@ -493,6 +493,8 @@ const ROWS_PER_STEP = 512;
 const BYTES_PER_GROUP = 512 * 1024;
 /** The writer reads and verifies the record of each candidate, which is large if it has expired values. */
 const STORED_BYTES_PER_GROUP = 4 * 1024 * 1024;
+/** Members take about as long as this node to read a group's rows, and must respond within RESPONSE_TIMEOUT_MS. */
+const READ_MS_PER_GROUP = 1_000;
 /** Groups are smaller in a large cluster, so that one request from each member adds up to at most this. */
 const MAX_ROWS_IN_FLIGHT = 8_192;
 
@@ -536,7 +538,8 @@ export class CollectableScan {
       }
       if (read.next === undefined) this.#ranges.shift();
       else range.after = read.next;
-      for (const row of read.rows) this.#pending.add(row, read.storedBytes / read.rows.length);
+      const [{ length }, readMs] = [read.rows, clock.monotonicMs() - startMs];
+      for (const row of read.rows) this.#pending.add(row, read.storedBytes / length, readMs / length);
       await throttle.afterStep(startMs);
     }
     return groups.length > 0;
@@ -571,26 +574,30 @@ export class RowGroups {
   readonly #maxRows: number;
   #bytes = Infinity;
   #storedBytes = 0;
+  #readMs = 0;
 
   constructor(maxRows: number) {
     this.#maxRows = maxRows;
   }
 
-  /** @param storedBytes an estimate of the size of the row's record */
-  add(row: GcCandidateRow, storedBytes: number): void {
+  /** `storedBytes` and `readMs` are estimates of the size of the row's record, and of the time to read it. */
+  add(row: GcCandidateRow, storedBytes: number, readMs = 0): void {
     const bytes = gcCandidateRowCodec.maxBytes(row);
     // A single row always fits in a new group, whatever its size.
     if (
       this.#bytes + bytes > BYTES_PER_GROUP ||
       this.#storedBytes + storedBytes > STORED_BYTES_PER_GROUP ||
+      this.#readMs + readMs > READ_MS_PER_GROUP ||
       this.groups.at(-1)!.length >= this.#maxRows
     ) {
       this.groups.push([]);
       this.#bytes = 0;
       this.#storedBytes = 0;
+      this.#readMs = 0;
     }
     this.groups.at(-1)!.push(row);
     this.#bytes += bytes;
     this.#storedBytes += storedBytes;
+    this.#readMs += readMs;
   }
 }

@@ -41,6 +41,8 @@ export const ENDPOINT_IDS = {
   "anti_entropy.rows": 9,
   "anti_entropy.versions": 10,
   "anti_entropy.records": 11,
+  "anti_entropy.file_rows": 30,
+  "anti_entropy.digests": 31,
   "gossip.ping": 12,
   "gossip.digest": 13,
   "gossip.push": 14,

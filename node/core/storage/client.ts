@@ -21,6 +21,10 @@ import type {
 } from "../ports/node-store.ts";
 import type {
   CoordinatedWrite,
+  DigestsRead,
+  FileQuery,
+  FileRowsQuery,
+  FileRowsRead,
   IncomingRecord,
   LeafRange,
   LeafRowsQuery,
@@ -36,10 +40,11 @@ import type {
   RootsRead,
   StoreResult,
   StoreError,
+  VerifyFileRead,
   VerifyQuery,
   VerifyRead,
 } from "../ports/replica-store.ts";
-import type { MessagePipe, Timers, Runtime } from "../ports/runtime.ts";
+import type { Clock, MessagePipe, Timers, Runtime } from "../ports/runtime.ts";
 import type { PageQuery, PageRead, RangeQuery } from "../ports/scan.ts";
 import {
   type UsageCount,
@@ -48,7 +53,7 @@ import {
   usageReportCodec,
   type UsageStore,
 } from "../ports/usage.ts";
-import type { Throttle } from "../scheduling.ts";
+import { stepTimer, type Throttle } from "../scheduling.ts";
 import type { Ballot } from "../version/consensus.ts";
 import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import {
@@ -102,8 +107,8 @@ export const defaultStoreClientLimits: StoreClientLimits = {
   reads: { maxQueries: 16_384, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
 };
 
-/** With 100 million rows, a leaf has about 400 of them, which takes the writer a millisecond. */
-const LEAVES_PER_REBUILD = 16;
+/** With 100 million rows, a leaf has about 400 of them, which takes the writer a millisecond if they are cached. */
+const MAX_LEAVES_PER_REBUILD = 16;
 
 const overloaded: StoreError = {
   ok: false,
@@ -114,6 +119,7 @@ const overloaded: StoreError = {
 export class StoreClient implements NodeStore, UsageStore {
   readonly #writes: WriteQueue;
   readonly #reads: ReadQueue;
+  readonly #clock: Clock;
   readonly #timers: Timers;
   readonly #observer: Observer;
   #writeError: StoreError | undefined;
@@ -134,6 +140,7 @@ export class StoreClient implements NodeStore, UsageStore {
     hintBytes = 0,
     opened,
   }: StoreClientDeps) {
+    this.#clock = clock;
     this.#timers = timers;
     this.#observer = observer;
     this.#rows = rows;
@@ -220,6 +227,14 @@ export class StoreClient implements NodeStore, UsageStore {
     return this.#readBulk("rows", query);
   }
 
+  fileRows(query: FileRowsQuery): Promise<FileRowsRead> {
+    return this.#readBulk("file_rows", query);
+  }
+
+  digestsAt(positions: readonly Uint8Array[]): Promise<DigestsRead> {
+    return this.#readBulk("digests", positions);
+  }
+
   recordsAt(query: RecordsQuery): Promise<RecordsRead> {
     return this.#readBulk("records", query);
   }
@@ -228,20 +243,24 @@ export class StoreClient implements NodeStore, UsageStore {
     return this.#readBulk("verify", query);
   }
 
+  verifyFileRows(query: FileQuery): Promise<VerifyFileRead> {
+    return this.#readBulk("verify_file", query);
+  }
+
   /** Sends a series of small commands, so that puts can run in between. */
   async rebuildLeaves(leaves: readonly number[]): Promise<StoreResult> {
     let last: StoreResult = { ok: true };
-    for (let i = 0; i < leaves.length && last.ok; i += LEAVES_PER_REBUILD) {
-      last = await this.#executeWithTimeout({
-        kind: "rebuild",
-        leaves: leaves.slice(i, i + LEAVES_PER_REBUILD),
-      });
+    for (let at = 0, count = 1; at < leaves.length && last.ok;) {
+      const isOver = stepTimer(this.#clock);
+      last = await this.#executeWithTimeout({ kind: "rebuild", leaves: leaves.slice(at, at + count) });
+      at += count;
+      count = isOver() ? 1 : Math.min(2 * count, MAX_LEAVES_PER_REBUILD);
     }
     return last;
   }
 
-  rereadRows(leaf: number): Promise<StoreResult> {
-    return this.#executeWithTimeout({ kind: "reread", leaf });
+  rereadRows(leaf: number, afterId = 0): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "reread", leaf, afterId });
   }
 
   reindexExpiry(positions: readonly Uint8Array[]): Promise<StoreResult> {
@@ -264,7 +283,7 @@ export class StoreClient implements NodeStore, UsageStore {
   async checkCandidates({ rows, since }: GcCheckRequest): Promise<GcCheckResult> {
     const covered: boolean[] = [];
     let mark: WatchMark = { writerId: "", at: 0 };
-    for (let i = 0; i < rows.length; i += MAX_GC_ROWS_PER_COMMAND) {
+    for (let i = 0; i < rows.length; i = covered.length) {
       const request = { rows: rows.slice(i, i + MAX_GC_ROWS_PER_COMMAND), since };
       const response = await this.#executeForResult(
         { kind: "check_candidates", request },
@@ -279,10 +298,11 @@ export class StoreClient implements NodeStore, UsageStore {
 
   async purge(rows: readonly GcCandidateRow[]): Promise<PurgeResult> {
     const totals = { dropped: 0, pruned: 0 };
-    for (let i = 0; i < rows.length; i += MAX_GC_ROWS_PER_COMMAND) {
+    for (let i = 0; i < rows.length;) {
       const command = { kind: "purge", rows: rows.slice(i, i + MAX_GC_ROWS_PER_COMMAND) } as const;
       const response = await this.#executeForResult(command, purgeResultCodec);
       if (response.status === "failed") return response;
+      i += response.value.rowsRead;
       totals.dropped += response.value.dropped;
       totals.pruned += response.value.pruned;
     }

@@ -20,6 +20,8 @@ import type { NodeId } from "../node-id.ts";
 import type { HintBatch, CollectableRead } from "../ports/node-store.ts";
 import type {
   CoordinatedWrite,
+  DigestsRead,
+  FileRowsRead,
   IncomingRecord,
   LeafRowsRead,
   LeavesRead,
@@ -29,6 +31,7 @@ import type {
   ReplicaRead,
   RootsRead,
   StoreErrorCode,
+  VerifyFileRead,
   VerifyRead,
 } from "../ports/replica-store.ts";
 import { pageQueryCodec, type PageRead, pageReadCodec, rangeQueryCodec } from "../ports/scan.ts";
@@ -54,7 +57,7 @@ const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
 /** Encodes an absent `startDeadlineMs`. A running clock never reads 0. */
 const NO_DEADLINE = 0;
-/** Limits the GC candidates in one command to about 15 ms of the writer's time. */
+/** Limits the GC candidates in one command to about 15 ms of the writer's time if they are cached. */
 export const MAX_GC_ROWS_PER_COMMAND = 256;
 
 const originCodec = optional(varint);
@@ -183,7 +186,7 @@ export const commandCodec = oneOf(
       rows: list(struct({ position: md5, digest: md5, isUnreadable: bool }), Infinity),
     }),
     rebuild: struct({ kind: literal("rebuild"), leaves: list(varint, Infinity) }),
-    reread: struct({ kind: literal("reread"), leaf: varint }),
+    reread: struct({ kind: literal("reread"), leaf: varint, afterId: varint }),
     reindex: struct({ kind: literal("reindex"), positions: list(md5, Infinity) }),
     identity: struct({ kind: literal("identity"), identity: identityCodec }),
     advance_gc_epoch: struct({ kind: literal("advance_gc_epoch"), gcEpoch: gcEpochCodec }),
@@ -255,6 +258,15 @@ export const readerRequestCodec = oneOf(
     rows: struct({ kind: literal("rows"), query: struct({ leaves: numbers, after, maxRows: varint }) }),
     records: struct({ kind: literal("records"), query: struct({ positions, maxBytes: varint }) }),
     verify: struct({ kind: literal("verify"), query: struct({ after, maxRows: varint }) }),
+    file_rows: struct({
+      kind: literal("file_rows"),
+      query: struct({ afterId: varint, maxRows: varint, partitions: numbers, partitionCount: varint }),
+    }),
+    digests: struct({ kind: literal("digests"), query: positions }),
+    verify_file: struct({
+      kind: literal("verify_file"),
+      query: struct({ afterId: varint, maxRows: varint }),
+    }),
     collectable: struct({
       kind: literal("collectable"),
       query: struct({
@@ -279,6 +291,9 @@ export interface BulkResponses {
   readonly rows: LeafRowsRead;
   readonly records: RecordsRead;
   readonly verify: VerifyRead;
+  readonly file_rows: FileRowsRead;
+  readonly digests: DigestsRead;
+  readonly verify_file: VerifyFileRead;
   readonly collectable: CollectableRead;
   readonly page: PageRead;
   readonly range: PageRead;
@@ -289,6 +304,9 @@ export type BulkQuery<K extends BulkKind> = Extract<ReaderRequest, { kind: K }>[
 
 const recordBytes = byteString(MAX_RECORD_BYTES);
 const database = oneOf({ data: literal("data"), hints: literal("hints") }, (name) => name);
+const rowDigests = list(struct({ position: md5, digest: md5 }), Infinity);
+const findings = { rowsChecked: varint, corrupt: positions, invalidLeaves: numbers, misindexed: positions };
+const fileCursor = { nextId: varint, lastId: varint };
 
 export const bulkResponseCodecs: { readonly [K in BulkKind]: Codec<BulkResponses[K]> } = {
   hints: orFailed(
@@ -309,13 +327,7 @@ export const bulkResponseCodecs: { readonly [K in BulkKind]: Codec<BulkResponses
       invalidRoots: numbers,
     }),
   ),
-  rows: orFailed(
-    struct({
-      status: literal("read"),
-      rows: list(struct({ position: md5, digest: md5 }), Infinity),
-      next: after,
-    }),
-  ),
+  rows: orFailed(struct({ status: literal("read"), rows: rowDigests, next: after })),
   records: orFailed(
     struct({
       status: literal("read"),
@@ -324,16 +336,10 @@ export const bulkResponseCodecs: { readonly [K in BulkKind]: Codec<BulkResponses
       corrupt: positions,
     }),
   ),
-  verify: orFailed(
-    struct({
-      status: literal("read"),
-      rowsChecked: varint,
-      corrupt: positions,
-      invalidLeaves: numbers,
-      misindexed: positions,
-      next: after,
-    }),
-  ),
+  verify: orFailed(struct({ status: literal("read"), ...findings, next: after })),
+  file_rows: orFailed(struct({ status: literal("read"), rows: rowDigests, ...fileCursor })),
+  digests: orFailed(struct({ status: literal("read"), digests: list(optional(md5), Infinity) })),
+  verify_file: orFailed(struct({ status: literal("read"), ...findings, ...fileCursor })),
   collectable: orFailed(
     struct({
       status: literal("read"),
@@ -550,8 +556,11 @@ export const writerResponseCodec = oneOf(
   ({ kind }) => kind,
 );
 
-/** The return values of the two tombstone GC commands: `GcCheckResult` and `PurgeResult`. */
+/**
+ * The return values of the two tombstone GC commands: `GcCheckResult` and `PurgeResult`, for as many rows as the
+ * writer had time for.
+ */
 export const gcCheckResultCodec = struct({ covered: list(bool, Infinity), mark: watchMarkCodec });
-export const purgeResultCodec = struct({ dropped: varint, pruned: varint });
+export const purgeResultCodec = struct({ rowsRead: varint, dropped: varint, pruned: varint });
 /** The return value of a sweep: `SweepResult`. */
 export const sweepResultCodec = struct({ removed: list(md5, Infinity), isDone: bool });

@@ -256,10 +256,11 @@ function readerLoad({ inFlight }: ReaderState): number {
 
 function bulkLoad({ request, isOverdue }: QueuedBulk): number {
   if (isOverdue) return HUNG_LOAD;
-  return request.kind === "page" || request.kind === "tombstones" ? PAGE_LOAD : 1;
+  return request.kind === "range" ? 1 : BACKGROUND_LOAD;
 }
 
-const PAGE_LOAD = 100;
+/** Background reads take a full step (`stepTimer`) if their rows are not cached. */
+const BACKGROUND_LOAD = 100;
 const HUNG_LOAD = 1_000;
 
 /** The number of corrupt rows that a read found. */

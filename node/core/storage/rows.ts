@@ -175,8 +175,8 @@ function toPayload({ record, digest }: StoredRow): HintPayload {
 }
 
 /**
- * Row counts, or changes to them. Rows are counted once when the databases are opened, and each batch then
- * reports a delta, because recounting millions of rows takes seconds.
+ * Row counts, or changes to them. The writer reports the totals when it opens the databases, and each batch
+ * then reports a delta.
  */
 export interface RowCounts extends HintCounts {
   readonly data: number;

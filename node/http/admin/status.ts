@@ -47,7 +47,7 @@ import { withReadTimeout } from "./read-timeout.ts";
 export interface StatusDeps extends PeerSources {
   readonly ring: RingManager;
   readonly store: ReplicaStore & MerkleStore;
-  readonly antiEntropy: Pick<AntiEntropy, "lastExchanges">;
+  readonly antiEntropy: Pick<AntiEntropy, "lastExchanges" | "transferProgress">;
   readonly hash: Hash;
   readonly isReadOnly: () => boolean;
   /** Empty unless the node is read-only. */
@@ -75,7 +75,7 @@ export interface StatusDeps extends PeerSources {
   readonly nowMs: () => number;
 }
 
-const NOT_READY_REASONS = {
+export const NOT_READY_REASONS = {
   starting: "the node is starting",
   no_ring: "the node is not a member of a ring yet",
   draining: "the node is shutting down",
@@ -122,6 +122,7 @@ export class NodeStatus {
     const { self, ring, antiEntropy, hints, tombstones, secret, startedMs, nowMs } = this.#deps;
     const current = ring.current();
     const names = knownNames(this.#deps);
+    const transfer = antiEntropy.transferProgress();
     return {
       node: { ...toNodeAddress(self), version: self.version, clientAddress: self.clientAddress },
       state: this.#state(),
@@ -142,6 +143,7 @@ export class NodeStatus {
       storage: this.#storage(names),
       misplaced: this.#misplaced(),
       recovery: this.#recovery(),
+      ...(transfer && { transfer }),
       ...(certificateError !== "" && { certificateError }),
       redisUnsupported: this.#deps.unsupportedCommands.recent(performance.now()),
       uptimeSeconds: Math.floor((nowMs() - startedMs) / 1_000),

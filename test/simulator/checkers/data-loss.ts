@@ -22,7 +22,7 @@ export interface DataLossCheckerDeps {
    */
   isTreeCorrupt(node: NodeId): boolean;
   reportViolation(kind: "recovered_too_early", detail: string): void;
-  /** Called when a lost write is checked on a node that reports the end of its recovery. */
+  /** Called when a lost write is checked on a node that reports its partition as recovered. */
   onChecked(): void;
 }
 
@@ -84,14 +84,15 @@ export class DataLossChecker {
   }
 
   /**
-   * Called when a node reports that it has recovered. It must have every lost write that an intact peer
+   * In the partitions that a node reports as recovered, it must have every lost write that an intact peer
    * replica had throughout. Reads rarely expose an error here, because hints or another anti-entropy exchange
    * soon deliver the rest.
    */
-  onRecovered(affectedNode: NodeId): void {
+  checkRecovered(affectedNode: NodeId, isRecovered: (partition: number) => boolean): void {
     const { host, hasLostData, isTreeCorrupt, reportViolation, onChecked } = this.#deps;
     if (this.#nodesWithLostRows.has(affectedNode) || isTreeCorrupt(affectedNode)) return;
     for (const [key, lostDots] of this.#lostDots) {
+      if (!isRecovered(this.#deps.preferenceList(key).partition)) continue;
       const record = readDurableRecords(host(affectedNode), key).data;
       for (const { knownDot, holders, affectedNode: lostOn, ring } of lostDots) {
         const intactHolders = holders.filter((holder) => !hasLostData(holder) && !isTreeCorrupt(holder));
@@ -100,7 +101,7 @@ export class DataLossChecker {
         onChecked();
         if (record !== undefined && covers(record.vectorClock, knownDot.dot)) continue;
         const holderNames = intactHolders.map((holder) => holder.slice(-2)).join(" ");
-        const detail = `${affectedNode.slice(-2)} finished recovery but lacks ${knownDot.writeId} of ${key}, which ${holderNames} had`;
+        const detail = `${affectedNode.slice(-2)} counts as recovered but lacks ${knownDot.writeId} of ${key}, which ${holderNames} had`;
         reportViolation("recovered_too_early", detail);
       }
     }

@@ -97,7 +97,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/scrub.ts",
-        search: "    for (const position of read.corrupt) this.#deps.onCorrupt(position);\n",
+        search: "    for (const position of corrupt) this.#deps.onCorrupt(position);\n",
         replace: "",
       },
     ],
@@ -184,13 +184,13 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/replica.ts",
-        search: "hasFailed || this.#deps.countsForQuorum() ?",
-        replace: "hasFailed || !this.#deps.countsForQuorum() || this.#deps.countsForQuorum() ?",
+        search: "hasFailed || (counted && this.#deps.countsForQuorum(partitions))",
+        replace: "hasFailed || counted || partitions.length > 0",
       },
       {
         file: "node/core/coordinator/quorum-read.ts",
         search:
-          'const countsForQuorum = !("recovering" in read && read.recovering) && this.#deps.countsForQuorum(node);',
+          'const countsForQuorum = !("recovering" in read && read.recovering) && this.#countsForQuorum(node);',
         replace: "const countsForQuorum = node.length > 0;",
       },
     ],
@@ -204,6 +204,37 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
         file: "node/core/repair/recovery/data-loss.ts",
         search: "return owners.every((owner) => owner === this.#self || peers?.has(owner) === true);",
         replace: "return owners.length === 1 || owners.some((owner) => peers?.has(owner) === true);",
+      },
+    ],
+  },
+  {
+    name: "one_partition_recovers_all",
+    breaks: "a recovering node counts toward R in all partitions once it has compared one",
+    needs: ["registers", "lost_database"],
+    edits: [
+      {
+        file: "node/core/repair/recovery/data-loss.ts",
+        search: "owners.includes(this.#self) && this.#isRecovered(partition, owners);",
+        replace: "owners.includes(this.#self) && this.#compared.size > 0;",
+      },
+    ],
+  },
+  {
+    name: "prefill_counts_as_synced",
+    breaks: "a prefill resumes from an old cursor, and the leaves are not compared after it",
+    needs: ["file_order"],
+    workloads: ["registers"],
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/exchange.ts",
+        search: "      });\n      leaves = await this.#recheckLeaves(leaves, partitions, client);",
+        replace: "      });\n      leaves = [];",
+      },
+      // Only a resumed prefill misses rows, which is rare with the few keys of a seed. This alone is harmless.
+      {
+        file: "node/core/repair/anti-entropy/scheduler.ts",
+        search: "    this.#exchangeDeps.prefill.reset(peer, partitions);\n",
+        replace: "",
       },
     ],
   },

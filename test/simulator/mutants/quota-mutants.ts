@@ -8,8 +8,8 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/usage-meter.ts",
-        search: "      tally?.add(before, -1);\n",
-        replace: "",
+        search: "    this.#change(row, -1);\n",
+        replace: "    void row;\n",
       },
     ],
   },

@@ -2,6 +2,7 @@ import { invariant } from "../../../node/core/errors.ts";
 import {
   type Database,
   DatabaseError,
+  type FileRow,
   type ItemRange,
   type RebuiltIndexes,
   type StoredRow,
@@ -161,6 +162,22 @@ export class SimulatedDatabase implements Database {
     return this.digests(after, before, limit).map(({ position }) => position);
   }
 
+  locate(position: Uint8Array): FileRow | undefined {
+    const row = this.#find(toRowKey(position));
+    return row && toFileRow(row, this.#file);
+  }
+
+  inFileOrder(afterId: number, limit: number): FileRow[] {
+    this.#spend(0.005);
+    return listInFileOrder(this.#view(), this.#file)
+      .filter(({ id }) => id > afterId)
+      .slice(0, limit);
+  }
+
+  lastRowId(): number {
+    return listInFileOrder(this.#view(), this.#file).at(-1)?.id ?? 0;
+  }
+
   itemKeys(range: ItemRange, limit: number): Uint8Array[] {
     return itemKeysIn(this.#view().values(), range, limit);
   }
@@ -303,6 +320,22 @@ export class SimulatedReaderDatabase implements Database {
     return this.digests(after, before, limit).map(({ position }) => position);
   }
 
+  locate(position: Uint8Array): FileRow | undefined {
+    const row = this.#file.rows.get(toRowKey(position));
+    return row && toFileRow(row, this.#file);
+  }
+
+  inFileOrder(afterId: number, limit: number): FileRow[] {
+    this.#thread.spend(0.005);
+    return listInFileOrder(this.#file.rows, this.#file)
+      .filter(({ id }) => id > afterId)
+      .slice(0, limit);
+  }
+
+  lastRowId(): number {
+    return listInFileOrder(this.#file.rows, this.#file).at(-1)?.id ?? 0;
+  }
+
   itemKeys(range: ItemRange, limit: number): Uint8Array[] {
     return itemKeysIn(this.#file.rows.values(), range, limit);
   }
@@ -375,6 +408,14 @@ function listPositions(
     owner === "" ? hintFor.length === 0 : hintFor.includes(owner),
   );
   return matches.map(({ position }) => position);
+}
+
+function toFileRow({ position, digest }: StoredRow, file: DatabaseFile): FileRow {
+  return { position: position.slice(), digest: digest.slice(), id: file.rowIdOf(toRowKey(position)) };
+}
+
+function listInFileOrder(rows: ReadonlyMap<string, StoredRow>, file: DatabaseFile): FileRow[] {
+  return Array.from(rows.values(), (row) => toFileRow(row, file)).sort((a, b) => a.id - b.id);
 }
 
 function listDigests(

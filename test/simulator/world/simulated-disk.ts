@@ -29,6 +29,7 @@ export class DatabaseFile {
   #rows = new Map<string, StoredRow>();
   #tree = new Map<string, TreePart>();
   #revision = 0;
+  readonly #rowIds = new Map<string, number>();
   /** The number of upcoming row reads, in any thread, that fail with io_error. */
   failingReads = 0;
   /** If true, readers find no hints by owner until the writer rebuilds the indexes. */
@@ -57,6 +58,12 @@ export class DatabaseFile {
 
   get isSyncing(): boolean {
     return this.#syncing !== undefined;
+  }
+
+  /** Numbers the rows as they are first seen. A key that is written again after a delete reuses its ID. */
+  rowIdOf(rowKey: string): number {
+    if (!this.#rowIds.has(rowKey)) this.#rowIds.set(rowKey, this.#rowIds.size + 1);
+    return this.#rowIds.get(rowKey)!;
   }
 
   syncStarted(transaction: Transaction): void {

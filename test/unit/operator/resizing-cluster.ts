@@ -106,6 +106,7 @@ function adjustReport(
       state: ownRing === undefined ? "no_ring" : remainingKeys === undefined ? report.status.state : "left",
       hints: { ...report.status.hints, pending: {}, count: 0 },
       storage: {
+        memoryBytes: 2 ** 30,
         keys: ownRing === undefined ? 0 : 100,
         bytes: 1_000_000,
         volumeFreeBytes: freeBytes,

@@ -21,7 +21,7 @@ export interface ExchangeReport extends ExchangeCounts {
    * - "in_sync": nothing differed.
    * - "repaired": all differences were transferred, or an incorrect root of the local tree was rebuilt.
    * - "failed": some differences remain; `reason` explains why.
-   * - "deferred": the exchange did not start, because the peer is busy or has a different ring.
+   * - "deferred": the peer is busy, has a different ring, or is so far behind that it should run the exchange.
    */
   readonly status: "in_sync" | "repaired" | "failed" | "deferred";
   /** A human-readable explanation, or "" if nothing went wrong. */
@@ -114,6 +114,7 @@ export class ExchangeClient {
   readonly counters: ExchangeCounters;
   readonly #timeLimit: TimeLimit;
   readonly #deps: ExchangeClientDeps;
+  #extendedMs = 0;
 
   constructor(
     { peer, ring, ...timeLimit }: { peer: NodeId; ring: RingId } & TimeLimit,
@@ -137,7 +138,7 @@ export class ExchangeClient {
         "failed",
         "the client that requested this exchange disconnected; the next exchange will continue the repair",
       );
-    const remainingMs = this.#timeLimit.deadlineMs - this.#deps.clock.monotonicMs();
+    const remainingMs = this.#timeLimit.deadlineMs + this.#extendedMs - this.#deps.clock.monotonicMs();
     if (remainingMs <= 0)
       throw new ExchangeAborted(
         "failed",
@@ -145,6 +146,14 @@ export class ExchangeClient {
       );
     const timeoutMs = backoffMs(attempt, RESPONSE_TIMEOUT_MS, MAX_RESPONSE_TIMEOUT_MS);
     return Math.min(timeoutMs * this.#deps.timeoutScale, remainingMs);
+  }
+
+  /** Runs one bounded step, and postpones the deadline by its duration if it succeeds. */
+  async extendDeadlineBy<T>(step: () => Promise<T>): Promise<T> {
+    const startMs = this.#deps.clock.monotonicMs();
+    const result = await step();
+    this.#extendedMs += this.#deps.clock.monotonicMs() - startMs;
+    return result;
   }
 
   /**

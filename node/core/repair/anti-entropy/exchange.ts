@@ -3,6 +3,7 @@ import type {
   LeafHash,
   LeafRange,
   MerkleStore,
+  PartitionSummary,
   ReplicaStore,
   StoreResult,
 } from "../../ports/replica-store.ts";
@@ -10,6 +11,7 @@ import type { Runtime } from "../../ports/runtime.ts";
 import type { RingView } from "../../ring/preference-list.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep, type Throttle } from "../../scheduling.ts";
+import type { NodeSettings } from "../../settings.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
 import { compareBytes } from "../../version/record.ts";
 import {
@@ -29,12 +31,14 @@ import {
   sharedPartitions,
 } from "./diff.ts";
 import { MAX_POSITIONS, MAX_ROWS_PER_RESPONSE } from "./messages.ts";
+import { isFileOrderCheaper, type Prefill } from "./prefill.ts";
 import { type DifferingRow, findDirections, pullRecords, pushRecords, RowComparison } from "./sync.ts";
 
 /**
  * One anti-entropy exchange, which synchronizes this node with a peer in all partitions that both own (Dynamo
  * §4.7). It descends the Merkle trees by comparing the roots, the leaves of differing partitions, the rows of
- * differing leaves, and the versions of differing rows. Only then does it transfer records.
+ * differing leaves, and the versions of differing rows. Only then does it transfer records. If many leaves
+ * differ, a prefill (prefill.ts) repairs most of them first.
  *
  * Writes in flight also make leaves differ, so the leaves are rechecked after a short delay. If roots differ
  * but their leaves do not, a root may be corrupt, so both sides verify their roots whenever they read leaves.
@@ -51,7 +55,13 @@ export interface ExchangeDeps extends Runtime {
   readonly store: Pick<ReplicaStore, "store">;
   readonly rpc: Rpc;
   readonly throttle: Throttle;
+  readonly prefill: Prefill;
+  readonly settings: NodeSettings;
   readonly isReachable: (peer: NodeId) => boolean;
+  /** See ExchangeServerDeps. */
+  readonly lacksOwnedData: () => boolean;
+  /** Called after each comparison of roots, with the peer's key counts by partition. */
+  readonly onRoots: (theirs: ReadonlyMap<number, number>, ours: readonly PartitionSummary[]) => void;
   /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
   /** Rebuilds the roots of the blocks that contain these leaves. Resolves once they are on stable storage. */
@@ -67,6 +77,15 @@ interface DifferingRoots {
   readonly partitions: readonly number[];
   /** The number of local rows in those partitions. */
   readonly keys: number;
+  /** The number of the peer's rows in each compared partition, and in its entire file. */
+  readonly peerKeys: ReadonlyMap<number, number>;
+  readonly peerTotalKeys: number;
+}
+
+interface DifferingLeaves {
+  readonly leaves: readonly number[];
+  /** The number of the peer's non-empty leaves in each partition. */
+  readonly peerLeaves: ReadonlyMap<number, number>;
 }
 
 /** Up to this many rows, comparing the leaves is faster than comparing the roots again. */
@@ -75,6 +94,8 @@ const MAX_ROOT_CHECKS = 20;
 const ROOT_CHECK_INTERVAL_MS = 250;
 /** Leaves whose rows are compared in one step: about 10,000 rows on a node with 10 million. */
 const LEAVES_PER_STEP = 256;
+/** A partition is prefilled if at least this share of the peer's leaves in it differ. */
+const MIN_PREFILL_SHARE = 0.25;
 /** Limits how many leaves are rebuilt when their hashes differ but their rows do not. */
 const MAX_REBUILT_LEAVES = 16;
 
@@ -158,10 +179,23 @@ export class Exchange {
     const first = await this.#findDifferingRoots(partitions, client);
     this.#counters.partitionsCompared = shared.length;
     this.#counters.partitionsDiffering = first.partitions.length;
+    if (this.#isPeerFarBehind(first))
+      throw new ExchangeAborted("deferred", "the peer lacks many keys, and fetches them in its own exchange");
     const differing = await this.#recheckRoots(first, () => this.#findDifferingRoots(partitions, client));
-    if (differing.length === 0) return;
+    if (differing.partitions.length === 0) return;
     this.#found = true;
     await this.#compareLeaves(differing, partitions, client);
+  }
+
+  /**
+   * This node would push the rows by position, whereas the peer can pull them in a prefill. Both nodes compute
+   * the same difference, so they never wait for each other. A transfer or recovery needs its own exchange.
+   */
+  #isPeerFarBehind(differing: DifferingRoots): boolean {
+    if (this.#requested !== undefined || this.#deps.lacksOwnedData()) return false;
+    return (
+      differing.keys - peerKeysIn(differing.partitions, differing) >= this.#deps.settings.minFileOrderKeys
+    );
   }
 
   /** Marks the partitions whose roots now match as synced, and returns those that are still unsynced. */
@@ -173,12 +207,19 @@ export class Exchange {
       partitions: this.#requested,
       roots: shared.map((p) => roots[p]!.root),
     });
-    const differing = response.differing.flatMap((index) => shared[index] ?? []);
+    const differing = response.differing.flatMap(({ index }) => shared[index] ?? []);
+    const keysAt = new Map(response.differing.map(({ index, keys }) => [index, keys]));
+    const peerKeys = new Map(
+      shared.map((partition, i) => [partition, keysAt.get(i) ?? roots[partition]!.keys]),
+    );
+    this.#deps.onRoots(peerKeys, roots);
     this.#markSynced(shared.filter((partition) => !differing.includes(partition)));
     const remaining = differing.filter((partition) => this.#unsynced.has(partition));
     return {
       partitions: remaining,
       keys: remaining.reduce((sum, partition) => sum + roots[partition]!.keys, 0),
+      peerKeys,
+      peerTotalKeys: response.totalKeys,
     };
   }
 
@@ -187,39 +228,37 @@ export class Exchange {
    * roots costs as much as comparing the leaves of one partition, so it is repeated for as long as it
    * eliminates partitions.
    */
-  async #recheckRoots(
-    first: DifferingRoots,
-    check: () => Promise<DifferingRoots>,
-  ): Promise<readonly number[]> {
+  async #recheckRoots(first: DifferingRoots, check: () => Promise<DifferingRoots>): Promise<DifferingRoots> {
     let remaining = first;
-    if (this.#limits.recheckMs === undefined) return remaining.partitions;
+    if (this.#limits.recheckMs === undefined) return remaining;
     for (let checks = 1; checks < MAX_ROOT_CHECKS && remaining.keys > MAX_CHEAP_KEYS; checks++) {
       const before = remaining.partitions.length;
       await sleep(ROOT_CHECK_INTERVAL_MS, this.#deps.timers);
       remaining = await check();
       if (remaining.partitions.length === before) break;
     }
-    return remaining.partitions;
+    return remaining;
   }
 
-  async #compareLeaves(differing: readonly number[], partitions: number, client: ExchangeClient) {
-    const first = await this.#findDifferingLeaves(leafGroups(differing, partitions), client);
-    let leaves: readonly number[] = [];
-    if (this.#limits.recheckMs === undefined) leaves = first;
-    else if (first.length > 0) {
+  async #compareLeaves(differing: DifferingRoots, partitions: number, client: ExchangeClient) {
+    const first = await this.#findDifferingLeaves(differing.partitions, partitions, client);
+    let { leaves } = first;
+    if (this.#limits.recheckMs !== undefined && leaves.length > 0) {
       await sleep(this.#limits.recheckMs, this.#deps.timers);
-      const recheckPartitions = [...new Set(first.map((leaf) => partitionOfLeaf(leaf, partitions)))];
-      leaves = intersect(
-        first,
-        await this.#findDifferingLeaves(leafGroups(recheckPartitions, partitions), client),
-      );
+      leaves = await this.#recheckLeaves(leaves, partitions, client);
     }
     this.#counters.leavesDiffering = leaves.length;
-    for (const leaf of leaves) {
-      const partition = partitionOfLeaf(leaf, partitions);
-      this.#leavesRemaining.set(partition, (this.#leavesRemaining.get(partition) ?? 0) + 1);
+    const toPrefill = this.#chooseToPrefill({ ...first, leaves }, differing, partitions);
+    if (toPrefill.length > 0) {
+      await this.#deps.prefill.run(toPrefill, client, (rows) => {
+        if (!rows.every(({ position }) => toPrefill.includes(partitionOfLeaf(leafOf(position), partitions))))
+          throw new ExchangeAborted("failed", "the peer returned a row outside the requested partitions");
+        return this.#repairRows(rows, partitions, client);
+      });
+      leaves = await this.#recheckLeaves(leaves, partitions, client);
     }
-    this.#markSynced(differing.filter((partition) => !this.#leavesRemaining.has(partition)));
+    countByPartition(leaves, partitions, this.#leavesRemaining);
+    this.#markSynced(differing.partitions.filter((partition) => !this.#leavesRemaining.has(partition)));
     const withoutDifferences: number[] = [];
     for (const step of this.#splitIntoSteps(leaves)) {
       withoutDifferences.push(...(await this.#repairLeaves(step, partitions, client)));
@@ -232,6 +271,21 @@ export class Exchange {
       this.#reason = `failed to rebuild an incorrect root of the local Merkle tree: ${rebuilt.message}`;
   }
 
+  /** Returns those of the leaves that still differ. */
+  async #recheckLeaves(leaves: readonly number[], partitions: number, client: ExchangeClient) {
+    const affected = [...countByPartition(leaves, partitions).keys()];
+    return intersect(leaves, (await this.#findDifferingLeaves(affected, partitions, client)).leaves);
+  }
+
+  #chooseToPrefill({ leaves, peerLeaves }: DifferingLeaves, roots: DifferingRoots, partitions: number) {
+    const chosen = [...countByPartition(leaves, partitions)]
+      .filter(([partition, count]) => count >= MIN_PREFILL_SHARE * (peerLeaves.get(partition) ?? Infinity))
+      .map(([partition]) => partition);
+    return isFileOrderCheaper(peerKeysIn(chosen, roots), roots.peerTotalKeys, this.#deps.settings)
+      ? chosen
+      : [];
+  }
+
   /** Starts at a random step, so that rows that keep failing cannot permanently block the rows after them. */
   #splitIntoSteps(leaves: readonly number[]): (readonly number[])[] {
     const steps: (readonly number[])[] = [];
@@ -241,16 +295,26 @@ export class Exchange {
     return [...steps.slice(first), ...steps.slice(0, first)];
   }
 
-  async #findDifferingLeaves(groups: readonly LeafRange[][], client: ExchangeClient): Promise<number[]> {
-    const differing: number[] = [];
-    for (const ranges of groups) {
+  async #findDifferingLeaves(
+    compared: readonly number[],
+    partitions: number,
+    client: ExchangeClient,
+  ): Promise<DifferingLeaves> {
+    const leaves: number[] = [];
+    const peerLeaves = new Map<number, number>();
+    for (const ranges of leafGroups(compared, partitions)) {
       const [ours, theirs] = await Promise.all([
         this.#readLeaves(ranges),
         client.send({ kind: "leaves", ranges }),
       ]);
-      differing.push(...differingLeaves(ours, theirs.leaves));
+      leaves.push(...differingLeaves(ours, theirs.leaves));
+      countByPartition(
+        theirs.leaves.map(({ leaf }) => leaf),
+        partitions,
+        peerLeaves,
+      );
     }
-    return differing;
+    return { leaves, peerLeaves };
   }
 
   async #readLeaves(ranges: readonly LeafRange[]): Promise<LeafHash[]> {
@@ -280,7 +344,6 @@ export class Exchange {
           throw new ExchangeAborted("failed", "the peer returned a row outside the requested leaves");
         withoutDifferences.delete(leafOf(position));
       }
-      this.#counters.rowsDiffering += differing.length;
       await this.#repairRows(differing, partitions, client);
       await this.#deps.throttle.afterStep(startMs);
       if (differing.length < MAX_POSITIONS) break;
@@ -290,6 +353,7 @@ export class Exchange {
   }
 
   async #repairRows(differing: readonly DifferingRow[], partitions: number, client: ExchangeClient) {
+    this.#counters.rowsDiffering += differing.length;
     const positionsOf = (side: DifferingRow["side"]): Uint8Array[] =>
       differing.filter((row) => row.side === side).map(({ position }) => position);
     const onBoth = positionsOf("both");
@@ -336,6 +400,19 @@ export class Exchange {
   #markSynced(partitions: readonly number[]): void {
     for (const partition of partitions) this.#unsynced.delete(partition);
   }
+}
+
+function peerKeysIn(partitions: readonly number[], { peerKeys }: DifferingRoots): number {
+  return partitions.reduce((sum, partition) => sum + peerKeys.get(partition)!, 0);
+}
+
+/** Counts these leaves by partition. */
+function countByPartition(leaves: readonly number[], partitions: number, counts = new Map<number, number>()) {
+  for (const leaf of leaves) {
+    const partition = partitionOfLeaf(leaf, partitions);
+    counts.set(partition, (counts.get(partition) ?? 0) + 1);
+  }
+  return counts;
 }
 
 function sortPositions(positions: readonly Uint8Array[]): Uint8Array[] {

@@ -21,7 +21,7 @@ import { compareBytes, consensusSummaryCodec, lifetimeCodec } from "../../versio
 
 /**
  * The requests and responses of an anti-entropy exchange. Every list is bounded, and all except the lists of
- * roots and dots are sorted.
+ * roots, dots and rows in file order are sorted.
  */
 
 /** The maximum number of positions in one request. */
@@ -69,6 +69,19 @@ export const exchangeRequestCodec = oneOf(
       ),
       after: optional(md5),
     }),
+    /** Requests the rows of these partitions that follow a row ID, in file order. */
+    file_rows: struct({
+      kind: literal("file_rows"),
+      ring,
+      partitions: ascending(MAX_PARTITIONS),
+      afterId: varint,
+    }),
+    /** The positions are in the caller's file order, which often resembles the peer's. */
+    digests: struct({
+      kind: literal("digests"),
+      ring,
+      positions: checked(list(md5, MAX_POSITIONS), (all) => all.length > 0, "request positions are empty"),
+    }),
     /** Requests the versions at these positions, without their values. */
     versions: struct({ kind: literal("versions"), ring, positions }),
     records: struct({ kind: literal("records"), ring, positions }),
@@ -88,25 +101,31 @@ export const exchangeRequestCodec = oneOf(
 );
 
 const siblingCodec = struct({ dot: dotCodec, lifetime: lifetimeCodec });
+const rows = list(struct({ position: md5, digest: md5 }), MAX_ROWS_PER_RESPONSE);
 
 /**
- * Long responses are truncated and indicate where to continue (`next`, `positionsRead`), so none exceeds
+ * Long responses are truncated and indicate where to continue (`next`, `nextId`, `positionsRead`), so none exceeds
  * about 1 MiB unless it holds a single large record.
  */
 const bodies = {
-  /** Indexes into the request's list of roots. */
-  roots: struct({ differing: ascending(MAX_PARTITIONS) }),
+  /** The partitions whose roots differ, by their index in the request, and the number of rows in the entire file. */
+  roots: struct({
+    differing: numbered("index", ascending(MAX_PARTITIONS), struct({ keys: varint })),
+    totalKeys: varint,
+  }),
   leaves: struct({
     leaves: numbered("leaf", ascending(LEAF_COUNT, MAX_LEAVES_PER_READ), struct({ hash: md5 })),
   }),
   rows: struct({
     rows: checked(
-      list(struct({ position: md5, digest: md5 }), MAX_ROWS_PER_RESPONSE),
-      (rows) => isAscending(rows.map(({ position }) => position)),
+      rows,
+      (all) => isAscending(all.map(({ position }) => position)),
       "response rows are not sorted",
     ),
     next: optional(md5),
   }),
+  file_rows: struct({ rows, nextId: varint, lastId: varint }),
+  digests: lookupResponse(struct({ digest: md5 })),
   versions: lookupResponse(
     struct({
       vectorClock: vectorClockCodec,
@@ -131,6 +150,8 @@ export const exchangeResponseCodecs: { readonly [K in RequestKind]: Codec<Exchan
   roots: orRejection(bodies.roots),
   leaves: orRejection(bodies.leaves),
   rows: orRejection(bodies.rows),
+  file_rows: orRejection(bodies.file_rows),
+  digests: orRejection(bodies.digests),
   versions: orRejection(bodies.versions),
   records: orRejection(bodies.records),
 };
@@ -140,6 +161,8 @@ export const ANTI_ENTROPY: { readonly [K in RequestKind]: Endpoint<ExchangeReque
   roots: endpointFor("roots"),
   leaves: endpointFor("leaves"),
   rows: endpointFor("rows"),
+  file_rows: endpointFor("file_rows"),
+  digests: endpointFor("digests"),
   versions: endpointFor("versions"),
   records: endpointFor("records"),
 };

@@ -1,12 +1,13 @@
 import type { NodeId } from "../../node-id.ts";
-import type { MerkleStore, StoreResult } from "../../ports/replica-store.ts";
+import type { StoreResult } from "../../ports/replica-store.ts";
 import type { RoutingRing } from "../../ring/preference-list.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
-import type { NodeSettings } from "../../settings.ts";
 import { CorruptRows, Scrub } from "../scrub.ts";
 import { type ExchangeReport, zeroCounters, type TimeLimit } from "./client.ts";
 import { peerReplicas } from "./diff.ts";
 import { Exchange, type ExchangeLimits, type ExchangeDeps } from "./exchange.ts";
+import { Prefill } from "./prefill.ts";
+import { TransferMeter, type TransferProgress } from "./progress.ts";
 import { ExchangeServer } from "./server.ts";
 
 /**
@@ -17,12 +18,13 @@ import { ExchangeServer } from "./server.ts";
  * exchange is exempt, so that back-to-back exchanges cannot starve it.
  */
 
-export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt" | "onRootsWrong"> {
+export interface AntiEntropyDeps extends Omit<
+  ExchangeDeps,
+  "ring" | "prefill" | "onRoots" | "onCorrupt" | "onRootsWrong"
+> {
   readonly ring: RoutingRing;
-  readonly merkle: MerkleStore;
-  /** See ExchangeServerDeps. */
-  readonly lacksOwnedData: () => boolean;
-  readonly settings: NodeSettings;
+  /** The number of rows in data.db. */
+  readonly rowCount: () => number;
 }
 
 /**
@@ -49,7 +51,7 @@ export type ComparedHandler = (peer: NodeId, partitions: readonly number[]) => v
 
 /** The maximum delay of the first exchange, which lets both connections come up and hints go first. */
 const SOON_MS = 2_000;
-/** A longer exchange is aborted. The next one has less left to do. */
+/** A longer exchange, not counting its prefill, is aborted. The next one has less left to do. */
 const MAX_EXCHANGE_MS = 600_000;
 /** The initial backoff before retrying peers that deferred an exchange. It doubles up to the maximum. */
 const DEFERRED_BACKOFF_MS = 500;
@@ -71,6 +73,7 @@ export class AntiEntropy {
   readonly #schedule: ExchangeSchedule;
   readonly #corruptRows: CorruptRows;
   readonly #scrub: Scrub;
+  readonly #meter: TransferMeter;
   readonly #last = new Map<NodeId, ExchangeRecord>();
   readonly #handlers: ComparedHandler[] = [];
   #activeExchange: Exchange | undefined;
@@ -87,7 +90,14 @@ export class AntiEntropy {
     this.#deps = deps;
     const onCorrupt = (position: Uint8Array): void => this.corruptRowFound(position);
     const onRootsWrong = (leaves: readonly number[]): Promise<StoreResult> => this.#rebuildRoots(leaves);
-    this.#exchangeDeps = { ...deps, onCorrupt, onRootsWrong };
+    this.#meter = new TransferMeter(deps);
+    this.#exchangeDeps = {
+      ...deps,
+      prefill: new Prefill(deps),
+      onRoots: (theirs, ours) => this.#meter.rootsCompared(theirs, ours),
+      onCorrupt,
+      onRootsWrong,
+    };
     this.#schedule = new ExchangeSchedule(deps.settings.antiEntropyIntervalMs);
     new ExchangeServer({
       ...deps,
@@ -97,7 +107,7 @@ export class AntiEntropy {
       onRootsWrong: (leaves) => void onRootsWrong(leaves),
     });
     this.#corruptRows = new CorruptRows(deps);
-    this.#scrub = new Scrub({ ...deps, scrubIntervalMs: deps.settings.scrubIntervalMs, onCorrupt });
+    this.#scrub = new Scrub({ ...deps, onCorrupt });
   }
 
   /** Runs until the process exits. */
@@ -130,6 +140,11 @@ export class AntiEntropy {
   /** Reports a local row that failed its checksum, so that it is fetched from a peer replica. */
   corruptRowFound(position: Uint8Array): void {
     this.#corruptRows.found(position);
+  }
+
+  /** Undefined unless this node is recovering or gaining partitions. */
+  transferProgress(): TransferProgress | undefined {
+    return this.#meter.read();
   }
 
   /** Sorted by peer. Omits peers without an exchange. */
@@ -295,6 +310,7 @@ export class AntiEntropy {
   }
 
   #notifyCompared(peer: NodeId, partitions: readonly number[]): void {
+    this.#exchangeDeps.prefill.reset(peer, partitions);
     if (partitions.length > 0) for (const handler of this.#handlers) handler(peer, partitions);
   }
 

@@ -54,6 +54,8 @@ const MAX_CONCURRENT_REQUESTS = 4;
 const MAX_CONCURRENT_REQUESTS_PER_PEER = 2;
 /** A response is truncated before its records would exceed this size. */
 const MAX_RESPONSE_BYTES = 1024 * 1024;
+/** Few enough that their pages are still cached when the peer asks for the records. */
+const MAX_FILE_ROWS = 2_048;
 
 export class ExchangeServer {
   readonly #deps: ExchangeServerDeps;
@@ -129,9 +131,9 @@ export class ExchangeServer {
   }
 
   /**
-   * Whether the request is allowed. A peer may request roots, leaves and records of partitions that both
-   * nodes store, and rows and versions of any partition that this node stores. A roots request without a
-   * partition list must have one root per shared partition.
+   * Whether the request is allowed. A peer may request roots, leaves, file rows and records of partitions that
+   * both nodes store, and rows, digests and versions of any partition that this node stores. A roots request
+   * without a partition list must have one root per shared partition.
    */
   #isAllowed(from: NodeId, request: ExchangeRequest, partitions: number): boolean {
     const { self, ring } = this.#deps;
@@ -147,6 +149,9 @@ export class ExchangeServer {
         return request.ranges.every((range) => partitionsOf(range, partitions).every(isShared));
       case "rows":
         return request.leaves.every((leaf) => isStored(partitionOfLeaf(leaf, partitions)));
+      case "file_rows":
+        return request.partitions.every((partition) => partition < partitions && isShared(partition));
+      case "digests":
       case "versions":
         return request.positions.every((position) => isStored(partitionOf(position, partitions)));
       case "records":
@@ -166,6 +171,10 @@ export class ExchangeServer {
         return this.#leaves(request.ranges);
       case "rows":
         return this.#rows(request.leaves, request.after);
+      case "file_rows":
+        return this.#fileRows(request.partitions, request.afterId);
+      case "digests":
+        return this.#digests(request.positions);
       case "versions":
         return this.#versions(request.positions);
       case "records":
@@ -188,7 +197,11 @@ export class ExchangeServer {
     });
     if (differing.length === 0 && partitions === undefined) onInSync(from, shared);
     if (differing.length === 0) this.#transfers.release(from);
-    return { status: "ok", body: { differing } };
+    const body = {
+      differing: differing.map((index) => ({ index, keys: read.partitions[shared[index]!]?.keys ?? 0 })),
+      totalKeys: read.partitions.reduce((sum, { keys }) => sum + keys, 0),
+    };
+    return { status: "ok", body };
   }
 
   async #leaves(ranges: readonly LeafRange[]): Promise<ExchangeResponse<RequestKind>> {
@@ -208,6 +221,20 @@ export class ExchangeServer {
   ): Promise<ExchangeResponse<RequestKind>> {
     const read = await this.#deps.merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_RESPONSE });
     return read.status === "failed" ? read : { status: "ok", body: read };
+  }
+
+  async #fileRows(partitions: readonly number[], afterId: number): Promise<ExchangeResponse<RequestKind>> {
+    const { ring, merkle } = this.#deps;
+    const partitionCount = ring.current()!.parameters.partitions;
+    const read = await merkle.fileRows({ partitions, partitionCount, afterId, maxRows: MAX_FILE_ROWS });
+    return read.status === "failed" ? read : { status: "ok", body: read };
+  }
+
+  async #digests(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {
+    const read = await this.#deps.merkle.digestsAt(positions);
+    if (read.status === "failed") return read;
+    const found = read.digests.flatMap((digest, index) => (digest === undefined ? [] : [{ index, digest }]));
+    return { status: "ok", body: { positionsRead: read.digests.length, corrupt: [], found } };
   }
 
   async #versions(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {

@@ -169,6 +169,32 @@ export interface DifferingRow {
   readonly side: "ours" | "theirs" | "both";
 }
 
+/**
+ * Returns those of one side's `rows` that the other side lacks or has with another digest, sorted by position.
+ * @param rows at most MAX_POSITIONS. They are looked up in this order, so that the disk can read ahead.
+ * @param lookUp reads the other side's digests for a non-empty prefix of the positions
+ */
+export async function findDiffering(
+  rows: readonly RowDigest[],
+  side: "ours" | "theirs",
+  lookUp: (
+    positions: readonly Uint8Array[],
+  ) => Promise<{ readonly digests: readonly (Uint8Array | undefined)[] }>,
+): Promise<DifferingRow[]> {
+  const others: (Uint8Array | undefined)[] = [];
+  while (others.length < rows.length)
+    others.push(...(await lookUp(rows.slice(others.length).map(({ position }) => position))).digests);
+  const differing = rows.flatMap(({ position, digest }, i): DifferingRow[] => {
+    const other = others[i];
+    if (other === undefined) return [{ position, side }];
+    return compareBytes(digest, other) === 0 ? [] : [{ position, side: "both" }];
+  });
+  // A row that a corrupt index hides can have the position of a later one.
+  return differing
+    .sort((a, b) => compareBytes(a.position, b.position))
+    .filter(({ position }, i, all) => i === 0 || compareBytes(all[i - 1]!.position, position) !== 0);
+}
+
 export class RowComparison {
   /** The number of rows examined on both sides. */
   rowsCompared = 0;
@@ -187,8 +213,8 @@ export class RowComparison {
   async next(limit: number): Promise<DifferingRow[]> {
     const differing: DifferingRow[] = [];
     while (differing.length < limit) {
-      if (this.#ours.isEmpty) await this.#ours.fill();
-      if (this.#theirs.isEmpty) await this.#theirs.fill();
+      if (this.#ours.isEmpty || this.#theirs.isEmpty)
+        await Promise.all([this.#ours.fill(), this.#theirs.fill()]);
       const localRow = this.#ours.peek();
       const remoteRow = this.#theirs.peek();
       if (localRow === undefined && remoteRow === undefined) break;

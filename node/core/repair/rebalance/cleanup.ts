@@ -21,8 +21,8 @@ import {
   type ExchangeClientDeps,
 } from "../anti-entropy/client.ts";
 import { leafGroups } from "../anti-entropy/diff.ts";
-import { MAX_POSITIONS } from "../anti-entropy/messages.ts";
-import { findDirections, pushRecords, type RecordSyncDeps, RowComparison } from "../anti-entropy/sync.ts";
+import { isFileOrderCheaper } from "../anti-entropy/prefill.ts";
+import { findDiffering, findDirections, pushRecords, type RecordSyncDeps } from "../anti-entropy/sync.ts";
 
 /**
  * Hands off and deletes misplaced data: rows in partitions that this node does not own, because a ring change
@@ -71,6 +71,8 @@ export class MisplacedCleanup {
   readonly #offered = new Set<number>();
   #ring: Ring | undefined;
   #keys: number | undefined;
+  /** The local partitions, as of the last scan. */
+  #summaries: readonly PartitionSummary[] = [];
   #waitingFor = new Set<NodeId>();
   #cancelTimer: () => void = () => undefined;
   #isScanning = false;
@@ -152,6 +154,7 @@ export class MisplacedCleanup {
     const misplaced = [...read.partitions.keys()].filter(
       (partition) => !isEmpty(read.partitions[partition]!) && !this.#isWriteOwner(partition),
     );
+    this.#summaries = read.partitions;
     // A node that reports 0 can be released, so a non-empty partition must count as at least one key.
     this.#keys = misplaced.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
     if (misplaced.length === 0) this.#waitingFor = new Set();
@@ -178,16 +181,13 @@ export class MisplacedCleanup {
     const unreachable = owners.filter((owner) => !isReachable(owner));
     for (const owner of unreachable) waitingFor.add(owner);
     if (unreachable.length > 0 && partitions.every((partition) => this.#offered.has(partition))) return;
-    const occupied = await this.#occupiedLeaves(partitions, ring);
-    if (occupied === undefined) return;
     let rowsDropped = 0;
     let isOffered = true;
-    for (let at = 0; at < occupied.length; at += MAX_LEAVES_PER_READ) {
-      const leaves = occupied.slice(at, at + MAX_LEAVES_PER_READ);
-      const result = await this.#handOffLeaves(leaves, owners, ring);
+    for await (const page of this.#pages(partitions, ring)) {
+      const result = page && (await this.#handOffPage(page, owners, ring));
       if (result === undefined) return;
       rowsDropped += result.rowsDropped;
-      isOffered &&= owners.every((owner) => unreachable.includes(owner) || !result.failed.has(owner));
+      isOffered &&= result.failed.every((owner) => unreachable.includes(owner));
     }
     if (isOffered) for (const partition of partitions) this.#offered.add(partition);
     observer.event({
@@ -198,50 +198,37 @@ export class MisplacedCleanup {
     });
   }
 
-  /** Returns the non-empty leaves in order, or undefined after a storage error. */
-  async #occupiedLeaves(partitions: readonly number[], ring: Ring): Promise<number[] | undefined> {
-    const occupied: number[] = [];
-    for (const ranges of leafGroups(partitions, ring.parameters.partitions)) {
-      for (const range of ranges) {
-        const read = await this.#deps.merkle.leafHashes(range);
-        if (read.status === "failed") return undefined;
-        occupied.push(...read.leaves.map(({ leaf }) => leaf));
-      }
-    }
-    return occupied;
+  /** Yields the rows of these partitions in pages, and undefined after a storage error. */
+  #pages(partitions: readonly number[], { parameters }: Ring): Pages {
+    const { merkle, settings } = this.#deps;
+    const keysIn = (some: readonly PartitionSummary[]): number =>
+      some.reduce((sum, { keys }) => sum + keys, 0);
+    const keys = keysIn(partitions.map((partition) => this.#summaries[partition]!));
+    const pages = isFileOrderCheaper(keys, keysIn(this.#summaries), settings)
+      ? pagesInFileOrder
+      : pagesByPosition;
+    return pages(partitions, parameters.partitions, merkle);
   }
 
   /** Returns undefined if the ring has changed or local storage fails. */
-  async #handOffLeaves(
-    leaves: readonly number[],
+  async #handOffPage(
+    page: readonly RowDigest[],
     owners: readonly NodeId[],
     ring: Ring,
-  ): Promise<{ readonly rowsDropped: number; readonly failed: ReadonlySet<NodeId> } | undefined> {
-    const { merkle, clock, throttle } = this.#deps;
-    const failed = new Set<NodeId>();
-    let rowsDropped = 0;
-    for (let after: Uint8Array | undefined; ;) {
-      const startMs = clock.monotonicMs();
-      const read = await merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_DROP });
-      if (read.status === "failed") return undefined;
-      if (read.rows.length > 0) {
-        const results = await this.#offer({ rows: read.rows, after }, owners, ring);
-        if (!this.#isCurrent(ring)) return undefined;
-        for (const owner of owners) if (!results.has(owner)) failed.add(owner);
-        await this.#rebuildRejected([...results.values()].flatMap(({ rejected }) => rejected));
-        await throttle.afterStep(startMs);
-        const rows = droppableRows(read.rows, owners, results);
-        rowsDropped += rows.length;
-        if (!(await this.#drop(rows, ring))) return undefined;
-      }
-      if (read.next === undefined) return { rowsDropped, failed };
-      after = read.next;
-    }
+  ): Promise<{ readonly rowsDropped: number; readonly failed: readonly NodeId[] } | undefined> {
+    const startMs = this.#deps.clock.monotonicMs();
+    const results = await this.#offer(page, owners, ring);
+    if (!this.#isCurrent(ring)) return undefined;
+    await this.#rebuildRejected([...results.values()].flatMap(({ rejected }) => rejected));
+    await this.#deps.throttle.afterStep(startMs);
+    const rows = droppableRows(page, owners, results);
+    if (!(await this.#drop(rows, ring))) return undefined;
+    return { rowsDropped: rows.length, failed: owners.filter((owner) => !results.has(owner)) };
   }
 
   /** Returns the result for each connected owner, omitting those that failed. */
   async #offer(
-    page: MisplacedPage,
+    page: readonly RowDigest[],
     owners: readonly NodeId[],
     ring: Ring,
   ): Promise<ReadonlyMap<NodeId, SendPageResult>> {
@@ -325,13 +312,43 @@ function isEmpty({ root, keys }: PartitionSummary): boolean {
   return keys <= 0 && root.every((byte) => byte === 0);
 }
 
-/**
- * Consecutive local rows in order. `after` precedes the first, and there is no other row between `after` and
- * the last.
- */
-export interface MisplacedPage {
-  readonly rows: readonly RowDigest[];
-  readonly after: Uint8Array | undefined;
+type Pages = AsyncGenerator<readonly RowDigest[] | undefined, void, undefined>;
+
+async function* pagesInFileOrder(
+  partitions: readonly number[],
+  partitionCount: number,
+  merkle: MerkleStore,
+): Pages {
+  for (let afterId = 0, endId = Infinity; afterId < endId;) {
+    const read = await merkle.fileRows({ partitions, partitionCount, afterId, maxRows: MAX_ROWS_PER_DROP });
+    if (read.status === "failed") return yield undefined;
+    if (read.rows.length > 0) yield read.rows;
+    afterId = read.nextId;
+    endId = Math.min(endId, read.lastId);
+  }
+}
+
+async function* pagesByPosition(
+  partitions: readonly number[],
+  partitionCount: number,
+  merkle: MerkleStore,
+): Pages {
+  const occupied: number[] = [];
+  for (const range of leafGroups(partitions, partitionCount).flat()) {
+    const read = await merkle.leafHashes(range);
+    if (read.status === "failed") return yield undefined;
+    occupied.push(...read.leaves.map(({ leaf }) => leaf));
+  }
+  for (let at = 0; at < occupied.length; at += MAX_LEAVES_PER_READ) {
+    const leaves = occupied.slice(at, at + MAX_LEAVES_PER_READ);
+    let after: Uint8Array | undefined;
+    do {
+      const read = await merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_DROP });
+      if (read.status === "failed") return yield undefined;
+      if (read.rows.length > 0) yield read.rows;
+      after = read.next;
+    } while (after !== undefined);
+  }
 }
 
 export interface SendPageDeps extends RecordSyncDeps {
@@ -346,30 +363,24 @@ export interface SendPageDeps extends RecordSyncDeps {
  *
  * Throws ExchangeAborted if the page cannot be delivered completely right now.
  */
-export async function sendPage(
-  { rows, after }: MisplacedPage,
+async function sendPage(
+  page: readonly RowDigest[],
   client: ExchangeClient,
   deps: SendPageDeps,
 ): Promise<SendPageResult> {
-  const leaves = [...new Set(rows.map(({ position }) => leafOf(position)))];
-  const comparison = new RowComparison(
-    () => Promise.resolve({ rows, next: undefined }),
-    (cursor) => client.send({ kind: "rows", leaves, after: cursor ?? after }),
-  );
-  const rejected: Uint8Array[] = [];
-  const unreadable: Uint8Array[] = [];
-  for (;;) {
-    const differing = await comparison.next(MAX_POSITIONS);
-    const onBoth = differing.flatMap(({ side, position }) => (side === "both" ? [position] : []));
-    const { directions, localUnreadable } = await findDirections(onBoth, client, deps.merkle);
-    const lacking = differing.flatMap(({ side, position }) => (side === "ours" ? [position] : []));
-    lacking.push(...onBoth.filter((_, index) => directions[index] !== "pull"));
-    const pushed = await pushRecords(lacking.sort(compareBytes), client, deps);
-    for (const position of [...localUnreadable, ...pushed.corrupt]) deps.onCorrupt(position);
-    unreadable.push(...localUnreadable, ...pushed.corrupt, ...pushed.absent);
-    rejected.push(...pushed.rejected);
-    if (differing.length < MAX_POSITIONS) return { rejected, unreadable };
-  }
+  const differing = await findDiffering(page, "ours", async (positions) => {
+    const { found, positionsRead } = await client.send({ kind: "digests", positions });
+    const digests = new Array<Uint8Array | undefined>(positionsRead).fill(undefined);
+    for (const { index, digest } of found) digests[index] = digest;
+    return { digests };
+  });
+  const onBoth = differing.flatMap(({ side, position }) => (side === "both" ? [position] : []));
+  const { directions, localUnreadable } = await findDirections(onBoth, client, deps.merkle);
+  const lacking = differing.flatMap(({ side, position }) => (side === "ours" ? [position] : []));
+  lacking.push(...onBoth.filter((_, index) => directions[index] !== "pull"));
+  const { corrupt, absent, rejected } = await pushRecords(lacking.sort(compareBytes), client, deps);
+  for (const position of [...localUnreadable, ...corrupt]) deps.onCorrupt(position);
+  return { rejected, unreadable: [...localUnreadable, ...corrupt, ...absent] };
 }
 
 /** The result of sending a page to an owner, which now durably has every row except those listed here. */

@@ -15,7 +15,7 @@ import type { ExchangeLimits } from "../anti-entropy/exchange.ts";
 
 /**
  * Fetches the data that a ring change moves to this node (decision 15). The node runs anti-entropy exchanges
- * with the previous owners, a few partitions at a time. An interruption loses no progress, because rows that
+ * with the previous owners, some partitions at a time. An interruption loses no progress, because rows that
  * already match are not transferred again.
  *
  * A node initiates at most two transfers at a time and serves two (repair/anti-entropy/server.ts). Each is
@@ -171,7 +171,7 @@ export class Transfer {
       peerId: source,
     });
     if (report.status === "deferred") this.#onDeferred(source);
-    else if (synced.length === 0) this.#onFailed(source);
+    else if (synced.length + report.recordsPulled === 0) this.#onFailed(source);
     else this.#backoffs.delete(source);
   }
 
@@ -278,10 +278,11 @@ export interface TransferView {
 }
 
 /**
- * Kept small so that completed partitions are reported early and a failing source interrupts little work.
- * Apart from its rows, an exchange costs only a few round trips.
+ * Several exchanges spread the load over the sources and report completed partitions early. But each one's
+ * prefill passes over its source's entire file, so there are only about this many.
  */
-export const PARTITIONS_PER_TRANSFER = 4;
+const TRANSFERS_PER_CHANGE = 4;
+const MIN_PARTITIONS_PER_TRANSFER = 4;
 
 /**
  * Chooses the source that the most partitions still need, and some of those partitions. Only fencing owners
@@ -309,12 +310,13 @@ function chooseSource(moves: readonly PartitionMove[], view: TransferView): Next
   const [chosen] = ties.slice(view.rotation % Math.max(1, ties.length));
   if (chosen === undefined) return undefined;
   const [source, partitions] = chosen;
-  return { source, partitions: pickPartitions(partitions, Math.floor(view.rotation / ties.length)) };
+  const count = Math.max(MIN_PARTITIONS_PER_TRANSFER, Math.ceil(view.moves.length / TRANSFERS_PER_CHANGE));
+  return { source, partitions: pickPartitions(partitions, count, Math.floor(view.rotation / ties.length)) };
 }
 
-/** Picks a few consecutive partitions starting at index `first`, wrapping around. The result is sorted. */
-function pickPartitions(partitions: readonly number[], first: number): number[] {
-  const count = Math.min(PARTITIONS_PER_TRANSFER, partitions.length);
+/** Picks consecutive partitions starting at index `first`, wrapping around. The result is sorted. */
+function pickPartitions(partitions: readonly number[], maxCount: number, first: number): number[] {
+  const count = Math.min(maxCount, partitions.length);
   return Array.from({ length: count }, (_, i) => partitions[(first + i) % partitions.length]!).sort(
     (a, b) => a - b,
   );

@@ -8,8 +8,8 @@ import { writeOwnersOf, type RoutingRing } from "../../ring/preference-list.ts";
 /**
  * This node's recovery from data loss. It starts when the node learns of a loss, and ends once the node has
  * pulled every partition from each peer replica. In the meantime the node accepts writes, which count for W,
- * but its read responses do not count for R. Dynamo has no such state: a replica that had lost its writes
- * still counted.
+ * but its read responses count for R only in the partitions that it has finished. Dynamo has no such state: a
+ * replica that had lost its writes still counted.
  *
  * Invariant: the recovering state is persisted in data.db, so only a complete sync ends it and a restart does
  * not. A peer that reported the loss keeps reporting it until this node declares itself recovered, so a crash
@@ -82,6 +82,11 @@ export class LocalRecovery {
       );
       this.#waiting.add(settle);
     });
+  }
+
+  /** Whether this node owns the partition and has recovered it, even if it is still recovering others. */
+  hasRecovered(partition: number): boolean {
+    return this.#isPersisted && this.#progress.hasRecovered(partition, this.#deps.ring);
   }
 
   /** 0 if this node is not recovering, and undefined if it has no ring. */
@@ -271,6 +276,12 @@ export class RecoveryProgress {
       if (isOwner ? !this.#isRecovered(partition, owners) : this.#isGaining(partition, ring)) remaining += 1;
     }
     return remaining;
+  }
+
+  hasRecovered(partition: number, ring: RoutingRing): boolean {
+    if (partition >= (ring.current()?.parameters.partitions ?? 0)) return false;
+    const { owners } = ring.preferenceList(partition);
+    return owners.includes(this.#self) && this.#isRecovered(partition, owners);
   }
 
   /** The peer replicas that some partition still has to be synced with. */

@@ -49,6 +49,8 @@ const checkAcksResponseSchema = Type.Object({
   ...reportSchema.properties,
   // Set while recovering: the digest of a ring in which the node has all the partitions that it owns.
   ownedDataRing: Type.Optional(Type.String()),
+  // Set while recovering: the partitions that the node has finished, and the digest of the ring that it used.
+  recovered: Type.Optional(Type.Object({ ring: Type.String(), partitions: Type.Array(Type.Integer()) })),
 });
 
 /** Sends a peer the record of what it has acknowledged to this node, and exchanges reports with it. */
@@ -153,9 +155,18 @@ export class Recovery {
     return this.#local.whenPersisted();
   }
 
-  /** Whether the read responses of a node, possibly this one, count for R. */
-  countsForQuorum(node: NodeId): boolean {
-    return node === this.#deps.self ? !this.isRecovering : this.#peers.countsForQuorum(node);
+  /**
+   * Whether the read responses of a node, possibly this one, count for R in all of these partitions. Without
+   * `partitions`, whether it is not recovering at all.
+   */
+  countsForQuorum(node: NodeId, partitions?: readonly number[]): boolean {
+    const isSelf = node === this.#deps.self;
+    if (isSelf ? !this.isRecovering : this.#peers.countsForQuorum(node)) return true;
+    const hasRecovered = (partition: number): boolean =>
+      isSelf
+        ? this.#local.hasRecovered(partition)
+        : this.#peers.hasRecovered(node, partition, this.#deps.ring.hash());
+    return partitions?.every(hasRecovered) ?? false;
   }
 
   /**
@@ -192,8 +203,18 @@ export class Recovery {
       gc,
       ballot: this.#deps.promises.highest(),
     };
-    const hasOwnedData = this.#local.hasOwnedData && !mayBeStale;
-    return recovering && hasOwnedData ? { ...response, ownedDataRing: this.#deps.ring.hash() } : response;
+    if (!recovering || mayBeStale) return response;
+    const ring = this.#deps.ring.hash();
+    const partitions = this.#allPartitions().filter((partition) => this.#local.hasRecovered(partition));
+    return {
+      ...response,
+      recovered: { ring, partitions },
+      ...(this.#local.hasOwnedData && { ownedDataRing: ring }),
+    };
+  }
+
+  #allPartitions(): number[] {
+    return [...Array(this.#deps.ring.current()?.parameters.partitions ?? 0).keys()];
   }
 
   #onReport(peer: NodeId, { gc, ballot }: Report): void {
@@ -206,8 +227,7 @@ export class Recovery {
     if (report === undefined)
       this.#deps.observer.event({ kind: "peer_message_rejected", peerId: peer, reason: "invalid GC epoch" });
     // A stale peer sends rows to no one, so recovery does not wait for it.
-    const partitions = this.#deps.ring.current()?.parameters.partitions ?? 0;
-    if (report?.role === "stale") this.compared(peer, [...Array(partitions).keys()]);
+    if (report?.role === "stale") this.compared(peer, this.#allPartitions());
   }
 
   /**
@@ -248,8 +268,9 @@ export class Recovery {
 /**
  * The dependencies of `PeerStores`, which decides whose read responses can be trusted. After each connect,
  * this node sends the peer its record of the peer's acks, and the peer responds with whether it is
- * recovering. Until then, and while it is recovering, the peer's reads do not count for R here. Otherwise a
- * node that had lost everything could be read before anyone had told it so.
+ * recovering. Until then the peer's reads do not count for R here, because a node that had lost everything could
+ * otherwise be read before anyone had told it so. While it is recovering, they count only in the partitions that
+ * it has listed as finished.
  *
  * The check is repeated while the peer stays connected: quickly after a timeout, every second while it is
  * recovering, and occasionally after that. The periodic check is needed because a peer acknowledges the
@@ -280,6 +301,7 @@ export class PeerStores {
   readonly #deps: PeerStoresDeps;
   readonly #states = new Map<NodeId, PeerStoreState>();
   readonly #ownedDataRings = new Map<NodeId, string | undefined>();
+  readonly #recovered = new Map<NodeId, { ring: string; partitions: ReadonlySet<number> } | undefined>();
   /** A token for each peer's current connection. Responses from an earlier connection are ignored. */
   readonly #connections = new Map<NodeId, symbol>();
 
@@ -302,7 +324,14 @@ export class PeerStores {
     return hasAll && this.#deps.isConnected(peer);
   }
 
+  /** Whether the recovering peer has reported this partition as finished, in the ring with this digest. */
+  hasRecovered(peer: NodeId, partition: number, ring: string): boolean {
+    const recovered = this.#recovered.get(peer);
+    return recovered?.ring === ring && recovered.partitions.has(partition);
+  }
+
   connected(peer: NodeId): void {
+    this.#recovered.delete(peer);
     this.#ownedDataRings.delete(peer);
     const isKnown = this.#deps.ackLog().pointsOf(peer).length > 0;
     this.#states.set(peer, isKnown ? "unchecked" : "unknown");
@@ -319,10 +348,11 @@ export class PeerStores {
     });
     if (this.#connections.get(peer) !== connection) return;
     if (response === undefined) return this.#scheduleCheck(peer, connection, RETRY_MS);
-    const { recovering, now, ownedDataRing } = response;
+    const { recovering, now, ownedDataRing, recovered } = response;
     this.#deps.onReport(peer, response);
     this.#states.set(peer, recovering ? "recovering" : "intact");
     this.#ownedDataRings.set(peer, ownedDataRing);
+    this.#recovered.set(peer, recovered && { ...recovered, partitions: new Set(recovered.partitions) });
     if (recovering) return this.#scheduleCheck(peer, connection, RECOVERING_RECHECK_MS);
     this.#deps.ackLog().confirmed(peer, sent, now);
     this.#scheduleCheck(peer, connection, INTACT_RECHECK_MS);

@@ -53,6 +53,12 @@ export class TreeReader {
     this.#lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
   }
 
+  /** The number of rows that the tree includes. Never negative, even if the tree is corrupt. */
+  rowCount(): number {
+    const { keys } = this.partitions(1)[0]!;
+    return Number.isSafeInteger(keys) ? Math.max(0, keys) : 0;
+  }
+
   /** `partitions` must be a power of two, at most LEAF_COUNT. */
   partitions(partitions: number): PartitionSummary[] {
     const summaries = Array.from({ length: partitions }, () => ({

@@ -2,6 +2,9 @@ import { tryDecode } from "../../codec/bytes.ts";
 import type { Database } from "../../ports/database.ts";
 import type { CollectableQuery, CollectableRead } from "../../ports/node-store.ts";
 import type {
+  DigestsRead,
+  FileRowsQuery,
+  FileRowsRead,
   LeafRange,
   LeafRowsQuery,
   LeafRowsRead,
@@ -12,7 +15,8 @@ import type {
   RootsRead,
   RowDigest,
 } from "../../ports/replica-store.ts";
-import type { Digester } from "../../ports/runtime.ts";
+import { partitionOf } from "../../ring/ring.ts";
+import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { toGcCandidate, type GcCandidateRow } from "../../version/gc.ts";
 import { compareBytes } from "../../version/record.ts";
@@ -20,7 +24,8 @@ import { leafLowerBound } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import type { BulkResponses, ReaderRequest } from "../messages.ts";
 import { hasValidDigest } from "../rows.ts";
-import { verifyRows } from "./verify.ts";
+import { listByPosition, listInFileOrder, type ReadDeps } from "./listing.ts";
+import { verifyFileRows, verifyRows } from "./verify.ts";
 
 type MerkleRequest = Exclude<ReaderRequest, { kind: "gets" | "hints" | "page" | "range" }>;
 type MerkleResponse = BulkResponses[MerkleRequest["kind"]];
@@ -29,20 +34,27 @@ type MerkleResponse = BulkResponses[MerkleRequest["kind"]];
  * Serves one request from anti-entropy, the scrub or tombstone GC. Must be called in a transaction, so that
  * the tree and the rows are read from the same snapshot.
  */
-export function handleMerkleRequest(request: MerkleRequest, data: Database, hash: Digester): MerkleResponse {
+export function handleMerkleRequest(request: MerkleRequest, deps: ReadDeps): MerkleResponse {
+  const { data } = deps;
   switch (request.kind) {
     case "roots":
       return readRoots(request.query, data);
     case "leaves":
       return readLeaves(request.query, data);
     case "rows":
-      return readRows(request.query, data);
+      return readRows(request.query, deps);
+    case "file_rows":
+      return readFileRows(request.query, deps);
+    case "digests":
+      return readDigests(request.query, deps);
     case "records":
-      return readRecords(request.query, data, hash);
+      return readRecords(request.query, deps);
     case "verify":
-      return verifyRows(request.query, data, hash);
+      return verifyRows(request.query, deps);
+    case "verify_file":
+      return verifyFileRows(request.query, deps);
     case "collectable":
-      return readCollectableRows(request.query, data, hash);
+      return readCollectableRows(request.query, deps);
     case "tombstones":
       return { status: "read", count: data.countTombstones() };
   }
@@ -60,18 +72,29 @@ function readRoots(partitions: number, data: Database): RootsRead {
   return { status: "read", partitions: clamped };
 }
 
-function readRows({ leaves, after, maxRows }: LeafRowsQuery, data: Database): LeafRowsRead {
-  const rows: RowDigest[] = [];
-  for (const { first, end } of coalesceLeaves(leaves)) {
+function readRows({ leaves, after, maxRows }: LeafRowsQuery, deps: ReadDeps): LeafRowsRead {
+  const ranges = coalesceLeaves(leaves).map(({ first, end }) => {
     const start = leafLowerBound(first);
     const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
-    // Read one extra row to find out whether more follow.
-    rows.push(...data.digests(from, leafLowerBound(end), maxRows + 1 - rows.length));
-    if (rows.length <= maxRows) continue;
-    rows.length = maxRows;
-    return { status: "read", rows, next: rows.at(-1)!.position };
+    return { after: from, before: leafLowerBound(end) };
+  });
+  return { status: "read", ...listByPosition(ranges, maxRows, deps) };
+}
+
+function readFileRows({ partitions, partitionCount, ...query }: FileRowsQuery, deps: ReadDeps): FileRowsRead {
+  const wanted = new Set(partitions);
+  const isWanted = ({ position }: RowDigest): boolean => wanted.has(partitionOf(position, partitionCount));
+  return { status: "read", ...listInFileOrder(query, isWanted, deps) };
+}
+
+function readDigests(positions: readonly Uint8Array[], { data, clock }: ReadDeps): DigestsRead {
+  const isOver = stepTimer(clock);
+  const digests: (Uint8Array | undefined)[] = [];
+  for (const position of positions) {
+    digests.push(data.locate(position)?.digest);
+    if (isOver()) break;
   }
-  return { status: "read", rows, next: undefined };
+  return { status: "read", digests };
 }
 
 /** Coalesces adjacent leaves into ranges with an exclusive `end`. */
@@ -85,12 +108,14 @@ function coalesceLeaves(leaves: readonly number[]): { first: number; end: number
   return ranges;
 }
 
-function readRecords({ positions, maxBytes }: RecordsQuery, data: Database, hash: Digester): RecordsRead {
+function readRecords({ positions, maxBytes }: RecordsQuery, { data, hash, clock }: ReadDeps): RecordsRead {
+  const isOver = stepTimer(clock);
   const rows: RecordRow[] = [];
   const corrupt: Uint8Array[] = [];
   let positionsRead = 0;
   let bytes = 0;
   for (const position of positions) {
+    if (positionsRead > 0 && isOver()) break;
     const row = data.read(position);
     if (row !== undefined && rows.length > 0 && bytes + row.record.length > maxBytes) break;
     positionsRead += 1;
@@ -111,15 +136,15 @@ const BYTES_PER_STEP = 4 * 1024 * 1024;
 /** Reads the GC candidates in a range. Corrupt rows are skipped and left to the scrub. */
 function readCollectableRows(
   { after, before, maxRows, expiredBeforeMs }: CollectableQuery,
-  data: Database,
-  hash: Digester,
+  { data, hash, clock }: ReadDeps,
 ): CollectableRead {
+  const isOver = stepTimer(clock);
   const positions = data.expiry.gcCandidates(after, before, maxRows + 1);
   const rows: GcCandidateRow[] = [];
   let bytes = 0;
   let rowsRead = 0;
   for (const position of positions.slice(0, maxRows)) {
-    if (bytes > BYTES_PER_STEP) break;
+    if (bytes > BYTES_PER_STEP || (rowsRead > 0 && isOver())) break;
     rowsRead += 1;
     const row = data.read(position);
     if (row === undefined || !hasValidDigest(row, hash)) continue;

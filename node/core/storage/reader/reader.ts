@@ -12,6 +12,7 @@ import type { ReadError, ReplicaQuery, ReplicaRead } from "../../ports/replica-s
 import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow, RangeQuery } from "../../ports/scan.ts";
 import { positionOf } from "../../ring/ring.ts";
+import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { visibleVersions } from "../../version/document.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
@@ -84,11 +85,10 @@ export class ReplicaReader {
   }
 
   #handleBulk(request: Exclude<ReaderRequest, { kind: "gets" }>): BulkResponses[BulkKind] {
-    const { data, hash } = this.#deps;
-    if (request.kind === "hints") return readHints(request.query, this.#deps, hash);
+    if (request.kind === "hints") return readHints(request.query, this.#deps, this.#deps);
     if (request.kind === "page") return readPage(request.query, this.#deps, this.#deps);
     if (request.kind === "range") return this.#readRange(request.query);
-    return handleMerkleRequest(request, data, hash);
+    return handleMerkleRequest(request, this.#deps);
   }
 
   #handleGets(queries: readonly ReplicaQuery[]): void {
@@ -230,7 +230,12 @@ function toReplicaRead({ record, digest, hintFor }: StoredRow, { want }: Replica
  *
  * A hint marker whose record is missing is returned without a record, so that the loss is logged.
  */
-export function readHints({ owner, after, limits }: HintQuery, tables: Tables, hash: Digester): HintBatch {
+export function readHints(
+  { owner, after, limits }: HintQuery,
+  tables: Tables,
+  { hash, clock }: Pick<ReplicaReaderDeps, "hash" | "clock">,
+): HintBatch {
+  const isOver = stepTimer(clock);
   const positions = readHintPositions({ owner, after, limits }, tables.hints);
   // The writer rebuilds the index only if there is no row at the reported position, and `after` may have one.
   if (positions === "corrupt") {
@@ -242,6 +247,10 @@ export function readHints({ owner, after, limits }: HintQuery, tables: Tables, h
   let next = positions.length < limits.rows ? undefined : positions.at(-1);
   let bytes = 0;
   for (const [i, position] of positions.entries()) {
+    if (i > 0 && isOver()) {
+      next = positions[i - 1];
+      break;
+    }
     const row = tables.hints.read(position);
     // The index lists this hint for the owner. If the row does not, one of the two is corrupt.
     const pending = row?.hintFor.includes(owner)
@@ -272,7 +281,6 @@ function readHintPositions({ owner, after, limits }: HintQuery, hints: Database)
 }
 
 const MAX_ROWS_READ = 10_000;
-const MAX_READ_MS = 50;
 const MAX_BYTES = 1024 * 1024;
 const POSITIONS_PER_READ = 256;
 
@@ -286,7 +294,7 @@ export function readPage(
   tables: Tables,
   { hash, clock }: Pick<ReplicaReaderDeps, "hash" | "clock">,
 ): PageRead {
-  const untilMs = clock.monotonicMs() + MAX_READ_MS;
+  const isOver = stepTimer(clock);
   const maxBytes = Math.min(MAX_BYTES, query.maxBytes);
   const rows: PageRow[] = [];
   const corrupt: Uint8Array[] = [];
@@ -296,7 +304,7 @@ export function readPage(
   for (const range of query.ranges) {
     for (const entry of mergePositions(range, tables)) {
       const isFull = rows.length >= query.maxRows || bytes >= maxBytes;
-      if (rowsRead > 0 && (isFull || rowsRead >= MAX_ROWS_READ || clock.monotonicMs() >= untilMs))
+      if (rowsRead > 0 && (isFull || rowsRead >= MAX_ROWS_READ || isOver()))
         return { status: "read", rows, through, corrupt };
       rowsRead += 1;
       through = entry.position;

@@ -1,7 +1,14 @@
 import { tryDecode } from "../../codec/bytes.ts";
 import { type Database, DatabaseError, type StoredRow } from "../../ports/database.ts";
-import { LEAF_COUNT, type RowDigest, type VerifyQuery, type VerifyRead } from "../../ports/replica-store.ts";
-import type { Digester } from "../../ports/runtime.ts";
+import {
+  type FileQuery,
+  LEAF_COUNT,
+  type RowDigest,
+  type VerifyFileRead,
+  type VerifyQuery,
+  type VerifyRead,
+} from "../../ports/replica-store.ts";
+import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { isCollectable } from "../../version/gc.ts";
 import { successorOf } from "../../version/item-name.ts";
@@ -11,6 +18,7 @@ import { TreeReader } from "../merkle/tree.ts";
 import { hasValidDigest, itemIndexKey } from "../rows.ts";
 import { isAtWrongPosition, expectedPosition } from "../writer/batch.ts";
 import { expiryMinutes } from "../writer/gc.ts";
+import { listByPosition, listInFileOrder, type ReadDeps } from "./listing.ts";
 
 /**
  * Performs one step of the scrub. It verifies rows against their digests, leaves against their rows, blocks
@@ -20,17 +28,14 @@ import { expiryMinutes } from "../writer/gc.ts";
  * A leaf is verified by the step that passes its end, so each pass verifies every leaf once regardless of
  * step size.
  */
-export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash: Digester): VerifyRead {
-  const from = after ?? leafLowerBound(0);
-  const digests = data.digests(from, leafLowerBound(LEAF_COUNT), maxRows + 1);
+export function verifyRows({ after, maxRows }: VerifyQuery, deps: ReadDeps): VerifyRead {
+  const { data } = deps;
+  const [from, end] = [after ?? leafLowerBound(0), leafLowerBound(LEAF_COUNT)];
+  const listed = listByPosition([{ after: from, before: end }], maxRows, deps);
   const indexCheck = new IndexCheck(data);
-  const { rowsChecked, corrupt, misplaced } = checkRecords(
-    digests.slice(0, maxRows),
-    { data, indexCheck },
-    hash,
-  );
-  const rows = digests.slice(0, rowsChecked);
-  const next = rowsChecked < digests.length ? rows.at(-1)!.position : undefined;
+  const { rowsChecked, corrupt, misplaced } = checkRecords(listed.rows, indexCheck, deps);
+  const rows = listed.rows.slice(0, rowsChecked);
+  const next = rowsChecked < listed.rows.length ? rows.at(-1)!.position : listed.next;
   const first = after === undefined ? 0 : leafOf(after);
   const passed = {
     first,
@@ -41,8 +46,25 @@ export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash
   const earlier = after === undefined || passed.end === first ? [] : rowsUpTo(after, first, data);
   const invalid = new Set([...findInvalidLeaves([...earlier, ...rows], passed), ...misplaced]);
   const invalidLeaves = [...invalid].sort((a, b) => a - b);
-  const misindexed = indexCheck.misindexed(from, next ?? leafLowerBound(LEAF_COUNT), maxRows);
+  const spurious = indexCheck.spuriousCandidates(from, next ?? end, maxRows);
+  const misindexed = [...indexCheck.misindexed, ...spurious];
   return { status: "read", rowsChecked, corrupt, invalidLeaves, misindexed, next };
+}
+
+/** Verifies rows in file order: against their digests, and that the indexes list them. */
+export function verifyFileRows(query: FileQuery, deps: ReadDeps): VerifyFileRead {
+  const { rows, nextId, lastId } = listInFileOrder(query, () => true, deps);
+  const indexCheck = new IndexCheck(deps.data);
+  const { rowsChecked, corrupt, misplaced } = checkRecords(rows, indexCheck, deps);
+  return {
+    status: "read",
+    rowsChecked,
+    corrupt,
+    invalidLeaves: [...new Set(misplaced)].sort((a, b) => a - b),
+    misindexed: indexCheck.misindexed,
+    nextId: rowsChecked < rows.length ? rows[rowsChecked - 1]!.id : nextId,
+    lastId,
+  };
 }
 
 /** A step ends with the row that exceeds this size. */
@@ -51,15 +73,16 @@ const ROWS_PER_READ = 1_024;
 
 function checkRecords(
   rows: readonly RowDigest[],
-  { data, indexCheck }: { readonly data: Database; readonly indexCheck: IndexCheck },
-  hash: Digester,
+  indexCheck: IndexCheck,
+  { data, hash, clock }: ReadDeps,
 ): { rowsChecked: number; corrupt: Uint8Array[]; misplaced: number[] } {
+  const isOver = stepTimer(clock);
   const corrupt: Uint8Array[] = [];
   const misplaced: number[] = [];
   let rowsChecked = 0;
   let bytes = 0;
   for (const { position } of rows) {
-    if (bytes > BYTES_PER_STEP) break;
+    if (bytes > BYTES_PER_STEP || (rowsChecked > 0 && isOver())) break;
     rowsChecked += 1;
     const row = data.read(position);
     if (row === undefined) {
@@ -145,8 +168,9 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
  * as renewed rows, are harmless because the writer rechecks each one.
  */
 class IndexCheck {
+  /** The rows that an index does not list. */
+  readonly misindexed: Uint8Array[] = [];
   readonly #data: Database;
-  readonly #misindexed: Uint8Array[] = [];
   readonly #collectable = new Set<string>();
 
   constructor(data: Database) {
@@ -161,7 +185,7 @@ class IndexCheck {
     const minutes = expiryMinutes(record);
     const lacksExpiry =
       minutes.length > 0 && !minutes.some((minute) => this.#data.expiry.has({ minute, position }));
-    if (lacksExpiry || this.#lacksItem(itemIndexKey(bytes))) this.#misindexed.push(position);
+    if (lacksExpiry || this.#lacksItem(itemIndexKey(bytes))) this.misindexed.push(position);
   }
 
   #lacksItem(key: Uint8Array | undefined): boolean {
@@ -175,11 +199,9 @@ class IndexCheck {
     }
   }
 
-  /**
-   * Returns the misindexed rows, plus the GC candidate entries in this range that have no collectable row.
-   */
-  misindexed(after: Uint8Array, before: Uint8Array, maxRows: number): Uint8Array[] {
+  /** Returns the GC candidate entries in this range that have no collectable row. */
+  spuriousCandidates(after: Uint8Array, before: Uint8Array, maxRows: number): Uint8Array[] {
     const indexed = this.#data.expiry.gcCandidates(after, before, maxRows);
-    return [...this.#misindexed, ...indexed.filter((position) => !this.#collectable.has(position.join()))];
+    return indexed.filter((position) => !this.#collectable.has(position.join()));
   }
 }

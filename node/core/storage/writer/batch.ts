@@ -5,7 +5,7 @@ import { positionOf } from "../../ring/ring.ts";
 import { compareBytes, type KeyRecord, type Sibling } from "../../version/record.ts";
 import type { VectorClock } from "../../version/vector-clock.ts";
 import { leafLowerBound, leafOf } from "../merkle/leaves.ts";
-import type { TreeWriter } from "../merkle/tree.ts";
+import { TreeReader, type TreeWriter } from "../merkle/tree.ts";
 import type { RowsDisplaced, SettledRun, WriteCommand } from "../messages.ts";
 import {
   addTo,
@@ -131,6 +131,7 @@ export class BatchTable {
   /** Fresh totals if the batch encountered corruption: the row count and, for hints.db, the hint counts. */
   recount: { readonly rows: number; readonly hintCounts: HintCounts | undefined } | undefined;
   #mustCount = false;
+  #areLeavesRebuilt = false;
 
   /** Undefined for hints.db, which has no Merkle tree. */
   readonly #tree: TreeWriter | undefined;
@@ -196,13 +197,15 @@ export class BatchTable {
       this.#watch?.clear();
     }
     for (const leaf of [...leaves, ...relocated]) this.#tree?.rebuild(leaf);
+    this.#areLeavesRebuilt = true;
   }
 
   /** If the database hits corruption, it throws, and repairs what it can in its next transaction. */
-  reread(leaf: number): void {
+  reread(leaf: number, afterId: number): void {
     this.#touch();
     this.database.dropPageCache();
     this.database.digests(leafLowerBound(leaf), leafLowerBound(LEAF_COUNT), ROWS_REREAD);
+    this.database.inFileOrder(afterId, ROWS_REREAD);
   }
 
   /** Call this along with `replace` whenever a valid record is added, changed or deleted. */
@@ -261,6 +264,9 @@ export class BatchTable {
     this.#supersededLog.flush();
     this.#tree?.flush();
     if (this.#mustCount) this.recount = this.#countAll();
+    // The running count started from the tree, which has turned out to be wrong.
+    else if (this.#areLeavesRebuilt)
+      this.recount = { rows: new TreeReader(this.database.tree).rowCount(), hintCounts: undefined };
   }
 
   commit(): void {
@@ -284,6 +290,7 @@ export class BatchTable {
     if (this.#tree === undefined && before !== undefined && isUnreadableHint(before)) this.#mustCount = true;
     // This matters even for a row of hints.db, because reads merge it into this node's own replica.
     if (rewrite) this.areRowsRestored = true;
+    this.#usage?.subtract(before);
     if (rewrite && before !== undefined) this.database.remove(before.position);
     if (after !== undefined) this.database.write(after);
     else if (before !== undefined) this.database.remove(before.position);
@@ -295,7 +302,7 @@ export class BatchTable {
     if (position === undefined) return;
     this.#tree?.recordRowChange(position, before?.digest, after?.digest);
     this.#watch?.release(position);
-    this.#usage?.changed(before, after);
+    this.#usage?.add(after);
   }
 
   /** Merges a displaced row back in. Its leaf is invalidated because it still includes that row's digest. */

@@ -1,7 +1,8 @@
 import { encode } from "../../codec/codec.ts";
 import type { Database, ExpiryEntry, StoredRow } from "../../ports/database.ts";
 import type { GcCheckRequest, SweepRequest } from "../../ports/node-store.ts";
-import type { Digester } from "../../ports/runtime.ts";
+import type { Clock, Digester } from "../../ports/runtime.ts";
+import { stepTimer } from "../../scheduling.ts";
 import { encodeRecord } from "../../version/codec.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, removableAt, isRemovedByExpiry, type KeyRecord } from "../../version/record.ts";
@@ -27,23 +28,35 @@ export interface GcDeps {
   readonly watch: RowWatch;
   readonly expiry: ExpiryIndex;
   readonly hash: Digester;
+  readonly clock: Clock;
+}
+
+/** Yields the rows that one step has time for, and at least one. */
+function* withinStep<T>(rows: readonly T[], clock: Clock): Generator<T, void, undefined> {
+  const isOver = stepTimer(clock);
+  for (const row of rows) {
+    yield row;
+    if (isOver()) return;
+  }
 }
 
 /** Runs one pass of a GC round. Returns the encoded result, with the mark from which the rows are watched. */
 export function checkCandidates({ rows, since }: GcCheckRequest, deps: GcDeps): Uint8Array {
   const { watch } = deps;
-  const covered = rows.map(
+  const covered = Array.from(
+    withinStep(rows, deps.clock),
     (row) =>
       (since === undefined || watch.isUnchangedSince(row.position, since)) && subsumesLocalCopies(row, deps),
   );
-  const positions = rows.map(({ position }) => position);
+  const positions = rows.slice(0, covered.length).map(({ position }) => position);
   return encode(gcCheckResultCodec, { covered, mark: since ?? watch.begin(positions) });
 }
 
 /** Purges or prunes the rows that a GC round found collectable. Returns the encoded counts. */
 export function purgeRows(rows: readonly GcCandidateRow[], deps: GcDeps): Uint8Array {
-  const totals = { dropped: 0, pruned: 0 };
-  for (const row of rows) {
+  const totals = { rowsRead: 0, dropped: 0, pruned: 0 };
+  for (const row of withinStep(rows, deps.clock)) {
+    totals.rowsRead += 1;
     deps.watch.release(row.position);
     const { dropped, pruned } = purgeRow(row, deps);
     totals.dropped += dropped;
@@ -162,11 +175,13 @@ export class ExpiryIndex {
     }
     const minute = Math.floor(expiredBeforeMs / MINUTE_MS);
     const removed: Uint8Array[] = [];
+    const isOver = stepTimer(deps.clock);
     let remainingRows = maxRows;
     let remainingBytes = BYTES_PER_SWEEP;
     for (const table of [deps.data, deps.hints])
       for (const entry of table.expiryEntriesDueBy(minute, remainingRows)) {
-        if (remainingBytes <= 0) return encode(sweepResultCodec, { removed, isDone: false });
+        if (remainingBytes <= 0 || (remainingRows < maxRows && isOver()))
+          return encode(sweepResultCodec, { removed, isDone: false });
         remainingRows -= 1;
         table.removeExpiryEntry(entry);
         const rowKey = entry.position.join();

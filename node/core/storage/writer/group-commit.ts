@@ -112,6 +112,7 @@ export class GroupCommit {
       expiry: this.#expiry,
       usage: new UsageMeter(deps.data, deps.clock),
       hash: deps.hash,
+      clock: deps.clock,
     };
     deps.pipe.onMessage((message) => this.#receive(message));
   }
@@ -407,7 +408,7 @@ function applyCommand({ call, command }: QueuedCommand, batch: Batch, deps: Comm
       data.rebuildLeaves(command.leaves, hash);
       return STORED;
     case "reread":
-      data.reread(command.leaf);
+      data.reread(command.leaf, command.afterId);
       return STORED;
     case "identity":
       identity.update(command.identity);

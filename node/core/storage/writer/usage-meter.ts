@@ -1,20 +1,20 @@
 import { encodeUtf8, toLatin1, tryDecode } from "../../codec/bytes.ts";
 import type { Database, StoredRow } from "../../ports/database.ts";
-import { LEAF_COUNT } from "../../ports/replica-store.ts";
 import type { Clock } from "../../ports/runtime.ts";
 import type { UsageCount, UsageQuery, UsageReport } from "../../ports/usage.ts";
 import { MAX_BUCKET_BYTES, partitionOf } from "../../ring/ring.ts";
+import { ROWS_PER_CHUNK } from "../../scheduling.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { visibleVersions } from "../../version/document.ts";
 import { toClientName } from "../../version/item-name.ts";
-import { compareBytes, type ConflictPolicy, type KeyRecord } from "../../version/record.ts";
-import { leafLowerBound } from "../merkle/leaves.ts";
+import type { ConflictPolicy, KeyRecord } from "../../version/record.ts";
 import { decodeRecordKey } from "../rows.ts";
 
 /**
  * Measures the buckets that have a quota (coordinator/quotas.ts), by partition and in memory only. A count
- * walks through data.db in short steps between writes, and every change to a row that it has passed is added as
- * a delta. A finished count therefore stays exact, whether a client, repair or garbage collection changes a row.
+ * walks through data.db in file order, in short steps between writes, and every change to a row that it has
+ * passed is added as a delta. A finished count therefore stays exact, whether a client, repair or garbage
+ * collection changes a row.
  *
  * Only the next count accounts for a row that was corrupt.
  */
@@ -24,7 +24,7 @@ export class UsageMeter {
   #finished: Tally | undefined;
   #running: Tally | undefined;
   /** The changes of the open transaction. */
-  readonly #uncommitted: { before: StoredRow | undefined; after: StoredRow | undefined }[] = [];
+  readonly #uncommitted: { row: StoredRow; id: number; sign: 1 | -1 }[] = [];
 
   constructor(data: Database, clock: Pick<Clock, "monotonicMs">) {
     this.#data = data;
@@ -40,15 +40,18 @@ export class UsageMeter {
     // The first step reads no rows, because its retry would start over.
     if (start !== undefined) return false;
     const untilMs = this.#clock.monotonicMs() + MAX_STEP_MS;
-    const positions = this.#data.positions(tally.through, END, MAX_STEP_ROWS);
-    for (const position of positions) {
-      // Advance first, so that an unreadable row is skipped when the step is retried.
-      tally.through = position;
-      tally.add(this.#data.read(position), 1);
-      if (this.#clock.monotonicMs() >= untilMs) return false;
+    for (let rowsRead = 0; tally.through < this.#data.lastRowId(); rowsRead += ROWS_PER_CHUNK) {
+      if (rowsRead >= MAX_STEP_ROWS) return false;
+      // The cursor advances before each read, so that an unreadable row is skipped when the step is retried.
+      const rows = this.#data.inFileOrder(tally.through++, ROWS_PER_CHUNK);
+      if (rows.length === 0) break;
+      for (const { id, position } of rows) {
+        tally.through = id;
+        tally.add(this.#data.read(position), id, 1);
+        if (this.#clock.monotonicMs() >= untilMs) return false;
+      }
     }
-    if (positions.length === MAX_STEP_ROWS) return false;
-    tally.through = END;
+    tally.through = Infinity;
     this.#finished = tally;
     this.#running = undefined;
     return true;
@@ -58,11 +61,14 @@ export class UsageMeter {
     return this.#finished?.sum(query) ?? [];
   }
 
-  /** Call this for every change to a row of data.db. */
-  changed(before: StoredRow | undefined, after: StoredRow | undefined): void {
-    if (this.#finished === undefined && this.#running === undefined) return;
-    this.#uncommitted.push({ before, after });
-    this.#replace(before, after);
+  /** Call this before a row of data.db is replaced or deleted. */
+  subtract(row: StoredRow | undefined): void {
+    this.#change(row, -1);
+  }
+
+  /** Call this after a row of data.db was written. */
+  add(row: StoredRow | undefined): void {
+    this.#change(row, 1);
   }
 
   commit(): void {
@@ -70,29 +76,30 @@ export class UsageMeter {
   }
 
   rollback(): void {
-    for (const { before, after } of this.#uncommitted.splice(0)) this.#replace(after, before);
+    for (const { row, id, sign } of this.#uncommitted.splice(0))
+      for (const tally of [this.#finished, this.#running]) tally?.add(row, id, sign === 1 ? -1 : 1);
   }
 
-  #replace(before: StoredRow | undefined, after: StoredRow | undefined): void {
-    for (const tally of [this.#finished, this.#running]) {
-      tally?.add(before, -1);
-      tally?.add(after, 1);
-    }
+  #change(row: StoredRow | undefined, sign: 1 | -1): void {
+    if (row === undefined || (this.#finished === undefined && this.#running === undefined)) return;
+    // A finished count includes every ID, so it needs no lookup.
+    const id = (this.#running && this.#data.locate(row.position)?.id) ?? Infinity;
+    this.#uncommitted.push({ row, id, sign });
+    for (const tally of [this.#finished, this.#running]) tally?.add(row, id, sign);
   }
 }
 
 /** Writes wait for a step, so it must be short. */
 const MAX_STEP_MS = 2;
 const MAX_STEP_ROWS = 256;
-const END = leafLowerBound(LEAF_COUNT);
 
 /** A bucket's usage in one partition, by the time at which it expires (`Tally.#slotOf`). */
 type Slots = Map<number, { keys: number; bytes: number }>;
 
 /** The totals of one count. */
 class Tally {
-  /** The totals include exactly the rows up to this position. */
-  through: Uint8Array = new Uint8Array(0);
+  /** The totals include exactly the rows up to this ID. */
+  through = 0;
   readonly #count: UsageCount;
   /** By the bytes of the bucket's name. */
   readonly #buckets: ReadonlyMap<
@@ -111,8 +118,8 @@ class Tally {
   }
 
   /** Visibility is judged at the start of the count, so that a row is subtracted exactly as it was added. */
-  add(row: StoredRow | undefined, sign: 1 | -1): void {
-    if (row === undefined || compareBytes(row.position, this.through) > 0) return;
+  add(row: StoredRow | undefined, id: number, sign: 1 | -1): void {
+    if (row === undefined || id > this.through) return;
     tryDecode(() => {
       const name = toClientName(decodeRecordKey(row.record)).bucket;
       // The name in a corrupt row can have any length.

@@ -201,6 +201,14 @@ describe("cluster health", () => {
     expect(action).to.include("you must decide").and.include("kubectl delete pvc/data-node-1 pod/node-1");
   });
 
+  it("shows how far a refill is", () => {
+    const transfer = { keysDone: 1_000, keysTotal: 7_000, keysPerSecond: 50, secondsLeft: 120 };
+    const { summary } = evaluateHealth(
+      makeSnapshot({ 2: { state: "recovering", report: { ...report, transfer } } }),
+    );
+    expect(summary).to.include("It has 1000 of about 7000 keys, at 50 a second, with 2 min left.");
+  });
+
   it("reports a node that is recovering lost data, and one with stale data", () => {
     const recovering = { state: "recovering", report: { ...report, partitionsRemaining: 3 } } as const;
     expect(evaluateHealth(makeSnapshot({ 2: recovering })).summary).to.include("3 of 4 partitions remaining");

@@ -24,6 +24,7 @@ export const SERVING_NODE = {
     tombstones: 0,
     bytes: 1,
     freeBytes: 44_023_414_784,
+    memoryBytes: 2 ** 30,
     hintsByOwner: {},
     handoffAgeMsByOwner: {},
     partitionsRemaining: 0,

@@ -42,13 +42,13 @@ describe("SqliteDatabase: corrupt hint owners", () => {
     return new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20 });
   }
 
-  /** @param which which of the two occurrences of the owners to corrupt, in file order */
+  /** @param which which of the occurrences of the owners to corrupt, in file order */
   function corrupt(...which: readonly number[]): void {
     database.close();
     const bytes = readFileSync(path);
     const offsets: number[] = [];
     for (let at = bytes.indexOf(OWNER_A); at >= 0; at = bytes.indexOf(OWNER_A, at + 1)) offsets.push(at);
-    expect(offsets, "in the row and in the index").to.have.length(2);
+    expect(offsets, "in the row, in the index and in the counts").to.have.length(3);
     const file = openSync(path, "r+");
     for (const each of which) writeSync(file, Uint8Array.of(bytes[offsets[each]!]! ^ 1), 0, 1, offsets[each]);
     closeSync(file);

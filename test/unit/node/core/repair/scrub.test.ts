@@ -4,6 +4,7 @@ import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { MerkleStore, VerifyQuery, VerifyRead } from "../../../../../node/core/ports/replica-store.ts";
 import { Scrub } from "../../../../../node/core/repair/scrub.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { idleRuntime } from "../rpc/rpc-fixtures.ts";
 
 const HOUR_MS = 3_600_000;
@@ -17,6 +18,8 @@ class ScrubHarness {
   readonly corrupt: Uint8Array[] = [];
   readonly events: CoreEvent[] = [];
   respond: (query: VerifyQuery) => VerifyRead = () => read({});
+  readonly fileCursors: number[] = [];
+  rowCount = 0;
   random = 128;
   nowMs = 0;
   #timer: { atMs: number; run: () => void } | undefined;
@@ -29,6 +32,18 @@ class ScrubHarness {
           after: query.after === undefined ? "start" : String(query.after[0]),
         });
         return Promise.resolve(this.respond(query));
+      },
+      verifyFileRows: ({ afterId, maxRows }) => {
+        this.fileCursors.push(afterId);
+        const rowsChecked = Math.max(0, Math.min(maxRows, this.rowCount - afterId));
+        const findings = {
+          status: "read",
+          rowsChecked,
+          corrupt: [],
+          invalidLeaves: [],
+          misindexed: [],
+        } as const;
+        return Promise.resolve({ ...findings, nextId: afterId + rowsChecked, lastId: this.rowCount });
       },
       rebuildLeaves: (leaves) => {
         this.rebuilt.push([...leaves]);
@@ -47,7 +62,8 @@ class ScrubHarness {
       ...idleRuntime,
       merkle: merkle as MerkleStore,
       throttle: new Throttle({ clock: wallClock, timers: nodeTimers }),
-      scrubIntervalMs: HOUR_MS,
+      settings: { ...defaultSettings, scrubIntervalMs: HOUR_MS },
+      rowCount: () => this.rowCount,
       clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
       timers: {
         after: (delayMs, run) => {
@@ -97,6 +113,18 @@ describe("scrubber", () => {
     expect(cursors).to.deep.equal(["128", "160", "192", "224", "start", "32", "64", "96", "128"]);
     const roundMs = harness.queries[8]!.atMs - harness.queries[0]!.atMs;
     expect(roundMs).to.be.within(HOUR_MS * 0.99, HOUR_MS);
+  });
+
+  it("covers a large store in file order once per interval, and a sixteenth of it by position", async () => {
+    const harness = new ScrubHarness();
+    harness.rowCount = 256 * 800;
+    harness.respond = () => read({ rowsChecked: 256, next: new Uint8Array(16) });
+    while (harness.nowMs < HOUR_MS + 5_000) await harness.steps(1);
+    const cursors = harness.fileCursors.slice(1);
+    expect(cursors[0], "a random start").to.be.closeTo(harness.rowCount / 2, 1_000);
+    expect(cursors).to.include(0);
+    expect(cursors.length).to.be.closeTo(800, 2);
+    expect(harness.queries.length).to.be.closeTo(800 / 16, 2);
   });
 
   it("reports corrupt rows, rebuilds incorrect leaves, and emits its counts", async () => {

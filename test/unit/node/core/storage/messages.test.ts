@@ -130,6 +130,22 @@ const responses: { readonly [K in BulkKind]: fc.Arbitrary<BulkResponses[K]> } = 
     misindexed: fc.array(bytes16),
     next: after,
   }),
+  file_rows: fc.record({
+    status,
+    rows: fc.array(fc.record({ position: bytes16, digest: bytes16 })),
+    nextId: fc.nat(),
+    lastId: fc.nat(),
+  }),
+  digests: fc.record({ status, digests: fc.array(after) }),
+  verify_file: fc.record({
+    status,
+    rowsChecked: fc.nat(),
+    corrupt: fc.array(bytes16),
+    invalidLeaves: fc.array(leaf),
+    misindexed: fc.array(bytes16),
+    nextId: fc.nat(),
+    lastId: fc.nat(),
+  }),
   collectable: fc.record({ status, rows: fc.array(gcCandidateRow), storedBytes: fc.nat(), next: after }),
   page,
   range: page,
@@ -230,7 +246,9 @@ const identity: fc.Arbitrary<WriteCommand> = fc
 const sweep = fc
   .record({ expiredBeforeMs: fc.maxSafeNat(), maxRows: fc.nat() })
   .map((request): WriteCommand => ({ kind: "sweep", sweep: request }));
-const reread = fc.nat(2 ** 18 - 1).map((index): WriteCommand => ({ kind: "reread", leaf: index }));
+const reread = fc
+  .nat(2 ** 18 - 1)
+  .map((index): WriteCommand => ({ kind: "reread", afterId: 9, leaf: index }));
 const digest = fc.uint8Array({ minLength: 16, maxLength: 16 });
 const dropped = fc.record({ position, digest, isUnreadable: fc.boolean() });
 const drop = fc.array(dropped, { maxLength: 5 }).map((rows): WriteCommand => ({ kind: "drop", rows }));

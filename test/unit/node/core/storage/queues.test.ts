@@ -138,7 +138,7 @@ describe("ReadQueue", () => {
   });
 
   it("sends a bulk request eventually even if gets keep all readers busy, then prioritizes gets again", () => {
-    const harness = new Harness();
+    const harness = new Harness({ readers: 1 });
     for (let i = 0; i < 4; i++) {
       harness.get();
       harness.tick();

@@ -1,6 +1,7 @@
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import type { Database } from "../../../../../node/core/ports/database.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import type { Clock } from "../../../../../node/core/ports/runtime.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../../../node/core/storage/reader/reader.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
@@ -10,7 +11,7 @@ import { countingRandom } from "./sample-writes.ts";
 
 const random = countingRandom(3_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
-const clock = { monotonicMs: () => 0, wallMs: () => 0 };
+const stoppedClock = { monotonicMs: () => 0, wallMs: () => 0 };
 const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 export interface StoreHarnessDeps {
@@ -21,6 +22,7 @@ export interface StoreHarnessDeps {
   readonly hints?: Database;
   readonly readerHints?: Database;
   readonly changesPerFold?: number;
+  readonly clock?: Clock;
 }
 
 /**
@@ -35,7 +37,7 @@ export class StoreHarness {
   readonly #reader = new PipePair();
 
   constructor(deps: StoreHarnessDeps) {
-    const { data, readerData = data, changesPerFold = 3 } = deps;
+    const { data, readerData = data, changesPerFold = 3, clock = stoppedClock } = deps;
     const { hints = new MemoryDatabase(), readerHints = hints } = deps;
     const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
     const shared = { hash: md5Digester, clock };

@@ -15,7 +15,9 @@ const bytes = (n: number): Uint8Array => new Uint8Array(16).fill(n);
 const actor = parseActorId("00000000000000aa#1");
 
 const responses: { readonly [K in RequestKind]: ResponseBodies[K] } = {
-  roots: { differing: [0, 7, 65_535] },
+  roots: { differing: [0, 7, 65_535].map((index) => ({ index, keys: 3 })), totalKeys: 9 },
+  file_rows: { rows: [{ position: bytes(1), digest: bytes(9) }], nextId: 5, lastId: 2 ** 40 },
+  digests: { positionsRead: 2, corrupt: [], found: [{ index: 1, digest: bytes(3) }] },
   leaves: {
     leaves: [
       { leaf: 3, hash: bytes(1) },

@@ -411,6 +411,24 @@ describe("Recovery", () => {
     expect(x.core.recovery.countsForQuorum(x.id)).to.equal(true);
   });
 
+  it("lets a node count toward R in the partitions that it has finished, and in no others", async () => {
+    await write();
+    await x.restart(() => x.disk.data.restore(emptyFile));
+    markSynced(x, y.id, [0, 1, 2]);
+    markSynced(x, z.id, [1, 2, 3]);
+    await cluster.advance(1_100);
+    for (const { core } of [x, y]) {
+      const counts = [[0], [1], [1, 2], [2, 3], undefined].map((some) =>
+        core.recovery.countsForQuorum(x.id, some),
+      );
+      expect(counts).to.deep.equal([false, true, true, false, false]);
+    }
+    await x.restart();
+    expect(y.core.recovery.countsForQuorum(x.id, [1]), "the next process may have another disk").to.equal(
+      false,
+    );
+  });
+
   it("reports an unreadable ack log and continues without it", async () => {
     await write();
     await x.restart(() => (x.disk.acknowledgments = new Uint8Array([1, 2, 3])));

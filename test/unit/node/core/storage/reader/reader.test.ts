@@ -171,7 +171,7 @@ function requestHints(
   const query = { owner: OWNER_A, after, limits };
   const request = { kind: "hints", query } as const;
   expect(decode(readerRequestCodec, encode(readerRequestCodec, request))).to.deep.equal(request);
-  const batch = readHints(query, { hints: database, data: local }, hash);
+  const batch = readHints(query, { hints: database, data: local }, { hash, clock: { monotonicMs: () => 0 } });
   return decode(bulkResponseCodecs.hints, encode(bulkResponseCodecs.hints, batch));
 }
 

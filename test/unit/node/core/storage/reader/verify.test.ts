@@ -40,11 +40,13 @@ function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
   return database;
 }
 
+const readDeps = (data: Database) => ({ data, hash: md5Digester, clock: { monotonicMs: () => 0 } });
+
 /** Runs a complete scrub, step by step. */
 function scrub(database: Database, maxRows: number) {
   const result = { rowsChecked: 0, corrupt: [] as string[], invalidLeaves: [] as number[], steps: 0 };
   for (let after: Uint8Array | undefined; ;) {
-    const read = verifyRows({ after, maxRows }, database, md5Digester);
+    const read = verifyRows({ after, maxRows }, readDeps(database));
     if (read.status === "failed") throw new Error(read.message);
     result.steps += 1;
     result.rowsChecked += read.rowsChecked;
@@ -121,7 +123,7 @@ describe("verifyRows", () => {
 
   it("ends a step early if records are large", () => {
     const large = [0, 1, 2, 3, 4].map((n) => rowOf(7, n, 3 * 1024 * 1024));
-    const read = verifyRows({ after: undefined, maxRows: 100 }, databaseOf(large), md5Digester);
+    const read = verifyRows({ after: undefined, maxRows: 100 }, readDeps(databaseOf(large)));
     expect(read).to.deep.include({ rowsChecked: 2, invalidLeaves: [] });
     expect(scrub(databaseOf(large), 100)).to.deep.include({ rowsChecked: 5, invalidLeaves: [] });
   });

@@ -157,7 +157,7 @@ describe("BatchTable and the Merkle tree", () => {
     const leaves = Array.from({ length: 100 }, (_, leaf) => leaf);
     const result = await harness.until(harness.store.rebuildLeaves(leaves));
     expect(result.ok).to.equal(true);
-    expect(data.commits - commits).to.equal(Math.ceil(100 / 16));
+    expect(data.commits - commits).to.equal([1, 2, 4, 8, 16, 16, 16, 16, 16, 5].length);
   });
 
   it("report a failed rebuild and leave the tree unchanged", async () => {

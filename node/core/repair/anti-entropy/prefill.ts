@@ -1,0 +1,84 @@
+import type { NodeId } from "../../node-id.ts";
+import type { MerkleStore } from "../../ports/replica-store.ts";
+import type { Runtime } from "../../ports/runtime.ts";
+import type { Throttle } from "../../scheduling.ts";
+import type { NodeSettings } from "../../settings.ts";
+import { ExchangeAborted, type ExchangeClient, readOrAbort } from "./client.ts";
+import { MAX_POSITIONS } from "./messages.ts";
+import { type DifferingRow, findDiffering } from "./sync.ts";
+
+/**
+ * The prefill: the first part of an exchange in which many leaves differ, as in a refill, a join or the repair
+ * after a long outage. Comparing that many leaves would cost a random read per row (storage/reader/listing.ts).
+ * Instead, the peer lists its rows in file order. This node looks up their digests, and the rows that differ are
+ * repaired as usual while their pages are still cached.
+ *
+ * Invariant: a prefill only moves records, and never decides that a partition is synced. It can miss rows that
+ * change behind its cursor, rows that only this node has, and anything at all if the peer's file was replaced.
+ * The comparison of the leaves follows and finds those.
+ */
+
+interface PrefillDeps extends Pick<Runtime, "clock" | "observer"> {
+  readonly merkle: MerkleStore;
+  readonly throttle: Throttle;
+}
+
+/** A pass costs about as much for this many rows that it skips as one random read does. */
+const ROWS_PER_RANDOM_READ = 64;
+
+/** Whether a pass over a file of `totalKeys` rows is cheaper than reading `keys` of them by position. */
+export function isFileOrderCheaper(keys: number, totalKeys: number, settings: NodeSettings): boolean {
+  return keys >= Math.max(settings.minFileOrderKeys, totalKeys / ROWS_PER_RANDOM_READ);
+}
+
+export class Prefill {
+  readonly #deps: PrefillDeps;
+  /** For each peer and partition, the row ID in the peer's file up to which the rows have been compared. */
+  readonly #cursors = new Map<NodeId, Map<number, number>>();
+
+  constructor(deps: PrefillDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * Makes one pass over the peer's file, from where earlier ones were interrupted. It can take hours, which do not
+   * count toward the client's deadline. Throws ExchangeAborted.
+   * @param partitions sorted
+   */
+  async run(
+    partitions: readonly number[],
+    client: ExchangeClient,
+    repair: (differing: readonly DifferingRow[]) => Promise<void>,
+  ): Promise<void> {
+    const { merkle, clock, throttle, observer } = this.#deps;
+    const cursors = this.#cursors.get(client.peer) ?? new Map<number, number>();
+    this.#cursors.set(client.peer, cursors);
+    const lookUp = async (positions: readonly Uint8Array[]) => readOrAbort(await merkle.digestsAt(positions));
+    let afterId = Math.min(...partitions.map((partition) => cursors.get(partition) ?? 0));
+    for (let endId = Infinity; afterId < endId;) {
+      const { rows, nextId, lastId } = await client.extendDeadlineBy(() =>
+        client.send({ kind: "file_rows", partitions, afterId }),
+      );
+      // Rows that arrive later are also sent to this node, and following them might never end.
+      endId = Math.min(endId, lastId);
+      if (nextId <= afterId && afterId < endId)
+        throw new ExchangeAborted("failed", "the peer's row cursor did not advance");
+      for (let at = 0; at < rows.length; at += MAX_POSITIONS)
+        await client.extendDeadlineBy(async () => {
+          const startMs = clock.monotonicMs();
+          await repair(await findDiffering(rows.slice(at, at + MAX_POSITIONS), "theirs", lookUp));
+          await throttle.afterStep(startMs);
+        });
+      client.counters.rowsCompared += rows.length;
+      observer.event({ kind: "rows_prefilled", peerId: client.peer, rows: rows.length });
+      afterId = nextId;
+      for (const partition of partitions)
+        cursors.set(partition, Math.max(afterId, cursors.get(partition) ?? 0));
+    }
+  }
+
+  /** Call this when partitions are synced with the peer, so that their next prefill starts from the beginning. */
+  reset(peer: NodeId, partitions: readonly number[]): void {
+    for (const partition of partitions) this.#cursors.get(peer)?.delete(partition);
+  }
+}

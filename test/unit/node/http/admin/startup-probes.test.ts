@@ -1,0 +1,23 @@
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
+import { expect } from "chai";
+import { serveStartupProbes } from "../../../../../node/http/admin/startup-probes.ts";
+
+describe("the probe port of a starting node", () => {
+  it("is live but not ready, and can be bound again at once", async () => {
+    const successor = createServer().listen(0, "127.0.0.1");
+    await once(successor, "listening");
+    const { port } = successor.address() as AddressInfo;
+    successor.close();
+    const release = await serveStartupProbes({ host: "127.0.0.1", port });
+    expect((await fetch(`http://127.0.0.1:${port}/livez`)).status).to.equal(200);
+    const readiness = await fetch(`http://127.0.0.1:${port}/readyz`);
+    expect([readiness.status, await readiness.json()]).to.deep.equal([
+      503,
+      { ready: false, reason: "the node is starting" },
+    ]);
+    release();
+    await once(successor.listen(port, "127.0.0.1"), "listening");
+    successor.close();
+  });
+});
