@@ -228,8 +228,10 @@ export class SqliteRowCounts {
   constructor(connection: Sqlite.Database, table: SideTable) {
     this.#connection = connection;
     this.#table = table;
+    // A bit flip can change the type of a total, which must not fail every later write of that kind.
     this.#add = connection.prepare(
-      "INSERT INTO row_count VALUES (?, ?) ON CONFLICT (kind) DO UPDATE SET total = total + excluded.total",
+      `INSERT INTO row_count VALUES (?, ?)
+       ON CONFLICT (kind) DO UPDATE SET total = coalesce(CAST(total AS INTEGER), 0) + excluded.total`,
     );
     this.#list = connection
       .prepare("SELECT kind, total FROM row_count WHERE typeof(total) = 'integer' AND total > 0")

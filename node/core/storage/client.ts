@@ -110,6 +110,9 @@ export const defaultStoreClientLimits: StoreClientLimits = {
 /** With 100 million rows, a leaf has about 400 of them, which takes the writer a millisecond if they are cached. */
 const MAX_LEAVES_PER_REBUILD = 16;
 
+/** A lookup that hits corruption splits its batch, so a corrupt key that is read often must not cause many. */
+const MIN_LOOKUP_INTERVAL_MS = 10_000;
+
 const overloaded: StoreError = {
   ok: false,
   code: "overloaded",
@@ -126,6 +129,7 @@ export class StoreClient implements NodeStore, UsageStore {
   #onRowsRestored: () => void = () => undefined;
   #rows: RowCounts;
   #hintBytes: number;
+  #lookUpNotBeforeMs = 0;
   readonly #opened: OpenedStore;
   #commitPoint: CommitPoint;
 
@@ -200,7 +204,12 @@ export class StoreClient implements NodeStore, UsageStore {
   }
 
   read(query: ReplicaQuery): Promise<ReplicaRead> {
-    return new Promise((resolve) => this.#reads.submit(query, resolve));
+    return new Promise((resolve) =>
+      this.#reads.submit(query, (read) => {
+        if (read.status === "corrupt") this.#suspectIndex(query.position);
+        resolve(read);
+      }),
+    );
   }
 
   hintOwners(): readonly NodeId[] {
@@ -243,8 +252,10 @@ export class StoreClient implements NodeStore, UsageStore {
     return this.#readBulk("verify", query);
   }
 
-  verifyFileRows(query: FileQuery): Promise<VerifyFileRead> {
-    return this.#readBulk("verify_file", query);
+  async verifyFileRows(query: FileQuery): Promise<VerifyFileRead> {
+    const read = await this.#readBulk("verify_file", query);
+    if (read.status === "read" && read.corrupt.length > 0) this.#suspectIndex(read.corrupt[0]!);
+    return read;
   }
 
   /** Sends a series of small commands, so that puts can run in between. */
@@ -384,6 +395,17 @@ export class StoreClient implements NodeStore, UsageStore {
     this.#writeError = { ok: false, code: "storage_failed", message };
     this.#writes.fail(message);
     this.#reads.fail(message);
+  }
+
+  /**
+   * A row also reads as corrupt if the index is. Only the writer can rebuild that, and on an only replica no repair
+   * would make it look. Unlike `rereadRows`, this keeps the writer's cache, which may have the last valid copy.
+   */
+  #suspectIndex(position: Uint8Array): void {
+    const nowMs = this.#clock.monotonicMs();
+    if (nowMs < this.#lookUpNotBeforeMs) return;
+    this.#lookUpNotBeforeMs = nowMs + MIN_LOOKUP_INTERVAL_MS;
+    void this.#execute({ kind: "look_up", position });
   }
 
   #readBulk<K extends BulkKind>(kind: K, query: BulkQuery<K>): Promise<BulkResponses[K]> {

@@ -187,6 +187,7 @@ export const commandCodec = oneOf(
     }),
     rebuild: struct({ kind: literal("rebuild"), leaves: list(varint, Infinity) }),
     reread: struct({ kind: literal("reread"), leaf: varint, afterId: varint }),
+    look_up: struct({ kind: literal("look_up"), position: md5 }),
     reindex: struct({ kind: literal("reindex"), positions: list(md5, Infinity) }),
     identity: struct({ kind: literal("identity"), identity: identityCodec }),
     advance_gc_epoch: struct({ kind: literal("advance_gc_epoch"), gcEpoch: gcEpochCodec }),

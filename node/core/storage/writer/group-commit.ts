@@ -410,6 +410,10 @@ function applyCommand({ call, command }: QueuedCommand, batch: Batch, deps: Comm
     case "reread":
       data.reread(command.leaf, command.afterId);
       return STORED;
+    case "look_up":
+      // Throws if it hits corruption, which the database then repairs in its next transaction.
+      data.read(command.position);
+      return STORED;
     case "identity":
       identity.update(command.identity);
       data.markChanged();

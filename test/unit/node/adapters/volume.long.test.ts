@@ -113,13 +113,13 @@ describe("Volume with corrupt files", () => {
       await put(opened, "new", "value");
     });
 
-  it("rebuilds an index with a zeroed page, even on an only replica", async () => {
+  it("rebuilds an index once a read has hit its zeroed page, even on an only replica", async () => {
     await writeRing(1);
     zeroLastLeaf("record_position");
     const opened = await open();
-    expect(await Promise.all(KEYS.map((key) => readValues(opened, key)))).to.deep.equal(
-      KEYS.map((key) => [key]),
-    );
+    const readAll = () => Promise.all(KEYS.map((key) => readValues(opened, key)));
+    await until(async () => !(await readAll()).includes("corrupt"));
+    expect(await readAll()).to.deep.equal(KEYS.map((key) => [key]));
     await put(opened, "new", "value");
     await close();
     expect((await open()).stats().dataRows).to.equal(KEYS.length + 1);

@@ -3,6 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
+import { SCHEMA_VERSION } from "../../../../../node/adapters/sqlite/schema.ts";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { until } from "../../../until.ts";
 import { keyNamed, OWNER_A, OWNER_B, seenDots, writeOf } from "../../core/storage/sample-writes.ts";
@@ -198,7 +199,7 @@ describe("startStorage under load and across restarts", () => {
     );
     expect(failure).to.be.instanceOf(DatabaseError).with.property("code", "schema_newer");
     const repaired = new Sqlite(join(dataDir(), "hints.db"));
-    repaired.pragma("user_version = 2");
+    repaired.pragma(`user_version = ${SCHEMA_VERSION}`);
     repaired.close();
     await put(await start(), "cart", "a");
   });
