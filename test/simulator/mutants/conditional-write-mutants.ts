@@ -46,7 +46,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "shortcut_on_majority",
     breaks: "a request that changes nothing is answered without a decision, although an owner is silent",
-    needs: ["spare_owner", "proposer_cut_off"],
+    needs: ["spare_owner", "owner_races"],
     edits: [proposer("if (!(await this.awaitAll())) return 0;", "await this.awaitAll();")],
   },
   {
@@ -124,7 +124,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "no_epoch_in_ballot",
     breaks: "the ballots of a new ring do not outrank those of the old one",
-    needs: ["ring_change"],
+    needs: ["spare_owner", "owner_races", "ring_change", "fallback_nodes"],
     edits: [editing("version/consensus.ts")("a.epoch - b.epoch || ", "")],
   },
   {

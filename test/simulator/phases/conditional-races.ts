@@ -6,7 +6,7 @@ import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
 import { DOCUMENT_PREFIX } from "../workload/bucket.ts";
 import { checkRemoved, judgeLinearizable } from "../workload/conditional-clients.ts";
-import { type Answer, type Command, put, remove } from "../workload/conditional-commands.ts";
+import { type Answer, type Command, get, put, remove } from "../workload/conditional-commands.ts";
 import { ConditionalHistory } from "../workload/conditional-history.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
@@ -22,12 +22,14 @@ type Script = (race: Race, a: SimulatedHost, b: SimulatedHost, c: SimulatedHost)
 /** The races that take seconds. */
 export function checkOwnerRaces(cluster: Cluster): Promise<void> {
   return run(cluster, {
+    lostResponse,
     restart: lateAccept("restart"),
     wipe: lateAccept("wipe"),
     slowAccept,
+    readWithoutProposer,
     voteBeforeWipe,
     voteAfterWipe,
-    ...(cluster.changesRing && { acceptBeforeCutover }),
+    ...(cluster.changesRing && { newOwners, acceptBeforeCutover }),
   });
 }
 
@@ -37,6 +39,15 @@ export function checkRemovalRaces(cluster: Cluster): Promise<void> {
   const withGc = cluster.hasTombstoneGc && cluster.random.fork("removal race").chance(0.4);
   return run(cluster, withGc ? { unrepairedProposal } : { strandedProposal });
 }
+
+/** The response to the release of a lock is lost, and `b` repeats the release when the lock has its next holder. */
+const lostResponse: Script = async (race, a, b) => {
+  await race.create(a);
+  race.hold(a, [b], "response");
+  const release = race.send(b, remove("present"));
+  await race.atAccept(a, () => undefined);
+  await Promise.all([release, race.create(a)]);
+};
 
 /** `a` gets its majority only after `b` has decided with `c`, and `c` has forgotten what it can. */
 function lateAccept(fate: "restart" | "wipe"): Script {
@@ -66,6 +77,13 @@ const slowAccept: Script = async (race, a, b, c) => {
   await Promise.all([first, race.create(b)]);
 };
 
+/** Only `a` has its proposal, and is silent when a read finds no value. */
+const readWithoutProposer: Script = async (race, a, b) => {
+  await Promise.all([race.create(a), race.atAccept(a, () => race.isolate(a))]);
+  await race.sleep(STEP_MS);
+  await race.send(b, get("consistent"));
+};
+
 /** Only `a` has stored the proposal of `b` when it loses its disk. It recovers and decides, and then `c` votes. */
 const voteBeforeWipe: Script = async (race, a, b, c) => {
   race.hold(b, [a], "forward");
@@ -90,11 +108,27 @@ const voteAfterWipe: Script = async (race, a, b, c) => {
   await race.create(b);
 };
 
+/** Two owners leave after many rounds. Their successors have seen none of those ballots, and get a request twice. */
+const newOwners: Script = async (race, a, b, c) => {
+  const { cluster, history } = race;
+  if (cluster.members.length < 5 || cluster.random.fork("new owners").chance(0.5)) return;
+  // At its first contacts, `a` learns the highest ballots of all nodes.
+  await race.restart(a, "restart");
+  for (let i = 0; i < 10; i++) await race.send(a, get("consistent"));
+  await race.create(a);
+  await race.leave([a, b], c);
+  race.isolate(c);
+  await race.sleep(STEP_MS);
+  const successor = cluster.host(cluster.preferenceList(history.key).owners.find((id) => id !== c.id)!);
+  await race.send(successor, put("present", '"next"', Infinity));
+  await history.repeatLast(successor);
+};
+
 /** `a` is leaving. After the transfer only `b` gets its proposal, and after the cutover `c` proposes without them. */
 const acceptBeforeCutover: Script = async (race, a, b, c) => {
   const { hosts } = race.cluster;
   const phase = (): string | undefined => c.node!.ring.current()!.change?.phase;
-  race.leave(a, c);
+  void race.leave([a], c);
   await race.waitUntil(() => phase() === "transfer", RECOVERY_LIMIT_MS);
   const releases = hosts.map((host) => race.hold(host, hosts, "ring.vote"));
   await race.sleep(TRANSFER_MS);
@@ -137,11 +171,7 @@ const unrepairedProposal: Script = async (race, a, b, c) => {
 const strandedProposal: Script = async (race, a, b, c) => {
   const { changesRing, marks } = race.cluster;
   await Promise.all([race.create(a), race.atAccept(a, () => race.isolate(a))]);
-  if (changesRing) {
-    race.leave(a, b);
-    const hasLeft = (): boolean => b.node!.ring.current()!.members.every(({ id }) => id !== a.id);
-    if (await race.waitUntil(hasLeft, CHANGE_LIMIT_MS)) marks.hit("proposal stranded on a former owner");
-  }
+  if (changesRing && (await race.leave([a], b))) marks.hit("proposal stranded on a former owner");
   await race.sleep(TRANSFER_MS);
   if ((await race.send(b, put("absent", '"lease"', 100))) === undefined) return;
   marks.hit("proposal stranded on a silent owner");
@@ -201,7 +231,7 @@ class Race {
     return this.send(host, put("absent", `"v${this.history.requests.length}"`, Infinity));
   }
 
-  /** Holds back these requests until the result is called or the race ends. */
+  /** Holds back these messages until the result is called or the race ends. */
   hold(
     sender: SimulatedHost,
     receivers: readonly SimulatedHost[],
@@ -254,15 +284,21 @@ class Race {
     return this.sleep(RESTART_MS);
   }
 
-  leave({ id }: SimulatedHost, { node }: SimulatedHost): void {
-    const { epoch } = node!.ring.current()!;
-    void node!.ringChanges.submit({
+  /** Resolves to whether the hosts have left the ring of `member` in time. */
+  leave(hosts: readonly SimulatedHost[], member: SimulatedHost): Promise<boolean> {
+    const { ring, ringChanges } = member.node!;
+    const leaving = hosts.map(({ id }) => id);
+    void ringChanges.submit({
       changeId: this.history.key,
       type: "leave",
       joining: [],
-      leaving: [id],
-      epoch,
+      leaving,
+      epoch: ring.current()!.epoch,
     });
+    return this.waitUntil(
+      () => ring.current()!.members.every(({ id }) => !leaving.includes(id)),
+      CHANGE_LIMIT_MS,
+    );
   }
 
   sleep(durationMs: number): Promise<void> {

@@ -74,9 +74,9 @@ const CLIENTS = 3;
 /** With `CLIENTS`, this keeps the sum of all amounts a safe integer. */
 const REQUESTS_PER_BURST = 5;
 const MAX_BACKOFF_MS = 600;
-const DAY_MS = 86_400_000;
-/** The sweep removes a record only when every value that it replaced has expired. After a day, GC does not wait for that. */
-const TTLS_MS = [[Infinity], [Infinity], [30, 200, 1_500], [200, 1_500, 2 * DAY_MS, Infinity]];
+/** Longer than a run. */
+const LONG_TTL_MS = 3_600_000;
+const TTLS_MS = [[Infinity], [Infinity], [30, 200, 1_500], [200, 1_500, LONG_TTL_MS, Infinity]];
 
 /**
  * The workload of conditional requests: a few keys that clients compete for, some that they touch once or twice, and
@@ -136,8 +136,10 @@ class ConditionalKey implements Workload {
   }
 
   async check(): Promise<void> {
+    // A record stays until the values that it replaced would have expired.
+    const mustGo = this.#cluster.scenario.conditional!.awaitsRemoval && !this.#ttlsMs.includes(LONG_TTL_MS);
     // This comes first, because a consistent get would clear away any proposal that was left behind.
-    if (this.#cluster.scenario.conditional!.awaitsRemoval) await checkRemoved(this.#cluster, this.#history);
+    if (mustGo) await checkRemoved(this.#cluster, this.#history);
     await this.#history.readFinal();
     judgeLinearizable(this.#cluster, this.#history);
   }

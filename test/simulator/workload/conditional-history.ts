@@ -101,6 +101,12 @@ export class ConditionalHistory {
     return toAnswer(await this.#attempt(request, ++request.sentCount, { host, timeoutMs }));
   }
 
+  /** Sends the latest request again, as if its response had been lost. */
+  async repeatLast(host: SimulatedHost): Promise<void> {
+    const request = this.requests.at(-1)!;
+    await this.#attempt(request, ++request.sentCount, { host });
+  }
+
   /** Retries some earlier write, which its key may have forgotten by now. */
   async retryLate(random: SeededRandom): Promise<void> {
     const stamped = this.requests.filter(({ firstSentMs }) => firstSentMs !== undefined);
