@@ -38,6 +38,7 @@ export type Finding = Omit<Violation, "atMs">;
 const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 2_000;
 const FINAL_ATTEMPTS = 5;
+const FINAL_LATENCY_MS = 10;
 const FINAL_TIMEOUT_MS = 8_000;
 /** The other errors would blame a valid request. */
 const EXPECTED_ERRORS: ReadonlySet<RequestError["code"]> = new Set([
@@ -117,6 +118,8 @@ export class ConditionalHistory {
 
   /** A consistent get in a healed cluster, which must succeed. */
   async readFinal(): Promise<Answer | undefined> {
+    // With long delays, rounds for different keys can keep evicting each other from the few promises of a node.
+    this.#cluster.network.limitLatency(FINAL_LATENCY_MS);
     for (let i = 0; i < FINAL_ATTEMPTS; i++) {
       const host = this.#random.fork("final", this.requests.length).pick(this.#cluster.members);
       const answer = await this.sendTo(host, get("consistent"), FINAL_TIMEOUT_MS);
