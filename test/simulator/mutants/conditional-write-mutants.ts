@@ -69,7 +69,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "plain_read_sees_proposal",
     breaks: "a plain get returns a value that has only been proposed",
-    needs: ["spare_owner", "proposer_cut_off"],
+    needs: ["spare_owner", "owner_races"],
     edits: [
       editing("version/context.ts")(
         "const siblings = visibleValues(record, nowMs, policy);",
@@ -135,14 +135,17 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "sync_omits_consensus",
-    breaks: "anti-entropy and transfers do not notice that only the consensus field differs",
-    needs: ["spare_owner", "proposer_cut_off"],
+    breaks: "anti-entropy and transfers pull only the versions of a record",
+    needs: ["spare_owner", "owner_races"],
     edits: [
-      editing("repair/anti-entropy/server.ts")("consensus: summarize(consensus),", "consensus: undefined,"),
-      editing("repair/anti-entropy/diff.ts")(
-        "if (compareConsensus(record.consensus, other.consensus) < 0) return false;\n" +
-          "  if ((record.consensus?.retainUntilMs ?? 0) < (other.consensus?.retainUntilMs ?? 0)) return false;",
-        "",
+      editing("repair/anti-entropy/sync.ts")(
+        "const write = deps.store.store({ position, record, hintFor: [], ...options });",
+        "const versions = encodeRecord({ ...decodeRecord(record), consensus: undefined });\n" +
+          "const write = deps.store.store({ position, record: versions, hintFor: [], ...options });",
+      ),
+      editing("repair/anti-entropy/sync.ts")(
+        "import { compareBytes }",
+        'import { decodeRecord, encodeRecord } from "../../version/codec.ts";\nimport { compareBytes }',
       ),
     ],
   },

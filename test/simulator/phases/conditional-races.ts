@@ -29,6 +29,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
     readWithoutProposer,
     voteBeforeWipe,
     voteAfterWipe,
+    repeatAfterWipe,
     ...(cluster.changesRing && { newOwners, acceptBeforeCutover }),
   });
 }
@@ -77,9 +78,14 @@ const slowAccept: Script = async (race, a, b, c) => {
   await Promise.all([first, race.create(b)]);
 };
 
-/** Only `a` has its proposal, and is silent when a read finds no value. */
-const readWithoutProposer: Script = async (race, a, b) => {
-  await Promise.all([race.create(a), race.atAccept(a, () => race.isolate(a))]);
+/** Only `a` has its proposal. It serves a plain get, and is silent during a consistent one. */
+const readWithoutProposer: Script = async (race, a, b, c) => {
+  race.hold(a, [b, c], "conditional.accept");
+  const first = race.create(a);
+  await race.sleep(STEP_MS);
+  await race.send(a, get({ pr: undefined }));
+  race.isolate(a);
+  await first;
   await race.sleep(STEP_MS);
   await race.send(b, get("consistent"));
 };
@@ -106,6 +112,18 @@ const voteAfterWipe: Script = async (race, a, b, c) => {
   race.isolate(c, b);
   await race.restart(c, "wipe");
   await race.create(b);
+};
+
+/** `b` has missed a write, and gets its repeat when `c` has recovered from `a`, which is gone. */
+const repeatAfterWipe: Script = async (race, a, b, c) => {
+  for (const host of race.cluster.hosts) if (host !== c) race.hold(host, [b], "conditional.accept", "replicate");
+  await race.create(a);
+  race.hold(a, [c], "replicate");
+  await race.restart(c, "wipe");
+  await race.waitUntil(() => b.node!.recovery.countsForQuorum(c.id), RECOVERY_LIMIT_MS);
+  race.isolate(a);
+  await race.sleep(STEP_MS);
+  await race.history.repeatLast(b);
 };
 
 /** Two owners leave after many rounds. Their successors have seen none of those ballots, and get a request twice. */
