@@ -116,7 +116,8 @@ const voteAfterWipe: Script = async (race, a, b, c) => {
 
 /** `b` has missed a write, and gets its repeat when `c` has recovered from `a`, which is gone. */
 const repeatAfterWipe: Script = async (race, a, b, c) => {
-  for (const host of race.cluster.hosts) if (host !== c) race.hold(host, [b], "conditional.accept", "replicate");
+  for (const host of race.cluster.hosts)
+    if (host !== c) race.hold(host, [b], "conditional.accept", "replicate");
   await race.create(a);
   race.hold(a, [c], "replicate");
   await race.restart(c, "wipe");
