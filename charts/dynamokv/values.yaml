@@ -31,7 +31,7 @@ serviceAccount:
 
 # error, warn, info or debug
 logLevel: info
-# The operator uses up to 200 MiB with ten clusters.
+# The operator uses 150 to 200 MiB with up to ten clusters.
 resources:
   requests:
     cpu: 100m
