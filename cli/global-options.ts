@@ -24,6 +24,8 @@ export interface GlobalOptions {
   readonly endpoint: readonly string[] | undefined;
   readonly admin: readonly string[] | undefined;
   readonly secretFile: string;
+  /** Whether `secretFile` is only the default, the secret of the local cluster. */
+  readonly isDefaultSecret: boolean;
   readonly caFile: string | undefined;
   readonly user: string | undefined;
   readonly timeoutMs: number;
@@ -74,9 +76,9 @@ export function addGlobalOptions(program: Command): Command {
 }
 
 export function globalOptions(command: Command): GlobalOptions {
-  const options = command.optsWithGlobals<GlobalOptions>();
-  const isDefault = command.getOptionValueSourceWithGlobals("timeoutMs") === "default";
-  return isDefault ? { ...options, timeoutMs: scaled(options.timeoutMs) } : options;
+  const isDefault = (name: string): boolean => command.getOptionValueSourceWithGlobals(name) === "default";
+  const options = { ...command.optsWithGlobals<GlobalOptions>(), isDefaultSecret: isDefault("secretFile") };
+  return isDefault("timeoutMs") ? { ...options, timeoutMs: scaled(options.timeoutMs) } : options;
 }
 
 export function openClient(
@@ -101,11 +103,9 @@ function resolveCredentials(options: GlobalOptions): { user?: string; password?:
   return { user: CLUSTER_USER, password: clusterPasswordFrom(options.secretFile) };
 }
 
-/** Whether `secretFile` exists and applies. The local cluster's secret is never used for other endpoints. */
-export function hasClusterSecret({ secretFile, endpoint }: GlobalOptions): boolean {
-  return (
-    (endpoint === undefined || secretFile !== localSecretFile(LOCAL_DIRECTORY)) && existsSync(secretFile)
-  );
+/** Whether `secretFile` exists and applies. The local cluster's secret is used for other endpoints only on request. */
+export function hasClusterSecret({ secretFile, isDefaultSecret, endpoint }: GlobalOptions): boolean {
+  return (endpoint === undefined || !isDefaultSecret) && existsSync(secretFile);
 }
 
 /** Creates a client for each admin port, in order. */

@@ -22,6 +22,7 @@ import {
   type Checkpoint,
   discardUnfinished,
   findMissingFile,
+  isFinished,
   readCheckpoints,
   removeCheckpoint,
   writeCheckpoint,
@@ -32,7 +33,6 @@ import {
   ACCESS_NAME,
   type BackupFile,
   dataDirectory,
-  listBackupNames,
   type Manifest,
   parseBackupTime,
   writeManifest,
@@ -107,13 +107,17 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
     () => files.length,
     () => {
       const state = { cursors: writer.cursors, files, encryption, evidence: pages.evidence };
-      return writeCheckpoint(storage, { ...name, job: options.job, savedAt: now(), ...state }, signers[0]);
+      const run = { job: options.job, members: ring.members.map(({ id }) => id), savedAt: now() };
+      return writeCheckpoint(storage, { ...name, ...run, ...state }, signers[0]);
     },
   );
 
   try {
     await copyKeys({ pages, writer, checkpoints, parallel }, io);
-    if (resumed !== undefined) await assertUnchanged(storage, { ...name, files });
+    await assertUnchanged(storage, { ...name, files }).catch((error: unknown) => {
+      // Credentials that may only write cannot check, but neither can they resume or delete.
+      if (resumed !== undefined || error instanceof ChangedError) throw error;
+    });
     const { warnings } = pages.evidence;
     const fields = {
       ...name,
@@ -166,6 +170,7 @@ async function findResumable(
   const sorted = (keys: readonly string[]): string => [...new Set(keys)].sort().join();
   const candidates = all
     .filter(({ isSuperseded }) => !isSuperseded)
+    .filter(({ members }) => ring.members.some(({ id }) => members.includes(id)))
     .filter(
       ({ encryption }) => sorted(encryption?.recipients.map(({ to }) => to) ?? []) === sorted(encryptTo),
     )
@@ -198,12 +203,12 @@ async function findResumable(
 
 class ChangedError extends Error {}
 
-/** The run that was thought to be interrupted may have finished, or another may have deleted its files. */
+/** A run that is thought to be interrupted may still be going. Either can finish the backup, or delete its files. */
 async function assertUnchanged(
   storage: BackupStorage,
   backup: Pick<Checkpoint, "clusterId" | "id" | "files">,
 ): Promise<void> {
-  if ((await listBackupNames(storage, backup.clusterId)).some(({ id }) => id === backup.id))
+  if (await isFinished(storage, backup))
     throw new ChangedError(`another process has finished backup ${backup.id}; see \`dynamokv backup list\``);
   const missing = await findMissingFile(storage, backup);
   if (missing !== undefined)

@@ -21,6 +21,8 @@ import type { BackupStorage } from "./storage.ts";
 export interface Checkpoint extends BackupName {
   /** The `--job` that created it. */
   readonly job: string | undefined;
+  /** The IDs of the members at the time. A cluster that has none of them was recreated under the same ID. */
+  readonly members: readonly string[];
   /** ISO 8601, in cluster time. */
   readonly savedAt: string;
   /** For each segment, the position up to which its keys are in `files`. */
@@ -53,10 +55,18 @@ export async function removeCheckpoint(storage: BackupStorage, backup: BackupNam
   await storage.remove(nameOf(backup)).catch(() => undefined);
 }
 
-/** Deletes an unfinished backup. The checkpoint goes first, so that it never refers to a missing file. */
+/**
+ * Deletes a backup, unless another process has finished it. The checkpoint goes first, so that it never refers to a
+ * missing file.
+ */
 export async function discardUnfinished(storage: BackupStorage, backup: BackupName): Promise<void> {
   await storage.remove(nameOf(backup));
+  if (await isFinished(storage, backup)) return;
   await removeFiles(storage, backup.clusterId, (id) => id === backup.id);
+}
+
+export async function isFinished(storage: BackupStorage, { clusterId, id }: BackupName): Promise<boolean> {
+  return (await listBackupNames(storage, clusterId)).some((each) => each.id === id);
 }
 
 /**
@@ -78,6 +88,8 @@ export async function readCheckpoints(
     .map((name) => name.slice(directory.length))
     .filter((id) => nowMs - parseBackupTime(id) < MAX_UNFINISHED_MS);
   const finished = ids.length === 0 ? [] : (await listBackupNames(storage, clusterId)).map(({ id }) => id);
+  // A manifest with a date in the future would supersede every backup until then.
+  const latest = finished.find((id) => parseBackupTime(id) <= nowMs) ?? "";
   const checkpoints = [];
   for (const id of ids.filter((each) => !finished.includes(each))) {
     const stored = Buffer.from((await storage.read(directory + id).catch(() => undefined)) ?? []);
@@ -89,7 +101,7 @@ export async function readCheckpoints(
     if (!isAuthentic || bytes.toString("utf8", 0, HEADER.length) !== HEADER) continue;
     const checkpoint = parseJson(bytes.subarray(HEADER.length)) as Checkpoint | undefined;
     if (checkpoint?.id === id && checkpoint.clusterId === clusterId)
-      checkpoints.push({ ...checkpoint, isSuperseded: id < (finished[0] ?? "") });
+      checkpoints.push({ ...checkpoint, isSuperseded: id < latest });
   }
   return checkpoints;
 }

@@ -32,6 +32,8 @@ interface RestoreOptions extends ResumeFlags {
 }
 
 interface RestoreCheckpoint {
+  /** The ID of the backup. */
+  readonly backup: string;
   readonly job: string | undefined;
   /** The files before this index are done, except for those in `unfinished`. */
   readonly next: number;
@@ -48,6 +50,35 @@ const MIN_PARALLEL = 3;
 const MAX_BYTES_IN_FLIGHT = 96 * 1024 * 1024;
 const CHECKPOINT_TTL_SECONDS = 7 * 24 * 3_600;
 
+type Scope = Pick<RestoreOptions, "bucket" | "replace">;
+
+function encodeBuckets({ bucket }: Scope): string[] | undefined {
+  return bucket && [...new Set(bucket.map((name) => pathSegment(name, "bucket")))];
+}
+
+/** Does not depend on the backup, so that a resumed restore can look up which one it was restoring. */
+function checkpointKey(scope: Scope): string {
+  const text = JSON.stringify([encodeBuckets(scope)?.toSorted(), scope.replace]);
+  return createHash("sha256").update(text).digest("hex").slice(0, 16);
+}
+
+/** Returns the checkpoint of the last restore that had the same buckets and mode, if it did not finish. */
+export async function readRestoreCheckpoint(
+  client: DynamoClient,
+  flags: Scope & ResumeFlags,
+): Promise<RestoreCheckpoint | undefined> {
+  const reading = withRetries(() => client.get(RESTORE_BUCKET, checkpointKey(flags)));
+  const entry = await (flags.resume ? reading : reading.catch(ignoreRefusal));
+  const stored = entry?.siblings[0] && parseJson(entry.siblings[0].bytes);
+  return isObject(stored) ? (stored as unknown as RestoreCheckpoint) : undefined;
+}
+
+/** A user who may write only some buckets can restore those, but not resume. */
+function ignoreRefusal(error: unknown): undefined {
+  if (error instanceof DynamoError && !error.retriable) return undefined;
+  throw error;
+}
+
 export class KeyRestore {
   readonly #options: RestoreOptions;
   readonly #io: CliIo;
@@ -55,24 +86,23 @@ export class KeyRestore {
   readonly #files: readonly BackupFile[];
   /** Percent-encoded, or undefined for all buckets. */
   readonly #buckets: readonly string[] | undefined;
-  /** The key of the checkpoint. Restores that differ in their effect do not share one. */
+  /** The key of the checkpoint. */
   readonly #key: string;
   readonly #done = new Set<number>();
   readonly #running = new Map<number, ImportProgress>();
-  /** Of the files that are done. */
+  /** Of the files that are done or corrupt. */
   readonly #total: ImportProgress;
   #missingBuckets: Set<string>;
   #hasCheckpoint = false;
 
   constructor(options: RestoreOptions, io: CliIo) {
-    const { manifest, bucket, replace } = options;
+    const { manifest } = options;
     this.#options = options;
     this.#io = io;
     this.#files = manifest.files.toSorted((a, b) => (a.sha256 < b.sha256 ? -1 : 1));
-    this.#buckets = bucket && [...new Set(bucket.map((name) => pathSegment(name, "bucket")))];
+    this.#buckets = encodeBuckets(options);
     this.#missingBuckets = new Set(this.#buckets);
-    const scope = JSON.stringify([this.#buckets?.toSorted(), replace]);
-    this.#key = `${manifest.id}-${createHash("sha256").update(scope).digest("hex").slice(0, 16)}`;
+    this.#key = checkpointKey(options);
     this.#total = new ImportProgress(this.#files.reduce((sum, file) => sum + file.uncompressedBytes, 0));
   }
 
@@ -84,33 +114,29 @@ export class KeyRestore {
     return { size, counts, bytes: sum("bytes"), keys: sum("keys") };
   }
 
-  /** Looks for the checkpoint of an interrupted restore, and continues from it if the flags ask for that. */
-  async loadCheckpoint(): Promise<void> {
-    const { client, dryRun, resume } = this.#options;
+  /** Continues from the result of `readRestoreCheckpoint` if the flags ask for that, and otherwise resets it. */
+  async startFrom(checkpoint: RestoreCheckpoint | undefined): Promise<void> {
+    const { manifest, dryRun, resume } = this.#options;
     if (dryRun) return;
-    const entry = await withRetries(() => client.get(RESTORE_BUCKET, this.#key)).catch((error: unknown) => {
-      // A user who may write only some buckets can restore those, but not resume.
-      if (resume || !(error instanceof DynamoError) || error.retriable) throw error;
-    });
-    const stored = entry?.siblings[0] && parseJson(entry.siblings[0].bytes);
-    if (!isObject(stored)) {
+    if (checkpoint?.backup !== manifest.id || !mayResume(this.#options, checkpoint)) {
       if (resume)
         this.#io.err(
           "Starting from the beginning, because no restore with this backup and these options was interrupted.\n",
         );
+      else if (checkpoint !== undefined)
+        this.#io.err("Checking every key again. An earlier restore was interrupted, but is not resumed.\n");
+      // If this run were interrupted early, resuming it would skip the files of the earlier one.
+      if (checkpoint !== undefined) await withRetries(() => this.#saveCheckpoint()).catch(ignoreRefusal);
       return;
     }
-    const checkpoint = stored as unknown as RestoreCheckpoint;
     const done = [...this.#files.keys()].filter(
       (i) => i < checkpoint.next && !checkpoint.unfinished.includes(i),
     );
-    const position = `after ${done.length} of ${this.#files.length} files`;
     this.#hasCheckpoint = true;
-    if (!mayResume(this.#options, checkpoint))
-      return this.#io.err(
-        `Checking every key again. --resume would continue an earlier restore ${position}.\n`,
-      );
-    this.#io.err(`Resuming ${position}.\n`);
+    this.#io.err(`Resuming after ${done.length} of ${this.#files.length} files.\n`);
+    const { rejected } = checkpoint.counts;
+    if (rejected > 0)
+      this.#io.err(`${rejected} of their keys were rejected. Only a new restore tries those again.\n`);
     for (const index of done) this.#done.add(index);
     this.#total.merge(
       checkpoint.counts,
@@ -150,7 +176,7 @@ export class KeyRestore {
     this.#assertBucketsFound();
   }
 
-  /** A corrupt file is reported and counts as done. */
+  /** A corrupt file is reported. A resumed run tries it again, because it may have been repaired. */
   async #restoreFile(index: number, importer: BatchImporter, isCanceled: () => boolean): Promise<void> {
     const file = this.#files[index]!;
     const progress = new ImportProgress(file.uncompressedBytes);
@@ -165,7 +191,7 @@ export class KeyRestore {
       this.#running.delete(index);
     }
     this.#total.merge(progress.counts, file.uncompressedBytes);
-    this.#done.add(index);
+    if (progress.counts.corrupt === 0) this.#done.add(index);
   }
 
   async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<Line, void, undefined> {
@@ -184,15 +210,16 @@ export class KeyRestore {
   }
 
   async #saveCheckpoint(): Promise<void> {
-    const { client, job } = this.#options;
+    const { client, job, manifest } = this.#options;
     const snapshot = (): RestoreCheckpoint => {
       const next = this.#files.findLastIndex((_, i) => this.#done.has(i)) + 1;
       const unfinished = [...this.#files.keys()].filter((i) => i < next && !this.#done.has(i));
       return {
+        backup: manifest.id,
         job,
         next,
         unfinished,
-        counts: { ...this.#total.counts },
+        counts: { ...this.#total.counts, corrupt: 0 },
         missingBuckets: [...this.#missingBuckets],
       };
     };

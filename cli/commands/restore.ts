@@ -6,8 +6,8 @@ import type { Manifest } from "../backup/manifest.ts";
 import { readAccess } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
 import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
-import { KeyRestore } from "../backup/restore.ts";
-import { addResumeOptions, type ResumeFlags } from "../backup/resume.ts";
+import { KeyRestore, readRestoreCheckpoint } from "../backup/restore.ts";
+import { addResumeOptions, mayResume, type ResumeFlags } from "../backup/resume.ts";
 import {
   globalOptions,
   hasClusterSecret,
@@ -67,7 +67,14 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
         const startedAt = await withRetries(() => client.time());
         const trust = { signers: trustedSigners(options), nowMs: startedAt.getTime() };
-        const criteria = { trust, backup: flags.backup, beforeMs: flags.before, clusterId: ring.clusterId };
+        const checkpoint = await readRestoreCheckpoint(client, flags);
+        let { backup } = flags;
+        // The latest backup may by now be one of the partly restored cluster.
+        if ((backup ?? flags.before) === undefined && checkpoint && mayResume(flags, checkpoint)) {
+          backup = checkpoint.backup;
+          io.err(`The restore of ${backup} was interrupted. To restore another backup, pass --backup.\n`);
+        }
+        const criteria = { trust, backup, beforeMs: flags.before, clusterId: ring.clusterId };
         const manifest = await chooseBackup(storage, criteria, io);
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
@@ -83,7 +90,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           { ...flags, client, storage, manifest, cipher, members: ring.members.length },
           io,
         );
-        await source.loadCheckpoint();
+        await source.startFrom(checkpoint);
         const summary = { backup: manifest.id, complete: manifest.complete, ...users, ...buckets };
         const job = { client, admins, startedAt, source, summary, dryRun: flags.dryRun };
         const code = await runImport({ ...job, verb: "restore" }, options, io);
@@ -120,7 +127,8 @@ half the size of another, you must choose one with --backup. Restoring an incomp
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
 without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs.
-It is safe to interrupt. With --resume, the next run skips the files that are done; without it, it checks every key.
+It is safe to interrupt. With --resume, the next run continues with the same backup and skips the files that are
+done; without it, it checks every key.
 
 Examples:
   dynamokv restore --from s3://backups/dynamokv --signed-by MCowBQYDK2VwAyEA... --users

@@ -1,12 +1,14 @@
 import { randomBytes } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect } from "chai";
+import { discardUnfinished } from "../../../../cli/backup/checkpoint.ts";
 import { type Manifest, writeManifest } from "../../../../cli/backup/manifest.ts";
 import { BackupSigner } from "../../../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../../../cli/secrets.ts";
+import type { AdminRing } from "../../../../common/api/admin.ts";
 import { errorResponse } from "../../client/scripted-server.ts";
 import { cli, type CliRun } from "../run-cli.ts";
 import { TestStores } from "../test-stores.ts";
@@ -453,6 +455,92 @@ describe("dynamokv backup and restore", () => {
       expect((await to.run("restore", "--from", location, ...flags)).out).to.equal("restored 20 keys\n");
       expect(to.store.liveValues()).to.deep.include(from.store.liveValues());
     }
+  });
+
+  it("restore --resume continues its backup, although the partly restored cluster has been backed up", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    await interrupt(to, "/v1/batch", "restore", "--from", location);
+    await to.run("backup", "--to", location);
+    const { code, err } = await to.run("restore", "--from", location, "--resume");
+    expect([code, to.store.liveValues()], err).to.deep.equal([0, from.store.liveValues()]);
+  });
+
+  it("restore --resume does not continue a run that a later one has replaced", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    await interrupt(to, "/v1/batch", "restore", "--from", location);
+    await to.store.lose(...Object.keys(from.store.liveValues()));
+    to.store.intercept = ({ target }) => (target.startsWith("/v1/batch") ? { status: 404 } : undefined);
+    expect((await to.run("restore", "--from", location)).code).to.equal(1);
+    to.store.intercept = () => undefined;
+    await to.run("restore", "--from", location, "--resume");
+    expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
+  });
+
+  it("restore --resume tries a file again that was corrupt", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    const manifest = JSON.parse(readFileSync(files("manifests")[0]!, "utf8")) as Manifest;
+    const { name } = manifest.files.reduce((a, b) => (a.sha256 < b.sha256 ? a : b));
+    const [first, bytes] = [path.join(location, name), readFileSync(path.join(location, name))];
+    rmSync(first);
+    expect((await interrupt(to, "/v1/batch", "restore", "--from", location)).err).to.include("is missing");
+    writeFileSync(first, bytes);
+    const { code, err } = await to.run("restore", "--from", location, "--resume");
+    expect([code, to.store.liveValues()], err).to.deep.equal([0, from.store.liveValues()]);
+  });
+
+  it("a manifest with a future date does not keep a backup from resuming", async () => {
+    const instance = await storeWithKeys();
+    await instance.run("backup", "--to", location);
+    await rewriteLatest({ id: idIn(3_600) });
+    await interruptBackup(instance);
+    expect((await instance.run("backup", "--to", location, "--resume")).err).to.include("Resuming");
+  });
+
+  it("a backup fails if its files were deleted while it ran", async () => {
+    const { store, run } = await storeWithKeys();
+    let isDeleted = false;
+    store.intercept = () => {
+      const written = existsSync(path.join(location, "data")) ? files("data") : [];
+      const file = written.find((each) => each.endsWith(".gz"));
+      if (file === undefined || isDeleted) return undefined;
+      rmSync(file);
+      isDeleted = true;
+      return undefined;
+    };
+    const { code, err } = await run("backup", "--to", location);
+    expect([code, err.includes("was deleted during the backup")], err).to.deep.equal([1, true]);
+  });
+
+  it("a run that gives up does not delete the backup if another has finished it", async () => {
+    const { run } = await storeWithKeys();
+    const { out } = await run("backup", "--to", location, "-o", "json");
+    await discardUnfinished(new DirectoryStorage(location), JSON.parse(out) as Manifest);
+    expect((await run("backup", "verify", "--from", location)).code).to.equal(0);
+  });
+
+  it("a backup resumes after a ring change, but not in a cluster that was recreated with the same ID", async () => {
+    const instance = await storeWithKeys();
+    const ring = (await (await fetch(`${instance.store.server.endpoint}/admin/v1/ring`)).json()) as AdminRing;
+    for (const replaced of [2, 3]) {
+      await interruptBackup(instance);
+      const members = ring.members.map((each, i) => (i < replaced ? { ...each, id: `new-${i}` } : each));
+      const body = JSON.stringify({ ...ring, members });
+      instance.store.intercept = ({ target }) =>
+        target.startsWith("/admin/v1/ring") ? { status: 200, body } : undefined;
+      const { code, err } = await instance.run("backup", "--to", location, "--resume");
+      expect([code, err.includes("Resuming")], err).to.deep.equal([0, replaced < 3]);
+    }
+  });
+
+  it("signs with the local cluster's secret for other endpoints only if that file is named", async () => {
+    const { endpoint } = (await storeWithKeys()).store.server;
+    cpSync(stores.secretFile, ".local/cluster-secret");
+    const backup = ["backup", "--to", location, "--endpoint", endpoint, "--admin", endpoint];
+    expect((await cli(backup)).code).to.equal(2);
+    expect((await cli([...backup, "--secret-file", path.resolve(".local/cluster-secret")])).code).to.equal(0);
   });
 
   it("a backup of N members is complete if the owners served it, even if none of them reported its status", async () => {
