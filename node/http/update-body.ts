@@ -60,7 +60,9 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
   const unknown = Object.keys(given).find((field) => !FIELDS[op].includes(field));
   if (unknown !== undefined)
     throw invalid(`${name} has the unknown field ${quote(unknown)}; ${op} takes ${FIELDS[op].join(", ")}`);
-  const { path, members } = given;
+  const { path } = given;
+  // Go encodes an empty slice as null, unless it was allocated.
+  const members = fields["members"] === null ? [] : fields["members"];
   // A null amount is not taken for the default, because JavaScript encodes NaN as null.
   const { value, by = 1 } = fields;
   if (!isNameList(path) || path.length > MAX_PATH_NAMES)
@@ -73,7 +75,10 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
     return { op, path, value: JSON.stringify(value) };
   }
   if (op === "increment") {
-    const digits = withoutZeroFraction(JSON.stringify(by));
+    const text = JSON.stringify(by);
+    // Java writes a double from ten million on with an exponent. Up to 15 digits convert without rounding.
+    const isScientific = /^-?\d(?:\.\d{1,14})?e\+?\d+$/i.test(text);
+    const digits = isScientific ? String(Number(text)) : withoutZeroFraction(text);
     if (!/^-?\d+$/.test(digits) || !Number.isSafeInteger(Number(digits)))
       throw invalid(`${name}.by must be an integer between -(2^53-1) and 2^53-1`);
     return { op, path, by: BigInt(digits) };

@@ -66,7 +66,7 @@ function describeUpdates(expectRejected: ExpectRejected): void {
       [{ op: "remove", path: ["a"], member: ["x"] }],
       [{ op: "remove", path: ["a"] }],
       [{ op: "unset", path: ["a"], members: ["x"] }],
-      [{ op: "remove", path: ["a"], members: null }],
+      [{ op: "unset", path: null }],
       [{ op: "add", path: [], members: [1] }],
       [{ op: "add", path: [], members: ["\ud800"] }],
       [{ op: "set", path: ["a"] }],

@@ -95,6 +95,20 @@ describe("what ordinary HTTP libraries send", () => {
       expect(await json("POST", "/v1/kv/b/d", body)).to.deep.equal({ a: null });
     });
 
+    it("accepts Go's nil slice as no members, and Java's double as an amount", async () => {
+      const update = (...operations: string[]) =>
+        json("POST", "/v1/kv/b/d", `{"operations":[${operations.join()}]}`);
+      await update('{"op":"add","path":["s"],"members":["x"]}');
+      const document = await update(
+        '{"op":"remove","path":["s"],"members":null}',
+        '{"op":"add","path":["t"],"members":null}',
+        '{"op":"increment","path":["n"],"by":1.25E7}',
+      );
+      expect(document).to.deep.equal({ n: 12_500_000, s: ["x"] });
+      const fraction = '{"operations":[{"op":"increment","path":["n"],"by":1.25E1}]}';
+      expect(errorCode(await send("POST", "/v1/kv/b/d", [], fraction))).to.equal("invalid_operation");
+    });
+
     it("accepts times as Go, Java and Python write them", async () => {
       for (const time of ["10:00:00Z", "10:00Z", "11:00:00.000000+01:00", "05:00:00.000000001-05:00"]) {
         expect(await putInBatch({ expires: `2030-01-31T${time}` }), time).to.equal(204);
