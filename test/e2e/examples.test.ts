@@ -17,6 +17,7 @@ import {
   MAX_KEY_BYTES,
   MAX_WAIT_MS,
 } from "../../common/api/http.ts";
+import { MAX_HEADERS } from "../../node/http/limits.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { readBlocks } from "../shell-blocks.ts";
 import { request as rawRequest, sendRequest } from "../unit/node/http/raw-http.ts";
@@ -232,6 +233,12 @@ describe("examples on a three-node cluster", function () {
         const headers = Object.fromEntries(Array.from({ length: 240 }, (_, i) => [`x-${i}`, "v"]));
         headers[CONTEXT_HEADER] = "A".repeat(MAX_CONTEXT_HEADER_LENGTH);
         expect((await send("DELETE", `kv/${name}/k`, { headers })).text).to.include('"invalid_context"');
+
+        // With Host and the request ID, these are exactly as many as a node allows.
+        const { port, pathname } = new URL(`${endpoint}/v1/time`);
+        const lines = Array.from({ length: MAX_HEADERS - 2 }, (_, i) => `x-${i}: v`);
+        const most = rawRequest("GET", pathname, ["X-Dynamo-Request-Id: a", ...lines]);
+        expect((await sendRequest({ host: "127.0.0.1", port: Number(port) }, most)).status).to.equal(200);
 
         for (const bytes of [MIB + 1, 7 * MIB, 16 * MIB]) {
           const { status, text } = await send("PUT", `kv/${name}/k`, { body: Buffer.alloc(bytes) });
