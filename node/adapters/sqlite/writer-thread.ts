@@ -27,7 +27,7 @@ const RESTART_WAIT_MS = 20;
 const { dataDir, cacheBytes, maxFileBytes, limits, shared, port } = workerData as WriterThreadData;
 
 /** An unreadable tree must not prevent the start, because the running node decides what becomes of the file. */
-function countRows(data: SqliteDatabase): number {
+function countRowsInTree(data: SqliteDatabase): number {
   try {
     return new TreeReader(data.tree).rowCount();
   } catch (error) {
@@ -63,7 +63,7 @@ serveThread(() => {
 
   return {
     info: {
-      rows: { data: countRows(data), ...hints.storedHintCounts() },
+      rows: { data: countRowsInTree(data) || data.count(), ...hints.storedHintCounts() },
       hintBytes: hints.usedBytes(),
       opened: engine.opened,
     },

@@ -53,7 +53,10 @@ export class TreeReader {
     this.#lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
   }
 
-  /** The number of rows that the tree includes. Never negative, even if the tree is corrupt. */
+  /**
+   * The number of rows that the tree includes. Never negative, even if the tree is corrupt. Verify a 0 against the
+   * rows, because a database without rows is exempt from the check for stale data (recovery/stale-data.ts).
+   */
   rowCount(): number {
     const { keys } = this.partitions(1)[0]!;
     return Number.isSafeInteger(keys) ? Math.max(0, keys) : 0;

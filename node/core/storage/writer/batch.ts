@@ -265,8 +265,10 @@ export class BatchTable {
     this.#tree?.flush();
     if (this.#mustCount) this.recount = this.#countAll();
     // The running count started from the tree, which has turned out to be wrong.
-    else if (this.#areLeavesRebuilt)
-      this.recount = { rows: new TreeReader(this.database.tree).rowCount(), hintCounts: undefined };
+    else if (this.#areLeavesRebuilt) {
+      const rows = new TreeReader(this.database.tree).rowCount() || this.database.count();
+      this.recount = { rows, hintCounts: undefined };
+    }
   }
 
   commit(): void {

@@ -27,6 +27,19 @@ describe("startStorage under load and across restarts", () => {
     expect(storage.stats().dataRows).to.equal(2_000);
   });
 
+  it("does not look empty if its Merkle tree is lost, which would hide that its rows are stale", async () => {
+    const storage = await start();
+    for (const name of ["a", "b"]) await put(storage, name, "value");
+    await stop(storage);
+    const file = new Sqlite(join(dataDir(), "data.db"));
+    file.exec("DELETE FROM merkle_block; DELETE FROM merkle_changes");
+    file.close();
+    const { store } = await start();
+    expect(store.rows().data).to.equal(2);
+    await store.rebuildLeaves([0]);
+    expect(store.rows().data).to.equal(2);
+  });
+
   it("counts the tombstones in its own data, also after a restart", async () => {
     const storage = await start();
     const { dot } = await put(storage, "a", "value");
