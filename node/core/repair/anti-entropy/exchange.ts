@@ -336,7 +336,7 @@ export class Exchange {
       async (after) => readOrAbort(await merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_RESPONSE })),
       (after) => client.send({ kind: "rows", leaves, after }),
     );
-    for (;;) {
+    const step = async (): Promise<void> => {
       const startMs = this.#deps.clock.monotonicMs();
       const differing = await rows.next(MAX_POSITIONS);
       for (const { position } of differing) {
@@ -346,8 +346,9 @@ export class Exchange {
       }
       await this.#repairRows(differing, partitions, client);
       await this.#deps.throttle.afterStep(startMs);
-      if (differing.length < MAX_POSITIONS) break;
-    }
+    };
+    // The next exchange would compare the same equal rows again, so it might time out at the same place.
+    while (!rows.isDone) await client.extendDeadlineBy(step);
     this.#counters.rowsCompared += rows.rowsCompared;
     return withoutDifferences;
   }

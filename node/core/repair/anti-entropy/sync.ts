@@ -206,15 +206,20 @@ export class RowComparison {
     this.#theirs = new PagedRows(theirs);
   }
 
+  get isDone(): boolean {
+    return [this.#ours, this.#theirs].every((rows) => !rows.isEmpty && rows.peek() === undefined);
+  }
+
   /**
-   * Merge-joins the two paged lists and returns the next `limit` differences in order, or fewer at the end.
-   * Each page is read once, and at most one page per side is in memory. Rejects if a reader rejects.
+   * Merge-joins the two paged lists and returns up to `limit` more differences in order, possibly none. It stops at
+   * the end of a page, so that a call is short however few of the rows differ. Each page is read once, and at most
+   * one page per side is in memory. Rejects if a reader rejects.
    */
   async next(limit: number): Promise<DifferingRow[]> {
     const differing: DifferingRow[] = [];
-    while (differing.length < limit) {
-      if (this.#ours.isEmpty || this.#theirs.isEmpty)
-        await Promise.all([this.#ours.fill(), this.#theirs.fill()]);
+    if (this.#ours.isEmpty || this.#theirs.isEmpty)
+      await Promise.all([this.#ours.fill(), this.#theirs.fill()]);
+    while (differing.length < limit && !this.#ours.isEmpty && !this.#theirs.isEmpty) {
       const localRow = this.#ours.peek();
       const remoteRow = this.#theirs.peek();
       if (localRow === undefined && remoteRow === undefined) break;

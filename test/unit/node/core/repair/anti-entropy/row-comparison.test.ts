@@ -33,10 +33,9 @@ describe("row comparison", () => {
       fc.asyncProperty(rowSets, rowSets, sizes, sizes, sizes, async (local, remote, a, b, limit) => {
         const comparison = new RowComparison(paginate(local, a), paginate(remote, b));
         const found: [number, string][] = [];
-        for (;;) {
+        while (!comparison.isDone) {
           const differing = await comparison.next(limit);
           found.push(...differing.map(({ position, side }): [number, string] => [position[15]!, side]));
-          if (differing.length < limit) break;
         }
         const expected = Array.from({ length: 61 }, (_, n): [number, string][] => {
           if (local.get(n) === remote.get(n)) return [];
@@ -48,11 +47,13 @@ describe("row comparison", () => {
     );
   });
 
-  it("reads each page once, even if one side has far more rows", async () => {
+  it("reads each page once, and one per call, even if one side has far more rows", async () => {
     const many: Rows = new Map(Array.from({ length: 500 }, (_, n) => [n, 0]));
     const cursors: number[] = [];
     const comparison = new RowComparison(paginate(many, 50), paginate(new Map([[499, 0]]), 50, cursors));
-    expect((await comparison.next(1_000)).length).to.equal(499);
+    const counts: number[] = [];
+    while (!comparison.isDone) counts.push((await comparison.next(1_000)).length);
+    expect(counts).to.deep.equal([...Array<number>(9).fill(50), 49]);
     expect(cursors).to.deep.equal([-1]);
   });
 

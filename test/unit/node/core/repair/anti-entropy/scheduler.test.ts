@@ -141,6 +141,24 @@ describe("anti-entropy scheduler", () => {
     );
   });
 
+  it("outlasts its deadline while a slow peer keeps listing rows", async () => {
+    const { cluster, a, b } = await startReplicas(2, { partitions: 8 });
+    const keys = Array.from({ length: 100 }, (_, n) => `key-${n}`);
+    await b.put(keys, "value");
+    const leafRows = b.store.leafRows.bind(b.store);
+    b.store.leafRows = async (query) => {
+      await new Promise<void>((resolve) => b.ports.timers.after(50, resolve));
+      return leafRows({ ...query, maxRows: 1 });
+    };
+    const limits = {
+      deadlineMs: a.ports.clock.monotonicMs() + 1_000,
+      isWanted: () => true,
+      recheckMs: undefined,
+    };
+    const report = await cluster.run(a.core.antiEntropy.exchange(b.id, [0, 1, 2, 3, 4, 5, 6, 7], limits));
+    expect(report).to.include({ reason: "", recordsPulled: keys.length });
+  });
+
   it("gives up at its deadline if the peer does not respond", async () => {
     const { cluster, a } = await startReplicas(2);
     cluster.drop(() => true);
