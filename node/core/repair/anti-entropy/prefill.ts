@@ -81,4 +81,10 @@ export class Prefill {
   reset(peer: NodeId, partitions: readonly number[]): void {
     for (const partition of partitions) this.#cursors.get(peer)?.delete(partition);
   }
+
+  /** Forgets the cursors of the other partitions, whose rows this node will delete, as after a canceled join. */
+  retain(isStored: (partition: number) => boolean): void {
+    for (const cursors of this.#cursors.values())
+      for (const partition of cursors.keys()) if (!isStored(partition)) cursors.delete(partition);
+  }
 }

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../node-id.ts";
 import type { StoreResult } from "../../ports/replica-store.ts";
-import type { RoutingRing } from "../../ring/preference-list.ts";
+import { type RoutingRing, writeOwnersOf } from "../../ring/preference-list.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
 import { CorruptRows, Scrub } from "../scrub.ts";
 import { type ExchangeReport, zeroCounters, type TimeLimit } from "./client.ts";
@@ -51,7 +51,7 @@ export type ComparedHandler = (peer: NodeId, partitions: readonly number[]) => v
 
 /** The maximum delay of the first exchange, which lets both connections come up and hints go first. */
 const SOON_MS = 2_000;
-/** A longer exchange, not counting its prefill, is aborted. The next one has less left to do. */
+/** A longer exchange is aborted. Steps that compare rows do not count, as long as they succeed. */
 const MAX_EXCHANGE_MS = 600_000;
 /** The initial backoff before retrying peers that deferred an exchange. It doubles up to the maximum. */
 const DEFERRED_BACKOFF_MS = 500;
@@ -126,6 +126,11 @@ export class AntiEntropy {
 
   /** The set of peer replicas may have changed. */
   ringChanged(): void {
+    const { ring, self } = this.#deps;
+    const count = ring.current()?.parameters.partitions ?? 0;
+    this.#exchangeDeps.prefill.retain(
+      (partition) => partition < count && writeOwnersOf(ring, partition).includes(self),
+    );
     this.compareWithAll();
   }
 

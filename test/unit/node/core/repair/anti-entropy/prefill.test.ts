@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { makeMembers, makeRing, member } from "../../reconfig/ring-fixtures.ts";
 import { requestOf } from "../../rpc/rpc-fixtures.ts";
 import { names } from "../rebalance/rebalance-helpers.ts";
 import { compareNow, roots } from "./exchange-helpers.ts";
@@ -90,6 +90,21 @@ describe("the prefill of an exchange", () => {
     };
     const report = await cluster.run(a.core.antiEntropy.exchange(b.id, [0, 1, 2, 3, 4, 5, 6, 7], limits));
     expect(report).to.include({ status: "repaired", recordsPulled: KEYS.length });
+  });
+
+  it("starts over in partitions that this node has stopped storing in between", async () => {
+    const reconnect = interrupt();
+    await compareNow(cluster, a);
+    reconnect();
+    const ring = cluster.options.ring!;
+    await cluster.install(
+      { ...makeRing({ members: [member(1), member(2)], replicas: 2, partitions: 8 }), epoch: ring.epoch + 1 },
+      [a],
+    );
+    await cluster.install({ ...ring, epoch: ring.epoch + 2 });
+    cursors = [];
+    await compareNow(cluster, a);
+    expect(cursors).to.deep.equal([0, 50, 100]);
   });
 
   it("is left to the node that is far behind", async () => {
