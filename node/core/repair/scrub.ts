@@ -66,7 +66,8 @@ export class Scrub {
   #after: Uint8Array | undefined;
   /** The cursor of the walk in file order, or undefined until the last row ID is known. */
   #afterId: number | undefined;
-  #lastId = 0;
+  /** The last row ID when the current pass began. A pass that followed newer rows might never end. */
+  #endId = 0;
   /** How many rows the walk by position must cover to keep up with the walk in file order. */
   #rowsOwed = 0;
   #hasFailed = false;
@@ -125,15 +126,16 @@ export class Scrub {
     if (read.status === "failed") return this.#reread(read.message);
     const failure = await this.#repair(read);
     if (failure !== undefined) return failure;
-    this.#lastId = read.lastId;
-    this.#afterId = afterId === undefined ? this.#randomId() : read.nextId < read.lastId ? read.nextId : 0;
+    const isAtEnd = read.nextId >= Math.min(this.#endId, read.lastId);
+    if (isAtEnd) this.#endId = read.lastId;
+    this.#afterId = afterId === undefined ? this.#randomId() : isAtEnd ? 0 : read.nextId;
     const [rows, total] = [Math.max(1, read.rowsChecked), Math.max(1, rowCount())];
     this.#rowsOwed += rows / Math.min(MAX_SLOWDOWN, Math.ceil(total / ROWS_PER_SLOWDOWN));
     return Math.min(1, rows / total);
   }
 
   #randomId(): number {
-    return Math.floor(this.#lastId * toFraction(this.#deps.random.bytes(POSITION_BYTES)));
+    return Math.floor(this.#endId * toFraction(this.#deps.random.bytes(POSITION_BYTES)));
   }
 
   /** Repairs rows, leaves and index entries. Returns an error message, or undefined on success. */

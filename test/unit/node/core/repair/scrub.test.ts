@@ -20,6 +20,8 @@ class ScrubHarness {
   respond: (query: VerifyQuery) => VerifyRead = () => read({});
   readonly fileCursors: number[] = [];
   rowCount = 0;
+  /** How far the highest row ID is beyond the number of rows, as when new rows replace expired ones. */
+  turnover = 0;
   random = 128;
   nowMs = 0;
   #timer: { atMs: number; run: () => void } | undefined;
@@ -35,7 +37,8 @@ class ScrubHarness {
       },
       verifyFileRows: ({ afterId, maxRows }) => {
         this.fileCursors.push(afterId);
-        const rowsChecked = Math.max(0, Math.min(maxRows, this.rowCount - afterId));
+        const lastId = this.rowCount + this.turnover;
+        const rowsChecked = Math.max(0, Math.min(maxRows, lastId - afterId));
         const findings = {
           status: "read",
           rowsChecked,
@@ -43,7 +46,7 @@ class ScrubHarness {
           invalidLeaves: [],
           misindexed: [],
         } as const;
-        return Promise.resolve({ ...findings, nextId: afterId + rowsChecked, lastId: this.rowCount });
+        return Promise.resolve({ ...findings, nextId: afterId + rowsChecked, lastId });
       },
       rebuildLeaves: (leaves) => {
         this.rebuilt.push([...leaves]);
@@ -125,6 +128,14 @@ describe("scrubber", () => {
     expect(cursors).to.include(0);
     expect(cursors.length).to.be.closeTo(800, 2);
     expect(harness.queries.length).to.be.closeTo(800 / 16, 2);
+  });
+
+  it("returns to the start of a file that grows faster than it reads", async () => {
+    const harness = new ScrubHarness();
+    harness.rowCount = 256 * 50;
+    harness.respond = () => read({ rowsChecked: 256, next: new Uint8Array(16) });
+    for (; harness.nowMs < HOUR_MS; harness.turnover += 512) await harness.steps(1);
+    expect(harness.fileCursors).to.include(0);
   });
 
   it("reports corrupt rows, rebuilds incorrect leaves, and emits its counts", async () => {
