@@ -34,16 +34,18 @@ export class UsageMeter {
   /** See `UsageStore.countUsage`. Returns whether the count is done. Throws DatabaseError. */
   count(start: UsageCount | undefined): boolean {
     if (start?.buckets.length === 0) this.#finished = this.#running = undefined;
-    else if (start !== undefined) this.#running = new Tally(start);
+    else if (start !== undefined) this.#running = new Tally(start, this.#data.lastRowId());
     const tally = this.#running;
     if (tally === undefined) return true;
     // The first step reads no rows, because its retry would start over.
     if (start !== undefined) return false;
     const untilMs = this.#clock.monotonicMs() + MAX_STEP_MS;
-    for (let rowsRead = 0; tally.through < this.#data.lastRowId(); rowsRead += ROWS_PER_CHUNK) {
+    for (let rowsRead = 0; tally.through < tally.endId; rowsRead += ROWS_PER_CHUNK) {
       if (rowsRead >= MAX_STEP_ROWS) return false;
       // The cursor advances before each read, so that an unreadable row is skipped when the step is retried.
-      const rows = this.#data.inFileOrder(tally.through++, ROWS_PER_CHUNK);
+      const rows = this.#data
+        .inFileOrder(tally.through++, ROWS_PER_CHUNK)
+        .filter(({ id }) => id <= tally.endId);
       if (rows.length === 0) break;
       for (const { id, position } of rows) {
         tally.through = id;
@@ -98,8 +100,10 @@ type Slots = Map<number, { keys: number; bytes: number }>;
 
 /** The totals of one count. */
 class Tally {
-  /** The totals include exactly the rows up to this ID. */
+  /** The totals include exactly the rows up to this ID, and those after `endId`. */
   through = 0;
+  /** The last row ID at the start. Later rows are added as they are written, because a walk might never catch up. */
+  readonly endId: number;
   readonly #count: UsageCount;
   /** By the bytes of the bucket's name. */
   readonly #buckets: ReadonlyMap<
@@ -107,7 +111,8 @@ class Tally {
     { readonly policy: ConflictPolicy; readonly partitions: Map<number, Slots> }
   >;
 
-  constructor(count: UsageCount) {
+  constructor(count: UsageCount, endId: number) {
+    this.endId = endId;
     this.#count = count;
     this.#buckets = new Map(
       count.buckets.map(({ name, policy }) => [
@@ -119,7 +124,7 @@ class Tally {
 
   /** Visibility is judged at the start of the count, so that a row is subtracted exactly as it was added. */
   add(row: StoredRow | undefined, id: number, sign: 1 | -1): void {
-    if (row === undefined || id > this.through) return;
+    if (row === undefined || (id > this.through && id <= this.endId)) return;
     tryDecode(() => {
       const name = toClientName(decodeRecordKey(row.record)).bucket;
       // The name in a corrupt row can have any length.

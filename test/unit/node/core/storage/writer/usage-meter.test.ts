@@ -86,6 +86,18 @@ describe("bucket usage in the writer", () => {
     expect(await measured([2, 5])).to.deep.equal(stored([2, 5]));
   });
 
+  it("finishes although keys are added faster than it reads them", async () => {
+    for (let i = 0; i < 300; i++) write(`k${i}`, "value");
+    await harness.run();
+    let step = 0;
+    await count(NOW_MS, async () => {
+      expect(++step, "steps").to.be.below(10);
+      for (let i = 0; i < 300; i++) write(`new${step}.${i}`, "value");
+      await harness.run();
+    });
+    expect(await measured()).to.deep.equal(stored());
+  });
+
   it("follows replicated and dropped rows, and ignores a batch that was rolled back", async () => {
     write("a", "value");
     await count();
