@@ -106,8 +106,11 @@ function findInconsistentTree({ hosts }: Cluster): string | undefined {
 }
 
 /** Describes the first difference between the replicas of any key. */
-export function findReplicaDifference(cluster: Cluster): string | undefined {
-  for (const key of cluster.keys) {
+export function findReplicaDifference(
+  cluster: Cluster,
+  keys: Iterable<string> = cluster.keys,
+): string | undefined {
+  for (const key of keys) {
     const difference = findKeyDifference(cluster, key);
     if (difference !== undefined) return difference;
   }

@@ -9,6 +9,7 @@ import {
   findInconsistentLeaf,
   hasVotingMajority,
 } from "../checkers/convergence.ts";
+import { readDurableRecords } from "../checkers/durable-records.ts";
 import { findUnindexedRow } from "../checkers/expiry.ts";
 import { findOutdatedEntry } from "../checkers/gossip.ts";
 import { countPendingHints } from "../checkers/hints.ts";
@@ -140,7 +141,13 @@ function mustConvergeByHints({ faults, settings, maxPurgeDelayMs }: Scenario): b
 
 /** Once the last hint is delivered, the replicas must be equal without waiting for anti-entropy. */
 function checkHandoffComplete(cluster: Cluster): void {
-  const difference = findReplicaDifference(cluster);
+  // A round that was lost leaves its proposal on some owners, and no hint for the others.
+  const hasProposal = (key: string): boolean =>
+    cluster.hosts.some((host) => readDurableRecords(host, key).data?.consensus?.proposal !== undefined);
+  const difference = findReplicaDifference(
+    cluster,
+    [...cluster.keys].filter((key) => !hasProposal(key)),
+  );
   if (difference !== undefined)
     cluster.reportViolation("owner_missed_by_handoff", `all hints were delivered, but ${difference}`);
 }
