@@ -37,7 +37,7 @@ describe("cluster: conditional requests on four nodes", () => {
     expectCode(await run("bucket", "set", "cas-latest", "--conflicts", "last-write-wins"), 0);
   });
 
-  for (const target of ["kv/cas/k", "items/cas/k/1", "kv/cas-latest/k", "kv/redis.9/cas"])
+  for (const target of ["kv/cas/k", "items/cas/k/1", "kv/cas-latest/k", "kv/redis.11/cas"])
     it(`creates, replaces and deletes ${target} only while the condition holds`, async () => {
       expect(await send("PUT", target, { "If-Match": "*" }, "a")).to.include({
         status: 412,

@@ -78,11 +78,11 @@ describe("cluster: values with a TTL", () => {
 
   it("have no visible siblings in a last-write-wins bucket, however many clients write concurrently", async () => {
     expectCode(
-      await harness.cli(3, ["bucket", "set", "logouts", "--conflicts", "last-write-wins", "--ttl", "1h"]),
+      await harness.cli(3, ["bucket", "set", "contended", "--conflicts", "last-write-wins", "--ttl", "1h"]),
       0,
     );
     const at = (node: number, method: string, headers: Record<string, string> = {}) =>
-      fetch(`http://${nodes[node]!.client}/v1/kv/logouts/hot`, {
+      fetch(`http://${nodes[node]!.client}/v1/kv/contended/hot`, {
         method,
         headers,
         ...(method === "PUT" ? { body: `by ${node}` } : {}),
@@ -102,7 +102,7 @@ describe("cluster: values with a TTL", () => {
     expect(await all("GET"), "a write with a context from before the delete is ignored").to.deep.equal([
       404, 404, 404,
     ]);
-    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/logouts`);
+    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/contended`);
     expect(await list.json(), "the key is not listed")
       .to.include({ progress: 1 })
       .and.deep.include({ keys: [] });
