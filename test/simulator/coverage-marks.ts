@@ -196,7 +196,6 @@ export const RARE_MARKS = [
 type CountedMark =
   | `conditional history with ${Exemption}`
   | `conditional history excused by ${Exemption}`
-  | "conditional history excused by a slow clock"
   | "conditional history too large to search";
 
 export type Mark = (typeof REQUIRED_MARKS)[number] | (typeof RARE_MARKS)[number] | CountedMark;

@@ -1,6 +1,5 @@
 import { toLatin1 } from "../codec/bytes.ts";
 import {
-  bool,
   byteString,
   commitPointCodec,
   literal,
@@ -8,6 +7,7 @@ import {
   oneOf,
   optional,
   struct,
+  text,
   type TypeOf,
   varint,
 } from "../codec/codec.ts";
@@ -68,9 +68,9 @@ const voteCodec = oneOf(
       status: literal("granted"),
       // The vote is durable as of this commit.
       at: commitPointCodec,
-      // For a prepare: what the owner has, and whether it holds some of that only as a hint.
+      // For a prepare: what the owner has. A "hint" holds some of it, and a "corrupt" row has no record.
       record: optional(byteString(MAX_RECORD_BYTES)),
-      isHint: bool,
+      source: text<"replica" | "hint" | "corrupt">(8),
     }),
     // The owner has a later ring, or has promised a higher ballot. A new round must exceed all three fields.
     outbid: struct({ status: literal("outbid"), generation: varint, epoch: varint, counter: varint }),
@@ -150,12 +150,13 @@ export class Acceptor {
     await this.#accepting.get(toLatin1(position));
     const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
     if (read.status === "corrupt") this.#deps.onCorrupt(position);
-    if (read.status === "corrupt" || read.status === "failed") return ABSTAINED;
+    if (read.status === "failed") return ABSTAINED;
     const { record, hintFor = [] } = read.status === "found" ? read : {};
     reservation?.grow(record?.length ?? 0);
     if (reservation?.isExceeded === true) return ABSTAINED;
     const at = this.#deps.identity.commitPoint();
-    return this.#checkRing(ballot) ?? { status: "granted", at, record, isHint: hintFor.length > 0 };
+    const source = read.status === "corrupt" ? "corrupt" : hintFor.length > 0 ? "hint" : "replica";
+    return this.#checkRing(ballot) ?? { status: "granted", at, record, source };
   }
 
   /** Stores the proposal durably, unless a higher ballot has been promised. */
@@ -176,7 +177,7 @@ export class Acceptor {
     if (!isBounded || !stored.ok) return ABSTAINED;
     const at = stored.at ?? this.#deps.identity.commitPoint();
     // A transfer under a later ring may have passed this row before the proposal was in it.
-    return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, isHint: false };
+    return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, source: "replica" };
   }
 
   #promise(ballot: Ballot, name: string): Vote | undefined {

@@ -83,7 +83,7 @@ export class Forwarder {
     localError: RequestError | undefined,
   ): Promise<OperationResult> {
     const local = { coordinate: this.#coordinate, error: localError };
-    return new FailoverRequest(request, plan, this.#deps, local).run();
+    return new FailoverRequest(request, plan, this.#deps, local, this.#ages).run();
   }
 
   /**
@@ -111,8 +111,9 @@ export class Forwarder {
       return this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs });
     }
     // The other requests may run twice, so they are rejected only if their client has stopped waiting.
-    if (deadlineMs - ageMs <= nowMs + waitedMs) return requestTooLate(ageMs + waitedMs);
-    return this.#coordinate(forwarded, { ...plan, deadlineMs: deadlineMs - ageMs });
+    const untilMs = Math.min(deadlineMs - ageMs, forwarded.timing.deadlineMs ?? Infinity);
+    if (untilMs <= nowMs + waitedMs) return requestTooLate(ageMs + waitedMs);
+    return this.#coordinate(forwarded, { ...plan, deadlineMs: untilMs });
   }
 
   /**
@@ -206,6 +207,7 @@ class FailoverRequest {
   readonly #plan: RequestPlan;
   readonly #deps: CoordinatorDeps;
   readonly #local: LocalAttempt;
+  readonly #ages: QueueingDelayEstimator;
   /** The nodes that have not been tried yet, best first. */
   readonly #candidates: NodeId[];
   /** All candidates so far, including those already tried. */
@@ -223,8 +225,15 @@ class FailoverRequest {
   #finish: ((result: OperationResult) => void) | undefined;
   #reject: ((error: unknown) => void) | undefined;
 
-  constructor(forwarded: ForwardedRequest, plan: RequestPlan, deps: CoordinatorDeps, local: LocalAttempt) {
+  constructor(
+    forwarded: ForwardedRequest,
+    plan: RequestPlan,
+    deps: CoordinatorDeps,
+    local: LocalAttempt,
+    ages: QueueingDelayEstimator,
+  ) {
     this.#forwarded = forwarded;
+    this.#ages = ages;
     this.#plan = plan;
     this.#deps = deps;
     this.#local = local;
@@ -335,7 +344,14 @@ class FailoverRequest {
     const options = { ...request.options, timeoutMs: timeoutMs - responseAllowanceMs(timeoutMs) };
     const delayMs = failoverDelayMs(this.#deps);
     const sentAtMs = clock.monotonicMs();
-    const timing = { sentAtMs: Math.floor(sentAtMs), failoverAfterMs: Math.ceil(delayMs) };
+    const timing = {
+      sentAtMs: Math.floor(sentAtMs),
+      failoverAfterMs: Math.ceil(delayMs),
+      deadlineMs:
+        operation === "conditional" && isWrite(this.#forwarded)
+          ? this.#ages.toPeerTime(node, sentAtMs + options.timeoutMs)
+          : undefined,
+    };
     const body = { operation, request: { ...request, options }, timing } as ForwardedMessage;
     observer.event({ kind: "request_forwarded", peerId: node });
     const call = rpc.call(node, FORWARD, { ringVersion: this.#plan.ring, body }, { timeoutMs });
@@ -524,6 +540,11 @@ export interface ForwardTiming {
   readonly sentAtMs: number;
   /** The sender's failover delay. A write that is older than this when it arrives is rejected. */
   readonly failoverAfterMs: number;
+  /**
+   * For a conditional write, the deadline on the receiver's own monotonic clock. The receiver's estimate of the
+   * message's age is too low if the link has been slow from the start, and the write must never outlast its error.
+   */
+  readonly deadlineMs?: number | undefined;
 }
 
 /** `options.timeoutMs` is what remains of the client's timeout. */
@@ -532,7 +553,8 @@ export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTimi
 const MAX_NAME_BYTES = 64 * 1024;
 const payload = byteString(256 * 1024 * 1024);
 const optionalNumber = optional(varint);
-const timingCodec = struct({ sentAtMs: varint, failoverAfterMs: varint });
+const timingFields = { sentAtMs: varint, failoverAfterMs: varint };
+const timingCodec = struct(timingFields);
 
 const requestFields = {
   policy: policyCodec,
@@ -585,7 +607,7 @@ const messageCodec = oneOf(
     }),
     conditional: struct({
       operation: literal("conditional"),
-      timing: timingCodec,
+      timing: struct({ ...timingFields, deadlineMs: optionalNumber }),
       request: struct({ ...requestFields, ...stampFields, command: commandCodec }),
     }),
   },
@@ -667,6 +689,15 @@ export class QueueingDelayEstimator {
       this.#peers.set(from, { windowStartMs: nowMs, minMs: offsetMs, previousMinMs: offsets.minMs });
     } else if (offsetMs < offsets.minMs) offsets.minMs = offsetMs;
     return Math.max(0, offsetMs - fastestMs);
+  }
+
+  /**
+   * Returns an integer time that the peer's monotonic clock has certainly reached when this node's shows `localMs`,
+   * apart from drift. That is 0 if no message has been received from the peer.
+   */
+  toPeerTime(peer: NodeId, localMs: number): number {
+    const { minMs = Infinity, previousMinMs = Infinity } = this.#peers.get(peer) ?? {};
+    return Math.max(0, Math.floor(localMs - Math.min(minMs, previousMinMs)));
   }
 
   /** Call this when the peer disconnects, because it may return as a new process with a new clock. */

@@ -280,7 +280,9 @@ class Poll {
     const votes = this.votes();
     if (compareBytes(encodeRecord(mergeVotes(votes, record)), bytes) !== 0) return 0;
     const absent = encodeRecord(emptyRecord(record));
-    return votes.filter((vote) => !vote.isHint && compareBytes(vote.record ?? absent, bytes) === 0).length;
+    return votes.filter(
+      (vote) => vote.source === "replica" && compareBytes(vote.record ?? absent, bytes) === 0,
+    ).length;
   }
 
   votes(): GrantedVote[] {
@@ -324,10 +326,16 @@ class Poll {
     );
   }
 
+  /**
+   * An owner with a corrupt row can promise, but may have lost a proposal. Its vote is of use where the others still
+   * overlap with every majority, as with two owners, and the round then replaces the row.
+   */
   #isMajority(includes: (node: NodeId) => boolean): boolean {
-    return this.#plan.routes.writeSets.every(
-      ({ owners }) => owners.filter(includes).length >= majorityOf(owners, this.#plan.quorum),
-    );
+    return this.#plan.routes.writeSets.every(({ owners }) => {
+      const voters = owners.filter(includes);
+      const intact = voters.filter((node) => this.#granted.get(node)?.vote.source !== "corrupt");
+      return voters.length >= majorityOf(owners, this.#plan.quorum) && intact.length >= owners.length / 2;
+    });
   }
 }
 

@@ -199,17 +199,15 @@ function mayBeInCounterOrCollection(
 /** Returns an error unless a request that is not in the log is certainly new (version/request-log.ts). */
 export function checkStamp(log: TrimTimes, stamp: Stamp, nowMs: number): RequestError | undefined {
   const { isRetry, firstSentMs } = stamp;
-  if (
-    mayHaveDropped(log, stamp, nowMs) ||
-    (firstSentMs !== undefined && !isPlausibleStamp(firstSentMs, nowMs))
-  )
+  if (mayHaveDropped(log, stamp) || (firstSentMs !== undefined && !isPlausibleStamp(firstSentMs, nowMs)))
     return isRetry ? outcomeUnknown : firstSentMs === undefined ? overtaken : stampRefused;
   return undefined;
 }
 
 const overtaken = requestError(
   "overloaded",
-  "nothing was changed, because too many later requests for this key have overtaken this one: retry",
+  "nothing was changed, because too many later requests for this key have overtaken this one, or a " +
+    "node's clock was ahead: retry",
 );
 
 const stampRefused = requestError(

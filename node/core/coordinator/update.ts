@@ -18,6 +18,7 @@ import {
   emptyRecord,
   type Expiry,
   type KeyRecord,
+  MAX_CLOCK_SKEW_MS,
   mergeLifetimes,
   type Sibling,
 } from "../version/record.ts";
@@ -218,8 +219,10 @@ function applyUpdate(
   const request = { id, stampMs: update.firstSentMs ?? update.receivedMs, isRetry: update.isRetry };
   const { ownersResponded, plan } = batch;
   const shortfall = ownersResponded < plan.quorum.r ? { ownersResponded, r: plan.quorum.r } : undefined;
+  // A node with a wrong clock must not make the document unwritable.
+  const isAhead = log.trimmedRetryMs > batch.nowMs + 2 * MAX_CLOCK_SKEW_MS;
   return (
-    checkStamp(log, update, batch.nowMs) ??
+    checkStamp(isAhead ? { ...log, trimmedRetryMs: 0 } : log, update, batch.nowMs) ??
     writeUpdate(record, update, { ...batch, policy: update.policy, request, shortfall }, deps)
   );
 }

@@ -63,11 +63,9 @@ export function isPlausibleStamp(stampMs: number, nowMs: number): boolean {
 export function mayHaveDropped(
   { trimmedMs, trimmedRetryMs }: TrimTimes,
   { sinceMs, isRetry }: { readonly sinceMs: number; readonly isRetry: boolean },
-  nowMs: number,
 ): boolean {
   if (isRetry) return trimmedMs > 0 && sinceMs <= trimmedMs;
-  // A node with a wrong clock must not make the key unwritable.
-  return trimmedRetryMs > 0 && sinceMs <= trimmedRetryMs && trimmedRetryMs <= nowMs + 2 * MAX_CLOCK_SKEW_MS;
+  return trimmedRetryMs > 0 && sinceMs <= trimmedRetryMs;
 }
 
 /**

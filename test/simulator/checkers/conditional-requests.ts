@@ -8,7 +8,6 @@ import {
   toAnswer,
   uncertainUntil,
 } from "../workload/conditional-history.ts";
-import { MAX_TIME_ERROR_MS } from "./expiry.ts";
 import { checkLinearizable, MISMATCH, type Operation, type Value } from "./linearizability.ts";
 
 /** C1 to C3: judges the history of a key whose writes are all conditional, from requests and responses alone. */
@@ -19,7 +18,6 @@ export interface Rules {
   /** Whether a node may lengthen a TTL, because it distrusts the clocks (`ClusterClock.ttlMarginMs`). */
   readonly hasTtlMargin: boolean;
   onTooLarge(): void;
-  onSlowClock(): void;
 }
 
 export function checkConditionalRequests(requests: readonly Request[], rules: Rules): Finding | undefined {
@@ -35,14 +33,7 @@ export function checkConditionalRequests(requests: readonly Request[], rules: Ru
       texts.set(each.etag, each.text);
     }
   }
-  const operations = requests.flatMap((request) => toOperations(request, texts, rules));
-  const verdict = checkLinearizable(operations);
-  const repeats =
-    verdict.kind === "not linearizable" ? requests.flatMap((each) => toRepeat(each, rules)) : [];
-  if (repeats.length > 0 && checkLinearizable([...operations, ...repeats]).kind === "linearizable") {
-    rules.onSlowClock();
-    return undefined;
-  }
+  const verdict = checkLinearizable(requests.flatMap((request) => toOperations(request, texts, rules)));
   if (verdict.kind === "too large") rules.onTooLarge();
   return verdict.kind === "not linearizable"
     ? { kind: "not_linearizable", detail: verdict.detail }
@@ -103,20 +94,6 @@ function toOperations(request: Request, texts: Map<string, string | undefined>, 
   const times = { minClockMs: rules.clocks.minSince(startMs), maxClockMs: rules.clocks.maxMs };
   const uncertain = (value: Value | undefined) => step(command, undefined, value, times, rules);
   return [...operations, { ...times, label, kind: "uncertain", startMs, endMs, step: uncertain }];
-}
-
-/**
- * A documented limit: a proposer whose cluster time is far behind does not trust the log, and may run a delayed first
- * attempt after its retry. Returns that second execution, if some node read such a time during the request.
- */
-function toRepeat({ id, command, attempts }: Request, rules: Rules): Operation[] {
-  const [first] = attempts;
-  if (first?.response === undefined || command.kind.endsWith("get")) return [];
-  const { result: _, ...times } = first.response;
-  const { startMs } = first;
-  if (times.maxClockMs - times.minClockMs <= times.endMs - startMs + MAX_TIME_ERROR_MS) return [];
-  const again = (value: Value | undefined) => step(command, undefined, value, times, rules);
-  return [{ ...times, label: `${id} again`, kind: "uncertain", startMs, step: again }];
 }
 
 function step(

@@ -175,10 +175,7 @@ export function judgeLinearizable(
 ): void {
   const hasTtlMargin = scenario.faults.has("wall_jump") && hosts.length > 1;
   const onTooLarge = (): void => marks.hit("conditional history too large to search");
-  const onSlowClock = (): void => marks.hit("conditional history excused by a slow clock");
-  history.judge((requests) =>
-    checkConditionalRequests(requests, { clocks, hasTtlMargin, onTooLarge, onSlowClock }),
-  );
+  history.judge((requests) => checkConditionalRequests(requests, { clocks, hasTtlMargin, onTooLarge }));
 }
 
 /** A minute until the record may go, and then two sweeps or a few rounds of tombstone GC. */

@@ -182,6 +182,29 @@ describe("conditional requests", () => {
       expect((await client.get(false)).context).to.have.length(unknown.context.length);
     });
 
+  it("replace a corrupt row if all owners are needed, and the others overlap with every majority", async () => {
+    const client = await connect(SIBLINGS, { writeQuorum: 3, readCacheBytes: 0 });
+    await client.put("a", { precondition: ABSENT });
+    const { data } = client.owners[1].disk;
+    const row = data.rows.get(toRowKey(client.position))!;
+    data.putRow({ ...row, record: row.record.subarray(1) });
+    expect((await client.get(true)).text).to.equal("a");
+    expect(client.recordOn(client.owners[1])?.siblings).to.have.length(1);
+  });
+
+  it("do not take a corrupt row for a missing key", async () => {
+    const client = await connect(SIBLINGS, { readCacheBytes: 0 });
+    const [first, second, third] = client.owners;
+    await client.cluster.partition(third);
+    await client.put("a", { precondition: ABSENT });
+    const row = second.disk.data.rows.get(toRowKey(client.position))!;
+    second.disk.data.putRow({ ...row, record: row.record.subarray(1) });
+    first.crash();
+    client.cluster.drop(({ endpoint }) => endpoint === "replicate");
+    await client.cluster.heal();
+    expect(await client.put("b", { precondition: ABSENT })).to.equal("quorum_unreachable");
+  });
+
   it("make progress on two owners that cannot reach each other", async () => {
     const client = await connect(REDIS);
     const [first, second] = client.owners;
@@ -252,6 +275,19 @@ describe("conditional requests", () => {
       expect(await cluster.run(put)).to.include({ maybeApplied: true });
 
       expect((await client.get(true, owners[1])).text).to.equal("");
+      resume();
+      await cluster.settle();
+      expect((await client.get(true, owners[1])).text).to.equal("");
+    });
+
+    it("are not applied late by an owner that has no earlier message to tell their age by", async () => {
+      const client = await connect(SIBLINGS);
+      const { cluster, owners, other } = client;
+      const resume = client.hold(({ to, endpoint }) => to === owners[0] && endpoint === "forward");
+      await cluster.partition(other, owners.slice(1));
+      expect(await client.put("late", { precondition: ABSENT })).to.equal("coordinator_lost?");
+      // The owner forgets the sender's clock.
+      await cluster.partition(other);
       resume();
       await cluster.settle();
       expect((await client.get(true, owners[1])).text).to.equal("");
