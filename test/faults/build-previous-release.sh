@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=b8ec6840ffbd080bf874a5833bf7ad945360eae5
+pinned=aa47fa1b8beff1302cc43f4abdf63a1a15e52e9d
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
