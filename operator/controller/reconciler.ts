@@ -315,6 +315,7 @@ export class Reconciler {
 
   /** A misspelled class must not cost a replica. With watchNamespaces the operator cannot check this. */
   async #isClassMissing({ cluster, claims }: ObservedState): Promise<boolean> {
+    if (cluster.spec.storage.className === "") return false;
     if (!claims.some((claim) => hasOtherClass(claim, cluster))) return false;
     const name = { namespace: "", name: cluster.spec.storage.className! };
     try {

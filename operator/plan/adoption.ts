@@ -5,8 +5,9 @@ import { LAYOUT_ANNOTATION } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import { decommissionedNodeId, isBeingDeleted, isUnbound, type ObservedState } from "../observe/state.ts";
-import { claimName } from "../resources/metadata.ts";
-import { hasOtherClass } from "./volumes.ts";
+import { claimName, zoneInName } from "../resources/metadata.ts";
+import { desiredStorage } from "../resources/statefulset.ts";
+import { formatClass, hasOtherClass } from "./volumes.ts";
 
 /**
  * Compares a new DynamoCluster with the volumes that an earlier one of the same name has left. The API server
@@ -100,10 +101,11 @@ function compareLayout(cluster: DynamoCluster, stored: Partial<Layout>): Differe
 }
 
 function compareClaim(claim: V1PersistentVolumeClaim, cluster: DynamoCluster): Difference[] {
-  const { zones = [""], storage, replication } = cluster.spec;
+  const { zones = [""], replication } = cluster.spec;
+  const storage = desiredStorage(cluster);
   const zone = zoneOfClaim(claim, cluster)!;
   const differences = compareLayout(cluster, {
-    ...(zones.includes(zone) ? {} : { zones: zone === "" ? "unset" : `a list with ${zone}` }),
+    ...(zones.map(zoneInName).includes(zone) ? {} : { zones: zone === "" ? "unset" : `a list with ${zone}` }),
     ...recordedLayout(claim),
   });
   // A provisioner may round a request up, and an expansion may have failed.
@@ -111,7 +113,11 @@ function compareClaim(claim: V1PersistentVolumeClaim, cluster: DynamoCluster): D
   if (sizes.every((size = "") => parseQuantity(size) > parseQuantity(storage.size)))
     differences.push(["storage.size", storage.size, sizes[0]!]);
   if (replication.factor === 1 && hasOtherClass(claim, cluster))
-    differences.push(["storage.className", storage.className!, claim.spec?.storageClassName ?? "unset"]);
+    differences.push([
+      "storage.className",
+      formatClass(storage.className),
+      formatClass(claim.spec?.storageClassName),
+    ]);
   return differences;
 }
 

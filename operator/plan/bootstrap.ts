@@ -268,7 +268,10 @@ const SETTINGS = [
 ] as const satisfies readonly (keyof BucketSettings)[];
 
 /** Order matters, because the ring preserves the order of the spec. */
-function areSettingsEqual(actual: readonly BucketSettings[], desired: readonly BucketSettings[]): boolean {
+export function areSettingsEqual(
+  actual: readonly BucketSettings[],
+  desired: readonly BucketSettings[],
+): boolean {
   return (
     actual.length === desired.length &&
     actual.every((bucket, i) => SETTINGS.every((setting) => bucket[setting] === desired[i]![setting]))

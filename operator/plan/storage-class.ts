@@ -5,7 +5,7 @@ import { storageOf } from "../resources/statefulset.ts";
 import { explainReplicationRisk, hasSingleReplica } from "./data-safety.ts";
 import { findRestartBlocker, findUnsyncedPeer } from "./rollout.ts";
 import type { Step } from "./step.ts";
-import { hasOtherClass } from "./volumes.ts";
+import { formatClass, hasOtherClass } from "./volumes.ts";
 
 /**
  * Moves the nodes to another StorageClass, one at a time. A node's volume is replaced with an empty one, and
@@ -23,7 +23,7 @@ export function storageClassStep(observed: ObservedState, nodes: readonly NodeVi
   const ring = latestRing(nodes);
   const [first] = remaining;
   if (first === undefined || ring === undefined) return undefined;
-  const { className } = observed.cluster.spec.storage;
+  const className = formatClass(observed.cluster.spec.storage.className);
   const rejection = explainRejection(observed, ring);
   if (rejection !== undefined) {
     const message = `the volumes cannot move to StorageClass ${className}: ${rejection}`;
@@ -59,6 +59,9 @@ export function nodesToMove({ cluster }: ObservedState, nodes: readonly NodeView
 function explainRejection({ cluster, isClassMissing }: ObservedState, ring: AdminRing): string | undefined {
   if (hasSingleReplica(ring))
     return "no other replica could refill a new volume. Revert storage.className, or restore a backup into a new cluster";
+  // A template with a missing value also yields an empty name, which must not cost a replica.
+  if (cluster.spec.storage.className === "")
+    return "nothing would provision a new volume. Revert storage.className, or restore a backup into a new cluster";
   if (cluster.spec.replication.writeQuorum < 2)
     return "writeQuorum is 1, so a volume may hold the only replica of a write. Raise it for the duration of the move";
   return isClassMissing === true ? "it does not exist. Create it or correct storage.className" : undefined;

@@ -12,7 +12,7 @@ import {
 } from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState, describeUnhealthy } from "../observe/state.ts";
 import { claimName, inheritedPatch } from "../resources/metadata.ts";
-import { type Storage, storageHash, storageOf } from "../resources/statefulset.ts";
+import { type Storage, storageHash, storageOf, desiredStorage } from "../resources/statefulset.ts";
 import {
   decisionRequired,
   discardVolumesCommand,
@@ -34,7 +34,8 @@ import type { Step } from "./step.ts";
 export function volumeStep(observed: ObservedState): Step | undefined {
   const { cluster, claims, statefulSets, isExpansionRejected = false } = observed;
   if (isExpansionRejected) return undefined;
-  const desired = cluster.spec.storage.size;
+  const storage = desiredStorage(cluster);
+  const desired = storage.size;
   for (const claim of claims) {
     const requested = claim.spec?.resources?.requests?.["storage"];
     const name = claim.metadata?.name;
@@ -57,13 +58,13 @@ export function volumeStep(observed: ObservedState): Step | undefined {
   for (const set of statefulSets) {
     const requested = storageOf(set);
     if (requested === undefined) continue;
-    const hasStorage = storageHash(requested) === storageHash(cluster.spec.storage);
+    const hasStorage = storageHash(requested) === storageHash(storage);
     const hasMetadata = inheritedPatch(cluster, set.spec?.volumeClaimTemplates?.[0]?.metadata) === undefined;
     if (hasStorage && hasMetadata) continue;
     const { name, uid } = set.metadata!;
     const change = hasStorage
       ? "new PVCs get spec.inheritedMetadata"
-      : `new pods get ${formatStorage(cluster.spec.storage)} instead of ${formatStorage(requested)}`;
+      : `new pods get ${formatStorage(storage)} instead of ${formatStorage(requested)}`;
     const message = `recreating StatefulSet ${name} so that ${change}; its pods keep running`;
     return { kind: "replace_stateful_set", name: name!, uid: uid!, ...RESIZING, message };
   }
@@ -78,7 +79,7 @@ export function volumeStep(observed: ObservedState): Step | undefined {
  * A PVC that was created manually, for example from a snapshot, has no digest and is left alone.
  */
 function unboundClaimStep(observed: ObservedState): Step | undefined {
-  const { storage } = observed.cluster.spec;
+  const storage = desiredStorage(observed.cluster);
   for (const claim of observed.claims) {
     const { name = "", uid, resourceVersion, annotations, deletionTimestamp } = claim.metadata!;
     const hash = annotations?.[STORAGE_HASH];
@@ -106,11 +107,16 @@ function unboundClaimStep(observed: ObservedState): Step | undefined {
 /** Whether the PVC has a volume of a class other than `storage.className`. If that is unset, any class will do. */
 export function hasOtherClass(claim: V1PersistentVolumeClaim, { spec }: DynamoCluster): boolean {
   const { className } = spec.storage;
-  return className !== undefined && !isUnbound(claim) && claim.spec?.storageClassName !== className;
+  return className !== undefined && !isUnbound(claim) && (claim.spec?.storageClassName ?? "") !== className;
+}
+
+/** The name of a StorageClass, for a message. */
+export function formatClass(className = "unset"): string {
+  return className === "" ? '""' : className;
 }
 
 function formatStorage({ className, size }: Storage): string {
-  return className === undefined ? size : `${size} of class ${className}`;
+  return className === undefined ? size : `${size} of class ${formatClass(className)}`;
 }
 
 const RESIZING = { reason: "VolumeResizing", operation: { type: "VolumeResize" } } as const;
@@ -162,14 +168,11 @@ export function volumeSize({ claims }: ObservedState): string | undefined {
 export function expandingClaims({ claims, cluster, statefulSets }: ObservedState): readonly string[] {
   return claims.flatMap(({ metadata, status }) => {
     const capacity = status?.capacity?.["storage"];
-    const isSmall = capacity !== undefined && parseQuantity(capacity) < parseQuantity(desiredSize(cluster));
+    const isSmall =
+      capacity !== undefined && parseQuantity(capacity) < parseQuantity(desiredStorage(cluster).size);
     const name = metadata?.name;
     return isSmall && name !== undefined && !isUnmounted(name, statefulSets) ? [name] : [];
   });
-}
-
-function desiredSize(cluster: DynamoCluster): string {
-  return cluster.spec.storage.size;
 }
 
 /** Whether the PVC's ordinal is beyond its StatefulSet's replica count. */

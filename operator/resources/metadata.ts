@@ -91,9 +91,14 @@ export function disruptionBudgetName(cluster: DynamoCluster): string {
   return cluster.metadata.name;
 }
 
+/** A zone is a label value, which allows characters that a pod's host name does not. */
+export function zoneInName(zone: string): string {
+  return zone.toLowerCase().replaceAll(/[_.]/g, "-");
+}
+
 /** `zone` is empty if the cluster has no zones. */
 function statefulSetName(cluster: DynamoCluster, zone: string): string {
-  return zone === "" ? cluster.metadata.name : `${cluster.metadata.name}-${zone}`;
+  return zone === "" ? cluster.metadata.name : `${cluster.metadata.name}-${zoneInName(zone)}`;
 }
 
 /** The name of a pod's PVC, which Kubernetes derives from the PVC template's name and the pod's name. */

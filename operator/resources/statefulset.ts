@@ -171,6 +171,11 @@ export interface Storage {
   readonly size: string;
 }
 
+/** The request of the spec, in which the size may be an integer. */
+export function desiredStorage({ spec: { storage } }: DynamoCluster): Storage {
+  return { className: storage.className, size: String(storage.size) };
+}
+
 /** Hashes the size in bytes, because the API server may rewrite the quantity in another form. */
 export function storageHash({ className, size }: Storage): string {
   return computeDigest({ className, bytes: parseQuantity(size) });
@@ -188,7 +193,7 @@ export function claimTemplate(
   cluster: DynamoCluster,
   live: V1StatefulSet | undefined,
 ): V1PersistentVolumeClaim {
-  const storage = (live === undefined ? undefined : storageOf(live)) ?? cluster.spec.storage;
+  const storage = (live === undefined ? undefined : storageOf(live)) ?? desiredStorage(cluster);
   const { className, size } = storage;
   const { labels = {}, annotations = {} } =
     live?.spec?.volumeClaimTemplates?.[0]?.metadata ??

@@ -1,14 +1,14 @@
 import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
 import { readOwners, wasBootstrapped } from "../observe/members.ts";
 import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
-import { deriveClusterId } from "../plan/bootstrap.ts";
+import { areSettingsEqual, deriveClusterId } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
 import type { StepReason } from "../plan/step.ts";
 import { nodesToMove } from "../plan/storage-class.ts";
-import { needsRemount } from "../plan/volumes.ts";
+import { formatClass, needsRemount } from "../plan/volumes.ts";
 import { caSecretName, claimName } from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
 import {
@@ -194,6 +194,11 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
     const message = `${outdated.length} of ${nodes.length} pods must be restarted, ${qualifier}`;
     return no("Ready", summary.paused ? "Paused" : "RollingUpdate", message);
   }
+  const { buckets = [] } = summary.observed.cluster.spec;
+  if (summary.ring !== undefined && !areSettingsEqual(summary.ring.buckets, buckets))
+    return summary.paused
+      ? no("Ready", "Paused", "spec.buckets must be applied, but the operator is paused")
+      : no("Ready", "ConfiguringBuckets", "spec.buckets has not been applied yet");
   return yes("Ready", "AllNodesReady", `all ${summary.nodes.length} nodes are serving`);
 }
 
@@ -381,7 +386,7 @@ function volumesResized({
     return no(
       "VolumesResized",
       "Migrating",
-      `not yet moved to StorageClass ${className}: ${moving.join(", ")}`,
+      `not yet moved to StorageClass ${formatClass(className)}: ${moving.join(", ")}`,
     );
   const remounting = nodes.filter((node) => needsRemount(node, observed)).map(({ pod }) => pod);
   if (remounting.length > 0) {

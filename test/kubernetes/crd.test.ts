@@ -47,6 +47,11 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
   ["a duplicate zone", { size: 3, zones: ["a", "a"] }, "Duplicate value"],
   ["an invalid zone name", { size: 3, zones: ["Zone A"] }, "spec.zones[0] in body should match"],
   [
+    "zones whose pods would have the same names",
+    { size: 3, zones: ["EU_1.a", "eu-1-a"] },
+    "zones must differ in more than case and punctuation, or their pods would have the same names",
+  ],
+  [
     "a partition count that is not a power of two",
     { size: 3, partitions: 100 },
     "partitions must be a power of two. If in doubt, use 256",
@@ -65,6 +70,21 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
     "a volume that is too small for a node",
     { size: 3, storage: { size: "1Mi" } },
     "storage.size must be at least 64Mi",
+  ],
+  [
+    "an integer storage size that is too small",
+    { size: 3, storage: { size: 10 } },
+    "storage.size must be at least 64Mi",
+  ],
+  [
+    "an invalid class name",
+    { size: 3, storage: { className: "a/b" } },
+    "spec.storage.className in body should match",
+  ],
+  [
+    "an unquoted fraction of a CPU, as the documentation warns",
+    { size: 3, resources: { requests: { cpu: 0.5 } } },
+    "must be of type",
   ],
   ...INVALID_DATA_SPECS,
   [
@@ -248,6 +268,11 @@ const IMMUTABLE_CHANGES: readonly (readonly [string, object, string])[] = [
     { storage: { size: "1Gi" } },
     "storage.size cannot be reduced because volumes can only be expanded",
   ],
+  [
+    "the storage size to a smaller integer",
+    { storage: { size: 2 ** 30 } },
+    "storage.size cannot be reduced because volumes can only be expanded",
+  ],
 ];
 
 /** Valid specs that resemble invalid ones. */
@@ -272,6 +297,9 @@ const VALID_SPECS: readonly (readonly [string, object])[] = [
       },
     },
   ],
+  ["fractions of a CPU", { resources: { requests: { cpu: "0.5" }, limits: { cpu: "500m" } } }],
+  ["what a PVC accepts", { storage: { size: 10_000_000_000, className: "" } }],
+  ["zones that are label values but not host names", { zones: ["PHX-AD-1", "az_2", "dc.3"] }],
   ["requests that equal the limits", { resources: { requests: { cpu: 1 }, limits: { cpu: "1000m" } } }],
 ];
 
@@ -371,8 +399,10 @@ describe("kubernetes: the CRD", function () {
       });
     }
 
-    it("allows the storage size to grow", () =>
-      namespace.patchCluster("fixed", { storage: { size: "3Gi" } }));
+    it("allows the storage size to grow, as a string or an integer", async () => {
+      for (const size of ["3Gi", 4 * 2 ** 30, "5Gi"])
+        await namespace.patchCluster("fixed", { storage: { size } });
+    });
   });
 
   it("fills in all defaults for a spec that sets only the size", async () => {

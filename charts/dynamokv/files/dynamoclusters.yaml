@@ -149,15 +149,23 @@ spec:
                   type: array
                   description: >-
                     Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone label.
-                    Immutable.
+                    Immutable. In the names of pods, a zone appears in lower case, with hyphens for dots and
+                    underscores.
                   minItems: 1
                   maxItems: 9
                   items:
                     type: string
                     minLength: 1
                     maxLength: 40
-                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                   x-kubernetes-list-type: set
+                  x-kubernetes-validations:
+                    - rule: >-
+                        self.all(a, self.exists_one(b, a.lowerAscii().replace('_', '-').replace('.', '-') ==
+                        b.lowerAscii().replace('_', '-').replace('.', '-')))
+                      message: >-
+                        zones must differ in more than case and punctuation, or their pods would have the same names.
+                        List only one of them
                 storage:
                   type: object
                   description: The persistent volume of each node.
@@ -167,23 +175,23 @@ spec:
                     whenScaled: Delete
                   properties:
                     size:
-                      type: string
+                      x-kubernetes-int-or-string: true
+                      maxLength: 32
+                      x-kubernetes-validations:
+                        - rule: isQuantity(string(self))
+                          message: 'invalid quantity: use a number with a unit, such as 10Gi'
                       description: >-
                         Size of each node's volume. It can be increased, and decreased again as long as it stays above
                         the size of the largest volume.
-                      maxLength: 32
-                      x-kubernetes-validations:
-                        - rule: isQuantity(self)
-                          message: 'invalid quantity: use a number with a unit, such as 10Gi'
                       default: 10Gi
                     className:
                       type: string
                       description: >-
                         StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the
-                        volumes one at a time, which requires a writeQuorum of at least 2.
-                      minLength: 1
+                        volumes one at a time, which requires a writeQuorum of at least 2. As in a PVC, an empty string
+                        selects existing PersistentVolumes that have no class; a running cluster cannot move to those.
                       maxLength: 253
-                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                      pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$
                     reclaimPolicy:
                       type: string
                       description: >-
@@ -203,13 +211,14 @@ spec:
                         - Delete
                       default: Delete
                   x-kubernetes-validations:
-                    - rule: '!isQuantity(self.size) || quantity(self.size).compareTo(quantity(''64Mi'')) >= 0'
+                    - rule: '!isQuantity(string(self.size)) || quantity(string(self.size)).compareTo(quantity(''64Mi'')) >= 0'
                       message: storage.size must be at least 64Mi
                 resources:
                   type: object
                   description: >-
                     Compute resources of each node's container, as in a pod spec. Each amount overrides the same amount
-                    of the default: requests of 100m CPU and 384Mi memory, and no limits.
+                    of the default: requests of 100m CPU and 384Mi memory, and no limits. Write a fraction of a CPU as
+                    500m or "0.5": the API server rejects an unquoted 0.5 in a custom resource.
                   default: {}
                   properties:
                     requests:
@@ -1449,11 +1458,11 @@ spec:
                 storage.className cannot be changed with replication.factor 1, because no other replica could refill a
                 new volume. Restore a backup into a new cluster
             - rule: >-
-                !has(self.status) || !has(self.status.volumeSize) || !isQuantity(self.spec.storage.size) ||
-                !isQuantity(oldSelf.spec.storage.size) ||
-                quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 ||
+                !has(self.status) || !has(self.status.volumeSize) || !isQuantity(string(self.spec.storage.size)) ||
+                !isQuantity(string(oldSelf.spec.storage.size)) ||
+                quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 ||
                 (isQuantity(self.status.volumeSize) &&
-                quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0)
+                quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.volumeSize)) > 0)
               message: >-
                 storage.size cannot be reduced because volumes can only be expanded. Use a size above status.volumeSize,
                 the current volume size

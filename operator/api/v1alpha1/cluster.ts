@@ -119,13 +119,19 @@ const bucketsSchema = {
 /** The memory request must cover normal load. The limit must also cover the peaks caused by large values. */
 const MIN_MEMORY = { requests: "256Mi", limits: "384Mi" } as const;
 
-const quantity = (description: string) =>
+/**
+ * Unlike in a built-in resource, a number with a fraction must be quoted. The only CRD schema that accepts both
+ * 0.5 and "500m" is one without a type, and validation rules cannot read such a field.
+ */
+const quantity = (example: string) =>
   ({
-    type: "string",
-    description,
+    "x-kubernetes-int-or-string": true,
     maxLength: 32,
     "x-kubernetes-validations": [
-      { rule: "isQuantity(self)", message: "invalid quantity: use a number with a unit, such as 10Gi" },
+      {
+        rule: "isQuantity(string(self))",
+        message: `invalid quantity: use a number with a unit, such as ${example}`,
+      },
     ],
   }) as const satisfies Schema;
 
@@ -180,16 +186,21 @@ const storage = {
   default: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Delete" },
   properties: {
     size: {
-      ...quantity(
+      ...quantity("10Gi"),
+      description:
         "Size of each node's volume. It can be increased, and decreased again as long as it stays " +
-          "above the size of the largest volume.",
-      ),
+        "above the size of the largest volume.",
       default: "10Gi",
     },
-    className: name(
-      "StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the volumes " +
-        "one at a time, which requires a writeQuorum of at least 2.",
-    ),
+    className: {
+      type: "string",
+      description:
+        "StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the volumes " +
+        "one at a time, which requires a writeQuorum of at least 2. As in a PVC, an empty string selects " +
+        "existing PersistentVolumes that have no class; a running cluster cannot move to those.",
+      maxLength: 253,
+      pattern: "^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$",
+    },
     reclaimPolicy: {
       type: "string",
       description:
@@ -209,7 +220,7 @@ const storage = {
   },
   "x-kubernetes-validations": [
     {
-      rule: "!isQuantity(self.size) || quantity(self.size).compareTo(quantity('64Mi')) >= 0",
+      rule: "!isQuantity(string(self.size)) || quantity(string(self.size)).compareTo(quantity('64Mi')) >= 0",
       message: "storage.size must be at least 64Mi",
     },
   ],
@@ -217,16 +228,7 @@ const storage = {
 
 const quantities = {
   type: "object",
-  additionalProperties: {
-    "x-kubernetes-int-or-string": true,
-    maxLength: 32,
-    "x-kubernetes-validations": [
-      {
-        rule: "isQuantity(string(self))",
-        message: "invalid quantity: use a number with a unit, such as 512Mi",
-      },
-    ],
-  },
+  additionalProperties: quantity("512Mi"),
   maxProperties: 8,
 } as const satisfies Schema;
 
@@ -245,7 +247,8 @@ const resources = {
   type: "object",
   description:
     "Compute resources of each node's container, as in a pod spec. Each amount overrides the same amount of " +
-    "the default: requests of 100m CPU and 384Mi memory, and no limits.",
+    "the default: requests of 100m CPU and 384Mi memory, and no limits. " +
+    'Write a fraction of a CPU as 500m or "0.5": the API server rejects an unquoted 0.5 in a custom resource.',
   default: {},
   properties: { requests: quantities, limits: quantities },
   "x-kubernetes-validations": [
@@ -370,9 +373,10 @@ const rules: readonly ValidationRule[] = [
 const HAS_NO_VOLUME = "!has(self.status) || !has(self.status.volumeSize)";
 const KEEPS_VOLUMES =
   "!has(self.spec.storage.className) || (has(oldSelf.spec.storage.className) && self.spec.storage.className == oldSelf.spec.storage.className)";
-const IS_NOT_REDUCED = "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0";
-const EXCEEDS_VOLUME_SIZE =
-  "isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0";
+const SIZE = "string(self.spec.storage.size)";
+const OLD_SIZE = "string(oldSelf.spec.storage.size)";
+const IS_NOT_REDUCED = `quantity(${SIZE}).compareTo(quantity(${OLD_SIZE})) >= 0`;
+const EXCEEDS_VOLUME_SIZE = `isQuantity(self.status.volumeSize) && quantity(${SIZE}).compareTo(quantity(self.status.volumeSize)) > 0`;
 
 /**
  * Rules that need fields outside the spec. The storage class and size can be changed freely until a volume
@@ -401,12 +405,15 @@ export const clusterRules: readonly ValidationRule[] = [
       "a new volume. Restore a backup into a new cluster",
   },
   {
-    rule: `${HAS_NO_VOLUME} || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || ${IS_NOT_REDUCED} || (${EXCEEDS_VOLUME_SIZE})`,
+    rule: `${HAS_NO_VOLUME} || !isQuantity(${SIZE}) || !isQuantity(${OLD_SIZE}) || ${IS_NOT_REDUCED} || (${EXCEEDS_VOLUME_SIZE})`,
     message:
       "storage.size cannot be reduced because volumes can only be expanded. Use a size above " +
       "status.volumeSize, the current volume size",
   },
 ];
+
+/** `zoneInName` (operator/resources/metadata.ts) in CEL. */
+const zoneInName = (zone: string): string => `${zone}.lowerAscii().replace('_', '-').replace('.', '-')`;
 
 export const specSchema = {
   type: "object",
@@ -438,16 +445,24 @@ export const specSchema = {
       type: "array",
       description:
         "Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone " +
-        "label. Immutable.",
+        "label. Immutable. In the names of pods, a zone appears in lower case, with hyphens for dots and underscores.",
       minItems: 1,
       maxItems: 9,
       items: {
         type: "string",
         minLength: 1,
         maxLength: 40,
-        pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$",
+        pattern: "^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$",
       },
       "x-kubernetes-list-type": "set",
+      "x-kubernetes-validations": [
+        {
+          rule: `self.all(a, self.exists_one(b, ${zoneInName("a")} == ${zoneInName("b")}))`,
+          message:
+            "zones must differ in more than case and punctuation, or their pods would have the same names. " +
+            "List only one of them",
+        },
+      ],
     },
     storage,
     resources,

@@ -91,7 +91,7 @@ export function makeObservedState(
   names.forEach((pod, index) => {
     const overrides = nodeOverrides[index] ?? {};
     const set = sets.find(({ metadata }) => pod.startsWith(`${metadata!.name}-`))!;
-    claims.push(makeClaim(pod, overrides.volume ?? cluster.spec.storage.size));
+    claims.push(makeClaim(pod, overrides.volume ?? String(cluster.spec.storage.size)));
     if (overrides.missing === "pod") return;
     pods.push(makePod(pod, set, overrides));
     reports.push(makeReport({ pod, id: ids[index]!, cluster, names, ids, overrides }));

@@ -30,6 +30,8 @@ describe("operator: a new cluster over retained volumes", () => {
     [{ zones: ["eu-1", "eu-2"] }, {}, "zones is unset in the spec, but [eu-1, eu-2] on"],
     [{ zones: ["a", "b"] }, { zones: ["a", "b", "c"] }, "zones is [a, b, c] in the spec, but [a, b] on"],
     [{}, storage({ size: "1Gi" }), "storage.size is 1Gi in the spec, but 10Gi on"],
+    [{}, storage({ size: 2 ** 30 }), "storage.size is 1073741824 in the spec, but 10Gi on"],
+    [{ zones: ["a"] }, { zones: ["A"] }, "zones is [A] in the spec, but [a] on"],
     [SINGLE, { ...SINGLE, ...storage({ className: "fast" }) }, "storage.className is fast in the spec"],
   ] satisfies [Spec, Spec, string][])
     it(`is refused if ${message}`, () => expect(recreate(before, after)).to.include(message));
@@ -46,6 +48,7 @@ describe("operator: a new cluster over retained volumes", () => {
 
   it("finds other zones in the names of PVCs that have no record", () => {
     expect(recreate({ zones: ["eu-1"] }, {}, { annotations: {} })).to.include("but a list with eu-1");
+    expect(recreate({ zones: ["EU_1"] }, { zones: ["EU_1"] }, { annotations: {} })).to.equal(undefined);
   });
 
   it("counts an unbound PVC only if it is being restored", () => {

@@ -28,6 +28,14 @@ describe("operator: moving to another StorageClass", () => {
     expect(nextStep(moving([{}, { volume: "1Gi" }]))).to.include(step);
   });
 
+  it("refuses to move to an empty class name, which volumes without a class already match", () => {
+    const storage = { ...makeCluster().spec.storage, className: "" };
+    const step = nextStep(moving([], { storage }));
+    expect(step).to.include({ kind: "wait", reason: "MigrationRefused" });
+    expect(step.message).to.include('StorageClass "": nothing would provision');
+    expect(nextStep(makeObservedState(makeCluster({ storage }))).reason).to.equal("Idle");
+  });
+
   const both = (status: object) =>
     withNodeStatus(withNodeStatus(moving(), "demo-1", status), "demo-2", status);
   const failed = { status: "failed", ageMs: 1 };

@@ -84,6 +84,24 @@ describe("operator: desired objects", () => {
     );
   });
 
+  it("have valid names for any zone, and select hosts by its exact value", () => {
+    const cluster = makeCluster({ zones: ["PHX_AD.1"] });
+    const set = desiredObjects({ cluster, ...emptyState }, OPERATOR).find(
+      ({ kind }) => kind === "StatefulSet",
+    );
+    expect(set?.metadata?.name).to.equal("demo-phx-ad-1");
+    expect(JSON.stringify(set)).to.include('"operator":"In","values":["PHX_AD.1"]');
+  });
+
+  it("request an integer storage size and an empty class as a PVC does", () => {
+    const cluster = makeCluster({ storage: { ...makeCluster().spec.storage, size: 2 ** 30, className: "" } });
+    const set = statefulSet(cluster, { share: zoneShares(cluster)[0]!, image: IMAGE, live: undefined });
+    expect(set.spec?.volumeClaimTemplates?.[0]?.spec).to.deep.include({
+      storageClassName: "",
+      resources: { requests: { storage: "1073741824" } },
+    });
+  });
+
   it("include one StatefulSet per zone, pinned to that zone, with the nodes spread evenly", () => {
     const cluster = makeCluster({ size: 5, zones: ["a", "b", "c"] });
     expect(zoneShares(cluster).map(({ statefulSet: name, nodes }) => `${name} ${nodes}`)).to.deep.equal([

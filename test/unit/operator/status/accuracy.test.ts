@@ -52,6 +52,15 @@ describe("operator: Ready", () => {
     ).to.deep.equal(["Paused"]);
   });
 
+  it("is False until the ring has the spec's bucket settings, even while paused", () => {
+    const readyOf = (spec: Parameters<typeof makeCluster>[0]) =>
+      condition(statusOf(makeObservedState(makeCluster(spec))), "Ready");
+    const buckets = [{ name: "carts", ttlSeconds: 60 }];
+    expect(readyOf({ paused: true }).status).to.equal("True");
+    expect(readyOf({ paused: true, buckets })).to.include({ status: "False", reason: "Paused" });
+    expect(readyOf({ buckets })).to.include({ status: "False", reason: "ConfiguringBuckets" });
+  });
+
   it("is False until the nodes have a new spec's access settings, but ignores users added later", () => {
     const same = withPreviousStatus(statusOf(makeObservedState()), [{}, {}, {}]);
     const metadata = { ...same.cluster.metadata, generation: same.cluster.metadata.generation + 1 };
