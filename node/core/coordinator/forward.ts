@@ -19,7 +19,7 @@ import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { vectorClockCodec, dotCodec } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
 import { policyCodec } from "../version/last-write-wins.ts";
-import { timeCodec } from "../version/record.ts";
+import { deleteTimesCodec, timeCodec } from "../version/record.ts";
 import {
   appliedCodec,
   canWrite,
@@ -577,6 +577,7 @@ const writeCodec = struct({
   tombstone: bool,
   replacesDocument: bool,
   sparesUpdates: bool,
+  seenDeletes: optional(deleteTimesCodec),
   timestampMs: optionalNumber,
   originMs: optionalNumber,
   assigned: struct({ dot: dotCodec, modifiedMs: varint }),

@@ -59,7 +59,10 @@ export interface PreparedWrite {
 /** The versions that a write supersedes, and the fields of the write that follow from them. */
 interface Superseded extends Pick<PreparedWrite, "seenFrom" | "found"> {
   readonly context: CausalContext;
-  readonly version?: Pick<Write, "seenUntilMs" | "timestampMs" | "originMs" | "sparesUpdates">;
+  readonly version?: Pick<
+    Write,
+    "seenUntilMs" | "timestampMs" | "originMs" | "sparesUpdates" | "seenDeletes"
+  >;
 }
 
 /**
@@ -145,7 +148,7 @@ async function supersedeOlder(
       ? await readBeforeDelete(request, lastWriteWins, plan, deps)
       : await readBeforeWrite(request, previousAttemptContext, plan, deps);
   if ("kind" in superseded) return superseded;
-  const { untilMs, newestMs, originMs, hasValue, isDocument } = superseded.context;
+  const { untilMs, newestMs, originMs, deletes, hasValue, isDocument } = superseded.context;
   // With a time before the value that it replaces, a put would lose against a concurrent update of that value.
   const earliestMs = hasValue === true && (isDocument === true || mayConvert(request)) ? newestMs : 0;
   const version = {
@@ -155,6 +158,7 @@ async function supersedeOlder(
     timestampMs: Math.max(earliestMs, request.timestampMs ?? Math.max(deps.clusterTimeMs(), newestMs + 1)),
     originMs: isBlind || tombstone ? undefined : originMs,
     sparesUpdates: tombstone && !isBlind,
+    seenDeletes: deletes,
   };
   return { ...superseded, version };
 }
@@ -231,6 +235,7 @@ async function readBeforeWrite(
         ...causalContext,
         vectorClock: withDot(emptyVectorClock, retry),
         originMs: 0,
+        deletes: undefined,
         hasValue: !write.tombstone,
       };
   if (tracker.reached) return { kind: "written", context: signContext(earlier, plan, deps.hash) };

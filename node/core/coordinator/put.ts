@@ -7,6 +7,7 @@ import { signContext, type CausalContext } from "../version/context.ts";
 import { canReplaceExactly, discardsUpdates } from "../version/document-update.ts";
 import {
   type ConflictPolicy,
+  type DeleteTimes,
   type Expiry,
   recordVisibleUntil,
   siblingVisibleUntil,
@@ -47,6 +48,7 @@ export interface Write extends BucketKey {
   readonly replacesDocument?: boolean | undefined;
   /** See `NewValue` in version/record.ts. */
   readonly sparesUpdates?: boolean | undefined;
+  readonly seenDeletes?: DeleteTimes | undefined;
   /** The write's timestamp. Set only in last-write-wins buckets. */
   readonly timestampMs?: number | undefined;
   /**
@@ -111,6 +113,7 @@ export async function coordinatePut(
     originMs: write.originMs,
     policy: write.policy,
     sparesUpdates: write.sparesUpdates,
+    seenDeletes: write.seenDeletes,
     expiry: toExpiry(timeToLive, modifiedMs),
     hintFor: hintFor === undefined ? [] : [hintFor],
     ...(assigned === undefined ? {} : { dot: assigned.dot }),
@@ -174,12 +177,14 @@ const contextOutdated = requestError(
 
 /** The context that a write returns if it has this dot. See `CausalContext` for `untilMs`. */
 export function contextAfter(write: Write, dot: Dot, untilMs: number): CausalContext {
-  const { timestampMs = 0, originMs = timestampMs } = write;
+  const { timestampMs = 0, originMs = timestampMs, seenDeletes } = write;
+  const clearedMs = write.sparesUpdates === true ? (seenDeletes?.clearedMs ?? 0) : timestampMs;
   return {
     vectorClock: withDot(write.seen, dot),
     untilMs,
     newestMs: Math.max(timestampMs, originMs),
     originMs,
+    deletes: write.tombstone && timestampMs > 0 ? { deletedMs: timestampMs, clearedMs } : seenDeletes,
     hasValue: !write.tombstone,
     isDocument: write.replacesDocument,
   };

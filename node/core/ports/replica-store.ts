@@ -1,7 +1,7 @@
 import type { CommitPoint } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
 import type { EncodedRecord } from "../version/context.ts";
-import type { ConflictPolicy, Expiry } from "../version/record.ts";
+import type { ConflictPolicy, DeleteTimes, Expiry } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
 /**
@@ -60,6 +60,7 @@ export interface CoordinatedWrite {
   /** See `Put` and `NewValue` in version/record.ts. */
   readonly policy?: ConflictPolicy | undefined;
   readonly sparesUpdates?: boolean | undefined;
+  readonly seenDeletes?: DeleteTimes | undefined;
   /** A preassigned dot, if another node may execute the same write. If absent, the store allocates one. */
   readonly dot?: Dot;
   /**

@@ -40,7 +40,7 @@ import { dotCodec, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.
 import { ballotCodec } from "../version/consensus.ts";
 import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
-import { keepSiblings, type Expiry, timeCodec } from "../version/record.ts";
+import { deleteTimesCodec, keepSiblings, type Expiry, timeCodec } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 import type { RowCounts, RowRecount } from "./rows.ts";
 
@@ -53,13 +53,14 @@ import type { RowCounts, RowRecount } from "./rows.ts";
  * transferred rather than copied.
  */
 const MAX_TEXT_BYTES = 64 * 1024;
-const FIXED_BYTES = 112;
+const FIXED_BYTES = 129;
 const OWNER_BYTES = 48;
 /** Encodes an absent `startDeadlineMs`. A running clock never reads 0. */
 const NO_DEADLINE = 0;
 /** Limits the GC candidates in one command to about 15 ms of the writer's time if they are cached. */
 export const MAX_GC_ROWS_PER_COMMAND = 256;
 
+const seenDeletesCodec = optional(deleteTimesCodec);
 const originCodec = optional(varint);
 
 /**
@@ -78,6 +79,7 @@ const coordinateCodec: Codec<{ readonly kind: "coordinate"; readonly write: Coor
     if (write.expiry !== undefined && kind === EXPIRES) expiryCodec.write(writer, write.expiry);
     writer.text(write.contentType).varint(write.modifiedMs).text(write.requestId);
     originCodec.write(writer, write.originMs);
+    seenDeletesCodec.write(writer, write.seenDeletes);
     writer.varint(write.startDeadlineMs ?? NO_DEADLINE).u8(write.dot === undefined ? 0 : 1);
     if (write.dot !== undefined) writeDot(writer, write.dot);
   },
@@ -105,6 +107,7 @@ const coordinateCodec: Codec<{ readonly kind: "coordinate"; readonly write: Coor
       modifiedMs: reader.varint(),
       requestId: reader.text(MAX_TEXT_BYTES),
       originMs: originCodec.read(reader),
+      seenDeletes: seenDeletesCodec.read(reader),
     };
     const startDeadlineMs = reader.varint();
     if (startDeadlineMs !== NO_DEADLINE) write.startDeadlineMs = startDeadlineMs;

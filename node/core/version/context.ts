@@ -4,6 +4,7 @@ import { decodeRecord, readVectorClock, readDot, writeVectorClock, writeDot } fr
 import { visibleValues } from "./document.ts";
 import {
   type ConflictPolicy,
+  deleteTimesCodec,
   keepSiblings,
   recordVisibleUntil,
   retryDot,
@@ -24,14 +25,15 @@ import { type VectorClock, type Dot, emptyVectorClock, isEmptyVectorClock, withD
  * nor use the context for another key.
  *
  * Layout: u8 version · u8 key ID · 16-byte tag · vector clock · `untilMs` · u8 flags · newest timestamp ·
- * origin (only if that timestamp is not 0). The context of a failed write ends with its retry dot, which
- * identifies the write.
+ * origin (only if that timestamp is not 0) · the times of deletes (if flagged). The context of a failed write
+ * ends with its retry dot, which identifies the write.
  */
 const CONTEXT_VERSION = 1;
 const TAG_BYTES = 16;
 const HEADER_BYTES = 2 + TAG_BYTES;
 const HAS_VALUE = 1;
 const IS_DOCUMENT = 2;
+const HAS_DELETES = 4;
 
 /** Longer contexts are rejected without being decoded. */
 export const MAX_CONTEXT_BYTES = 12 * 1024;
@@ -61,12 +63,10 @@ export const emptyContext: CausalContext = {
 };
 
 export function contextForRecord(record: KeyRecord, policy = keepSiblings): CausalContext {
-  const { newestMs, originMs } = policy.timestamps(record);
   const context = {
     vectorClock: vectorClockForRead(record),
     untilMs: recordVisibleUntil(record),
-    newestMs,
-    originMs,
+    ...policy.timestamps(record),
   };
   return record.document === undefined ? context : { ...context, isDocument: true };
 }
@@ -106,7 +106,7 @@ export interface ContextScope {
 
 /** Throws if there is no secret for the current key ID, since a node without one must not serve. */
 export function signContext(
-  { vectorClock, untilMs, newestMs, originMs, hasValue, isDocument }: CausalContext,
+  { vectorClock, untilMs, newestMs, originMs, deletes, hasValue, isDocument }: CausalContext,
   scope: ContextScope,
   hash: Hash,
   failedWrite?: WriteIdentity,
@@ -115,8 +115,15 @@ export function signContext(
   const bodyOffset = writer.length;
   writeVectorClock(writer, vectorClock);
   timeCodec.write(writer, untilMs);
-  writer.u8((hasValue === true ? HAS_VALUE : 0) | (isDocument === true ? IS_DOCUMENT : 0)).varint(newestMs);
+  writer
+    .u8(
+      (hasValue === true ? HAS_VALUE : 0) |
+        (isDocument === true ? IS_DOCUMENT : 0) |
+        (deletes ? HAS_DELETES : 0),
+    )
+    .varint(newestMs);
   if (newestMs > 0) writer.varint(originMs);
+  if (deletes) deleteTimesCodec.write(writer, deletes);
   if (failedWrite !== undefined) writeDot(writer, retryDot(failedWrite));
   const macInput = writer.finish();
   const keyId = hash.currentKeyId();
@@ -161,6 +168,7 @@ export function verifyContext(context: Uint8Array, scope: ContextScope, hash: Ha
     const flags = reader.u8();
     const newestMs = reader.varint();
     const originMs = newestMs > 0 ? reader.varint() : 0;
+    const deletes = (flags & HAS_DELETES) !== 0 && deleteTimesCodec.read(reader);
     const failedDot = reader.remaining > 0 ? readDot(reader) : undefined;
     reader.end();
     return {
@@ -170,6 +178,7 @@ export function verifyContext(context: Uint8Array, scope: ContextScope, hash: Ha
       newestMs,
       originMs,
       failedDot,
+      ...(deletes && { deletes }),
       ...((flags & HAS_VALUE) !== 0 && { hasValue: true }),
       ...((flags & IS_DOCUMENT) !== 0 && { isDocument: true }),
     };

@@ -61,7 +61,10 @@ export const lastWriteWins: ConflictPolicy = {
 
   timestamps(record) {
     const originMs = latest(record.siblings, originOf);
-    return { newestMs: Math.max(newestTimestamp(record), originMs), originMs };
+    const deletedMs = latest(record.siblings, (each) => (each.tombstone ? each.modifiedMs : each.deletedMs));
+    const clearedMs = latest(record.siblings, (each) => each.clearedMs);
+    const times = { newestMs: Math.max(newestTimestamp(record), originMs), originMs };
+    return deletedMs + clearedMs === 0 ? times : { ...times, deletes: { deletedMs, clearedMs } };
   },
 
   // A put after a miss begins a new history at the time of the read, so it loses against a later delete but not
@@ -111,15 +114,17 @@ function isPlainValue({ tombstone, head }: Sibling): boolean {
 /** Makes a new version hide what the versions that it supersedes have hidden. */
 function withInheritedTimes(
   version: Sibling,
-  { value: { sparesUpdates = false } }: Put,
+  { value: { sparesUpdates = false, seenDeletes } }: Put,
   siblings: readonly Sibling[],
   superseded: readonly Sibling[],
 ): Sibling {
   const deletedMs = Math.max(
+    seenDeletes?.deletedMs ?? 0,
     latest(siblings, (each) => each.deletedMs),
     latest(superseded, (each) => (each.tombstone ? each.modifiedMs : 0)),
   );
   const clearedMs = Math.max(
+    seenDeletes?.clearedMs ?? 0,
     latest(siblings, (each) => each.clearedMs),
     version.tombstone && !sparesUpdates ? version.modifiedMs : 0,
   );

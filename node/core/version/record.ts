@@ -1,5 +1,5 @@
 import { encodeUtf8 } from "../codec/bytes.ts";
-import { bool, type Codec, struct } from "../codec/codec.ts";
+import { bool, type Codec, struct, varint } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import {
   coveredCells,
@@ -275,7 +275,14 @@ export interface NewValue extends WriteIdentity {
   readonly life?: Dot | undefined;
   /** Set for a delete with a client's context. It leaves the updates of a document that it has not seen. */
   readonly sparesUpdates?: boolean | undefined;
+  /** What the versions that the write supersedes were hiding. The coordinator's replica may not have them. */
+  readonly seenDeletes?: DeleteTimes | undefined;
 }
+
+/** See `Sibling`. 0 stands for no delete. */
+export type DeleteTimes = Required<Pick<Sibling, "deletedMs" | "clearedMs">>;
+
+export const deleteTimesCodec: Codec<DeleteTimes> = struct({ deletedMs: varint, clearedMs: varint });
 
 /** The fields that identify a write, independent of its coordinator and time. */
 export interface WriteIdentity {
@@ -323,6 +330,8 @@ export interface Timestamps {
   readonly newestMs: number;
   /** The origin that a write inherits if it continues their history. At most `newestMs`. */
   readonly originMs: number;
+  /** What a write that supersedes them must keep hidden. Absent if they follow no delete. */
+  readonly deletes?: DeleteTimes | undefined;
 }
 
 const NO_TIMESTAMPS: Timestamps = { newestMs: 0, originMs: 0 };

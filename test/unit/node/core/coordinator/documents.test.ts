@@ -181,6 +181,19 @@ describe("documents on a cluster", () => {
       });
     }
 
+    it("keeps a logout in force if the coordinator of the next login has missed it", async () => {
+      const client = await connect(LWW);
+      const { cluster } = client;
+      const text = { contentType: "text/plain" };
+      await client.put("first", text);
+      const old = (await client.get()).context;
+      cluster.drop(({ to, endpoint }) => to === cluster.nodes[0] && endpoint === "replicate");
+      await client.run(cluster.nodes[1]!.core.delete({ ...client.request(), context: undefined }));
+      await client.put("second", { ...text, context: (await client.get()).context });
+      await client.put("save", { ...text, context: old });
+      expect((await client.get()).text).to.equal("second");
+    });
+
     it("does not undo a Redis increment with the retry of a put", async () => {
       const client = await connect(LWW);
       await client.put("5", { requestId: "a" });

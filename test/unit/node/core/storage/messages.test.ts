@@ -206,6 +206,9 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
     seenUntilMs: time,
     policy: fc.constantFrom(keepSiblings, lastWriteWins),
     sparesUpdates: fc.boolean(),
+    seenDeletes: fc.option(fc.record({ deletedMs: fc.maxSafeNat(), clearedMs: fc.maxSafeNat() }), {
+      nil: undefined,
+    }),
     tombstone: fc.boolean(),
     expiry: fc.option(fc.record({ expiresAtMs: time, renewableUntilMs: time }), { nil: undefined }),
     value: bytes,
