@@ -117,8 +117,14 @@ export class DataLossChecker {
     if (affectedOwners.length > 1 || affectedOwners.some((owner) => this.#nodesWithLostRows.has(owner)))
       return [];
     return lostDots
-      .filter(({ holders, how, affectedNode, ring }) => {
+      .filter(({ holders, how, affectedNode, ring, knownDot }) => {
         if (ring !== this.#deps.currentRingHash()) return false;
+        // Tombstone GC prunes superseded writes from the vector clocks of the intact owners too.
+        const isPruned = holders.some((holder) => {
+          const record = readDurableRecords(this.#deps.host(holder), key).data;
+          return holder !== affectedNode && record !== undefined && !covers(record.vectorClock, knownDot.dot);
+        });
+        if (isPruned) return false;
         const havePeersStayedUp = hosts().every(
           ({ id, incarnation }) => id === affectedNode || incarnation?.number === 1,
         );
