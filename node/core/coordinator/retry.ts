@@ -1,4 +1,5 @@
 import { generateId, type Random } from "../ports/runtime.ts";
+import { emptyDocument } from "../version/cells.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
 import { DOCUMENT_CONTENT_TYPE, mayConvert } from "../version/document.ts";
@@ -34,6 +35,7 @@ import {
   MAX_EPOCH,
   isEmptyVectorClock,
   sameDot,
+  withDot,
   withoutActor,
 } from "../version/vector-clock.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
@@ -129,8 +131,24 @@ async function assignRetryDot(
     if (first !== undefined || covers(found.vectorClock, dot))
       return { ...next, assigned: { dot, modifiedMs: deps.clusterTimeMs() } };
   }
+  if (first === undefined && mayFollowReplacement(write, prepared, deps.clusterTimeMs())) {
+    // Covering the shared dot stops a delayed first attempt.
+    const next = withNewRequestId(write);
+    const seen = withoutActor(withDot(write.seen, sharedDot), retryDot(next).actor);
+    return { ...next, seen, assigned: { dot: retryDot(next), modifiedMs: deps.clusterTimeMs() } };
+  }
   const seen = withoutActor(write.seen, sharedDot.actor);
   return { ...write, seen, assigned: { dot: sharedDot, modifiedMs: deps.clusterTimeMs() } };
+}
+
+/**
+ * Whether a retry that has read first may supersede a put that has replaced its first attempt. It is then a new write.
+ * Under its old ID, it would be dropped on meeting an update that was built on that attempt, and neither put would remain.
+ */
+function mayFollowReplacement(write: Write, { found, firstSentMs }: PreparedWrite, nowMs: number): boolean {
+  if (found === undefined || found.document !== undefined || !mayConvert(write)) return false;
+  const sinceMs = firstSentMs ?? nowMs - UNSTAMPED_RETRY_MS;
+  return mayHaveForgottenWrite(found, emptyDocument, { sinceMs, seen: emptyVectorClock });
 }
 
 /**

@@ -194,6 +194,19 @@ describe("documents on a cluster", () => {
       expect((await client.get()).text).to.equal("second");
     });
 
+    it("keeps the retry of a put that was replaced on one side and updated on the other", async () => {
+      const client = await connect(LWW);
+      const { cluster } = client;
+      await client.put('{"tea":1}', { requestId: "a" });
+      await cluster.partition(cluster.nodes[1]!);
+      await client.put('{"tea":2}');
+      await client.put('{"tea":1}', { requestId: "a", attempt: 2 });
+      await client.increment("milk", 1, { options: { ...noOptions, r: 1, w: 1 } });
+      await cluster.heal();
+      await cluster.advance(30_000);
+      expect((await client.get()).text).to.equal('{"milk":1,"tea":1}');
+    });
+
     it("does not undo a Redis increment with the retry of a put", async () => {
       const client = await connect(LWW);
       await client.put("5", { requestId: "a" });
