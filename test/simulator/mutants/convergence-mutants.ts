@@ -221,8 +221,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "prefill_counts_as_synced",
-    breaks: "a prefill resumes from an old cursor, and the leaves are not compared after it",
-    needs: ["file_order"],
+    breaks: "a prefill misses a row, and the leaves are not compared after it",
+    needs: ["file_order", "lost_database"],
     workloads: ["registers"],
     edits: [
       {
@@ -230,11 +230,11 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
         search: "      });\n      leaves = await this.#recheckLeaves(leaves, partitions, client);",
         replace: "      });\n      leaves = [];",
       },
-      // Only a resumed prefill misses rows, which is rare with the few keys of a seed. This alone is harmless.
+      // A prefill may miss rows, but rarely does with the few keys of a seed. This alone is harmless.
       {
-        file: "node/core/repair/anti-entropy/scheduler.ts",
-        search: "    this.#exchangeDeps.prefill.reset(peer, partitions);\n",
-        replace: "",
+        file: "node/core/repair/anti-entropy/exchange.ts",
+        search: "return this.#repairRows(rows, partitions, client);",
+        replace: "return this.#repairRows(rows.slice(1), partitions, client);",
       },
     ],
   },
