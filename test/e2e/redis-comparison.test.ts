@@ -42,6 +42,9 @@ describe("the Redis listener replies as a real Redis server does", () => {
     }
   });
 
+  // A WATCH that a case leaves behind would abort the next transaction on that connection.
+  afterEach(() => real.unwatch());
+
   after(async () => {
     for (const client of [real, ours, ...pools.Redis, ...pools.DynamoKV]) client?.disconnect();
     if (server.kill()) await once(server, "exit");

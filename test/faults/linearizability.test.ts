@@ -60,7 +60,8 @@ describe("conditional requests on five nodes, under pauses, kills, cut links, a 
 
   /** A link is cut in one direction while the change begins. */
   async function changeRing(change: ChangeSpec, members: readonly FaultNode[]): Promise<void> {
-    await changing.submit(members[0]!, change);
+    const member = members.find((node) => cluster.members.includes(node))!;
+    await changing.submit(member, change);
     await cut([{ from: hosts(members[1]!), to: hosts(members[2]!) }]);
     await changing.untilRingStable(members);
   }
