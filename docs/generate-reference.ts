@@ -1,11 +1,12 @@
 /**
- * Renders the endpoint and CRD reference pages from the OpenAPI documents and the CRD schemas. The pages are
- * plain Markdown and are committed, so that they can be read on GitHub and are searchable on the site.
- * `npm run openapi` and `npm run crds` run this file.
+ * Renders the endpoint and CRD reference pages from the OpenAPI documents and the CRD schemas, and the table
+ * of settings. The pages are plain Markdown and are committed, so that they can be read on GitHub and are
+ * searchable on the site. `npm run reference`, `npm run openapi` and `npm run crds` run this file.
  */
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { adminDocument } from "../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../common/api/openapi/client-api.ts";
+import { settingsTable } from "../node/config/settings.ts";
 import { CRDS } from "../operator/api/crds.ts";
 
 /** The parts of JSON Schema, as used by OpenAPI and Kubernetes, that the pages show. */
@@ -61,7 +62,24 @@ export function referencePages(): Record<string, string> {
     "docs/reference/client-api.md": renderApi("Client API", "openapi-client.json", clientDocument()),
     "docs/reference/admin-api.md": renderApi("Admin API", "openapi-admin.json", adminDocument()),
     "docs/reference/crds.md": renderCrds(),
+    "docs/reference/settings.md": renderSettings(),
   };
+}
+
+/** Replaces only the table, because the rest of that page is written by hand. */
+function renderSettings(): string {
+  const rows = settingsTable
+    .filter(({ hidden }) => !hidden)
+    .map(({ env, flag, required, default: initial = "", description }) => [
+      code(env),
+      code(flag),
+      required ? "**required**" : initial === "" ? "" : code(String(initial)),
+      description,
+    ]);
+  return readFileSync(new URL("reference/settings.md", import.meta.url), "utf8").replace(
+    /^\| Variable .*(?:\n\|.*)*/m,
+    () => table(["Variable", "Flag", "Default", "Meaning"], rows),
+  );
 }
 
 function renderApi(title: string, file: string, document: object): string {

@@ -30,9 +30,13 @@ export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIE
 /** The subcommand that runs a node. The image's entry point is the dynamokv command. */
 export const NODE_COMMAND = "node";
 
-/** The settings of a node, described in node/config/settings.ts. */
-const SETTINGS = [
-  "name",
+/** The environment variable of a node's setting: `dataDir` becomes DYNAMOKV_DATA_DIR. */
+export function settingVariable(name: string): string {
+  return `DYNAMOKV_${name.replace(/[A-Z]/g, "_$&").toUpperCase()}`;
+}
+
+/** Those of a node's settings (node/config/settings.ts) that other programs refer to. */
+const SHARED_SETTINGS = [
   "dataDir",
   "clientListen",
   "adminListen",
@@ -51,38 +55,18 @@ const SETTINGS = [
   "plaintextClientListen",
   "redisListen",
   "redisAddress",
-  "redisTimeoutMs",
   "probeListen",
   "consoleListen",
   "logLevel",
   "readQuorum",
   "writeQuorum",
   "timeoutScale",
-  "requestTimeoutMs",
-  "maxRequestTimeoutMs",
-  "maxValueBytes",
-  "maxSiblings",
-  "maxRecordBytes",
-  "maxHintBytes",
-  "maxRequests",
-  "maxInflightBytes",
-  "maxConnections",
-  "antiEntropyIntervalMs",
-  "scrubIntervalMs",
-  "tombstoneGcIntervalMs",
-  "tombstoneGcGraceMs",
-  "departedNodeTimeoutMs",
-  "readers",
-  "readCacheBytes",
   "shutdownDelayMs",
 ] as const;
 
-export type SettingName = (typeof SETTINGS)[number];
-
-/** The environment variable of each setting, derived from its name: `dataDir` becomes DYNAMOKV_DATA_DIR. */
 export const ENV = Object.fromEntries(
-  SETTINGS.map((name) => [name, `DYNAMOKV_${name.replace(/[A-Z]/g, "_$&").toUpperCase()}`]),
-) as Readonly<Record<SettingName, string>>;
+  SHARED_SETTINGS.map((name) => [name, settingVariable(name)]),
+) as Readonly<Record<(typeof SHARED_SETTINGS)[number], string>>;
 
 /** The largest `timeoutScale`. The default request timeout must stay below the default maximum. */
 export const MAX_TIMEOUT_SCALE = 20;

@@ -6,6 +6,7 @@ import {
   ENV,
   PEER_PORT,
   TLS_ADMIN_PORT,
+  settingVariable,
 } from "../../common/api/deployment.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { SPEC_SETTINGS } from "../api/v1alpha1/pod.ts";
@@ -65,7 +66,7 @@ export function nodeSettings(cluster: DynamoCluster): Readonly<Record<string, st
   };
   for (const name of SPEC_SETTINGS) {
     const value = settings[name];
-    if (value !== undefined) data[ENV[name]] = String(value);
+    if (value !== undefined) data[settingVariable(name)] = String(value);
   }
   return data;
 }

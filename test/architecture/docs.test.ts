@@ -1,8 +1,8 @@
 /** Checks that the documentation refers to files, headings and environment variables that exist. */
 import { posix } from "node:path";
 import { expect } from "chai";
-import { ENV } from "../../common/api/deployment.ts";
 import { parseSections } from "../../docs/sections.ts";
+import { settingsTable } from "../../node/config/settings.ts";
 import { projectFiles, type SourceFile } from "./source-tree.ts";
 
 describe("architecture: documentation", () => {
@@ -16,7 +16,8 @@ describe("architecture: documentation", () => {
   });
 
   it("documents every environment variable, and only variables that the code reads", () => {
-    expect(undocumentedVariables(files, Object.values(ENV))).to.deep.equal([]);
+    const variables = settingsTable.flatMap(({ env, hidden }) => (hidden ? [] : [env]));
+    expect(undocumentedVariables(files, variables)).to.deep.equal([]);
   });
 
   it("links only to files and headings that exist", () => {

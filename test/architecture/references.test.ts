@@ -1,6 +1,6 @@
 /**
  * Checks that the tables in the reference documentation match the code. A metric's description must equal its
- * Prometheus help text, and a setting's description must equal its `--help` text.
+ * Prometheus help text.
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -10,7 +10,6 @@ import { DynamoClient } from "../../client/client.ts";
 import { adminDocument } from "../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import { referencePages } from "../../docs/generate-reference.ts";
-import { settingsTable } from "../../node/config/settings.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { projectFiles, projectRoot } from "./source-tree.ts";
 
@@ -63,22 +62,8 @@ describe("architecture: reference tables", () => {
       expect(JSON.parse(read(page)), page).to.deep.equal(JSON.parse(JSON.stringify(document)));
   });
 
-  it("the endpoint and CRD pages match their schemas (npm run openapi, npm run crds)", () => {
+  it("the generated pages are up to date (npm run reference)", () => {
     for (const [page, text] of Object.entries(referencePages())) expect(read(page), page).to.equal(text);
-  });
-
-  it("docs/reference/settings.md lists exactly the node's settings", () => {
-    expectSame(
-      readTableRows(read("docs/reference/settings.md"), "DYNAMOKV_", [
-        "variable",
-        "flag",
-        "default",
-        "meaning",
-      ]),
-      settingsTable.map(({ env, flag, defaultText = "required", description }) =>
-        [env, flag, defaultText, description].join(" | "),
-      ),
-    );
   });
 
   it("docs/reference/admin-api.md lists exactly the paths of the admin port", () => {

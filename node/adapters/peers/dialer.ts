@@ -1,7 +1,7 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import type { Log } from "../../../common/log.ts";
-import { formatHostAndPort } from "../../config/config.ts";
+import { formatHostAndPort } from "../../config/values.ts";
 import type { NodeId } from "../../core/node-id.ts";
 import type { PeerLimits } from "./connection.ts";
 

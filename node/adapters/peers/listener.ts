@@ -1,7 +1,7 @@
 import { isIP, type Server, type Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import type { Log } from "../../../common/log.ts";
-import { formatHostAndPort, isWildcard } from "../../config/config.ts";
+import { formatHostAndPort, isWildcard } from "../../config/values.ts";
 import type { NodeId } from "../../core/node-id.ts";
 import type { HandshakeRejection, Hello, LinkChannel } from "../../core/rpc/handshake.ts";
 import type { AuditLog } from "../../server/audit-log.ts";

@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import type { Log } from "../../../common/log.ts";
-import { formatHostAndPort, isWildcard } from "../../config/config.ts";
+import { formatHostAndPort, isWildcard } from "../../config/values.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
 import type { HandshakeRejection, Hello } from "../../core/rpc/handshake.ts";

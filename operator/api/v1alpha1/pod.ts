@@ -2,9 +2,9 @@ import {
   CLI_ENV,
   CONTAINER_DATA_DIRECTORY,
   CONTAINER_SECRET_DIRECTORY,
-  ENV,
+  type ENV,
   MAX_TIMEOUT_SCALE,
-  type SettingName,
+  settingVariable,
 } from "../../../common/api/deployment.ts";
 import type { Schema, ValidationRule } from "./schema-type.ts";
 
@@ -82,8 +82,8 @@ export const POD_NAME_ENV = "POD_NAME";
 /** Read by the C library's allocator, which manages all memory outside the JavaScript heap. */
 export const MMAP_THRESHOLD_ENV = "MALLOC_MMAP_THRESHOLD_";
 
-/** Settings that have their own spec field or that only the operator may set. */
-const SET_BY_OPERATOR: readonly SettingName[] = [
+/** Settings that only the operator may set. */
+const SET_BY_OPERATOR: readonly (keyof typeof ENV)[] = [
   "dataDir",
   "clientListen",
   "adminListen",
@@ -104,7 +104,6 @@ const SET_BY_OPERATOR: readonly SettingName[] = [
   "anonymous",
   "readQuorum",
   "writeQuorum",
-  ...SPEC_SETTINGS,
 ];
 
 const toCelList = (values: readonly string[]): string =>
@@ -116,7 +115,7 @@ const RESERVED_ENV = [
   CLI_ENV.endpoints,
   CLI_ENV.adminEndpoints,
   CLI_ENV.caFile,
-  ...SET_BY_OPERATOR.map((name) => ENV[name]),
+  ...[...SET_BY_OPERATOR, ...SPEC_SETTINGS].map(settingVariable),
 ];
 /** GitOps tools may prune what has the label `instance` (operator/resources/metadata.ts). */
 const RESERVED_LABELS = ["name", "component", "managed-by", "instance"].map(

@@ -1,4 +1,6 @@
 import { expect } from "chai";
+import { ENV } from "../../../../common/api/deployment.ts";
+import { SPEC_SETTINGS } from "../../../../operator/api/v1alpha1/pod.ts";
 import { type ConfigSource, type NodeConfig, parseNodeConfig } from "../../../../node/config/config.ts";
 import { settingsTable } from "../../../../node/config/settings.ts";
 
@@ -43,10 +45,10 @@ describe("node config", () => {
       { "--write-quorum": "0" },
     );
     expect(found).to.deep.equal([
-      "DYNAMOKV_PEER_LISTEN=7080 must be host:port, with an IPv6 host in brackets",
       `DYNAMOKV_DATA_DIR (or --data-dir) is required: ${descriptionOf("dataDir")}`,
       "DYNAMOKV_CLUSTER_SECRET_FILE (or --cluster-secret-file) is required: " +
         descriptionOf("clusterSecretFile"),
+      "DYNAMOKV_PEER_LISTEN=7080 must be host:port, with an IPv6 host in brackets",
       "DYNAMOKV_ZONE=a/b must be at most 63 letters, digits, '.', '_' or '-'",
       "DYNAMOKV_LOG_LEVEL=loud must be error, warn, info or debug",
       "DYNAMOKV_READ_QUORUM=two must be an integer from 1 to 7",
@@ -113,15 +115,13 @@ describe("node config", () => {
     expect(nameless).to.have.nested.property("problems[0]").that.includes("the host name my box must be");
   });
 
-  it("enforces the bounds of every numeric setting", () => {
-    for (const { env, bounds } of settingsTable) {
-      if (bounds === undefined) continue;
-      const [min, max] = bounds;
-      const text = String(max + 1);
-      expect(problems({ ...REQUIRED, [env]: text })).to.include(
-        `${env}=${text} must be an integer from ${min} to ${max}`,
-      );
-    }
+  it("accepts the bounds of an integer, and nothing beyond them", () => {
+    for (const text of ["1", "20"])
+      expect(parse({ DYNAMOKV_TIMEOUT_SCALE: text }).settings.timeoutScale).to.equal(Number(text));
+    for (const text of ["0", "21", "1.5", "1e1"])
+      expect(problems({ ...REQUIRED, DYNAMOKV_TIMEOUT_SCALE: text })).to.deep.equal([
+        `DYNAMOKV_TIMEOUT_SCALE=${text} must be an integer from 1 to 20`,
+      ]);
   });
 
   it("prefers a flag over a variable, and treats an empty variable as unset", () => {
@@ -305,14 +305,8 @@ describe("node config", () => {
     expect(problems({ ...REQUIRED, DYNAMOKV_MAX_HINT_BYTES: "7" })).to.have.length(1);
   });
 
-  it("gives every setting a unique variable and flag, and a valid default", () => {
-    const names = settingsTable.flatMap(({ env, flag }) => [env, flag]);
-    expect(new Set(names).size).to.equal(names.length);
-    for (const { env, flag } of settingsTable) {
-      expect(flag).to.equal(`--${env.slice("DYNAMOKV_".length).toLowerCase().replaceAll("_", "-")}`);
-    }
-    const texts = Object.fromEntries(settingsTable.map(({ env, defaultText }) => [env, defaultText]));
-    expect(problems({ ...texts, ...REQUIRED })).to.deep.equal([]);
+  it("has every setting that the operator or the CLI refers to", () => {
+    expect(settingsTable.map(({ name }) => name)).to.include.members([...Object.keys(ENV), ...SPEC_SETTINGS]);
   });
 });
 

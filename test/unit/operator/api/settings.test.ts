@@ -1,6 +1,7 @@
 import { expect } from "chai";
-import { ENV, type SettingName } from "../../../../common/api/deployment.ts";
+import { ENV, settingVariable } from "../../../../common/api/deployment.ts";
 import { parseNodeConfig } from "../../../../node/config/config.ts";
+import type { SettingName } from "../../../../node/config/settings.ts";
 import { specSchema } from "../../../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../../../operator/api/v1alpha1/schema-type.ts";
 
@@ -12,7 +13,7 @@ function configErrors(
   memoryBytes?: number,
 ): readonly string[] {
   const env: Record<string, string> = { [ENV.dataDir]: "/data", [ENV.clusterSecretFile]: "/secret" };
-  for (const [name, value] of Object.entries(settings)) env[ENV[name as SettingName]] = String(value);
+  for (const [name, value] of Object.entries(settings)) env[settingVariable(name)] = String(value);
   const memoryOption = memoryBytes === undefined ? {} : { memoryBytes };
   const result = parseNodeConfig({ env, flags: {}, hostName: "demo-0", ...memoryOption });
   return result.ok ? [] : result.problems;

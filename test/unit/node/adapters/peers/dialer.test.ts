@@ -6,7 +6,7 @@ import {
   type PeerAddress,
   PeerDialer,
 } from "../../../../../node/adapters/peers/dialer.ts";
-import { formatHostAndPort, isWildcard } from "../../../../../node/config/config.ts";
+import { formatHostAndPort, isWildcard } from "../../../../../node/config/values.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 import { until } from "../../../until.ts";

@@ -11,7 +11,7 @@ import {
   startPeerTransport,
 } from "../../../../../node/adapters/peers/transport.ts";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
-import { formatHostAndPort } from "../../../../../node/config/config.ts";
+import { formatHostAndPort } from "../../../../../node/config/values.ts";
 import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 import type { Priority, PeerEvent } from "../../../../../node/core/ports/transport.ts";
 import { until } from "../../../until.ts";
