@@ -1,5 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { expect } from "chai";
+import { heapFlags } from "../../../common/heap.ts";
 
 describe("heap flags", () => {
   /** Returns the heap flags of the re-executed process that runs the node. */
@@ -13,5 +14,19 @@ describe("heap flags", () => {
   it("are set at startup, except those that NODE_OPTIONS overrides", () => {
     expect(effectiveFlags("")).to.deep.equal(["--max-semi-space-size", "--max-old-space-size"]);
     expect(effectiveFlags("--max_old_space_size=4096")).to.deep.equal(["--max-semi-space-size"]);
+  });
+
+  it("leave the storage threads with a smaller young generation than the main thread's", () => {
+    const limit = `process.getBuiltinModule("node:v8").getHeapStatistics().heap_size_limit / 2 ** 20`;
+    const module = JSON.stringify(new URL("../../../node/adapters/sqlite/worker.ts", import.meta.url).href);
+    const thread = `import { serveThread } from ${module}; serveThread(() => ({ info: ${limit}, close() {} }));`;
+    const main = `import(${module}).then(async ({ startThread }) => {
+      const script = new URL("data:text/javascript," + encodeURIComponent(${JSON.stringify(thread)}));
+      const thread = await startThread({ name: "test", script, data: {} });
+      console.log(${limit} - thread.info);
+      await thread.close();
+    })`;
+    const out = execFileSync(process.execPath, [...heapFlags(), "--eval", main], { encoding: "utf8" });
+    expect(Number(out)).to.be.above(0);
   });
 });
