@@ -130,7 +130,6 @@ const COMMANDS = {
   "Bulk commands:": {
     list: async () => (await import("./commands/list.ts")).addListCommand,
     count: async () => (await import("./commands/count.ts")).addCountCommand,
-    buckets: async () => (await import("./commands/count.ts")).addBucketsCommand,
     export: async () => (await import("./commands/export.ts")).addExportCommand,
     import: async () => (await import("./commands/import.ts")).addImportCommand,
   },
@@ -142,7 +141,6 @@ const COMMANDS = {
     status: async () => (await import("./commands/status.ts")).addStatusCommand,
     doctor: async () => (await import("./commands/doctor.ts")).addDoctorCommand,
     console: async () => (await import("./commands/console.ts")).addConsoleCommand,
-    members: async () => (await import("./commands/members.ts")).addMembersCommand,
     bench: async () => (await import("./commands/bench.ts")).addBenchCommand,
   },
   "Cluster management:": {

@@ -10,30 +10,29 @@ import { updateBuckets, latestRing } from "../ring.ts";
 
 /** `dynamokv bucket`: manages per-bucket settings: write defaults, the conflict policy and quotas. */
 export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  const bucket = program.command("bucket").description("show and change bucket settings");
-  const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions): void => {
-    io.out(output === "json" ? `${JSON.stringify({ buckets })}\n` : bucketTable(buckets));
+  const bucket = program.command("bucket").description("show and change bucket settings and quotas");
+  const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions, usage?: Usage): void => {
+    io.out(output === "json" ? `${JSON.stringify({ buckets, usage })}\n` : bucketTable(buckets, usage));
     exit(EXIT.ok);
   };
   bucket
     .command("list", { isDefault: true })
-    .description("list the buckets that have settings")
-    .action(async (_: unknown, command: Command) => {
-      const options = globalOptions(command);
-      const admins = await openAdmins(options);
-      await runAndClose(admins, async () => show((await latestRing(admins)).ring.buckets, options));
-    });
-  bucket
-    .command("usage")
-    .description("show how much the buckets that have a quota store")
-    .addHelpText("after", "\nExample:\n  dynamokv bucket usage")
+    .description("list the buckets that have settings, and how much of their quotas they use")
+    .addHelpText(
+      "after",
+      `
+A bucket needs no settings. \`dynamokv count --by-bucket\` lists all that have keys.
+
+With --output json, "buckets" has the settings, and "usage" has the usage of those with a quota.`,
+    )
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       await runAndClose(admins, async () => {
-        const quotas = await callAnyMember(admins, (admin) => admin.quotas());
-        io.out(options.output === "json" ? `${JSON.stringify(quotas)}\n` : usageTable(quotas));
-        exit(EXIT.ok);
+        const { buckets } = (await latestRing(admins)).ring;
+        const hasQuota = buckets.some(({ quotaBytes, quotaKeys }) => quotaBytes ?? quotaKeys);
+        const usage = hasQuota ? (await callAnyMember(admins, (admin) => admin.quotas())).buckets : [];
+        show(buckets, options, usage);
       });
     });
   bucket
@@ -139,8 +138,11 @@ function withSettings(
   return index < 0 ? [...buckets, updated] : buckets.with(index, updated);
 }
 
-function bucketTable(buckets: readonly BucketSettings[]): string {
-  if (buckets.length === 0) return "no bucket has settings\n";
+type Usage = AdminQuotas["buckets"];
+
+function bucketTable(buckets: readonly BucketSettings[], usage: Usage = []): string {
+  if (buckets.length === 0)
+    return "no bucket has settings; `dynamokv count --by-bucket` lists those that have keys\n";
   const format = (seconds: number | undefined, fallback: string): string =>
     seconds === undefined ? fallback : formatExactDuration(seconds);
   const rows = buckets.map(({ name, ttlSeconds, maxAgeSeconds, conflicts = "siblings", ...quotas }) => [
@@ -149,20 +151,20 @@ function bucketTable(buckets: readonly BucketSettings[]): string {
     format(maxAgeSeconds ?? ttlSeconds, "-"),
     conflicts,
     formatQuotas(quotas),
+    formatUsage(usage.find((each) => each.name === name)),
   ]);
-  return formatTable(["BUCKET", "TTL", "MAX AGE", "CONFLICTS", "QUOTA"], rows);
+  const columns = ["BUCKET", "TTL", "MAX AGE", "CONFLICTS", "QUOTA", ...(usage.length > 0 ? ["USED"] : [])];
+  return formatTable(
+    columns,
+    rows.map((row) => row.slice(0, columns.length)),
+  );
 }
 
-function usageTable({ buckets }: AdminQuotas): string {
-  if (buckets.length === 0) return "no bucket has a quota\n";
-  const rows = buckets.map(({ name, bytes, keys, usedRatio, complete, ...quotas }) => [
-    name,
-    formatBytes(bytes),
-    String(keys),
-    formatQuotas(quotas),
-    `${complete ? "" : "at least "}${Math.floor(100 * usedRatio)}%`,
-  ]);
-  return formatTable(["BUCKET", "SIZE", "KEYS", "QUOTA", "USED"], rows);
+/** Only buckets that have a quota are measured. */
+function formatUsage(usage: Usage[number] | undefined): string {
+  if (usage === undefined) return "-";
+  const { complete, usedRatio, bytes, keys } = usage;
+  return `${complete ? "" : "at least "}${Math.floor(100 * usedRatio)}% (${formatBytes(bytes)}, ${keys} keys)`;
 }
 
 function formatQuotas({ quotaBytes, quotaKeys }: Pick<BucketSettings, "quotaBytes" | "quotaKeys">): string {

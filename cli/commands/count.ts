@@ -1,4 +1,4 @@
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { decodeName } from "../../client/entry.ts";
 import { pathSegment } from "../../client/http.ts";
 import type { BucketKey } from "../../client/options.ts";
@@ -9,70 +9,51 @@ import { formatTable } from "../output.ts";
 import { ScanProgress } from "../progress.ts";
 import { SCAN_COST_HELP } from "./list.ts";
 
-/** `dynamokv count` and `dynamokv buckets`: count keys with a scan that omits the values. */
+/** `dynamokv count`: counts keys with a scan that omits the values. */
 export function addCountCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("count")
-    .description("count the keys in the store or in one bucket")
+    .description("count the keys in the store, in one bucket or in each")
     .option("--bucket <bucket>", "count only this bucket")
+    .addOption(
+      new Option("--by-bucket", "list every bucket that has keys, with its count").conflicts("bucket"),
+    )
     .addHelpText(
       "after",
       `${SCAN_COST_HELP}
 Each item counts as a key.
 
-With --output json: {"keys": 42}.
+With --output json: {"keys": 42}. --by-bucket adds "buckets": [{"name": "carts", "keys": 42}], with percent-encoded
+names.
 
 Examples:
   dynamokv count
-  dynamokv count --bucket carts`,
+  dynamokv count --bucket carts
+  dynamokv count --by-bucket`,
     )
-    .action(async (_: unknown, command: Command) => {
+    .action(async (flags: { bucket?: string; byBucket?: boolean }, command: Command) => {
       const options = globalOptions(command);
-      let keys = 0;
-      await scanAllKeys(options, io, {
-        ...command.opts<{ bucket?: string }>(),
-        onPage: (names) => (keys += names.length),
-      });
-      io.out(options.output === "json" ? `${JSON.stringify({ keys })}\n` : `${keys}\n`);
-      exit(EXIT.ok);
-    });
-}
-
-export function addBucketsCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  program
-    .command("buckets")
-    .description("list the buckets that contain keys")
-    .addHelpText(
-      "after",
-      `${SCAN_COST_HELP}
-
-With --output json: {"buckets": [{"name": "carts", "keys": 42}]}. Names in JSON are percent-encoded.`,
-    )
-    .action(async (_: unknown, command: Command) => {
-      const options = globalOptions(command);
-      const keyCounts = new Map<string, number>();
-      let overflowKeys = 0;
-      const onPage = (names: readonly BucketKey[]): void => {
+      const counts = new Map<string, number>();
+      const countByBucket = (names: readonly BucketKey[]): void => {
         for (const { bucket } of names) {
           const name = pathSegment(bucket, "bucket");
-          const keys = keyCounts.get(name);
-          if (keys === undefined && keyCounts.size === MAX_BUCKETS) overflowKeys += 1;
-          else keyCounts.set(name, (keys ?? 0) + 1);
+          if (counts.has(name) || counts.size < MAX_BUCKETS) counts.set(name, (counts.get(name) ?? 0) + 1);
         }
       };
-      await scanAllKeys(options, io, { onPage });
-      const buckets = [...keyCounts].map(([name, keys]) => ({ name, keys }));
-      buckets.sort((a, b) => (a.name < b.name ? -1 : 1));
-      if (options.output === "json") io.out(`${JSON.stringify({ buckets })}\n`);
-      else
-        io.out(
-          formatTable(
-            ["BUCKET", "KEYS"],
-            buckets.map(({ name, keys }) => [displayName(name), String(keys)]),
-          ),
-        );
-      if (overflowKeys > 0)
-        io.err(`Only ${MAX_BUCKETS} buckets are shown; the remaining buckets have ${overflowKeys} keys.\n`);
+      const total = await scanAllKeys(options, io, {
+        ...flags,
+        ...(flags.byBucket && { onPage: countByBucket }),
+      });
+      const buckets = [...counts]
+        .map(([name, keys]) => ({ name, keys }))
+        .sort((a, b) => (a.name < b.name ? -1 : 1));
+      const rows = buckets.map(({ name, keys }) => [displayName(name), String(keys)]);
+      if (options.output === "json")
+        io.out(`${JSON.stringify({ keys: total, ...(flags.byBucket && { buckets }) })}\n`);
+      else io.out(flags.byBucket ? formatTable(["BUCKET", "KEYS"], rows) : `${total}\n`);
+      const unlisted = buckets.reduce((rest, { keys }) => rest - keys, total);
+      if (flags.byBucket && unlisted > 0)
+        io.err(`Only ${MAX_BUCKETS} buckets are shown; the remaining buckets have ${unlisted} keys.\n`);
       exit(EXIT.ok);
     });
 }
@@ -86,11 +67,12 @@ function displayName(escaped: string): string {
 /** Bounds memory usage. */
 const MAX_BUCKETS = 10_000;
 
+/** Returns the number of keys. */
 async function scanAllKeys(
   options: GlobalOptions,
   io: CliIo,
-  { bucket, onPage }: { bucket?: string; onPage: (names: readonly BucketKey[]) => void },
-): Promise<void> {
+  { bucket, onPage }: { bucket?: string; onPage?: (names: readonly BucketKey[]) => void },
+): Promise<number> {
   const client = openClient(options);
   const progress = new ScanProgress(io, "counting");
   const cursors = initialCursors();
@@ -101,11 +83,12 @@ async function scanAllKeys(
       cursors,
       (page) => client.scanKeys({ ...page, ...filter }),
       (names) => {
-        onPage(names);
+        onPage?.(names);
         count += names.length;
         progress.show(scanProgress(cursors), () => `${count} keys`);
       },
     );
+    return count;
   } finally {
     progress.close();
     client.close();

@@ -26,7 +26,10 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
   program
     .command("doctor")
     .description("diagnose cluster problems and suggest fixes")
-    .addHelpText("after", "\nThe exit codes are those of `dynamokv status`.")
+    .addHelpText(
+      "after",
+      "\nQueries every node, so prefer `dynamokv status` for frequent checks. The exit codes are the same.",
+    )
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
@@ -36,7 +39,8 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
           findPartitionedNodes(cluster, admins),
           fetchAllViews(admins),
         ]);
-        const issues = [...cluster.health.issues, ...findLatentIssues(cluster, partitioned, views)];
+        const clusters = views.flatMap((view) => view.cluster ?? []);
+        const issues = [...cluster.health.issues, ...findLatentIssues(cluster, partitioned, clusters)];
         const statuses = await fetchStatuses(cluster, admins);
         io.out(
           options.output === "json"
@@ -212,7 +216,7 @@ export function findLatentIssues(
         code: "network_partition",
         nodes: [name, ...suspectedBy],
         message: `${suspectedBy.join(", ")} cannot reach ${name}, but others can.`,
-        action: "Check the network between them. `dynamokv members --all` shows each broken link.",
+        action: "Check the network between them. `dynamokv status --all` shows each broken link.",
       });
   for (const { name } of partitioned)
     issues.push({

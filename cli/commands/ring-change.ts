@@ -43,7 +43,7 @@ interface CommandContext {
   readonly io: CliIo;
 }
 
-const NODE_HELP = "node name, ID or address, as listed by `dynamokv members`";
+const NODE_HELP = "node name, ID or address, as listed by `dynamokv status`";
 const REPLACE_HELP = "OLD leaves and NEW takes over its partitions";
 
 export function addRingChangeCommands(ring: Command, io: CliIo, exit: (code: ExitCode) => void): void {

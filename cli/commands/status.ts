@@ -3,10 +3,10 @@ import { type AdminClient, callAnyMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
-import { formatWord, formatBytes, formatDuration, HEALTH_LABELS } from "../../common/format.ts";
-import { globalOptions, openAdmins } from "../global-options.ts";
+import { formatWord, formatBytes, formatDuration, HEALTH_LABELS, sortByName } from "../../common/format.ts";
+import { globalOptions, type GlobalOptions, openAdmins, unresponsiveNodeName } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { nodeTable } from "../output.ts";
+import { formatTable, nodeTable } from "../output.ts";
 
 /**
  * `dynamokv status`: queries one node for the health of the entire cluster, so a single address is enough.
@@ -15,7 +15,7 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
   program
     .command("status")
     .description("show the health of the cluster and its nodes")
-    .option("--all", "query every --admin node and show where they disagree")
+    .option("--all", "compare the views of all --admin nodes, to find broken links")
     .addHelpText("after", STATUS_HELP)
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
@@ -24,11 +24,9 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
         const cluster = await fetchClusterView(admins);
         const { all } = command.opts<{ all?: boolean }>();
         const views = all ? await fetchAllViews(admins) : [];
-        const healthByNode = views.map(({ reportedBy, health }) => ({ reportedBy, health }));
-        if (options.output === "json")
-          io.out(`${JSON.stringify({ ...cluster, ...(all && { healthByNode }) })}\n`);
-        else io.out(formatStatus(cluster, options) + (all ? formatDisagreements(cluster, views) : ""));
-        exit(EXIT_BY_HEALTH[cluster.health.status]);
+        if (options.output === "json") io.out(`${JSON.stringify({ ...cluster, ...(all && { views }) })}\n`);
+        else io.out(formatStatus(cluster, options) + (all ? formatViews(cluster, views, options) : ""));
+        exit(Math.max(EXIT_BY_HEALTH[cluster.health.status], ...views.map(exitCodeOf)) as ExitCode);
       } finally {
         for (const admin of admins) admin.close();
       }
@@ -37,12 +35,16 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
 
 const STATUS_HELP = `
 Columns:
-  STATUS     Up, Slow or Down, as seen by the node that was queried
-  STATE      what the node reports about itself, such as Serving or Recovering, and whether it is Joining or Leaving
+  STATUS     Up, Slow or Down, as seen by the node that was queried, with the reason and duration
+  STATE      what the node reports about itself, such as Serving or Recovering, and whether it is Joining, Leaving
+             or NotMember
   KEYS       keys stored on the node, including tombstones
   HINTS      writes that other nodes hold for this node until it can receive them
 
-Exits with 0 if the cluster is healthy, 1 if it is degraded, and 6 if some keys are unavailable.`;
+Exits with 0 if the cluster is healthy, 1 if it is degraded, and 6 if some keys are unavailable. With --all, the
+worst view of a member counts, and a node that does not respond counts as degraded.
+
+\`dynamokv doctor\` explains each issue, and also looks for problems that do no harm yet.`;
 
 export const EXIT_BY_HEALTH: Readonly<Record<HealthStatus, ExitCode>> = {
   ok: EXIT.ok,
@@ -70,17 +72,48 @@ export async function fetchClusterView(admins: readonly AdminClient[]): Promise<
   }
 }
 
-/** Fetches the cluster view of every node, omitting those that do not respond. */
-export async function fetchAllViews(admins: readonly AdminClient[]): Promise<AdminCluster[]> {
-  const results = await Promise.allSettled(admins.map((admin) => admin.cluster()));
-  return results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
+/** The cluster as one of the --admin nodes sees it, or why that node did not say. */
+type View = { readonly endpoint: string; readonly cluster?: AdminCluster; readonly error?: string };
+
+export function fetchAllViews(admins: readonly AdminClient[]): Promise<View[]> {
+  return Promise.all(
+    admins.map(async (admin) => {
+      try {
+        return { endpoint: admin.endpoint, cluster: await admin.cluster() };
+      } catch (error) {
+        if (!(error instanceof DynamoError)) throw error;
+        return { endpoint: admin.endpoint, error: error.message };
+      }
+    }),
+  );
 }
 
-/** Lists the nodes that report different issues, as the two sides of a network partition do. */
-function formatDisagreements(cluster: AdminCluster, views: readonly AdminCluster[]): string {
-  const others = views.filter((view) => issueFingerprint(view) !== issueFingerprint(cluster));
-  const lines = others.map(({ reportedBy, health }) => `${reportedBy} reports: ${health.summary}\n`);
-  return `\n${views.length - others.length} of ${views.length} responding nodes agree.\n${lines.join("")}`;
+function exitCodeOf({ cluster }: View): ExitCode {
+  if (cluster === undefined) return EXIT.failed;
+  return cluster.ring === null ? EXIT.ok : EXIT_BY_HEALTH[cluster.health.status];
+}
+
+/** Failure detection is local, so the two sides of a network partition see different nodes and issues. */
+function formatViews(first: AdminCluster, views: readonly View[], options: GlobalOptions): string {
+  const clusters = views.flatMap(({ cluster }) => cluster ?? []);
+  const known = new Map(clusters.flatMap(({ nodes }) => nodes.map((node) => [node.id, node] as const)));
+  const columns = sortByName([...known.values()], ({ name }) => name);
+  const rows = clusters.map(({ reportedBy, nodes }) => {
+    const statuses = new Map(
+      nodes.map(({ id, name, status }) => [id, name === reportedBy ? "-" : formatWord(status)]),
+    );
+    return [reportedBy, ...columns.map(({ id }) => statuses.get(id) ?? "Unknown")];
+  });
+  const others = clusters.filter((cluster) => issueFingerprint(cluster) !== issueFingerprint(first));
+  return [
+    `\n${formatTable(["SEEN BY", ...columns.map(({ name }) => name)], rows)}`,
+    `${clusters.length - others.length} of ${clusters.length} responding nodes agree.`,
+    ...others.map(({ reportedBy, health }) => `${reportedBy} reports: ${health.summary}`),
+    ...views.flatMap(({ endpoint, error }) =>
+      error === undefined ? [] : `${unresponsiveNodeName(endpoint, options)} did not respond: ${error}`,
+    ),
+    "",
+  ].join("\n");
 }
 
 /** Omits the messages, because the durations in them differ between nodes. */
@@ -91,7 +124,7 @@ function issueFingerprint({ health }: AdminCluster): string {
 }
 
 function formatStatus({ health, nodes }: AdminCluster, options: { readonly verbose?: boolean }): string {
-  const columns = ["STATUS", "STATE", "ZONE", "KEYS", "DATA", "DISK FREE", "HINTS", "UPTIME"];
+  const columns = ["STATUS", "STATE", "ZONE", "KEYS", "DATA", "DISK FREE", "HINTS", "UPTIME", "VERSION"];
   const rows = nodes.map((node) => ({
     name: node.name,
     node: { id: node.id, address: node.clientAddress },
@@ -103,14 +136,15 @@ function formatStatus({ health, nodes }: AdminCluster, options: { readonly verbo
 }
 
 function nodeCells(node: ClusterNode): string[] {
-  const { status, state, membership, zone, report, pendingHints } = node;
+  const { state, membership, zone, report, pendingHints, version } = node;
   // The last state that a node reported before it went down is out of date.
   const states = [
     ...(isDown(node) ? [] : [state]),
     ...(membership === "joining" || membership === "leaving" ? [membership] : []),
+    ...(membership === "none" && state !== "no_ring" ? ["not_member"] : []),
   ];
   return [
-    formatWord(isDown(node) ? "down" : status),
+    formatPeerStatus(node),
     states.map(formatWord).join() || "-",
     zone || "-",
     report === null ? "-" : String(report.keys),
@@ -118,5 +152,13 @@ function nodeCells(node: ClusterNode): string[] {
     report === null ? "-" : formatBytes(report.freeBytes),
     String(pendingHints),
     report === null ? "-" : formatDuration(Math.max(1, report.uptimeSeconds) * 1_000),
+    version || "-",
   ];
+}
+
+/** Such as "Down (timeout, 12 s)". */
+function formatPeerStatus({ status, reason, downSince }: ClusterNode): string {
+  if (status === "up") return "Up";
+  const since = downSince === null ? "" : `, ${formatDuration(Date.now() - Date.parse(downSince))}`;
+  return `${formatWord(status)} (${reason.replaceAll("_", " ")}${since})`;
 }

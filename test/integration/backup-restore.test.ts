@@ -103,7 +103,7 @@ describe("cluster: disaster recovery from a backup", () => {
     const restore = ["restore", "--from", location, "--signed-by", backup.signedBy];
     // The misspelled bucket ends the restore with an error, after the keys of the other one.
     expectCode(await onFresh([...restore, "--bucket", "plain", "misspelled"]), 2);
-    expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(/^plain .* none$/m);
+    expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(/^plain .* none\b/m);
   });
 
   it("restores bucket settings, expiry times and maximum ages, whatever the machine's clock says", async () => {
@@ -112,8 +112,8 @@ describe("cluster: disaster recovery from a backup", () => {
     expect(out).to.equal("restored 2 keys\n2 already present\n");
     expect(err).to.match(/--users: user shop, anonymous access "none"/);
     expect(expectCode(await onFresh(["bucket", "list"]), 0).out)
-      .to.match(/^sessions +30m +12h +last-write-wins +none$/m)
-      .and.match(/^plain .* 1 keys$/m);
+      .to.match(/^sessions +30m +12h +last-write-wins +none\b/m)
+      .and.match(/^plain .* 1 keys /m);
     expectCode(await onFresh(["bucket", "set", "plain", "--quota-keys", "100"]), 0);
     const restored = await scanAll(connect(fresh));
     for (const [key, before] of original) {

@@ -112,15 +112,12 @@ describe("dynamokv on a real cluster", () => {
     ).to.match(/invalid_context|context_mismatch/);
   });
 
-  it("locate, ring, members and status agree on the nodes", async () => {
+  it("locate, ring and status agree on the nodes", async () => {
     const list = JSON.parse(expectCode(await run("locate", "baskets", "bob", "-o", "json"), 0).out) as {
       owners: { id: string; address: string }[];
     };
     const ring = JSON.parse(expectCode(await run("ring", "-o", "json"), 0).out) as {
       members: { id: string }[];
-    };
-    const { members } = JSON.parse(expectCode(await run("members", "-o", "json"), 0).out) as {
-      members: { id: string; reachable: boolean }[];
     };
     const { nodes } = JSON.parse(expectCode(await run("status", "-o", "json"), 0).out) as {
       nodes: { id: string; state: string }[];
@@ -131,7 +128,6 @@ describe("dynamokv on a real cluster", () => {
     expect(harness.nodes(4).map(({ peer }) => peer)).to.include.members(
       list.owners.map(({ address }) => address),
     );
-    expect(members.map(({ id, reachable }) => [id, reachable])).to.deep.equal(ids.map((id) => [id, true]));
     expect(new Set(nodes.map(({ id }) => id))).to.deep.equal(new Set(ids));
     expect(nodes.every(({ state }) => state === "serving")).to.equal(true);
     const located = expectCode(await run("locate", "baskets", "bob", "--verbose"), 0).out;
@@ -139,7 +135,7 @@ describe("dynamokv on a real cluster", () => {
       expect(located)
         .to.include(id)
         .and.include(harness.nodes(4).find(({ peer }) => peer === address)!.name);
-    for (const command of ["ring", "members", "status"]) {
+    for (const command of ["ring", "status"]) {
       const { out } = expectCode(await run(command, "--verbose"), 0);
       for (const identifier of [...ids, ...harness.nodes(4).map(({ name }) => name)])
         expect(out, command).to.include(identifier);

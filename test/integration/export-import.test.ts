@@ -115,7 +115,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     const { out } = expectCode(await run("to", ["list", "odd", "--prefix", "k/29"]), 0);
     expect(out).to.equal("k/29\nk/291\nk/293\nk/295\nk/297\nk/299\n");
     expect(expectCode(await run("from", ["count"]), 0).out).to.equal(`${KEYS}\n`);
-    expect(expectCode(await run("to", ["buckets"]), 0).out)
+    expect(expectCode(await run("to", ["count", "--by-bucket"]), 0).out)
       .to.match(/^even +151$/m)
       .and.match(/^odd +149$/m);
   });

@@ -72,7 +72,9 @@ describe("cluster: bucket quotas", () => {
   });
 
   it("shows the usage in the CLI and in the metrics", async () => {
-    expect(expectCode(await run("bucket", "usage"), 0).out).to.match(/^small +\d+ B +4 +4 keys +100%$/m);
+    expect(expectCode(await run("bucket", "list"), 0).out).to.match(
+      /^small .* 4 keys +100% \(\d+ B, 4 keys\)$/m,
+    );
     const pages = nodes.map(async ({ admin }) => (await fetch(`http://${admin}/metrics`)).text());
     expect((await Promise.all(pages)).join(""))
       .to.include('dynamokv_quota_used_ratio{bucket="small"} 1\n')

@@ -75,16 +75,16 @@ describe("kubernetes: a new user", function () {
   });
 
   it("lists all nodes from inside a node's pod without connection options", async () => {
-    const members = await namespace.kubectl([
+    const view = await namespace.kubectl([
       "exec",
       `${NAME}-0`,
       "--",
       "dynamokv",
-      "members",
+      "status",
       "--output",
       "json",
     ]);
-    for (const ordinal of [0, 1, 2]) expect(members).to.contain(`${NAME}-${ordinal}.${NAME}-nodes`);
+    for (const ordinal of [0, 1, 2]) expect(view).to.contain(`${NAME}-${ordinal}.${NAME}-nodes`);
   });
 
   it("checks the cluster's health and opens its console with kubectl dynamokv", async () => {

@@ -113,7 +113,7 @@ export function planRequest(
   if (!deps.ring.isMember()) {
     const message =
       `this node is not a member of the ring as of epoch ${ring.epoch}: send requests to a member (see ` +
-      "`dynamokv members`)";
+      "`dynamokv status`)";
     return requestError("no_ring", message);
   }
   const { options, reservation } = request;

@@ -67,7 +67,7 @@ export type ChangeResult =
 
 export const noRing = coreError(
   "no_ring",
-  "this node is not a member of a ring. Send the request to a member (see `dynamokv members`), or " +
+  "this node is not a member of a ring. Send the request to a member (see `dynamokv status`), or " +
     "create a ring with `dynamokv ring bootstrap`.",
 );
 

@@ -6,6 +6,7 @@ import {
   severalValues,
   written,
 } from "../client/scripted-server.ts";
+import { SERVING_NODE } from "../common/api/serving-node.ts";
 import { cli, type CliRun } from "./run-cli.ts";
 
 /** Sets the window title, sets a color with the single-byte CSI, and reverses the text that follows. */
@@ -32,21 +33,21 @@ describe("dynamokv on a terminal", () => {
     expect((await runAgainst(oneValue(HOSTILE), ["get", "a", "b"], false)).out).to.equal(HOSTILE);
   });
 
-  it("escapes everything that comes from a server: siblings, errors and members", async () => {
+  it("escapes everything that comes from a server: siblings, errors and nodes", async () => {
     const error = { error: { code: "bad_request", message: HOSTILE, requestId: HOSTILE } };
     const rejection = {
       status: 400,
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify(error),
     };
-    const fields = { address: HOSTILE, clientAddress: HOSTILE, status: "down", reason: HOSTILE };
-    const member = { ...fields, id: HOSTILE, state: HOSTILE, downSince: null, suspectedBy: [HOSTILE] };
-    const members = { ...rejection, status: 200, body: JSON.stringify({ members: [member] }) };
+    const nodes = [{ ...SERVING_NODE, name: HOSTILE, status: "down", reason: HOSTILE, version: HOSTILE }];
+    const health = { status: "ok", summary: HOSTILE, issues: [] };
+    const cluster = { ...rejection, status: 200, body: JSON.stringify({ health, nodes }) };
     for (const [response, ...args] of [
       [severalValues(HOSTILE, "x"), "get", "a", "b"],
       [rejection, "get", "a", "b"],
       [rejection, "status"],
-      [members, "members"],
+      [cluster, "status"],
     ] as const) {
       const { out, err } = await runAgainst(response, args, true);
       expect(out + err, args.join(" ")).to.match(/renamed/);

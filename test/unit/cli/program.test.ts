@@ -2,7 +2,6 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
-import type { AdminMember } from "../../../common/api/admin.ts";
 import {
   errorResponse,
   noValue,
@@ -41,14 +40,12 @@ describe("dynamokv", () => {
         "renew",
         "list",
         "count",
-        "buckets",
         "export",
         "import",
         "bench",
         "locate",
         "status",
         "doctor",
-        "members",
         "ring",
         "repair",
         "accept-stale-data",
@@ -248,61 +245,9 @@ describe("dynamokv", () => {
   });
 
   describe("admin", () => {
-    const id = "00000000-0000-4000-8000-000000000001";
-    const other = "00000000-0000-4000-8000-000000000002";
-    const member = (memberId: string, overrides: Partial<AdminMember>): AdminMember => ({
-      id: memberId,
-      name: `node-${memberId.at(-1)}`,
-      address: `127.0.0.1:708${memberId.at(-1)}`,
-      clientAddress: `127.0.0.1:808${memberId.at(-1)}`,
-      zone: "a",
-      version: "0.1.0",
-      state: "active",
-      reachable: true,
-      self: false,
-      status: "up",
-      reason: "responsive",
-      downSince: null,
-      incarnation: 1,
-      reportedState: "serving",
-      suspectedBy: [],
-      ...overrides,
-    });
     const json = (body: unknown): { status: number; body: string } => ({
       status: 200,
       body: JSON.stringify(body),
-    });
-
-    it("members shows each peer's status with its reason and duration, and who suspects it", async () => {
-      const downSince = new Date(Date.now() - 90_000).toISOString();
-      const down = member(other, { status: "down", reason: "timeout", downSince, suspectedBy: [id] });
-      const server = await serve(() => json({ members: [member(id, { self: true }), down] }));
-      const run = await cli(["members", "--admin", server.endpoint]);
-      expect(run.code).to.equal(0);
-      expect(run.out).to.match(/node-1 +Up \(self\) +Serving +Active +a +- /);
-      expect(run.out).to.match(/node-2 +Down \(timeout, 2 min\) +- +Active +a +node-1 /);
-    });
-
-    it("members --all shows each node's view and which nodes did not respond", async () => {
-      const first = await serve(() =>
-        json({ members: [member(id, { self: true }), member(other, { status: "down" })] }),
-      );
-      const second = await serve(() => json({ members: [member(id, {}), member(other, { self: true })] }));
-      const stopped = await ScriptedServer.start(() => written);
-      await stopped.stop();
-      const admins = [first, second, stopped].map(({ endpoint }) => endpoint).join(",");
-      const run = await cli(["members", "--all", "--admin", admins]);
-      expect(run.code).to.equal(1);
-      expect(run.out).to.match(/NODE +node-1 +node-2 +STATE\nnode-1 +- +Down +Serving\n/);
-      expect(run.out).to.match(/node-2 +Up +- +Serving\n/);
-      expect(run.out).to.match(/\? +\? +.*cannot connect/);
-      const asJson = await cli(["members", "--all", "--admin", first.endpoint, "-o", "json"]);
-      const { nodes } = JSON.parse(asJson.out) as { nodes: { endpoint: string; members: unknown[] }[] };
-      expect([asJson.code, nodes[0]!.endpoint, nodes[0]!.members.length]).to.deep.equal([
-        0,
-        first.endpoint,
-        2,
-      ]);
     });
 
     it("locate lists owners before fallback nodes, using the first admin port that responds", async () => {

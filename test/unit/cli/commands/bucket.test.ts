@@ -63,7 +63,7 @@ describe("dynamokv bucket", () => {
   it("lists the settings with durations that set accepts", async () => {
     expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +90m +90m +siblings +none\n$/);
     fake.buckets = [];
-    expect((await bucket("list")).out).to.equal("no bucket has settings\n");
+    expect((await bucket("list")).out).to.match(/^no bucket has settings/);
   });
 
   it("set changes only the given settings", async () => {

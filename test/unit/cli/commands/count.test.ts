@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { TestStores } from "../test-stores.ts";
 
-describe("dynamokv count and buckets", () => {
+describe("dynamokv count", () => {
   let stores: TestStores;
 
   beforeEach(() => {
@@ -16,17 +16,18 @@ describe("dynamokv count and buckets", () => {
     return instance;
   }
 
-  it("count counts every key once", async () => {
+  it("counts every key once", async () => {
     const { run } = await twoBuckets();
     expect((await run("count")).out).to.equal("19\n");
     expect((await run("count", "--bucket", "a b", "-o", "json")).out).to.equal('{"keys":15}\n');
   });
 
-  it("buckets counts the keys in each bucket", async () => {
+  it("--by-bucket counts the keys in each bucket", async () => {
     const { run } = await twoBuckets();
-    expect((await run("buckets")).out).to.equal("BUCKET  KEYS\na b     15\ncarts   4\n");
-    const json = await run("buckets", "-o", "json");
-    expect(JSON.parse(json.out)).to.deep.include({
+    expect((await run("count", "--by-bucket")).out).to.equal("BUCKET  KEYS\na b     15\ncarts   4\n");
+    const json = await run("count", "--by-bucket", "-o", "json");
+    expect(JSON.parse(json.out)).to.deep.equal({
+      keys: 19,
       buckets: [
         { name: "a%20b", keys: 15 },
         { name: "carts", keys: 4 },

@@ -10,6 +10,7 @@ const DOWN_NODE: ClusterNode = {
   id: "22222222-2222-4222-8222-222222222222",
   responded: false,
   status: "down",
+  reason: "timeout",
   state: "",
   suspectedBy: ["node-1"],
   pendingHints: 61,
@@ -85,13 +86,41 @@ describe("dynamokv status and doctor", () => {
     expect(healthy.code).to.equal(0);
     expect(healthy.out).to.match(/^Healthy: Every key is served\.\n\nNODE +STATUS/);
     expect(healthy.out).to.match(
-      /node-1 +Up +Serving .* 208 .* 41 GiB +0 +21 min\nnode-2 +Down +- .* 61 +-\n$/,
+      /node-1 +Up +Serving .* 208 .* 41 GiB +0 +21 min +1\.0\.0\nnode-2 +Down \(timeout\) +- .* 61 +- +1\.0\.0\n$/,
     );
     const degraded = await nodeWith({ health: { ...HEALTHY, status: "degraded" } });
     expect((await cli(["status", "--admin", degraded.endpoint])).code).to.equal(1);
     const unavailable = await cli(["status", "--admin", (await nodeWith({ health: UNAVAILABLE })).endpoint]);
     expect(unavailable.code).to.equal(6);
     expect(unavailable.out).to.include("Action: Do this.\nRun `dynamokv doctor`");
+  });
+
+  it("status says how long a node has been down, and which nodes are not members", async () => {
+    const downSince = new Date(Date.now() - 100_000).toISOString();
+    const { endpoint } = await nodeWith({
+      nodes: [
+        { ...SERVING_NODE, membership: "none" },
+        { ...DOWN_NODE, downSince },
+      ],
+    });
+    expect((await cli(["status", "--admin", endpoint])).out).to.match(
+      /node-1 +Up +Serving,NotMember .*\nnode-2 +Down \(timeout, \d+ min\) /,
+    );
+  });
+
+  it("status --all shows each node's view, and exits with the worst", async () => {
+    const stopped = await ScriptedServer.start(() => "hang_up");
+    await stopped.stop();
+    const first = await nodeWith({});
+    const second = await nodeWith({ reportedBy: "node-2", health: UNAVAILABLE });
+    const unjoined = await nodeWith({ ring: null, health: UNAVAILABLE });
+    const all = (...admins: ScriptedServer[]) =>
+      cli(["status", "--all", "--admin", admins.map(({ endpoint }) => endpoint).join()]);
+    const { code, out } = await all(first, second, stopped);
+    expect(code).to.equal(6);
+    expect(out).to.match(/SEEN BY +node-1 +node-2\nnode-1 +- +Down\nnode-2 +Up +-\n/);
+    expect(out).to.match(/\nnode-2 reports: Nothing can be written\.\n.* did not respond: .*cannot connect/);
+    expect([(await all(first, stopped)).code, (await all(first, unjoined)).code]).to.deep.equal([1, 0]);
   });
 
   it("status tries the next node if one does not respond or is not in the ring", async () => {
