@@ -56,7 +56,7 @@ async function awaitPropagation(
   const isWaiting = (): boolean => pendingMembers.some(({ reachable }) => reachable);
   while (isWaiting() && performance.now() < deadlineMs) {
     const [own, ...others] = await Promise.all(
-      [admin.status(), ...pendingMembers.map(({ id }) => admin.nodeStatus(id))].map(readAclHash),
+      [admin.status(), ...pendingMembers.map(({ id }) => admin.status({ node: id }))].map(readAclHash),
     );
     if (own !== undefined) hashes.add(own);
     const remaining = pendingMembers.filter((_, i) => others[i] === undefined || !hashes.has(others[i]));

@@ -179,7 +179,7 @@ export async function cancelChange(
   const wasInProgress = ring.change?.changeId === changeId;
   // Try the member with the latest ring first, because one that is behind may not know of the change.
   return propose([first, ...admins.filter((admin) => admin !== first)], {
-    send: (admin) => admin.cancelRingChange(changeId),
+    send: (admin) => admin.cancelRingChange({ changeId }),
     isStale: ({ code }) => code === "no_change",
     isPendingIn: (current) => current.change?.changeId === changeId,
     isAppliedIn: (current) => wasInProgress && current.change === null && isApplied(current, inverse),

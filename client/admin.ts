@@ -1,34 +1,22 @@
 import { randomUUID } from "node:crypto";
-import type {
-  AdminMembers,
-  AdminPreferenceList,
-  AdminQuotas,
-  AdminRing,
-  AdminStatus,
-  BucketList,
-  BucketListResult,
-  BootstrapRingRequest,
-  BootstrapRingResult,
-  Readiness,
-} from "../common/api/admin.ts";
+import type { AdminPreferenceList, Readiness } from "../common/api/admin.ts";
 import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
-import type { AdminCluster } from "../common/api/cluster.ts";
 import { READINESS_PATH } from "../common/api/deployment.ts";
 import { REQUEST_ID_HEADER } from "../common/api/http.ts";
-import type { AdminPartitions, AdminRepair, AdminReplica } from "../common/api/replicas.ts";
-import type {
-  PlanRingChangeRequest,
-  RecoverRingRequest,
-  RecoverRingResult,
-  RingChangeProgress,
-  RingChangeRequest,
-  RingChangeResult,
-  RingPlan,
-} from "../common/api/ring.ts";
+import type { AdminReplica } from "../common/api/replicas.ts";
+import type { RingChangeProgress, RingPlan } from "../common/api/ring.ts";
+import {
+  buildRequest,
+  ROUTE_NAMES,
+  type RouteArguments,
+  type RouteName,
+  type RouteRequest,
+  type RouteResponse,
+  ROUTES,
+} from "../common/api/routes.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type HttpResponse,
-  type RequestMeta,
   errorFromResponse,
   errorFromTransport,
   TransportError,
@@ -37,22 +25,23 @@ import {
   isObject,
   parseJson,
   namePath,
-  pathSegment,
 } from "./http.ts";
 import { type Key, type Name, toBucketKey } from "./options.ts";
 import { parseEndpoint } from "./routing.ts";
 
 /** Client for a node's admin API, and helpers that fail over between several nodes. */
 
-type Method = "GET" | "PUT" | "POST";
-
-interface RequestOptions {
-  readonly body?: unknown;
+interface AdminRequest extends RouteRequest {
   /** Status codes that count as success. Default: 200. */
   readonly expected?: readonly number[];
   readonly headers?: Readonly<Record<string, string>>;
-  /** Whether to send the credentials. By default they are sent with every write, and with reads only over TLS. */
-  readonly authenticate?: boolean;
+  /** Without TLS credentials could be intercepted, so they are omitted from a request that anyone may send. */
+  readonly isPublic: boolean;
+}
+
+interface AdminResponse<Body> {
+  readonly parsed: Body;
+  readonly response: HttpResponse;
 }
 
 /**
@@ -76,7 +65,30 @@ export interface AdminClientOptions {
   readonly servername?: string | undefined;
 }
 
+type RouteMethods = {
+  [Route in RouteName]: (...params: RouteArguments<Route>) => Promise<RouteResponse<Route>>;
+};
+
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the static block adds these methods
+export interface AdminClient extends Omit<
+  RouteMethods,
+  "preferenceList" | "replica" | "ringChangeProgress" | "access" | "setAccess"
+> {}
+
+/**
+ * Has one method for each route of common/api/routes.ts, which describes them. The class spells out only those
+ * that convert their arguments or results.
+ */
 export class AdminClient {
+  static {
+    for (const name of ROUTE_NAMES.filter((each) => !(each in this.prototype)))
+      Object.assign(this.prototype, {
+        async [name](this: AdminClient, params?: object): Promise<object> {
+          return (await this.#call(name, params)).parsed;
+        },
+      });
+  }
+
   readonly endpoint: string;
   readonly #token: string | undefined;
   readonly #credentials: AdminClientOptions["credentials"];
@@ -92,150 +104,38 @@ export class AdminClient {
   }
 
   async readiness(): Promise<Readiness> {
-    return (await this.#json("GET", READINESS_PATH, { expected: [200, 503] })) as Readiness;
+    const request = { method: "GET", target: READINESS_PATH, expected: [200, 503], isPublic: true } as const;
+    return (await this.#request<Readiness>(request)).parsed;
   }
 
-  async status(): Promise<AdminStatus> {
-    return (await this.#json("GET", "/admin/v1/status", {})) as AdminStatus;
+  async preferenceList(bucket: Name, key: Name): Promise<AdminPreferenceList> {
+    return (await this.#call("preferenceList", { key: namePath({ bucket, key }) })).parsed;
   }
 
-  /** The state of the entire cluster, as seen by this node. */
-  async cluster(): Promise<AdminCluster> {
-    return (await this.#json("GET", "/admin/v1/cluster", {})) as AdminCluster;
-  }
-
-  /**
-   * Fetches another node's status through this node. Rejects with members_unreachable if it does not respond.
-   */
-  async nodeStatus(node: string): Promise<AdminStatus> {
-    return (await this.#json("GET", `/admin/v1/status?node=${node}`, {})) as AdminStatus;
-  }
-
-  async members(): Promise<AdminMembers> {
-    return (await this.#json("GET", "/admin/v1/members", {})) as AdminMembers;
-  }
-
-  /** Rejects with no_ring if the node has no ring yet. */
-  async ring(): Promise<AdminRing> {
-    return (await this.#json("GET", "/admin/v1/ring", {})) as AdminRing;
-  }
-
-  async preferenceList(bucket: string | Uint8Array, key: string | Uint8Array): Promise<AdminPreferenceList> {
-    const path = `/admin/v1/preference-list/${pathSegment(bucket, "bucket")}/${pathSegment(key, "key")}`;
-    return (await this.#json("GET", path, {})) as AdminPreferenceList;
-  }
-
-  /**
-   * Fetches the metadata of the replica of a key or item on the given node, without the values. Rejects with no_replica if
-   * the node has none, and with members_unreachable if it does not respond.
-   */
+  /** Fetches the metadata of the replica of a key or item on the given node. */
   async replica(node: string, bucket: Name, key: Key): Promise<AdminReplica> {
-    const path = `/admin/v1/replica/${namePath(toBucketKey(bucket, key))}?node=${node}`;
-    return (await this.#json("GET", path, { authenticate: true })) as AdminReplica;
-  }
-
-  async partitions(): Promise<AdminPartitions> {
-    return (await this.#json("GET", "/admin/v1/partitions", { authenticate: true })) as AdminPartitions;
-  }
-
-  /**
-   * Runs anti-entropy between this node and all its peer replicas, for up to `timeoutMs`. That must be
-   * shorter than this client's own timeout, or the response arrives too late. Rejects with busy if a repair
-   * is already running on the node.
-   */
-  async repair(timeoutMs: number): Promise<AdminRepair> {
-    return (await this.#json("POST", `/admin/v1/anti-entropy?timeout_ms=${timeoutMs}`, {})) as AdminRepair;
-  }
-
-  /** Idempotent: bootstrapping the same ring again succeeds. */
-  async bootstrapRing(request: BootstrapRingRequest): Promise<BootstrapRingResult> {
-    return (await this.#json("POST", "/admin/v1/ring/bootstrap", { body: request })) as BootstrapRingResult;
-  }
-
-  /**
-   * Previews what a membership change would move, without changing anything. Rejects with the ring's error
-   * code if the change is not allowed.
-   */
-  async planRingChange(request: PlanRingChangeRequest): Promise<RingPlan> {
-    return (await this.#json("POST", "/admin/v1/ring/plan", { body: request })) as RingPlan;
-  }
-
-  /**
-   * Resolves once the change has started. Idempotent: resending the request does not start a second change.
-   * The API specification lists the error codes.
-   */
-  async beginRingChange(request: RingChangeRequest): Promise<RingChangeResult> {
-    return (await this.#json("POST", "/admin/v1/ring/changes", { body: request })) as RingChangeResult;
-  }
-
-  /** Resolves once the previous owners are restored. Rejects with invalid_phase after the cutover. */
-  async cancelRingChange(changeId: string): Promise<RingChangeResult> {
-    const body = { changeId };
-    return (await this.#json("POST", "/admin/v1/ring/changes/cancel", { body })) as RingChangeResult;
+    return (await this.#call("replica", { key: namePath(toBucketKey(bucket, key)), node })).parsed;
   }
 
   /** Returns undefined if no change is in progress. */
   async ringChangeProgress(): Promise<RingChangeProgress | undefined> {
-    const response = (await this.#json("GET", "/admin/v1/ring/changes/current", {})) as
-      RingChangeProgress | Record<string, never>;
-    return "changeId" in response ? (response as RingChangeProgress) : undefined;
-  }
-
-  /** Disaster recovery: use only after a majority of the voters is permanently lost. */
-  async recoverRing(request: RecoverRingRequest): Promise<RecoverRingResult> {
-    return (await this.#json("POST", "/admin/v1/ring/recover", { body: request })) as RecoverRingResult;
-  }
-
-  /**
-   * Replaces the entire list of bucket settings, which is part of the ring. The API specification lists the
-   * error codes.
-   */
-  async setBuckets(list: BucketList): Promise<BucketListResult> {
-    return (await this.#json("PUT", "/admin/v1/buckets", { body: list })) as BucketListResult;
-  }
-
-  async quotas(): Promise<AdminQuotas> {
-    return (await this.#json("GET", "/admin/v1/quotas", {})) as AdminQuotas;
+    const { parsed } = await this.#call("ringChangeProgress");
+    return "changeId" in parsed ? parsed : undefined;
   }
 
   /** Fetches the ACL. `etag` is opaque. */
   async access(): Promise<{ readonly etag: string; readonly rules: AccessRules }> {
-    const { parsed, response } = await this.#request("GET", "/admin/v1/access", { authenticate: true });
-    return { etag: getHeader(response, "etag"), rules: parsed as AccessRules };
+    const { parsed, response } = await this.#call("access");
+    return { etag: getHeader(response, "etag"), rules: parsed };
   }
 
   /** Replaces the ACL. Rejects with version_conflict unless `etag`, as returned by `access`, is current. */
   async setAccess(rules: AccessRules, etag: string): Promise<AccessVersion> {
-    const headers = { "If-Match": etag };
-    const { parsed } = await this.#request("PUT", "/admin/v1/access", { body: rules, headers });
-    return parsed as AccessVersion;
-  }
-
-  /** Accepts this node's data even though its GC epoch is behind. Does nothing if the data is not stale. */
-  async acceptStaleData(): Promise<void> {
-    await this.#json("POST", "/admin/v1/stale-data/accept", {});
-  }
-
-  /**
-   * Makes an empty node adopt the ID of a member whose volume was lost. The node then restarts itself.
-   * Rejects with identity_rejected if the node is not empty or the ID is in use.
-   */
-  async adoptIdentity(id: string): Promise<void> {
-    await this.#json("POST", "/admin/v1/identity", { body: { id } });
-  }
-
-  /** Makes the node dial each peer address (host:port) once. Resolves before the connections are open. */
-  async dialPeers(addresses: readonly string[]): Promise<void> {
-    await this.#json("POST", "/admin/v1/peers/dial", { body: { addresses } });
+    return (await this.#call("setAccess", rules, { "If-Match": etag })).parsed;
   }
 
   close(): void {
     this.#connections.close();
-  }
-
-  /** Without TLS credentials could be intercepted, so they are omitted from reads that do not need them. */
-  get #isEncrypted(): boolean {
-    return this.endpoint.startsWith("https:");
   }
 
   #authorization(): Readonly<Record<string, string>> {
@@ -245,62 +145,39 @@ export class AdminClient {
     return { Authorization: `Basic ${Buffer.from(`${user}:${password}`).toString("base64")}` };
   }
 
-  async #json(method: Method, path: string, options: RequestOptions): Promise<unknown> {
-    return (await this.#request(method, path, options)).parsed;
+  #call<Route extends RouteName>(
+    name: Route,
+    params?: object,
+    headers: Readonly<Record<string, string>> = {},
+  ): Promise<AdminResponse<RouteResponse<Route>>> {
+    return this.#request({
+      ...buildRequest(name, params),
+      headers,
+      isPublic: ROUTES[name].role === "public",
+    });
   }
 
-  async #request(
-    method: Method,
-    path: string,
-    options: RequestOptions,
-  ): Promise<{ readonly parsed: unknown; readonly response: HttpResponse }> {
-    const meta = { endpoint: this.endpoint, requestId: randomUUID(), writes: method !== "GET" };
-    const response = await this.#send(method, path, { ...options, meta });
-    const parsed = parseJson(response.body);
-    if (!(options.expected ?? [200]).includes(response.status)) throw errorFromResponse(response, meta);
-    if (isObject(parsed)) return { parsed, response };
-    throw new DynamoError(
-      `${this.endpoint} is not the admin port of a DynamoKV node: ${path} did not return JSON`,
-      {
-        ...meta,
-        code: "invalid_response",
-        status: response.status,
-      },
-    );
-  }
-
-  async #send(
-    method: Method,
-    path: string,
-    {
-      body,
-      meta,
-      authenticate = method !== "GET" || this.#isEncrypted,
-      headers: extraHeaders,
-    }: RequestOptions & { meta: RequestMeta },
-  ): Promise<HttpResponse> {
+  async #request<Body>(request: AdminRequest): Promise<AdminResponse<Body>> {
+    const { method, target: path, body, expected = [200], isPublic } = request;
+    const { endpoint } = this;
+    const meta = { endpoint, requestId: randomUUID(), writes: method !== "GET" };
     const headers = {
-      ...extraHeaders,
+      ...request.headers,
       [REQUEST_ID_HEADER]: meta.requestId,
-      ...(authenticate ? this.#authorization() : {}),
+      ...(isPublic && !endpoint.startsWith("https:") ? {} : this.#authorization()),
       ...(body === undefined ? {} : { "Content-Type": "application/json" }),
     };
-    const bytes = body === undefined ? undefined : Buffer.from(JSON.stringify(body));
-    try {
-      const { endpoint } = this;
-      const timeoutMs = this.#timeoutMs;
-      return await this.#connections.send({
-        method,
-        endpoint,
-        path,
-        headers,
-        body: bytes,
-        timeoutMs,
-        signal: undefined,
+    const bytes = body === undefined ? undefined : Buffer.from(body);
+    const response = await this.#connections
+      .send({ method, endpoint, path, headers, body: bytes, timeoutMs: this.#timeoutMs, signal: undefined })
+      .catch((error: unknown) => {
+        throw error instanceof TransportError ? errorFromTransport(error, meta) : error;
       });
-    } catch (error) {
-      throw error instanceof TransportError ? errorFromTransport(error, meta) : error;
-    }
+    if (!expected.includes(response.status)) throw errorFromResponse(response, meta);
+    const parsed = parseJson(response.body);
+    if (isObject(parsed)) return { parsed: parsed as Body, response };
+    const message = `${endpoint} is not the admin port of a DynamoKV node: ${path} did not return JSON`;
+    throw new DynamoError(message, { ...meta, code: "invalid_response", status: response.status });
   }
 }
 

@@ -13,7 +13,7 @@ import type { AdminQueryHandler, PeerDescription } from "./core/ports/transport.
 import type { NodeSettings } from "./core/settings.ts";
 import { ClusterView } from "./http/admin/cluster.ts";
 import { RingAdmin } from "./http/admin/ring.ts";
-import { NodeAdmin } from "./http/admin/routes.ts";
+import { NodeAdmin } from "./http/admin/node-admin.ts";
 import { NodeStatus, type StatusDeps } from "./http/admin/status.ts";
 
 /** Wires the components of a running node into the objects behind the admin API. */

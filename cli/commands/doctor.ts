@@ -93,7 +93,7 @@ async function fetchStatuses(
   const statuses = await Promise.all(
     responsive.map(async ({ id }) => {
       try {
-        return await callAnyNode(admins, (admin) => admin.nodeStatus(id));
+        return await callAnyNode(admins, (admin) => admin.status({ node: id }));
       } catch (error) {
         if (error instanceof DynamoError) return undefined;
         throw error;

@@ -87,7 +87,7 @@ async function fetchIdentity(
 
 async function repairNode(admin: AdminClient, node: string, timeoutMs: number): Promise<NodeRepair> {
   try {
-    return { endpoint: admin.endpoint, node, repair: await admin.repair(timeoutMs) };
+    return { endpoint: admin.endpoint, node, repair: await admin.repair({ timeout_ms: timeoutMs }) };
   } catch (error) {
     return toNodeError(admin, error);
   }

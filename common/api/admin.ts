@@ -60,16 +60,6 @@ export const BucketSettings = Type.Object(
 );
 export type BucketSettings = Infer<typeof BucketSettings>;
 
-/**
- * Response of GET /admin/v1/buckets and body of PUT /admin/v1/buckets, which any member accepts. The PUT
- * replaces the entire list and returns 200 once a ring containing it has been decided. It is a no-op if the
- * ring already has the same list.
- *
- * - 400 `invalid_request`: the message names the invalid field.
- * - 409, with the current ring. On `stale_epoch` or `concurrent_change`, read the list again. On
- *   `change_in_progress`, wait for the membership change to finish.
- * - 503 `no_ring`, or `consensus_timeout` with `maybeApplied`: retry the request.
- */
 export const BucketList = Type.Object(
   {
     epoch: Type.Integer({ minimum: 1, description: "Ring epoch that the client last read." }),
@@ -82,7 +72,7 @@ export const BucketList = Type.Object(
 );
 export type BucketList = Infer<typeof BucketList>;
 
-/** Response of the PUT: identifies the ring that contains the list. */
+/** Identifies the ring that contains a BucketList. */
 export const BucketListResult = Type.Object(
   { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "BucketListResult" },
@@ -101,7 +91,7 @@ export const TransferProgress = Type.Object(
 );
 export type TransferProgress = Infer<typeof TransferProgress>;
 
-/** Response of GET /admin/v1/quotas: the usage in the whole cluster, as this node last measured it. */
+/** The usage in the whole cluster, as this node last measured it. */
 export const AdminQuotas = Type.Object(
   {
     buckets: Type.Array(
@@ -127,7 +117,7 @@ export const AdminQuotas = Type.Object(
 );
 export type AdminQuotas = Infer<typeof AdminQuotas>;
 
-/** The last tombstone GC round, as reported by GET /admin/v1/status. */
+/** The last tombstone GC round. */
 export const AdminTombstoneGcRound = Type.Object(
   {
     ageMs: Type.Number(),
@@ -150,7 +140,6 @@ export const AdminTombstoneGcRound = Type.Object(
 );
 export type AdminTombstoneGcRound = Infer<typeof AdminTombstoneGcRound>;
 
-/** GET /admin/v1/ring. Returns 404 `no_ring` if the node has no ring. */
 export const AdminRing = Type.Object(
   {
     format: Type.Integer({ description: "Format version of the document, currently 1." }),
@@ -223,7 +212,7 @@ export const ErrorBody = Type.Object(
     ring: Type.Optional(
       withDescription(AdminRing, {
         description:
-          "On a 409 from a ring change: the current ring, on which the client can base a new request.",
+          "On a 409 of the admin API: the current ring, on which the client can base a new request.",
       }),
     ),
   },
@@ -300,7 +289,6 @@ export const PeerStatus = Type.Enum(["up", "slow", "down"], {
 });
 export type PeerStatus = Infer<typeof PeerStatus>;
 
-/** GET /admin/v1/status */
 export const AdminStatus = Type.Object(
   {
     node: Type.Object({
@@ -511,11 +499,10 @@ export const AdminMember = Type.Object(
 );
 export type AdminMember = Infer<typeof AdminMember>;
 
-/** GET /admin/v1/members: ring members and other known nodes, including this one, sorted by ID. */
+/** Ring members and other known nodes, including this one, sorted by ID. */
 export const AdminMembers = Type.Object({ members: Type.Array(AdminMember) }, { title: "AdminMembers" });
 export type AdminMembers = Infer<typeof AdminMembers>;
 
-/** GET /admin/v1/preference-list/{bucket}/{key} */
 export const AdminPreferenceList = Type.Object(
   {
     position: Type.String({ description: "32 hex digits." }),
@@ -529,7 +516,6 @@ export type AdminPreferenceList = Infer<typeof AdminPreferenceList>;
 
 const PARTITION_COUNTS = Array.from({ length: 10 }, (_, i) => 8 * 2 ** i);
 
-/** POST /admin/v1/ring/bootstrap */
 export const BootstrapRingRequest = Type.Object(
   {
     clusterId: Type.String({
@@ -566,23 +552,18 @@ export const BootstrapRingResult = Type.Object(
 );
 export type BootstrapRingResult = Infer<typeof BootstrapRingResult>;
 
-/**
- * POST /admin/v1/stale-data/accept: accepts the node's data even though its GC epoch is behind. Idempotent.
- */
 export const AcceptStaleDataResult = Type.Object(
   { accepted: Type.Literal(true) },
   { title: "AcceptStaleDataResult" },
 );
 export type AcceptStaleDataResult = Infer<typeof AcceptStaleDataResult>;
 
-/** Request and 200 response of POST /admin/v1/identity, by which an empty node adopts a lost node's ID. */
 export const AdoptedIdentity = Type.Object(
   { id: Type.With(nodeId, { description: "UUID of the member whose volume was lost." }) },
   { title: "AdoptedIdentity", ...closed },
 );
 export type AdoptedIdentity = Infer<typeof AdoptedIdentity>;
 
-/** Request and 200 response of POST /admin/v1/peers/dial. */
 export const PeerAddresses = Type.Object(
   {
     addresses: Type.Array(Type.String({ maxLength: 261 }), {

@@ -45,16 +45,7 @@ export const AccessUser = Type.Object(
 );
 export type AccessUser = Infer<typeof AccessUser>;
 
-/**
- * The ACL: response of GET /admin/v1/access and body of PUT /admin/v1/access, which any node accepts. The
- * response carries an opaque ETag, which a PUT that is based on it must send in If-Match.
- *
- * - 400 `invalid_request`: the message names the invalid field.
- * - 412 `version_conflict`: the ACL was modified concurrently. Read it again.
- * - 428 `precondition_required`: If-Match is missing.
- *
- * A PUT that would not change the ACL returns 200 regardless of If-Match, so it is safe to retry.
- */
+/** The ACL. */
 export const AccessRules = Type.Object(
   {
     anonymous: Type.Enum(["none", "read", "write"], {

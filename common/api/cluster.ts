@@ -175,9 +175,8 @@ export const ClusterHealth = Type.Object(
 export type ClusterHealth = Infer<typeof ClusterHealth>;
 
 /**
- * GET /admin/v1/cluster: the entire cluster as seen by the reporting node, which queries all other nodes in
- * parallel and waits up to 800 ms. The result is cached for 1 s (5 s above 100 nodes) and shared by all
- * clients. Returns 200 even if there is no ring.
+ * The entire cluster as seen by the reporting node, even if there is no ring. It is cached for 1 s (5 s above
+ * 100 nodes).
  *
  * Nodes are referred to by their display names (see common/format.ts).
  */

@@ -6,7 +6,7 @@ const sample = Type.Union([Type.Number(), Type.Null()]);
 const series = (description: string) => Type.Array(sample, { description });
 
 /**
- * GET /admin/v1/history: a node's metrics for the last hour, or since it started. All series have the same
+ * A node's metrics for the last hour, or since it started. All series have the same
  * length, with one sample per ten seconds, oldest first. A sample is null if there was nothing to measure.
  */
 export const AdminHistory = Type.Object(
@@ -45,7 +45,6 @@ export const AdminDot = Type.Object(
 );
 export type AdminDot = Infer<typeof AdminDot>;
 
-/** GET /admin/v1/replica/{bucket}/{key}: the metadata of this node's replica of a key. 404 if it has none. */
 export const AdminReplica = Type.Object(
   {
     position: Type.String(),
@@ -84,9 +83,7 @@ export const AdminPartition = Type.Object(
 );
 export type AdminPartition = Infer<typeof AdminPartition>;
 
-/**
- * GET /admin/v1/partitions: the partitions on this node, in ascending order. 503 `no_ring` without a ring.
- */
+/** The partitions on this node, in ascending order. */
 export const AdminPartitions = Type.Object(
   { partitions: Type.Array(AdminPartition) },
   { title: "AdminPartitions" },
@@ -121,9 +118,7 @@ export const AdminExchange = Type.Object(
 );
 export type AdminExchange = Infer<typeof AdminExchange>;
 
-/**
- * POST /admin/v1/anti-entropy?timeout_ms=60000: the results of an immediate exchange with each peer replica.
- */
+/** The results of an immediate exchange with each peer replica. */
 export const AdminRepair = Type.Object(
   {
     exchanges: Type.Array(AdminExchange),
@@ -133,3 +128,8 @@ export const AdminRepair = Type.Object(
   { title: "AdminRepair" },
 );
 export type AdminRepair = Infer<typeof AdminRepair>;
+
+export const AntiEntropyStarted = Type.Object(
+  { nodes: Type.Array(Type.String(), { description: "Names of the nodes that have started anti-entropy." }) },
+  { title: "AntiEntropyStarted" },
+);

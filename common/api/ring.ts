@@ -6,10 +6,6 @@ import { closed, nodeIds, type Infer } from "./schema.ts";
 export const RingChangeType = Type.Enum(["join", "leave", "replace"], { title: "RingChangeType" });
 export type RingChangeType = Infer<typeof RingChangeType>;
 
-/**
- * POST /admin/v1/ring/plan: computes what a change to the current ring would move. It has no side effects,
- * but requires the admin token because it can occupy the node for a second.
- */
 export const PlanRingChangeRequest = Type.Object(
   {
     type: RingChangeType,
@@ -67,7 +63,6 @@ export const RingPlanTransfer = Type.Object(
 );
 export type RingPlanTransfer = Infer<typeof RingPlanTransfer>;
 
-/** The 200 response. Errors use the same codes as RingChangeRequest. */
 export const RingPlan = Type.Object(
   {
     generation: Type.Integer({
@@ -105,22 +100,6 @@ export const RingPlan = Type.Object(
 );
 export type RingPlan = Infer<typeof RingPlan>;
 
-/**
- * POST /admin/v1/ring/changes, to any member: starts a membership change. Returns 200 once the start of the
- * change has been decided, by this request or an earlier one with the same `changeId`. GET …/current reports
- * the progress.
- *
- * - 400 `invalid_request`, or a change that is invalid for any ring: `nothing_to_change`,
- *   `invalid_change_type`, `replacement_count_mismatch`, `duplicate_node`, `invalid_document`.
- * - 409, with the current ring: `stale_epoch` (the ring has changed since the client read it),
- *   `concurrent_change` (another change was decided instead), `change_in_progress`, `unknown_node`,
- *   `already_member`, `too_few_members`, `too_many_members`.
- * - 409 `not_joinable`, with the current ring: a joining node is unresponsive, is still starting, or has data
- *   from an earlier membership.
- * - 503 `no_ring`.
- * - 503 `consensus_timeout` with `maybeApplied: true`: no majority was reached in time, but a later proposal
- *   may still complete the change.
- */
 export const RingChangeRequest = Type.Object(
   {
     ...PlanRingChangeRequest.properties,
@@ -139,13 +118,6 @@ export const RingChangeRequest = Type.Object(
 );
 export type RingChangeRequest = Infer<typeof RingChangeRequest>;
 
-/**
- * POST /admin/v1/ring/changes/cancel: reverts to the previous owners. Returns 200 once that has been decided.
- *
- * - 409, with the current ring: `no_change`, `change_id_mismatch`, `concurrent_change`, or `invalid_phase`
- *   (the cutover has happened, so let the change finish and then request the reverse change).
- * - 503: as for RingChangeRequest.
- */
 export const CancelRingChangeRequest = Type.Object(
   { changeId: RingChangeRequest.properties.changeId },
   { title: "CancelRingChangeRequest", ...closed },
@@ -159,9 +131,7 @@ export const RingChangeResult = Type.Object(
 );
 export type RingChangeResult = Infer<typeof RingChangeResult>;
 
-/**
- * GET /admin/v1/ring/changes/current: the change's progress as known to this node, or `{}` if there is none.
- */
+/** A change's progress as known to this node. */
 export const RingChangeProgress = Type.Object(
   {
     changeId: Type.String(),
@@ -190,16 +160,11 @@ export const RingChangeProgress = Type.Object(
 );
 export type RingChangeProgress = Infer<typeof RingChangeProgress>;
 
-/**
- * POST /admin/v1/ring/recover, to any survivor, after a majority of the voters is permanently lost. The
- * survivors continue in a higher generation.
- *
- * - 400 `invalid_document`.
- * - 409, with the current ring: `majority_survives` (use leave or replace instead), `unknown_node`,
- *   `stale_epoch`.
- * - 503 `members_unreachable` or `consensus_timeout`. With `maybeApplied: true`, some survivors may have
- *   accepted the new ring, so retry the request.
- */
+export const CurrentRingChange = Type.Union([
+  RingChangeProgress,
+  Type.Object({}, { ...closed, description: "No change is in progress." }),
+]);
+
 export const RecoverRingRequest = Type.Object(
   {
     survivors: nodeIds({

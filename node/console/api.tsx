@@ -1,4 +1,10 @@
 import type { ErrorBody } from "../../common/api/admin.ts";
+import {
+  buildRequest,
+  type RouteArguments,
+  type RouteName,
+  type RouteResponse,
+} from "../../common/api/routes.ts";
 
 /** The console's client for the admin API of the node that served the page. */
 
@@ -23,7 +29,7 @@ export async function signIn(user: string, password: string): Promise<string | u
     headers: { Authorization: authorization },
     signal: AbortSignal.timeout(TIMEOUT_MS),
   };
-  const status = (await fetch("/admin/v1/access", init).catch(() => undefined))?.status;
+  const status = (await fetch(buildRequest("access").target, init).catch(() => undefined))?.status;
   if (status === 401) return "Invalid user name or password.";
   if (status === 403) return `${user} is not an administrator.`;
   if (status !== 200) return "This node is not responding. Try again.";
@@ -46,16 +52,19 @@ export interface ApiError {
   readonly status: number;
 }
 
-/** Sends a GET and parses the JSON response. Never rejects. */
+/** Sends a GET to the key-value API, and parses the JSON response. Never rejects. */
 export function apiGet<T extends object>(path: string): Promise<T | ApiError> {
   return request(path, { method: "GET" });
 }
 
-/** Sends a POST. Never rejects. A response without a body yields `{}`. */
-export function apiPost<T extends object>(path: string, body?: object): Promise<T | ApiError> {
-  if (body === undefined) return request(path, { method: "POST" });
-  const headers = { "Content-Type": "application/json" };
-  return request(path, { method: "POST", headers, body: JSON.stringify(body) });
+/** Calls a route of the admin API. Never rejects. */
+export function callAdmin<Name extends RouteName>(
+  name: Name,
+  ...[params]: RouteArguments<Name>
+): Promise<RouteResponse<Name> | ApiError> {
+  const { target, ...options } = buildRequest(name, params as object | undefined);
+  const headers = options.body === undefined ? {} : { "Content-Type": "application/json" };
+  return request(target, { ...options, headers });
 }
 
 /** Replaces the values that the context covers, or deletes them if `value` is omitted. */
@@ -76,10 +85,7 @@ interface RequestOptions {
   readonly body?: string;
 }
 
-async function request<T extends object>(
-  path: string,
-  { headers, ...options }: RequestOptions,
-): Promise<T | ApiError> {
+async function request<T>(path: string, { headers, ...options }: RequestOptions): Promise<T | ApiError> {
   const authorization = sessionStorage.getItem(STORAGE_KEY);
   const authHeader = authorization === null ? {} : { Authorization: authorization };
   try {

@@ -1,7 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import type { AdminPreferenceList } from "../../common/api/admin.ts";
-import type { AdminReplica } from "../../common/api/replicas.ts";
-import { apiGet, replaceKey } from "./api.tsx";
+import { apiGet, callAdmin, replaceKey } from "./api.tsx";
 import { Failure } from "./failure.tsx";
 import { ItemTable } from "./item-table.tsx";
 import {
@@ -166,11 +164,11 @@ function describeAgreement(replicas: readonly ReplicaSummary[]): string {
 
 /** An item has the owners of its key. */
 async function fetchReplicas(key: string, name: string): Promise<ReplicaSummary[]> {
-  const list = await apiGet<AdminPreferenceList>(`/admin/v1/preference-list/${key}`);
+  const list = await callAdmin("preferenceList", { key });
   if ("error" in list) return [];
   return Promise.all(
     list.owners.map(async ({ id, name: node }) => {
-      const replica = await apiGet<AdminReplica>(`/admin/v1/replica/${name}?node=${id}`);
+      const replica = await callAdmin("replica", { key: name, node: id });
       if ("error" in replica)
         return { node, versions: replica.status === 404 ? "" : undefined, text: replica.error };
       const text = replica.dots.map(

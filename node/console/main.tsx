@@ -2,7 +2,7 @@ import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterHealth } from "../../common/api/cluster.ts";
 import { HEALTH_LABELS } from "../../common/format.ts";
-import { type ApiError, apiGet, isSignedIn, signOut, storeTokenFromUrl } from "./api.tsx";
+import { type ApiError, callAdmin, isSignedIn, signOut, storeTokenFromUrl } from "./api.tsx";
 import { DataPage } from "./data-page.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
 import { NodesPage } from "./nodes-page.tsx";
@@ -136,11 +136,11 @@ function pageFromUrl(): Page {
  */
 async function fetchClusterState(last: ClusterState | undefined): Promise<ClusterState | ApiError> {
   if (last !== undefined) {
-    const cluster = await apiGet<AdminCluster>("/admin/v1/cluster");
+    const cluster = await callAdmin("cluster");
     if ("error" in cluster) return cluster;
     if (layoutKey(cluster) === layoutKey(last.cluster)) return { cluster, owners: last.owners };
   }
-  const cluster = await apiGet<AdminCluster>("/admin/v1/cluster?owners=true");
+  const cluster = await callAdmin("cluster", { owners: true });
   return "error" in cluster ? cluster : { cluster, owners: cluster.ring?.owners ?? [] };
 }
 

@@ -2,7 +2,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import type { AdminHistory, Sample } from "../../common/api/replicas.ts";
 import { formatBytes } from "../../common/format.ts";
-import { apiGet } from "./api.tsx";
+import { callAdmin } from "./api.tsx";
 import {
   CHART_HEIGHT,
   CHART_WIDTH,
@@ -226,7 +226,7 @@ function useHistories(ids: readonly string[]): ReadonlyMap<string, AdminHistory>
     const poll = async (): Promise<void> => {
       if (document.hidden) return;
       const responses = await Promise.all(
-        ids.map(async (id) => [id, await apiGet<AdminHistory>(`/admin/v1/history?node=${id}`)] as const),
+        ids.map(async (id) => [id, await callAdmin("history", { node: id })] as const),
       );
       const entries = responses.flatMap(([id, response]) =>
         "error" in response ? [] : [[id, response] as const],

@@ -3,7 +3,7 @@ import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
 import { formatDuration, formatWord } from "../../common/format.ts";
-import { apiPost, apiGet, isSignedIn } from "./api.tsx";
+import { callAdmin, isSignedIn } from "./api.tsx";
 import { NodeChip } from "./node-chip.tsx";
 import { nodeColors, MAX_DISTINCT_NODES } from "./nodes.ts";
 import { type PairComparison, pairComparisons } from "./pair-comparisons.ts";
@@ -256,7 +256,7 @@ const GC_FAILURE_REASONS: Readonly<Record<string, string>> = {
 function RunAntiEntropyButton() {
   const [message, setMessage] = useState("");
   const start = async (): Promise<void> => {
-    const response = await apiPost<{ nodes: readonly string[] }>("/admin/v1/anti-entropy?all=true");
+    const response = await callAdmin("startAntiEntropy");
     setMessage(
       "error" in response ? response.error : `Started anti-entropy on ${response.nodes.length} nodes.`,
     );
@@ -283,9 +283,7 @@ function useStatuses(ids: readonly string[]): readonly AdminStatus[] | undefined
     const poll = async (): Promise<void> => {
       if (document.hidden) return;
       const queriedIds = ids.slice(0, MAX_QUERIED_NODES);
-      const responses = await Promise.all(
-        queriedIds.map((id) => apiGet<AdminStatus>(`/admin/v1/status?node=${id}`)),
-      );
+      const responses = await Promise.all(queriedIds.map((id) => callAdmin("status", { node: id })));
       setStatuses(responses.flatMap((response) => ("error" in response ? [] : [response])));
     };
     void poll();

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { RingPlan } from "../../common/api/ring.ts";
 import { formatBytes } from "../../common/format.ts";
-import { apiPost, isSignedIn } from "./api.tsx";
+import { callAdmin, isSignedIn } from "./api.tsx";
 
 interface RingChangesProps {
   readonly cluster: AdminCluster;
@@ -27,7 +27,7 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
 
   const preview = async (type: "join" | "leave", ids: readonly string[]): Promise<void> => {
     const nodeIds = type === "join" ? { joining: ids } : { leaving: ids };
-    const response = await apiPost<RingPlan>("/admin/v1/ring/plan", { type, ...nodeIds });
+    const response = await callAdmin("planRingChange", { type, ...nodeIds });
     setError("error" in response ? response.error : "");
     setPlan("error" in response ? undefined : response);
   };
@@ -36,12 +36,12 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
     const request = { type, joining: planned.joining, leaving: planned.leaving, epoch };
     // `crypto.randomUUID` does not exist on a page that another machine serves without TLS.
     const changeId = `console-${crypto.getRandomValues(new Uint32Array(3)).join("-")}`;
-    const response = await apiPost("/admin/v1/ring/changes", { ...request, changeId });
+    const response = await callAdmin("beginRingChange", { ...request, changeId });
     setError("error" in response ? response.error : "");
     setPlan(undefined);
   };
   const cancel = async (changeId: string): Promise<void> => {
-    const response = await apiPost("/admin/v1/ring/changes/cancel", { changeId });
+    const response = await callAdmin("cancelRingChange", { changeId });
     setError("error" in response ? response.error : "");
   };
 

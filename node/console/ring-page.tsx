@@ -1,7 +1,6 @@
 import { useState } from "preact/hooks";
-import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import { apiGet } from "./api.tsx";
+import { callAdmin } from "./api.tsx";
 import { NodeChip } from "./node-chip.tsx";
 import { isHealthy, nodeColors, MAX_DISTINCT_NODES, formatState, sortUnhealthyFirst } from "./nodes.ts";
 import { RingChanges } from "./ring-changes.tsx";
@@ -111,8 +110,8 @@ function KeyFinder({ cluster, location, setLocation }: KeyFinderProps) {
   const [error, setError] = useState("");
   const find = async (event: Event): Promise<void> => {
     event.preventDefault();
-    const path = `/admin/v1/preference-list/${encodeURIComponent(bucket)}/${encodeURIComponent(key)}`;
-    const list = await apiGet<AdminPreferenceList>(path);
+    const path = `${encodeURIComponent(bucket)}/${encodeURIComponent(key)}`;
+    const list = await callAdmin("preferenceList", { key: path });
     setError("error" in list ? list.error : "");
     setLocation(
       "error" in list

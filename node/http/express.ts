@@ -28,9 +28,9 @@ import {
  * Creates an Express app without the default lax routing and HTML errors. Routes match exactly, including
  * case and trailing slash. Every response has a request ID and is not cacheable, and every error is JSON.
  *
- * @param versioned The paths that accept If-Match.
+ * @param acceptsIfMatch Whether a request may have that header. By default, none may.
  */
-export function createApp({ versioned = [] }: { readonly versioned?: readonly string[] } = {}): Express {
+export function createApp(acceptsIfMatch?: (request: Request) => boolean): Express {
   const app = express();
   app.disable("x-powered-by");
   app.disable("etag");
@@ -41,7 +41,7 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
     response.locals["requestId"] = requestIdFor(request.headers);
     response.set(REQUEST_ID_HEADER, getRequestId(response));
     response.set("Cache-Control", "no-store");
-    checkSupported(request, versioned.includes(request.url) ? ["If-Match"] : []);
+    checkSupported(request, acceptsIfMatch?.(request) ? ["If-Match"] : []);
     // Express would parse such a target differently from the checks and handlers.
     if (request.url.includes("#"))
       throw new HttpError(400, "invalid_target", "the request target must not contain #: encode it as %23");
@@ -59,12 +59,6 @@ export function addOpenApi(app: Express, document: () => object): void {
     response.type("json").end(text);
   });
   app.all("/openapi.json", methodNotAllowed("GET", "HEAD"));
-}
-
-/** Middleware for routes that take no body. An unread body would block the connection. */
-export function requireNoBody(request: Request, _response: Response, next: NextFunction): void {
-  checkNoBody(request);
-  next();
 }
 
 /** Adds the handlers for unmatched requests and thrown errors. Call this after the last route. */

@@ -54,13 +54,13 @@ export class StepExecutor {
           replicas: cluster.spec.replication.factor,
         });
       case "adopt_identity":
-        return adminClient(step.pod).adoptIdentity(step.id);
+        return adminClient(step.pod).adoptIdentity({ id: step.id });
       case "begin_change": {
         const { type, changeId, epoch, joining, leaving } = step;
         return adminClient(step.via).beginRingChange({ type, changeId, epoch, joining, leaving });
       }
       case "cancel_change":
-        return adminClient(step.via).cancelRingChange(step.changeId);
+        return adminClient(step.via).cancelRingChange({ changeId: step.changeId });
       case "set_buckets":
         return adminClient(step.via).setBuckets({ epoch: step.epoch, buckets: step.buckets });
       case "begin_restore":

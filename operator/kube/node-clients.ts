@@ -69,7 +69,7 @@ export class NodeClients {
         .filter((other) => other.pod > report.pod && !isConnected(report, other))
         .map(({ pod }) => `${formatHost(podOf(pod).status!.podIP!)}:${PEER_PORT}`);
       if (addresses.length > 0)
-        await this.getClient(cluster, podOf(report.pod), credentials).dialPeers(addresses);
+        await this.getClient(cluster, podOf(report.pod), credentials).dialPeers({ addresses });
     });
     await Promise.allSettled(requests);
   }

@@ -11,7 +11,7 @@ import { adminDocument } from "../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import { referencePages } from "../../docs/generate-reference.ts";
 import { allMetrics } from "./all-metrics.ts";
-import { projectFiles, projectRoot } from "./source-tree.ts";
+import { projectRoot } from "./source-tree.ts";
 
 /**
  * Returns the table rows whose first cell starts with `prefix`, as plain text and reduced to the given
@@ -64,18 +64,6 @@ describe("architecture: reference tables", () => {
 
   it("the generated pages are up to date (npm run reference)", () => {
     for (const [page, text] of Object.entries(referencePages())) expect(read(page), page).to.equal(text);
-  });
-
-  it("docs/reference/admin-api.md lists exactly the paths of the admin port", () => {
-    const rows = ["GET", "POST"].flatMap((method) =>
-      readTableRows(read("docs/reference/admin-api.md"), `${method} /admin/`, ["endpoint"]),
-    );
-    const routes = projectFiles((path) => path.startsWith("node/http/admin/"));
-    const inCode = routes.flatMap(({ text }) => [...text.matchAll(/"(\/admin\/v1\/[a-z/-]+)"/g)]);
-    expectSame(
-      rows.map((row) => row.replace(/^[A-Z]+ /, "").replace(/\/\{bucket\}.*/, "")),
-      inCode.map(([, path]) => path!),
-    );
   });
 
   it("docs/reference/http-api.md lists every error code of the client port", () => {

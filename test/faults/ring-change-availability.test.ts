@@ -99,7 +99,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
   async function cancel(): Promise<void> {
     await eventually("the change is canceled", async () => {
       const { change } = await changing.ring();
-      if (change !== null) await changing.admin(first).cancelRingChange(change.changeId);
+      if (change !== null) await changing.admin(first).cancelRingChange({ changeId: change.changeId });
       return change === null;
     });
   }

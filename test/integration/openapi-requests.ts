@@ -103,8 +103,7 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   const post = (path: string, status: number, body?: object): Promise<unknown> =>
     api.request(["post", path], { status, ...(body === undefined ? {} : { body: JSON.stringify(body) }) });
   await post("/admin/v1/anti-entropy", 200);
-  const all = "/admin/v1/anti-entropy?all=true";
-  await api.request(["post", "/admin/v1/anti-entropy"], { target: all, status: 202 });
+  await post("/admin/v1/anti-entropy/all", 200);
   await post("/admin/v1/stale-data/accept", 200);
   const { id } = members.find(({ self }) => !self)!;
   await post("/admin/v1/identity", 409, { id });

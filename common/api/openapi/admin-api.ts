@@ -1,35 +1,8 @@
 import { type TSchema, Type } from "typebox";
-import {
-  AdminMembers,
-  AdminPreferenceList,
-  AdminQuotas,
-  AdminRing,
-  AdminStatus,
-  AdoptedIdentity,
-  BucketList,
-  BucketListResult,
-  ErrorBody,
-  BootstrapRingRequest,
-  BootstrapRingResult,
-  AcceptStaleDataResult,
-  PeerAddresses,
-  Readiness,
-} from "../admin.ts";
-import { AccessRules, AccessVersion } from "../auth.ts";
-import { AdminCluster } from "../cluster.ts";
+import { ErrorBody, Readiness } from "../admin.ts";
+import { SCHEMAS } from "../admin-schemas.ts";
 import { SIBLINGS_TYPE } from "../http.ts";
-import { AdminHistory, AdminPartitions, AdminRepair, AdminReplica } from "../replicas.ts";
-import {
-  CancelRingChangeRequest,
-  PlanRingChangeRequest,
-  RecoverRingRequest,
-  RecoverRingResult,
-  RingChangeProgress,
-  RingChangeRequest,
-  RingChangeResult,
-  RingPlan,
-} from "../ring.ts";
-import { closed } from "../schema.ts";
+import { ADMIN_PREFIX, ROUTE_NAMES, type Route, type RouteName, ROUTES } from "../routes.ts";
 import {
   BUCKET,
   CONSISTENT,
@@ -61,14 +34,53 @@ function readOperation(
   return { operationId, summary, parameters, responses } satisfies Operation;
 }
 
-function writeOperation(
-  operationId: string,
-  summary: string,
-  { body, response }: { body?: TSchema; response: TSchema },
-): Operation {
-  const requestBody =
-    body === undefined ? {} : { requestBody: { required: true, content: json(body) } as const };
-  return { ...readOperation(operationId, summary, response), ...requestBody, needsToken: true };
+const IF_CURRENT: Parameter = {
+  name: "If-Match",
+  in: "header",
+  description: "The ETag of the response that this update is based on.",
+  schema: Type.String(),
+};
+
+function routeOperation(routeName: RouteName): Operation {
+  const {
+    role,
+    names,
+    query = {},
+    isConditional,
+    body,
+    response,
+    summary,
+    description,
+    errors,
+  }: Route = ROUTES[routeName];
+  const parameters = [
+    ...(names === undefined ? [] : [BUCKET, KEY]),
+    ...Object.entries(query).map(([name, { description: text, ...schema }]): Parameter => ({
+      name,
+      in: "query",
+      description: text,
+      schema,
+    })),
+    ...(isConditional ? [IF_CURRENT] : []),
+  ];
+  return {
+    ...readOperation(routeName, summary, SCHEMAS[response], parameters),
+    ...(body && { requestBody: { required: true, content: json(SCHEMAS[body]) } }),
+    ...(description && { description }),
+    ...(errors && { errors }),
+    needsToken: role === "administrator" || role === "editor",
+  };
+}
+
+function routePaths(): Api["paths"] {
+  const paths: Record<string, Record<string, Operation>> = {};
+  for (const name of ROUTE_NAMES) {
+    const route: Route = ROUTES[name];
+    const path = `${ADMIN_PREFIX}${route.path}${route.names === undefined ? "" : "/{bucket}/{key}"}`;
+    paths[path] = { ...paths[path], [route.method.toLowerCase()]: routeOperation(name) };
+    if (route.names === "key or item") paths[`${path}/{sort}`] = forItems(paths[path]);
+  }
+  return paths;
 }
 
 /** Describes a put or delete like the one on the client port, except that it needs a context or a condition. */
@@ -88,39 +100,11 @@ function keyWriteOperation(
   };
 }
 
-const query = (name: string, description: string, schema: TSchema): Parameter => ({
-  name,
-  in: "query",
-  description,
-  schema,
-});
-/** On the operations that take this parameter, the receiving node forwards the request to the named node. */
-const NODE = query(
-  "node",
-  "Name or ID of a node to forward the request to. If that node does not respond, the result is " +
-    "503 `members_unreachable`.",
-  Type.String(),
-);
-
-const TRUE = Type.Literal(true);
-
 const ready = {
   ...readOperation("ready", "Check whether this node is ready to serve clients", Readiness),
   description:
     "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`, or while it " +
     "denies all clients because it lacks the ACL. Readiness never depends on a quorum.",
-};
-const repair = {
-  ...writeOperation("repair", "Run anti-entropy with every peer replica now", {
-    response: AdminRepair,
-  }),
-  description:
-    "The node runs one exchange at a time, and stops if the caller disconnects. The response is " +
-    "200 even if an exchange failed, so check each `status`. `dynamokv repair` sends this request " +
-    "to each node in turn.",
-  errors: {
-    409: "`busy`: an exchange is already in progress.",
-  },
 };
 const metrics = {
   operationId: "metrics",
@@ -129,22 +113,6 @@ const metrics = {
     200: {
       description: "Metrics in the Prometheus text format.",
       content: { "text/plain": { schema: Type.String() } },
-    },
-  },
-};
-
-const replicaOperations = {
-  get: {
-    ...readOperation("replica", "Get the metadata of this node's replica of a key", AdminReplica, [
-      BUCKET,
-      KEY,
-      NODE,
-    ]),
-    description:
-      "Unless anonymous clients may read, this requires the token or a user who may read the bucket.",
-    errors: {
-      404: "`no_replica`: this node does not store the key.",
-      503: "`storage_failed`: the disk failed or did not respond within 10 seconds.",
     },
   },
 };
@@ -190,276 +158,7 @@ const adminApi: Api = {
       },
     },
     "/metrics": { get: metrics },
-    "/admin/v1/cluster": {
-      get: {
-        ...readOperation("cluster", "Get the state and health of the cluster", AdminCluster, [
-          query("owners", "Include the owners of each partition.", TRUE),
-        ]),
-        description:
-          "The node queries all other nodes and waits for up to 800 ms. It does so at most once a " +
-          "second, and callers share the result.",
-      },
-    },
-    "/admin/v1/status": {
-      get: readOperation("status", "Get the node's state, ring and hints", AdminStatus, [NODE]),
-    },
-    "/admin/v1/members": {
-      get: readOperation(
-        "members",
-        "List the members and other known nodes, with their status as seen by this node",
-        AdminMembers,
-        [NODE],
-      ),
-    },
-    "/admin/v1/history": {
-      get: readOperation(
-        "history",
-        "Get the node's metrics for the last hour, at ten-second intervals",
-        AdminHistory,
-        [NODE],
-      ),
-    },
-    "/admin/v1/ring": {
-      get: {
-        ...readOperation("ring", "Get the ring document", AdminRing),
-        errors: {
-          404: "`no_ring`: this node is not in a ring.",
-        },
-      },
-    },
-    "/admin/v1/preference-list/{bucket}/{key}": {
-      get: {
-        ...readOperation(
-          "preferenceList",
-          "Get the position, partition, owners and fallback nodes of a key",
-          AdminPreferenceList,
-          [BUCKET, KEY],
-        ),
-        description: "The items of the key have the same partition, owners and fallback nodes.",
-        errors: {
-          503: "`no_ring`: this node is not in a ring.",
-        },
-      },
-    },
-    "/admin/v1/replica/{bucket}/{key}": replicaOperations,
-    "/admin/v1/replica/{bucket}/{key}/{sort}": forItems(replicaOperations),
-    "/admin/v1/partitions": {
-      get: {
-        ...readOperation(
-          "partitions",
-          "List the role, key count and Merkle root of each partition on this node",
-          AdminPartitions,
-        ),
-        description:
-          "Hints are not included. Unless anonymous clients may read, this requires the token or a user who " +
-          "may read all buckets.",
-        errors: {
-          503: "`no_ring`, or `storage_failed` if the disk failed or did not respond within 10 seconds.",
-        },
-      },
-    },
-    "/admin/v1/anti-entropy": {
-      post: {
-        ...repair,
-        parameters: [
-          query(
-            "timeout_ms",
-            "Timeout in milliseconds. Defaults to one minute.",
-            Type.Integer({ minimum: 1, maximum: 3_600_000 }),
-          ),
-          query(
-            "all",
-            "Start anti-entropy on all reachable members and respond without waiting for it to finish.",
-            TRUE,
-          ),
-        ],
-        responses: {
-          ...repair.responses,
-          202: {
-            description: "The nodes that have started anti-entropy.",
-            content: json(Type.Object({ nodes: Type.Array(Type.String()) })),
-          },
-        },
-      },
-    },
-    "/admin/v1/stale-data/accept": {
-      post: {
-        ...writeOperation("acceptStaleData", "Accept this node's stale data after a restore", {
-          response: AcceptStaleDataResult,
-        }),
-        description:
-          "The node serves its data although its tombstone GC epoch is behind, so deleted keys can " +
-          "reappear. The request also succeeds if the data is not stale.",
-      },
-    },
-    "/admin/v1/identity": {
-      post: {
-        ...writeOperation("adoptIdentity", "Assign an empty node the ID of a member whose volume was lost", {
-          body: AdoptedIdentity,
-          response: AdoptedIdentity,
-        }),
-        description: "The node restarts as that member, and the other replicas refill it.",
-        errors: {
-          409: "`identity_rejected`: the message gives the reason.",
-        },
-      },
-    },
-    "/admin/v1/peers/dial": {
-      post: {
-        ...writeOperation("dialPeers", "Connect to other nodes at the given addresses", {
-          body: PeerAddresses,
-          response: PeerAddresses,
-        }),
-        description:
-          "For nodes whose advertised names still resolve to old addresses. The node dials each address " +
-          "once, and responds without waiting. `GET /admin/v1/members` shows the result.",
-      },
-    },
-    "/admin/v1/ring/bootstrap": {
-      post: {
-        ...writeOperation("bootstrapRing", "Bootstrap the ring", {
-          body: BootstrapRingRequest,
-          response: BootstrapRingResult,
-        }),
-        description:
-          "Send this to one of the members. There must be at least as many members as replicas, and " +
-          "each must be reachable and have no ring. The request is idempotent, and succeeds once all " +
-          "members have persisted the ring.",
-        errors: {
-          409: "`ring_exists`: a member has another ring.",
-          503: "`members_unreachable`: no node is serving yet. Retry.",
-        },
-      },
-    },
-    "/admin/v1/ring/plan": {
-      post: writeOperation(
-        "planRingChange",
-        "Preview the data movement of a membership change without applying it",
-        {
-          body: PlanRingChangeRequest,
-          response: RingPlan,
-        },
-      ),
-    },
-    "/admin/v1/ring/changes": {
-      post: {
-        ...writeOperation("changeRing", "Start a membership change: join, leave or replace", {
-          body: RingChangeRequest,
-          response: RingChangeResult,
-        }),
-        description:
-          "Send this to any member. It succeeds once a majority has decided to start the change, which " +
-          "then completes on its own.",
-        errors: {
-          400:
-            "`nothing_to_change`, `invalid_change_type`, `replacement_count_mismatch`, `duplicate_node` " +
-            "or `invalid_document`: the listed nodes do not form a valid change of this type.",
-          409:
-            "`stale_epoch` or `concurrent_change`: retry with the epoch of the `ring` in the response. " +
-            "`change_in_progress`: only one change can run at a time. `unknown_node`, `already_member`, " +
-            "`too_few_members` or `too_many_members`: the change does not fit the ring. `not_joinable`: a " +
-            "joining node is unreachable, still starting, too old a version, or has data from an earlier " +
-            "membership.",
-          503:
-            "`consensus_timeout`: no majority decided in time; retry with the same `changeId`. `no_ring`: " +
-            "this node is not in a ring.",
-        },
-      },
-    },
-    "/admin/v1/ring/changes/cancel": {
-      post: {
-        ...writeOperation("cancelRingChange", "Cancel the current membership change before its cutover", {
-          body: CancelRingChangeRequest,
-          response: RingChangeResult,
-        }),
-        errors: {
-          409:
-            "`no_change`: no change is in progress. `change_id_mismatch`: another change is. " +
-            "`invalid_phase`: the change is past its cutover and must finish.",
-        },
-      },
-    },
-    "/admin/v1/ring/changes/current": {
-      get: readOperation(
-        "ringChange",
-        "Get the progress of the current membership change",
-        Type.Union([
-          RingChangeProgress,
-          Type.Object({}, { ...closed, description: "No change is in progress." }),
-        ]),
-      ),
-    },
-    "/admin/v1/ring/recover": {
-      post: {
-        ...writeOperation(
-          "recoverRing",
-          "Recover the ring from the surviving members after a majority is permanently lost",
-          {
-            body: RecoverRingRequest,
-            response: RecoverRingResult,
-          },
-        ),
-        description:
-          "Use this only if no majority can be reached any more. Pass the generation and epoch of the " +
-          "latest ring that any survivor has. It succeeds once every survivor has accepted the next " +
-          "generation.",
-        errors: {
-          409:
-            "`majority_survives`: use a leave or replace instead. `unknown_node` or `stale_epoch`: the " +
-            "request does not match the ring.",
-          503: "`members_unreachable` or `consensus_timeout`: retry.",
-        },
-      },
-    },
-    "/admin/v1/buckets": {
-      get: readOperation("buckets", "Get the bucket settings", BucketList),
-      put: {
-        ...writeOperation("setBuckets", "Replace all bucket settings", {
-          body: BucketList,
-          response: BucketListResult,
-        }),
-        description:
-          "Buckets that are not listed lose their settings. The request succeeds once a majority of the " +
-          "members has the list.",
-        errors: {
-          409:
-            "`stale_epoch` or `concurrent_change`: read the list again. `change_in_progress`: wait for " +
-            "the membership change to finish.",
-          503: "`consensus_timeout` or `no_ring`: retry, on another member if necessary.",
-        },
-      },
-    },
-    "/admin/v1/quotas": {
-      get: readOperation("quotas", "Get the usage of the buckets that have a quota", AdminQuotas),
-    },
-    "/admin/v1/access": {
-      get: {
-        ...readOperation("access", "Get the users and their permissions, with an ETag", AccessRules),
-        needsToken: true,
-      },
-      put: {
-        ...writeOperation("setAccess", "Replace all users and their permissions", {
-          body: AccessRules,
-          response: AccessVersion,
-        }),
-        description:
-          "Send this to any one node; the others follow within seconds. The document is limited to 1 " +
-          "MiB.",
-        errors: {
-          409: "`busy`: nothing was changed. Retry.",
-          412: "`version_conflict`: the ACL has changed. Read it again.",
-          428: "`precondition_required`: `If-Match` is missing.",
-        },
-        parameters: [
-          {
-            name: "If-Match",
-            in: "header",
-            description: "The ETag of the response that this update is based on.",
-            schema: Type.String(),
-          },
-        ],
-      },
-    },
+    ...routePaths(),
     "/v1/scan": { get: { ...SCAN, needsToken: true } },
     "/v1/kv/{bucket}": { get: { ...LIST_KEYS, needsToken: true } },
     "/v1/kv/{bucket}/{key}": keyOperations,

@@ -2,33 +2,31 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { CLUSTER_USER } from "../../../common/api/credentials.ts";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
 import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
+import { findRoute, ROUTES } from "../../../common/api/routes.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
 import { onResponseDone } from "../express.ts";
 import { isSafeMethod } from "../request.ts";
 import type { AdminAuth } from "./auth.ts";
 
 /**
- * Records the requests of the admin port in the audit log. It runs before routing and lists only the exceptions,
- * so a new route is audited by default.
+ * Records the requests of the admin port in the audit log. It runs before routing, so it also sees requests that
+ * reach no route.
  */
 
-/** Reads that reveal nothing about users or stored data, and that tools poll. They are audited only if denied. */
-const ROUTINE_READS: ReadonlySet<string> = new Set([
+const PUBLIC_PATHS: ReadonlySet<string> = new Set([
   "/",
   "/openapi.json",
   LIVENESS_PATH,
   READINESS_PATH,
   METRICS_PATH,
-  "/admin/v1/status",
-  "/admin/v1/members",
-  "/admin/v1/history",
-  "/admin/v1/cluster",
-  "/admin/v1/ring",
-  "/admin/v1/ring/changes/current",
-  "/admin/v1/buckets",
-  "/admin/v1/quotas",
 ]);
-const ROUTINE_PREFIXES = ["/console", "/admin/v1/preference-list"];
+
+/** Whether a read reveals nothing about users or stored data. Tools poll these, so they are audited only if denied. */
+function isPublic(path: string): boolean {
+  return (
+    PUBLIC_PATHS.has(path) || path.startsWith("/console/") || findRoute("GET", path)?.route.role === "public"
+  );
+}
 
 const detailsByResponse = new WeakMap<ServerResponse, object>();
 
@@ -50,9 +48,7 @@ export function auditRequest(
   const { method = "", url = "" } = request;
   const remote = request.socket.remoteAddress;
   const path = url.replace(/^\w+:\/\/[^/?#]*|[?#].*/gs, "");
-  const isRoutine =
-    isSafeMethod(method) &&
-    (ROUTINE_READS.has(path) || ROUTINE_PREFIXES.some((prefix) => path.startsWith(`${prefix}/`)));
+  const isRoutine = isSafeMethod(method) && isPublic(path);
   let hasResponded = false;
   const record = (status: number | undefined): void => {
     if (hasResponded) return;
@@ -89,9 +85,10 @@ export function auditRequest(
 /** Enough for a route and a bucket name in which every byte is percent-encoded. */
 const MAX_PATH_LENGTH = 800;
 
+const KEYED_ROUTES = Object.values(ROUTES).flatMap((route) => ("names" in route ? route.path : []));
+const KEY_IN_PATH = new RegExp(`(/(?:kv|items|${KEYED_ROUTES.join("|")})/[^/]*/).*`, "is");
+
 /** Keeps the bucket but hides the key, which can be a secret itself, such as a session ID. */
 function redactPath(path: string): string {
-  return path
-    .replace(/(\/(?:kv|items|replica|preference-list)\/[^/]*\/).*/is, "$1*")
-    .slice(0, MAX_PATH_LENGTH);
+  return path.replace(KEY_IN_PATH, "$1*").slice(0, MAX_PATH_LENGTH);
 }

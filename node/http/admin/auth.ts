@@ -3,12 +3,14 @@ import type { IncomingMessage } from "node:http";
 import { TLSSocket } from "node:tls";
 import type { RequestHandler } from "express";
 import { adminToken, CLUSTER_USER, verifyConsoleToken } from "../../../common/api/credentials.ts";
+import { findRoute, type RouteMatch } from "../../../common/api/routes.ts";
 import { type Permission, Principal } from "../../core/auth/acl.ts";
+import { toClientName } from "../../core/version/item-name.ts";
 import type { AuditSubject } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
 import { authorize, BASIC_SCHEME, verifyBasic } from "../auth.ts";
 import { HttpError } from "../errors.ts";
-import { isKvTarget } from "../params.ts";
+import { isKvTarget, parseName } from "../params.ts";
 import { isSafeMethod } from "../request.ts";
 
 /**
@@ -58,8 +60,8 @@ export class AdminAuth {
   }
 
   /**
-   * Middleware for the entire API. Every write requires an administrator, so individual routes need no check of
-   * their own. Over TLS, reads do too, which closes that port to unauthenticated clients.
+   * Middleware for the entire API. Every write requires an administrator, whatever its path. Over TLS, reads
+   * do too, which closes that port to unauthenticated clients.
    */
   readonly protectApi: RequestHandler = (request, _response, next) => {
     if (!isSafeMethod(request.method) || request.socket instanceof TLSSocket)
@@ -67,27 +69,23 @@ export class AdminAuth {
     next();
   };
 
-  /** Middleware for a route whose reads require an administrator even without TLS. */
-  readonly protectReads: RequestHandler = (request, _response, next) => {
-    this.requireAdministrator(request);
-    next();
-  };
-
   /**
-   * Returns middleware that admits a token, or a client that may read the same data on the client port.
+   * Admits only a caller who has the route's role.
    *
-   * @param bucketOf Given the path below the route, returns the bucket, or undefined for all buckets.
+   * @throws HttpError 401 or 403
    */
-  requireReader(bucketOf: (path: string) => Uint8Array | undefined): RequestHandler {
-    return (request, _response, next) => {
-      const { credential, principal } = this.identify(request);
-      if (credential === "password" || this.#authenticator.access().anonymous === undefined) {
-        if (principal === undefined) throw unauthorized("reads of user data", credential);
-        if (credential === "password")
-          authorize(principal, "read", bucketOf(request.url.slice(1).replace(/\?.*$/, "")));
-      }
-      next();
-    };
+  requireRole(request: IncomingMessage, { route: { role }, key }: RouteMatch): void {
+    if (role === "reader") this.#requireReader(request, key);
+    else if (role !== "public") this.requireAdministrator(request);
+  }
+
+  /** Admits a token, or a client that may read the key on the client port. Without a key, that is every bucket. */
+  #requireReader(request: IncomingMessage, key: string | undefined): void {
+    const { credential, principal } = this.identify(request);
+    if (credential !== "password" && this.#authenticator.access().anonymous !== undefined) return;
+    if (principal === undefined) throw unauthorized("reads of user data", credential);
+    if (credential === "password")
+      authorize(principal, "read", key === undefined ? undefined : toClientName(parseName(key)).bucket);
   }
 
   #verify(authorization: string): Caller {
@@ -136,15 +134,7 @@ function unauthorized(subject: string, credential: Caller["credential"]): HttpEr
   return new HttpError(401, "unauthorized", message, ["WWW-Authenticate", 'Bearer realm="dynamokv admin"']);
 }
 
-export const ANTI_ENTROPY_ALL = "/admin/v1/anti-entropy?all=true";
-const CONSOLE_ACTIONS: readonly string[] = [
-  ANTI_ENTROPY_ALL,
-  "/admin/v1/ring/plan",
-  "/admin/v1/ring/changes",
-  "/admin/v1/ring/changes/cancel",
-];
-
 /** Whether the web console offers this request to the `editor` role. */
-function isConsoleAction({ method, url = "" }: IncomingMessage): boolean {
-  return method === "POST" ? CONSOLE_ACTIONS.includes(url) : isKvTarget(url);
+function isConsoleAction({ method = "", url = "" }: IncomingMessage): boolean {
+  return isKvTarget(url) ? method !== "POST" : findRoute(method, url)?.route.role === "editor";
 }

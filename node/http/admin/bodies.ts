@@ -1,12 +1,12 @@
-import type { NextFunction, Request, Response } from "express";
+import type { Request, Response } from "express";
 import type { TSchema } from "typebox";
 import { Errors } from "typebox/schema";
 import type { AdminRing } from "../../../common/api/admin.ts";
 import type { Infer } from "../../../common/api/schema.ts";
+import { MAX_ACCESS_BYTES } from "../../core/auth/acl.ts";
 import type { CoreError } from "../../core/errors.ts";
 import type { RecoveryErrorCode, SubmissionErrorCode } from "../../core/reconfig/changes.ts";
-import { HttpError } from "../errors.ts";
-import { sendError } from "../express.ts";
+import { type ErrorResponse, HttpError } from "../errors.ts";
 import { readBody } from "../request.ts";
 
 /** Request and response bodies of the admin API: JSON parsing, schema validation and error responses. */
@@ -42,28 +42,28 @@ const HTTP_STATUS = {
   busy: 409,
   identity_rejected: 409,
   version_conflict: 412,
+  precondition_required: 428,
   no_ring: 503,
+  consensus_timeout: 503,
   members_unreachable: 503,
   storage_failed: 503,
 } as const satisfies Readonly<Record<SubmissionErrorCode | RecoveryErrorCode, number>> &
   Readonly<Record<string, number>>;
 
-export type AdminError<Code extends keyof typeof HTTP_STATUS = keyof typeof HTTP_STATUS> = CoreError<Code>;
-
-/** Sends a result as JSON, or the error response for an AdminError. A 409 includes `ring`, if given. */
-export function sendResult(response: Response, result: object | AdminError, ring?: AdminRing): void {
-  if (!isAdminError(result)) {
-    response.json(result);
-    return;
-  }
-  const { code, message } = result;
-  const status = HTTP_STATUS[code];
-  const extra = status === 503 ? { maybeApplied: false } : status === 409 ? { ring } : {};
-  sendError(response, { status, code, message, ...extra });
+export interface AdminError<
+  Code extends keyof typeof HTTP_STATUS = keyof typeof HTTP_STATUS,
+> extends CoreError<Code> {
+  /** Of a 503. Default: false. */
+  readonly maybeApplied?: boolean;
 }
 
-function isAdminError(result: object | AdminError): result is AdminError {
-  return "kind" in result && result.kind === "failed";
+export function toAdminErrorResponse(
+  { code, message, maybeApplied = false }: AdminError,
+  ring: () => AdminRing | undefined,
+): ErrorResponse {
+  const status = HTTP_STATUS[code];
+  const extra = status === 503 ? { maybeApplied } : status === 409 ? { ring: ring() } : {};
+  return { status, code, message, ...extra };
 }
 
 /**
@@ -127,28 +127,30 @@ const resolvePointer = (schema: unknown, pointer: string): unknown =>
     .slice(1)
     .reduce<unknown>((subschema, name) => (subschema as Readonly<Record<string, unknown>>)[name], schema);
 
+/** The ACL is the largest body. */
+const MAX_BODY_BYTES = MAX_ACCESS_BYTES;
+
 /**
- * Middleware that parses a JSON body into `request.body`. `express.json` is unsuitable because it rejects an
- * oversized body only after reading it to the end, and a client can declare terabytes.
+ * `express.json` is unsuitable because it rejects an oversized body only after reading it to the end, and a
+ * client can declare terabytes.
  */
-export function jsonBody(maxBytes: number) {
-  const tooLarge = (): HttpError =>
-    new HttpError(413, "body_too_large", `request body exceeds the limit of ${maxBytes} bytes`);
-  return async (request: Request, response: Response, next: NextFunction): Promise<void> => {
-    const { headers } = request;
-    if (!JSON_TYPE.test(headers["content-type"] ?? ""))
-      throw invalidBody("request body must be JSON, with Content-Type: application/json");
-    if (Number(headers["content-length"] ?? 0) > maxBytes) throw tooLarge();
-    // Any expectation other than 100-continue has already been rejected.
-    if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
-    const body = await readBody(request, { maxBytes, tooLarge });
-    try {
-      request.body = JSON.parse(Buffer.from(body).toString("utf8")) as unknown;
-    } catch {
-      throw invalidBody("request body is not valid JSON");
-    }
-    next();
-  };
+export async function readJsonBody(request: Request, response: Response): Promise<unknown> {
+  const { headers } = request;
+  if (!JSON_TYPE.test(headers["content-type"] ?? ""))
+    throw invalidBody("request body must be JSON, with Content-Type: application/json");
+  if (Number(headers["content-length"] ?? 0) > MAX_BODY_BYTES) throw tooLarge();
+  // Any expectation other than 100-continue has already been rejected.
+  if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
+  const body = await readBody(request, { maxBytes: MAX_BODY_BYTES, tooLarge });
+  try {
+    return JSON.parse(Buffer.from(body).toString("utf8"));
+  } catch {
+    throw invalidBody("request body is not valid JSON");
+  }
+}
+
+function tooLarge(): HttpError {
+  return new HttpError(413, "body_too_large", `request body exceeds the limit of ${MAX_BODY_BYTES} bytes`);
 }
 
 const JSON_TYPE = /^application\/json[ \t]*(?:;|$)/i;

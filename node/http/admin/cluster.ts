@@ -11,8 +11,10 @@ import { clusterViewCacheMs } from "../../../common/api/deployment.ts";
 import { canWrite, evaluateHealth } from "../../../common/api/health.ts";
 import type { AdminHistory, Sample } from "../../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../../common/api/ring.ts";
+import { ADMIN_PREFIX, findRoute, type ForwardableRoute } from "../../../common/api/routes.ts";
 import { NodeNames, sortByName } from "../../../common/format.ts";
 import { predictWrites } from "../../core/coordinator/sloppy-quorum.ts";
+import type { BucketKey } from "../../core/coordinator/types.ts";
 import { coreError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/node-id.ts";
 import type { AdminQueryHandler, AdminQueryRelay } from "../../core/ports/transport.ts";
@@ -348,37 +350,27 @@ function sum(values: readonly number[]): number {
 }
 
 // The admin queries that one node can send to another. Responses are small, and all queries except COMPARE
-// are read-only. Apart from the first two, each is named after its path below `/admin/v1/`.
+// are read-only. Any other query is the path of a route that takes the `node` parameter.
 const REPORT = "report";
 /** Starts anti-entropy with all peer replicas, without waiting for it to finish. */
 export const COMPARE = "compare";
-const STATUS = "status";
-const MEMBERS = "members";
-const HISTORY = "history";
-const REPLICA = "replica/";
-
-/** Whether a request for `path`, relative to `/admin/v1/`, can be forwarded to another node. */
-export function canForward(path: string): boolean {
-  return [STATUS, MEMBERS, HISTORY].includes(path) || path.startsWith(REPLICA);
-}
 
 /** Creates the handler for admin queries about this node. */
 export function createQueryHandler(
-  status: Pick<NodeStatus, "status" | "members" | "history" | "replica">,
+  status: Pick<NodeStatus, ForwardableRoute>,
   runAntiEntropy: () => void,
 ): AdminQueryHandler {
   return async (query) => {
     if (query === REPORT) return buildSelfReport(status.status(), status.history());
-    if (query === STATUS) return status.status();
-    if (query === MEMBERS) return status.members();
     if (query === COMPARE) {
       runAntiEntropy();
       return {};
     }
-    if (query === HISTORY) return status.history();
-    if (!query.startsWith(REPLICA)) return undefined;
+    const match = findRoute("GET", ADMIN_PREFIX + query);
+    if (match?.route.query?.["node"] === undefined) return undefined;
+    const read = status[match.name as ForwardableRoute] as (key?: BucketKey) => object | Promise<object>;
     try {
-      return await status.replica(parseName(query.slice(REPLICA.length)));
+      return await read.call(status, match.key === undefined ? undefined : parseName(match.key));
     } catch (error) {
       if (error instanceof HttpError) return undefined;
       throw error;

@@ -1,25 +1,11 @@
-import type { Express, Request, Response } from "express";
-import type { TSchema } from "typebox";
-import { type AdminRing, BootstrapRingRequest } from "../../../common/api/admin.ts";
-import {
-  CancelRingChangeRequest,
-  PlanRingChangeRequest,
-  RecoverRingRequest,
-  type RecoverRingResult,
-  type RingChangeProgress,
-  RingChangeRequest,
-  type RingChangeResult,
-  type RingPlan,
-} from "../../../common/api/ring.ts";
-import type { Infer } from "../../../common/api/schema.ts";
+import type { RingChangeProgress, RingPlan } from "../../../common/api/ring.ts";
 import { coreError } from "../../core/errors.ts";
-import { type NodeId, nodeName, parseNodeId } from "../../core/node-id.ts";
+import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { MerkleStore, PartitionSummary } from "../../core/ports/replica-store.ts";
 import type { Timers } from "../../core/ports/runtime.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
 import {
   type ChangeResult,
-  type DecidedRing,
   noRing,
   type RecoveryAttempt,
   type SubmittedChange,
@@ -37,14 +23,12 @@ import type { RingChanges } from "../../core/reconfig/reconfig.ts";
 import { type Blocker, countReplicasMoved } from "../../core/reconfig/transitions.ts";
 import type { RingView } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
-import { methodNotAllowed, sendError } from "../express.ts";
-import { addAuditDetails } from "./audit.ts";
-import { type AdminError, sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
+import type { AdminError } from "./bodies.ts";
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
 import { withReadTimeout } from "./read-timeout.ts";
 
 /**
- * Ring administration and its HTTP routes: planning, submitting and canceling membership changes, reporting
+ * Ring administration: planning, submitting and canceling membership changes, reporting
  * their progress, and forced recovery. The response types are in common/api/ring.ts.
  */
 
@@ -211,114 +195,3 @@ export function partitionBytes(
 }
 
 export type PlannedChange = Pick<SubmittedChange, "type" | "joining" | "leaving">;
-
-function parsePlannedChange({ type, joining = [], leaving = [] }: PlanRingChangeRequest): PlannedChange {
-  return { type, joining: joining.map(parseNodeId), leaving: leaving.map(parseNodeId) };
-}
-
-const DEFAULT_PARTITIONS = 256;
-const DEFAULT_REPLICAS = 3;
-
-/** A BootstrapRingRequest with defaults applied. */
-export interface BootstrapParams {
-  readonly clusterId: string;
-  readonly members: readonly NodeId[];
-  readonly partitions: number;
-  readonly replicas: number;
-}
-
-export function parseBootstrapParams(body: unknown): BootstrapParams {
-  const {
-    clusterId,
-    members,
-    partitions = DEFAULT_PARTITIONS,
-    replicas = DEFAULT_REPLICAS,
-  } = checkBody(BootstrapRingRequest, body);
-  if (members.length >= replicas)
-    return { clusterId, members: members.map(parseNodeId), partitions, replicas };
-  const message = `${members.length} members cannot store ${replicas} replicas: add members or reduce replicas`;
-  throw invalidBody(message);
-}
-
-interface RingChangeRouteDeps {
-  readonly changes: Pick<RingAdmin, keyof RingAdmin>;
-  /** The active ring, which is included in 409 responses. */
-  readonly ring: () => AdminRing | undefined;
-}
-
-const MAX_BODY_BYTES = 512 * 1024;
-
-export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeRouteDeps): void {
-  addPost(app, "/admin/v1/ring/plan", PlanRingChangeRequest, async (body, response) =>
-    sendResult(response, await changes.plan(parsePlannedChange(body)), ring()),
-  );
-  addPost(app, "/admin/v1/ring/changes", RingChangeRequest, async (body, response) => {
-    const { changeId, epoch } = body;
-    sendChange(await changes.submit({ changeId, epoch, ...parsePlannedChange(body) }), {
-      changeId,
-      response,
-      ring,
-    });
-  });
-  addPost(app, "/admin/v1/ring/changes/cancel", CancelRingChangeRequest, async ({ changeId }, response) =>
-    sendChange(await changes.cancel(changeId), { changeId, response, ring }),
-  );
-  addPost(
-    app,
-    "/admin/v1/ring/recover",
-    RecoverRingRequest,
-    async ({ survivors, generation, epoch }, response) =>
-      sendRecovery(
-        await changes.recover({ survivors: survivors.map(parseNodeId), generation, epoch }),
-        response,
-        ring,
-      ),
-  );
-  app.get("/admin/v1/ring/changes/current", (_request, response) => {
-    response.json(changes.progress() ?? {});
-  });
-  app.all("/admin/v1/ring/changes/current", methodNotAllowed("GET", "HEAD"));
-}
-
-function addPost<Schema extends TSchema>(
-  app: Express,
-  path: string,
-  schema: Schema,
-  handle: (body: Infer<Schema>, response: Response) => Promise<void>,
-): void {
-  app.post(path, jsonBody(MAX_BODY_BYTES), (request: Request, response: Response) => {
-    const body = checkBody(schema, request.body);
-    addAuditDetails(response, body);
-    return handle(body, response);
-  });
-  app.all(path, methodNotAllowed("POST"));
-}
-
-type GetRing = RingChangeRouteDeps["ring"];
-
-function sendChange(
-  result: ChangeResult,
-  { changeId, response, ring }: { changeId: string; response: Response; ring: GetRing },
-): void {
-  if (result.kind === "consensus_timeout") {
-    sendConsensusTimeout(result.message, response, result.maybeApplied);
-  } else if (result.kind === "failed") {
-    sendResult(response, result, ring());
-  } else {
-    const body: RingChangeResult = { changeId, ...toRingVersion(result.decided) };
-    response.json(body);
-  }
-}
-
-function sendRecovery(result: RecoveryAttempt, response: Response, ring: GetRing): void {
-  if (result.kind === "consensus_timeout") sendConsensusTimeout(result.message, response, true);
-  else sendResult(response, result.kind === "failed" ? result : toRingVersion(result.decided), ring());
-}
-
-export function sendConsensusTimeout(message: string, response: Response, maybeApplied: boolean): void {
-  sendError(response, { status: 503, code: "consensus_timeout", message, maybeApplied });
-}
-
-function toRingVersion({ generation, epoch, hash }: DecidedRing): RecoverRingResult {
-  return { generation, epoch, hash };
-}

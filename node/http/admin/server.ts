@@ -1,13 +1,10 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
-import type { Express, NextFunction, Request, Response } from "express";
-import { type AdminRing, AdoptedIdentity, PeerAddresses } from "../../../common/api/admin.ts";
+import type { Express } from "express";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
 import { CONTEXT_HEADER, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
+import { findRoute } from "../../../common/api/routes.ts";
 import type { Principal } from "../../core/auth/acl.ts";
-import type { BucketKey } from "../../core/coordinator/types.ts";
-import { parseNodeId } from "../../core/node-id.ts";
-import { toClientName } from "../../core/version/item-name.ts";
 import { OverloadedError } from "../../server/admission.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
@@ -21,8 +18,6 @@ import {
   createApp,
   methodNotAllowed,
   limitConcurrentReads,
-  requireNoBody,
-  sendError,
 } from "../express.ts";
 import { handleKv, isKvRequest, type KvDeps } from "../kv.ts";
 import type { HttpLimits, HttpObserver } from "../limits.ts";
@@ -34,22 +29,12 @@ import {
   openPlaintextListener,
   type PortOptions,
 } from "../listen.ts";
-import { parseName } from "../params.ts";
 import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
 import { addAuditDetails, auditRequest } from "./audit.ts";
-import { AdminAuth, ANTI_ENTROPY_ALL } from "./auth.ts";
-import { sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
-import { canForward, type ClusterView } from "./cluster.ts";
+import { AdminAuth } from "./auth.ts";
 import { addConsole } from "./console.ts";
-import { addRingChangeRoutes, parseBootstrapParams, type RingAdmin } from "./ring.ts";
-import {
-  ACCESS_PATH,
-  type AccessRouteDeps,
-  addAccessRoutes,
-  addBucketRoutes,
-  type NodeAdmin,
-} from "./routes.ts";
-import { type NodeStatus, NO_RING_ERROR } from "./status.ts";
+import { createHandlers, type HandlerDeps } from "./handlers.ts";
+import { serveRoutes } from "./router.ts";
 
 /**
  * The admin port: health probes, metrics, the web console and the admin API. Clients need no access to it.
@@ -58,14 +43,9 @@ import { type NodeStatus, NO_RING_ERROR } from "./status.ts";
  * readiness that it should receive client traffic.
  */
 
-interface AdminServerOptions {
-  readonly status: Pick<NodeStatus, keyof NodeStatus>;
-  readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
-  readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
-  readonly cluster: Pick<ClusterView, "read" | "query" | "startAntiEntropy">;
+interface AdminServerOptions extends HandlerDeps {
   /** The currently valid keys of the cluster secret. */
   readonly keys: () => readonly Uint8Array[];
-  readonly access: AccessRouteDeps["access"];
   readonly authenticator: Authenticator;
   readonly audit: AuditLog;
   /** For the web console, because a browser can only call the port that served the page. */
@@ -191,11 +171,9 @@ const TLS_REQUIRED = new HttpError(
   `this plaintext listener serves only ${[...PROBE_PATHS].join(", ")}: use the TLS admin port`,
 );
 
-const MAX_BOOTSTRAP_BODY_BYTES = 64 * 1024;
-
 function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
-  const { status, admin, ringChanges, metrics, observer } = options;
-  const app = createApp({ versioned: [ACCESS_PATH] });
+  const { status, cluster, metrics, observer } = options;
+  const app = createApp(({ method, url }) => findRoute(method, url)?.route.isConditional === true);
   addProbes(app, status);
   // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
   // administrators.
@@ -208,94 +186,17 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
     limitConcurrentReads(),
   ];
   app.use(auth.protectApi, (request, response, next) =>
-    (request.path === "/admin/v1/cluster" ? clusterLimit : defaultLimit)(request, response, next),
+    (findRoute("GET", request.url)?.name === "cluster" ? clusterLimit : defaultLimit)(
+      request,
+      response,
+      next,
+    ),
   );
-  // These precede `?node=` forwarding. A Merkle root allows offline guessing of the values below it.
-  app.use(
-    "/admin/v1/replica",
-    auth.requireReader((path) => toClientName(parseName(path)).bucket),
-  );
-  app.use(
-    "/admin/v1/partitions",
-    auth.requireReader(() => undefined),
-  );
-  addCluster(app, options.cluster);
-  addStatusRoutes(app, status);
-  app.use(
-    "/admin/v1/preference-list",
-    keyRoute((key, response) => sendResult(response, status.preferenceList(key) ?? NO_RING_ERROR)),
-  );
-  app.use(
-    "/admin/v1/replica",
-    keyRoute(async (key, response) => sendResult(response, await status.replica(key))),
-  );
-  app.post("/admin/v1/anti-entropy", requireNoBody, async (request, response) => {
-    if (request.url === ANTI_ENTROPY_ALL) {
-      addAuditDetails(response, { all: true });
-      response.status(202).json({ nodes: await options.cluster.startAntiEntropy() });
-      return;
-    }
-    const timeoutMs = parseTimeoutMs(request.url);
-    // A disconnected client is indistinguishable from one that has only half-closed the connection. The
-    // repair stops in both cases, because it could otherwise run for hours.
-    const isWanted = (): boolean => !response.closed && !request.socket.readableEnded;
-    if (timeoutMs !== undefined) sendResult(response, await admin.repair(timeoutMs, isWanted));
-    else sendError(response, { status: 400, code: "invalid_query", message: INVALID_REPAIR_QUERY });
-  });
-  app.all("/admin/v1/anti-entropy", methodNotAllowed("POST"));
-  app.post(
-    "/admin/v1/ring/bootstrap",
-    jsonBody(MAX_BOOTSTRAP_BODY_BYTES),
-    async (request: Request, response: Response) => {
-      const params = parseBootstrapParams(request.body);
-      addAuditDetails(response, params);
-      sendResult(response, await admin.bootstrapRing(params));
-    },
-  );
-  app.all("/admin/v1/ring/bootstrap", methodNotAllowed("POST"));
-  app.post("/admin/v1/stale-data/accept", requireNoBody, async (_request, response) => {
-    sendResult(response, await admin.acceptStaleData());
-  });
-  app.all("/admin/v1/stale-data/accept", methodNotAllowed("POST"));
-  addIdentity(app, admin);
-  addPeerDial(app, admin);
-  const ring = (): AdminRing | undefined => status.ring();
-  addRingChangeRoutes(app, { changes: ringChanges, ring });
-  addAccessRoutes(app, { access: options.access, requireAuth: auth.protectReads });
-  addBucketRoutes(app, { changes: ringChanges, ring });
-  app.get("/admin/v1/quotas", (_request, response) => sendResult(response, admin.quotas()));
-  app.all("/admin/v1/quotas", methodNotAllowed("GET", "HEAD"));
+  const forward = (node: string, path: string): Promise<object> => cluster.query(node, path);
+  app.use(serveRoutes(createHandlers(options), { auth, forward, ring: () => status.ring() }));
   addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
 }
-
-function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
-  app.post(
-    "/admin/v1/identity",
-    jsonBody(MAX_IDENTITY_BODY_BYTES),
-    (request: Request, response: Response) => {
-      const id = parseNodeId(checkBody(AdoptedIdentity, request.body).id);
-      addAuditDetails(response, { id });
-      sendResult(response, admin.adoptIdentity(id));
-    },
-  );
-  app.all("/admin/v1/identity", methodNotAllowed("POST"));
-}
-
-const MAX_IDENTITY_BODY_BYTES = 1_024;
-
-function addPeerDial(app: Express, admin: AdminServerOptions["admin"]): void {
-  app.post("/admin/v1/peers/dial", jsonBody(MAX_DIAL_BODY_BYTES), (request: Request, response: Response) => {
-    const { addresses } = checkBody(PeerAddresses, request.body);
-    addAuditDetails(response, { addresses });
-    for (const [index, address] of addresses.entries())
-      if (!admin.dialPeer(address)) throw invalidBody(`addresses[${index}]: expected host:port`);
-    response.json({ addresses });
-  });
-  app.all("/admin/v1/peers/dial", methodNotAllowed("POST"));
-}
-
-const MAX_DIAL_BODY_BYTES = 64 * 1024;
 
 /** Probes are registered before the concurrency limits, so they get a response under any load. */
 function addProbes(app: Express, status: AdminServerOptions["status"]): void {
@@ -315,81 +216,6 @@ function addMetrics(app: Express, metrics: AdminServerOptions["metrics"]): void 
     response.set("Content-Type", contentType).end(text);
   });
   app.all(METRICS_PATH, methodNotAllowed("GET", "HEAD"));
-}
-
-const NOT_FORWARDABLE =
-  "the `node` parameter is supported only for status, members, history and replica: send this request " +
-  "to that node directly";
-
-/**
- * Adds the cluster view and `?node=` forwarding, so that access to one admin port is enough to inspect every
- * node.
- */
-function addCluster(app: Express, cluster: AdminServerOptions["cluster"]): void {
-  app.use("/admin/v1", async (request: Request, response: Response, next: NextFunction) => {
-    const [, path = "", node] = /^\/([^?]*)\?node=([\w.~-]{1,128})$/.exec(request.url) ?? [];
-    if (node === undefined || !isSafeMethod(request.method)) next();
-    else if (canForward(path)) sendResult(response, await cluster.query(node, path));
-    else sendError(response, { status: 400, code: "invalid_query", message: NOT_FORWARDABLE });
-  });
-  app.get("/admin/v1/cluster", async (request, response) => {
-    const query = /\?.*$/.exec(request.url)?.[0] ?? "";
-    if (query === "" || query === "?owners=true") response.json(await cluster.read({ owners: query !== "" }));
-    else
-      sendError(response, {
-        status: 400,
-        code: "invalid_query",
-        message: "the only supported query is owners=true",
-      });
-  });
-  app.all("/admin/v1/cluster", methodNotAllowed("GET", "HEAD"));
-}
-
-function addStatusRoutes(app: Express, status: AdminServerOptions["status"]): void {
-  app.get("/admin/v1/status", (_request, response) => {
-    response.json(status.status());
-  });
-  app.get("/admin/v1/members", (_request, response) => {
-    response.json(status.members());
-  });
-  app.get("/admin/v1/history", (_request, response) => {
-    response.json(status.history());
-  });
-  app.get("/admin/v1/ring", (_request, response) => {
-    const ring = status.ring();
-    if (ring !== undefined) response.json(ring);
-    else sendError(response, { ...NO_RING_ERROR, status: 404 });
-  });
-  app.get("/admin/v1/partitions", async (_request, response) => {
-    sendResult(response, await status.partitions());
-  });
-  for (const name of ["status", "members", "history", "ring", "partitions"])
-    app.all(`/admin/v1/${name}`, methodNotAllowed("GET", "HEAD"));
-}
-
-/**
- * Buckets and keys are arbitrary bytes, so they are parsed from the raw request target instead of by Express.
- */
-function keyRoute(handle: (key: BucketKey, response: Response) => void | Promise<void>) {
-  return async (request: Request, response: Response): Promise<void> => {
-    if (request.method !== "GET" && request.method !== "HEAD") {
-      methodNotAllowed("GET", "HEAD")(request, response);
-      return;
-    }
-    await handle(parseName(request.url.slice(1)), response);
-  };
-}
-
-const REPAIR_TIMEOUT_MS = 60_000;
-const MAX_REPAIR_TIMEOUT_MS = 3_600_000;
-const INVALID_REPAIR_QUERY = `the query must be all=true, or timeout_ms with an integer from 1 to ${MAX_REPAIR_TIMEOUT_MS}`;
-
-/** Returns undefined if the query is invalid. */
-function parseTimeoutMs(url: string): number | undefined {
-  const queryStart = url.indexOf("?");
-  if (queryStart === -1) return REPAIR_TIMEOUT_MS;
-  const timeoutMs = Number(/^timeout_ms=(\d{1,7})$/.exec(url.slice(queryStart + 1))?.[1] ?? 0);
-  return timeoutMs >= 1 && timeoutMs <= MAX_REPAIR_TIMEOUT_MS ? timeoutMs : undefined;
 }
 
 /**

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { ADMIN_PREFIX, type Route, ROUTES } from "../../../../../common/api/routes.ts";
 import { errorCode, sendRequest, RawConnection, type RawTarget, request } from "../raw-http.ts";
 
 /**
@@ -7,15 +8,8 @@ import { errorCode, sendRequest, RawConnection, type RawTarget, request } from "
  */
 
 const BOOTSTRAP_PATH = "/admin/v1/ring/bootstrap";
-const PATHS_WITH_BODY = [
-  BOOTSTRAP_PATH,
-  "/admin/v1/ring/plan",
-  "/admin/v1/ring/changes",
-  "/admin/v1/ring/changes/cancel",
-  "/admin/v1/ring/recover",
-  "/admin/v1/identity",
-  "/admin/v1/peers/dial",
-];
+const POSTS = Object.values<Route>(ROUTES).filter(({ method }) => method === "POST");
+const PATHS_WITH_BODY = POSTS.flatMap(({ path, body }) => (body === undefined ? [] : ADMIN_PREFIX + path));
 const TEN_GIBIBYTES = 10 * 1024 ** 3;
 
 export function describeBadAdminInput(target: () => RawTarget, token: () => string): void {
@@ -45,7 +39,7 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
       );
       const chunk = `10000\r\n${" ".repeat(65_536)}\r\n`;
       const chunked = request("POST", path, headers("Transfer-Encoding: chunked"));
-      await expectRejected(chunked + chunk.repeat(10), 413, "body_too_large");
+      await expectRejected(chunked + chunk.repeat(17), 413, "body_too_large");
       await expectRejected(request("POST", path, [length]), 401, "unauthorized");
       await expectRejected(request("PUT", path, headers(length)), 405, "method_not_allowed");
     }

@@ -13,23 +13,20 @@ import type { Blocker } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import type { AdminError } from "../../../../../node/http/admin/bodies.ts";
 import {
-  addRingChangeRoutes,
-  parseBootstrapParams,
   partitionBytes,
   type PlannedChange,
   RingAdmin,
   type RingAdminDeps,
 } from "../../../../../node/http/admin/ring.ts";
-import { addBucketRoutes } from "../../../../../node/http/admin/routes.ts";
+import type { NodeStatus } from "../../../../../node/http/admin/status.ts";
 import { Connections } from "../../../../../node/http/connections.ts";
-import { addErrorHandlers, createApp } from "../../../../../node/http/express.ts";
 import { defaultHttpLimits } from "../../../../../node/http/limits.ts";
 import { closeGracefully, createServer, listen } from "../../../../../node/http/listen.ts";
 import { Listener } from "../../../../../node/server/listener.ts";
 import { applyChange } from "../../core/reconfig/step-fixtures.ts";
 import { member, makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
 import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
-import { adminAuth } from "./auth-fixture.ts";
+import { adminApp } from "./admin-app.ts";
 
 const PARTITIONS = 16;
 
@@ -202,7 +199,6 @@ describe("ring change routes", () => {
   const connections = new Connections(server, defaultHttpLimits, { connectionRejected: () => undefined });
 
   before(async () => {
-    const app = createApp();
     const forward: Pick<RingAdmin, keyof RingAdmin> = {
       plan: (change) => changes.plan(change),
       submit: (change) => changes.submit(change),
@@ -211,11 +207,8 @@ describe("ring change routes", () => {
       configure: (settings) => changes.configure(settings),
       progress: () => changes.progress(),
     };
-    app.use(adminAuth(SECRET).protectApi);
-    addRingChangeRoutes(app, { changes: forward, ring: () => RING });
-    addBucketRoutes(app, { changes: forward, ring: () => RING });
-    addErrorHandlers(app, () => {});
-    server.on("request", app);
+    const status = { ring: () => RING } as unknown as NodeStatus;
+    server.on("request", adminApp(SECRET, { ringChanges: forward, status }));
     target.port = (await listen(server, { host: "127.0.0.1", port: 0 })).port;
   });
   after(() => closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, 200));
@@ -417,21 +410,5 @@ describe("partitionBytes", () => {
 
   it("is zero for an empty store", () => {
     expect(partitionBytes(summaries(0, 0), { keys: 0, bytes: 40_960 })).to.deep.equal([0, 0]);
-  });
-});
-
-describe("parseBootstrapParams", () => {
-  const ids = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);
-
-  it("rejects fewer members than replicas, including the default number of replicas", () => {
-    expect(parseBootstrapParams({ clusterId: "c", members: ids })).to.include({ replicas: 3 });
-    const expected = "2 members cannot store 3 replicas: add members or reduce replicas";
-    for (const replicas of [{}, { replicas: 3 }])
-      expect(() => parseBootstrapParams({ clusterId: "c", members: ids.slice(0, 2), ...replicas })).to.throw(
-        expected,
-      );
-    expect(parseBootstrapParams({ clusterId: "c", members: ids.slice(0, 1), replicas: 1 })).to.include({
-      replicas: 1,
-    });
   });
 });

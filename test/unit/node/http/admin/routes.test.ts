@@ -5,28 +5,16 @@ import { adminToken } from "../../../../../common/api/credentials.ts";
 import { parseNodeId } from "../../../../../node/core/node-id.ts";
 import type { PeerDirectory } from "../../../../../node/core/ports/transport.ts";
 import type { RingManager } from "../../../../../node/core/reconfig/ring-manager.ts";
-import {
-  ACCESS_PATH,
-  addAccessRoutes,
-  type AdoptionState,
-  checkAdoption,
-} from "../../../../../node/http/admin/routes.ts";
-import { addErrorHandlers, createApp } from "../../../../../node/http/express.ts";
+import { type AdoptionState, checkAdoption } from "../../../../../node/http/admin/node-admin.ts";
 import { rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
-import { adminAuth } from "./auth-fixture.ts";
+import { adminApp } from "./admin-app.ts";
 
 const SECRET = new Uint8Array(32).fill(9);
 
 describe("ACL routes", () => {
   const target = { host: "127.0.0.1", port: 0 };
-  const app = createApp({ versioned: [ACCESS_PATH] });
-  const access = standaloneAccess("read");
-  const auth = adminAuth(SECRET);
-  app.use(auth.protectApi);
-  addAccessRoutes(app, { access, requireAuth: auth.protectReads });
-  addErrorHandlers(app, () => {});
-  const server = createServer(app);
+  const server = createServer(adminApp(SECRET, { access: standaloneAccess("read") }));
   before(async () => {
     await new Promise<void>((resolve) => server.listen(0, target.host, resolve));
     target.port = (server.address() as AddressInfo).port;
@@ -34,7 +22,7 @@ describe("ACL routes", () => {
   after(() => server.close());
 
   it("lets a token holder read the ACL and replace it with a matching If-Match version", async () => {
-    const path = ACCESS_PATH;
+    const path = "/admin/v1/access";
     const token = `Authorization: Bearer ${adminToken(SECRET)}`;
     const put = (body: object, ...head: string[]): Promise<RawResponse> =>
       sendRequest(

@@ -3,8 +3,7 @@ import type { AdminReplica } from "../../../../../common/api/replicas.ts";
 import type { BucketKey } from "../../../../../node/core/coordinator/types.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { BootstrapParams } from "../../../../../node/http/admin/ring.ts";
-import type { NodeAdmin } from "../../../../../node/http/admin/routes.ts";
+import type { BootstrapParams, NodeAdmin } from "../../../../../node/http/admin/node-admin.ts";
 import type { NodeStatus } from "../../../../../node/http/admin/status.ts";
 
 export const ID = "11111111-1111-4111-8111-111111111111";

@@ -9,6 +9,7 @@ import {
   clusterPassword,
   createConsoleToken,
 } from "../../../../../common/api/credentials.ts";
+import { ADMIN_PREFIX, ROUTES } from "../../../../../common/api/routes.ts";
 import type { LogLine } from "../../../../../common/log.ts";
 import { Access } from "../../../../../node/core/auth/acl.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
@@ -211,6 +212,33 @@ describe("admin port", () => {
     expect(JSON.stringify(audited)).not.to.include("private");
   });
 
+  it("lets the console's editor make only the changes that the console offers", async () => {
+    const editor = `Authorization: Bearer ${createConsoleToken(SECRET, Date.now(), "editor")}`;
+    const admitted: string[] = [];
+    for (const { method, path } of Object.values(ROUTES).filter((route) => route.method !== "GET")) {
+      const { status } = await sendRequest(target, request(method, ADMIN_PREFIX + path, [editor]));
+      if (status !== 401) admitted.push(path);
+    }
+    expect(admitted).to.have.members([
+      "anti-entropy/all",
+      "ring/plan",
+      "ring/changes",
+      "ring/changes/cancel",
+    ]);
+  });
+
+  it("audits the body of a change, but never a password hash, even if the change is refused", async () => {
+    const head = [bearer(SECRET), "Content-Type: application/json"];
+    await sendRequest(target, request("POST", "/admin/v1/peers/dial", head, '{"addresses":["a:1"]}'));
+    const rules = JSON.stringify(rulesFor([]));
+    const refused = await sendRequest(
+      target,
+      request("PUT", "/admin/v1/access", [...head, "If-Match: 9"], rules),
+    );
+    expect(refused.status).to.equal(412);
+    expect(audited.map(({ details }) => details)).to.deep.equal([{ addresses: ["a:1"] }, undefined]);
+  });
+
   it("audits which bucket was scanned", async () => {
     await sendRequest(target, request("GET", "/v1/scan?prefix=private&bucket=carts", [bearer(SECRET)]));
     expect(audited[0]).to.deep.include({ path: "/v1/scan", details: { bucket: "carts" } });
@@ -289,7 +317,8 @@ describe("admin port", () => {
     });
     const replica = { node: OTHER, query: "replica/carts/a%2Fb" };
     expect(json(await get(`/admin/v1/replica/carts/a%2Fb?node=${OTHER}`))).to.deep.equal(replica);
-    expect(errorCode(await get("/admin/v1/ring?node=node-2"))).to.equal("invalid_query");
+    for (const query of ["ring?node=node-2", "status?nod=node-2", "status?node=", "status?node=a&node=b"])
+      expect(errorCode(await get(`/admin/v1/${query}`)), query).to.equal("invalid_query");
   });
 
   it("treats buckets and keys as bytes", async () => {
@@ -354,12 +383,12 @@ describe("admin port", () => {
     const post = (role: Role): Promise<RawResponse> =>
       sendRequest(
         target,
-        request("POST", "/admin/v1/anti-entropy?all=true", [
+        request("POST", "/admin/v1/anti-entropy/all", [
           `Authorization: Bearer ${createConsoleToken(SECRET, Date.now(), role)}`,
         ]),
       );
     const started = await post("editor");
-    expect([started.status, json(started)]).to.deep.equal([202, { nodes: ["node-1"] }]);
+    expect([started.status, json(started)]).to.deep.equal([200, { nodes: ["node-1"] }]);
     const rejected = await post("viewer");
     expect([rejected.status, errorCode(rejected)]).to.deep.equal([403, "forbidden"]);
   });
@@ -468,6 +497,8 @@ describe("admin port", () => {
       { ...good, replicas: 0 },
       { ...good, replicas: 8 },
       { ...good, replica: 3 },
+      { ...good, replicas: 2 },
+      { clusterId: "c", members: [ID, OTHER] },
     ];
     for (const body of bad) {
       const response = await bootstrap(body);
@@ -479,7 +510,7 @@ describe("admin port", () => {
       request("POST", "/admin/v1/ring/bootstrap", [bearer(SECRET)], JSON.stringify(good)),
     );
     expect(untyped.status, "without its Content-Type").to.equal(400);
-    expect((await bootstrap({ ...good, clusterId: "x".repeat(100_000) })).status).to.equal(413);
+    expect((await bootstrap({ ...good, clusterId: "x".repeat(2 ** 20) })).status).to.equal(413);
     expect(admin.bootstraps).to.deep.equal([]);
   });
 

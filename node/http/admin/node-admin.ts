@@ -1,30 +1,13 @@
-import type { Express, Request, RequestHandler, Response } from "express";
-import {
-  type AdminQuotas,
-  type AdminRing,
-  BucketList,
-  type BucketListResult,
-  type BootstrapRingResult,
-  type AcceptStaleDataResult,
-} from "../../../common/api/admin.ts";
-import type { AccessRules, AccessVersion } from "../../../common/api/auth.ts";
+import type { AcceptStaleDataResult, AdminQuotas, BootstrapRingResult } from "../../../common/api/admin.ts";
 import type { AdminRepair } from "../../../common/api/replicas.ts";
-import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
-import { isEqual } from "../../core/auth/acl-document.ts";
-import { MAX_ACCESS_BYTES, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
 import type { Quotas } from "../../core/coordinator/quotas.ts";
 import { coreError } from "../../core/errors.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDirectory } from "../../core/ports/transport.ts";
-import type { SubmittedSettings } from "../../core/reconfig/changes.ts";
 import type { RingManager } from "../../core/reconfig/ring-manager.ts";
 import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
-import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
-import { methodNotAllowed, sendError } from "../express.ts";
-import { addAuditDetails } from "./audit.ts";
-import { type AdminError, sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
-import { type RingAdmin, type BootstrapParams, sendConsensusTimeout } from "./ring.ts";
+import type { AdminError } from "./bodies.ts";
 import {
   describeRepair,
   knownNames,
@@ -34,10 +17,7 @@ import {
   withNames,
 } from "./status.ts";
 
-/**
- * Admin operations on a single node, and the routes for the ACL and bucket settings. Membership changes are
- * in ring.ts.
- */
+/** Admin operations on a single node. Membership changes are in ring.ts. */
 
 interface AdminDeps extends PeerSources {
   readonly ring: RingManager;
@@ -50,6 +30,14 @@ interface AdminDeps extends PeerSources {
   /** Persists the ID and restarts the node with it. */
   readonly adopt: (id: NodeId) => void;
   readonly dial: (address: string) => boolean;
+}
+
+/** A BootstrapRingRequest with defaults applied. */
+export interface BootstrapParams {
+  readonly clusterId: string;
+  readonly members: readonly NodeId[];
+  readonly partitions: number;
+  readonly replicas: number;
 }
 
 /** After `members_unreachable`, no node has activated the ring and the request can be retried. */
@@ -184,118 +172,3 @@ export function checkAdoption(
 }
 
 const ONLY_EMPTY = "only an empty node can adopt an ID";
-
-/** Dependencies of the routes that read and replace the ACL. The response types are in common/api/auth.ts. */
-export interface AccessRouteDeps {
-  readonly access: Pick<AclReplicator, "rules" | "etag" | "replace">;
-  /** Middleware that admits only administrators. */
-  readonly requireAuth: RequestHandler;
-}
-
-export const ACCESS_PATH = "/admin/v1/access";
-
-export function addAccessRoutes(app: Express, { access, requireAuth }: AccessRouteDeps): void {
-  app.get(ACCESS_PATH, requireAuth, (_request, response) => {
-    const rules: AccessRules = access.rules();
-    response.set("ETag", `"${access.etag()}"`);
-    response.json({ anonymous: rules.anonymous, users: rules.users });
-  });
-  app.put(ACCESS_PATH, jsonBody(MAX_ACCESS_BYTES), async (request: Request, response: Response) => {
-    const etag = parseIfMatch(request.headers["if-match"]);
-    if (etag === undefined) {
-      const message = `If-Match is required: send the ETag of GET ${ACCESS_PATH}`;
-      sendError(response, { status: 428, code: "precondition_required", message });
-      return;
-    }
-    const rules = parseRules(request.body);
-    const result = await access.replace(rules, etag, (previous) =>
-      addAuditDetails(response, describeAclChange(previous, rules)),
-    );
-    if (!("kind" in result)) response.set("ETag", `"${result.hash}"`);
-    sendResult(response, result satisfies AccessVersion | object);
-  });
-  app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
-}
-
-/** What an update changes, for the audit log. It shows that passwords changed, but never their hashes. */
-function describeAclChange(before: AccessRules, after: AccessRules): object {
-  const [oldUsers, newUsers] = [new Map(Object.entries(before.users)), new Map(Object.entries(after.users))];
-  const users = [...new Set([...oldUsers.keys(), ...newUsers.keys()])].flatMap((name): object[] => {
-    const [old, user] = [oldUsers.get(name), newUsers.get(name)];
-    if (user === undefined) return [{ name, change: "removed" }];
-    if (isEqual(old, user)) return [];
-    const permissions = { admin: user.admin, buckets: user.buckets };
-    if (old === undefined) return [{ name, change: "added", ...permissions }];
-    return [
-      { name, change: "updated", passwordsChanged: !isEqual(old.passwords, user.passwords), ...permissions },
-    ];
-  });
-  return { anonymous: before.anonymous === after.anonymous ? undefined : after.anonymous, users };
-}
-
-/** Accepts the ETag with or without quotes, because they are easy to forget. */
-function parseIfMatch(header: string | undefined): string | undefined {
-  return /^"?(\w{1,64})"?$/.exec(header ?? "")?.[1];
-}
-
-function parseRules(body: unknown): ReturnType<typeof checkAccessRules> {
-  try {
-    return checkAccessRules(body);
-  } catch (error) {
-    if (error instanceof AccessInvalid) throw invalidBody(error.message);
-    throw error;
-  }
-}
-
-/**
- * Dependencies of the routes that read and replace bucket settings. The response types are in
- * common/api/admin.ts.
- */
-interface BucketRouteDeps {
-  readonly changes: Pick<RingAdmin, "configure">;
-  readonly ring: () => AdminRing | undefined;
-}
-
-/** Enough for 256 names of 255 bytes, with every byte escaped as \u0000. */
-const MAX_BODY_BYTES = 512 * 1024;
-
-export function addBucketRoutes(app: Express, { changes, ring }: BucketRouteDeps): void {
-  app.get("/admin/v1/buckets", (_request, response) => {
-    const activeRing = ring();
-    if (activeRing === undefined) {
-      sendResult(response, NO_RING_ERROR);
-      return;
-    }
-    const list: BucketList = { epoch: activeRing.epoch, buckets: activeRing.buckets };
-    response.json(list);
-  });
-  app.put("/admin/v1/buckets", jsonBody(MAX_BODY_BYTES), async (request: Request, response: Response) => {
-    const settings = parseBucketList(request.body);
-    addAuditDetails(response, settings);
-    const result = await changes.configure(settings);
-    if (result.kind === "consensus_timeout") {
-      sendConsensusTimeout(result.message, response, result.maybeApplied);
-    } else if (result.kind === "failed") {
-      sendResult(response, result, ring());
-    } else {
-      const body: BucketListResult = result.decided;
-      response.json(body);
-    }
-  });
-  app.all("/admin/v1/buckets", methodNotAllowed("GET", "HEAD", "PUT"));
-}
-
-/** The core validates constraints between fields, such as `maxAgeSeconds` and `ttlSeconds`. */
-function parseBucketList(body: unknown): SubmittedSettings {
-  const { epoch, buckets } = checkBody(BucketList, body);
-  // Permissions accept such a pattern, but here it would set a quota that limits nothing.
-  const pattern = buckets.findIndex(({ name }) => name.endsWith("*"));
-  if (pattern >= 0)
-    throw invalidBody(`buckets[${pattern}].name: settings apply to one bucket; patterns are not supported`);
-  try {
-    return { epoch, buckets: buckets.length === 0 ? [] : checkBuckets(buckets) };
-  } catch (error) {
-    if (error instanceof RingInvalid) throw invalidBody(`${error.field}: ${error.problem}`);
-    throw error;
-  }
-}
