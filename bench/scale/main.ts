@@ -1,6 +1,7 @@
 import { parseArgs } from "node:util";
+import { type GcMetrics, measureGc } from "../../test/simulator/scale-gc.ts";
 import { type ClusterMetrics, measureCluster } from "../../test/simulator/scale-metrics.ts";
-import { markdownReport } from "./report.ts";
+import { gcTable, markdownReport } from "./report.ts";
 import { ringCosts } from "./ring-costs.ts";
 
 const HELP = `Measures how costs grow with cluster size; see docs/contributing/simulator.md.
@@ -10,6 +11,8 @@ const HELP = `Measures how costs grow with cluster size; see docs/contributing/s
                             take many minutes of CPU time and several GiB
       --epochs COUNT        epochs to propagate by each of the two methods (5)
       --idle SECONDS        virtual time for measuring idle traffic (60)
+      --gc MINUTES          measure tombstone GC instead, for this much virtual time and with one stall of 800 ms
+                            per node and hour
       --seed N              random seed (1)
       --costs LIST          member counts of the rings to plan (10,30,100,300,1000)
       --partitions LIST     their partition counts (64,256,1024,4096), if at least the member count
@@ -22,6 +25,7 @@ const { values } = parseArgs({
     nodes: { type: "string", default: "10,30,100" },
     epochs: { type: "string", default: "5" },
     idle: { type: "string", default: "60" },
+    gc: { type: "string" },
     seed: { type: "string", default: "1" },
     costs: { type: "string", default: "10,30,100,300,1000" },
     partitions: { type: "string", default: "64,256,1024,4096" },
@@ -37,6 +41,22 @@ process.exitCode = await main();
 async function main(): Promise<number> {
   if (values.help === true) {
     process.stdout.write(HELP);
+    return 0;
+  }
+  if (values.gc !== undefined) {
+    const runs: GcMetrics[] = [];
+    for (const nodes of counts("nodes")) {
+      process.stderr.write(`simulating ${nodes} nodes\n`);
+      runs.push(
+        await measureGc({
+          nodes,
+          seed: count("seed"),
+          partitions: PARTITIONS,
+          durationMs: parsePositiveInteger("gc", values.gc) * 60_000,
+        }),
+      );
+    }
+    process.stdout.write(`${gcTable(runs)}\n`);
     return 0;
   }
   const clusters: ClusterMetrics[] = [];

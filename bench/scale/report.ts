@@ -1,3 +1,4 @@
+import type { GcMetrics } from "../../test/simulator/scale-gc.ts";
 import type { ClusterMetrics, NodeTraffic } from "../../test/simulator/scale-metrics.ts";
 import type { RingCosts } from "./ring-costs.ts";
 
@@ -5,6 +6,14 @@ import type { RingCosts } from "./ring-costs.ts";
 
 export function markdownReport(clusters: readonly ClusterMetrics[], costs: readonly RingCosts[]): string {
   return [...clusterTables(clusters), costsTable(costs)].join("\n\n");
+}
+
+export function gcTable(runs: readonly GcMetrics[]): string {
+  const rows = runs.map(({ nodes, stalls, rounds, completed, collected, bytesPerKey }) =>
+    [nodes, stalls, rounds, completed, collected, bytesPerKey].map(formatInteger).join(" | "),
+  );
+  const header = "nodes | stalls | rounds | completed | keys collected | bytes per key";
+  return [header, "--: | --: | --: | --: | --: | --:", ...rows].map((row) => `| ${row} |`).join("\n");
 }
 
 /** A table row: how to extract a figure from a cluster's results, and how to format it. */

@@ -125,13 +125,13 @@ export const AdminTombstoneGcRound = Type.Object(
       description:
         "`completed`: the round succeeded, possibly without collecting any key. `ring_changing`: a " +
         "ring change was in progress. The other values blame a member, or a departed node that the " +
-        "cluster still waits for: `timeout`, `recovering`, `interrupted` (it stalled or " +
-        "restarted during the round), `ring_mismatch`, `rejected` or `invalid_response`.",
+        "cluster still waits for: `timeout`, `recovering`, `interrupted` (it restarted during " +
+        "the round, or stalled for too long), `ring_mismatch`, `rejected` or `invalid_response`.",
     }),
     node: Type.String({ description: "ID of the node that caused the round to fail. Empty if no node did." }),
     candidates: Type.Integer({
       description:
-        "Number of keys proposed for collection. `collected` counts those that all members were " +
+        "Number of keys proposed for collection. `collected` counts those that their owners were " +
         "instructed to purge.",
     }),
     collected: Type.Integer(),

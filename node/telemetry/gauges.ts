@@ -63,6 +63,10 @@ const GAUGES: MetricTable<GaugeDeps> = {
     "keys in partitions that this node does not own",
     ({ node }) => node.transfers.misplaced().keys ?? 0,
   ],
+  dynamokv_tombstone_gc_blocked_seconds: [
+    "for how long all of this node's tombstone GC rounds have been aborted",
+    ({ node }) => node.tombstoneGc.blockedMs() / 1_000,
+  ],
   dynamokv_quarantined_bytes: [
     "bytes in the quarantine-… directories",
     ({ storage }) => storage.stats().quarantined.bytes,

@@ -366,7 +366,7 @@ const GC_SKIP_REASONS: Readonly<Record<Exclude<GcRoundResult, "completed">, (nod
   ring_mismatch: (node) => `${node} has a different ring`,
   recovering: (node) => `${node} is recovering lost data`,
   invalid_response: (node) => `${node} sent an invalid response`,
-  interrupted: (node) => `${node} stalled or restarted`,
+  interrupted: (node) => `${node} restarted, or stalled for too long`,
 };
 
 /** Data movement caused by ring changes: incoming transfers, and the handoff of misplaced rows afterwards. */

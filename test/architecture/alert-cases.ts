@@ -202,6 +202,10 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       },
     ],
   },
+  tombstone_gc_blocked: {
+    fires: [{ 'dynamokv_tombstone_gc_blocked_seconds{instance="a"}': "21000+60x200" }],
+    quiet: [{ 'dynamokv_tombstone_gc_blocked_seconds{instance="a"}': "0+60x200" }],
+  },
   node_stalls: {
     fires: [{ 'dynamokv_node_stalls_total{instance="a"}': "0x140 5x60" }],
     quiet: [{ 'dynamokv_node_stalls_total{instance="a"}': "0x140 2x60" }],

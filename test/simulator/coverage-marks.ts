@@ -158,6 +158,7 @@ export const REQUIRED_MARKS = [
   "conditional key removed from all disks",
   "conditional request with a majority during an outage",
   "scripted race checked",
+  "hint raced with a GC round",
   "watcher caught up after faults",
   "ACL checked after faults",
   "usage checked",

@@ -39,6 +39,7 @@ export class ScaleCluster {
   readonly loop: EventLoop;
   readonly messages = new MessageCounter();
   readonly hosts: readonly SimulatedHost[];
+  readonly gcRounds: Extract<CoreEvent, { kind: "tombstone_gc_round_finished" }>[] = [];
   readonly #options: ScaleOptions;
   readonly #random: SeededRandom;
   /** The epoch of each node's active ring. */
@@ -160,6 +161,7 @@ export class ScaleCluster {
 
   #onEvent(id: NodeId, event: CoreEvent): void {
     if (event.kind === "ring_installed") this.#epochs.set(id, event.epoch);
+    if (event.kind === "tombstone_gc_round_finished") this.gcRounds.push(event);
   }
 }
 

@@ -42,6 +42,7 @@ const PHASE_ODDS = {
   acl_merge: ["acl", 0.2],
   owner_races: ["conditional_writes", 0.2],
   removal_races: ["conditional_writes", 0.15],
+  gc_races: ["registers", 0.15],
   unconfirmed_quarantine: [undefined, 0.1],
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;

@@ -10,6 +10,7 @@ import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkExpiry } from "./phases/expire.ts";
+import { checkGcRaces } from "./phases/gc-races.ts";
 import { checkLateRetries } from "./phases/late-retry.ts";
 import { checkLongOutage } from "./phases/long-outage.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
@@ -61,6 +62,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   acl_merge: checkAcl,
   owner_races: checkOwnerRaces,
   removal_races: checkRemovalRaces,
+  gc_races: checkGcRaces,
   unconfirmed_quarantine: checkCorruptDatabase,
 };
 

@@ -213,6 +213,12 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#quota_usage
           summary: "Bucket {{ $labels.bucket }} uses {{ $value | humanizePercentage }} of its quota. Writes are rejected at 100%."
+      - alert: DynamoKVTombstoneGcBlocked
+        expr: max by (namespace, cluster) (dynamokv_tombstone_gc_blocked_seconds) > 6 * 3600
+        labels: { code: tombstone_gc_blocked, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#tombstone_gc_blocked
+          summary: "A node has been unable to collect its tombstones for {{ $value | humanizeDuration }}, so deleted keys take up space."
       - alert: DynamoKVNodeStalls
         expr: increase(dynamokv_node_stalls_total[15m]) > 3
         labels: { code: node_stalls, severity: warning }

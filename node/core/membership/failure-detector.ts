@@ -123,6 +123,7 @@ export class FailureDetector implements CallObserver {
   #lastTickMs: number | undefined;
   #startedMs: number | undefined;
   #stallEndMs = Number.NEGATIVE_INFINITY;
+  #stalledMs = 0;
 
   constructor(deps: DetectorDeps) {
     this.#deps = deps;
@@ -204,6 +205,7 @@ export class FailureDetector implements CallObserver {
     this.#lastTickMs = nowMs;
     if (lateMs > DETECTOR.stallMs * this.#deps.timeoutScale) {
       this.#stallEndMs = nowMs;
+      this.#stalledMs += lateMs + DETECTOR.tickMs;
       return { probe: [], stalledMs: lateMs };
     }
     this.#tick += 1;
@@ -218,6 +220,16 @@ export class FailureDetector implements CallObserver {
       probe.push(id);
     }
     return { probe, stalledMs: 0 };
+  }
+
+  /**
+   * The total of this node's stalls, counting one that no tick has seen yet. A stall may have begun right after
+   * the previous tick, so the entire time since then is included.
+   */
+  stalledMs(): number {
+    const sinceTickMs = this.#deps.nowMs() - (this.#lastTickMs ?? Infinity);
+    const isStalled = sinceTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale;
+    return this.#stalledMs + (isStalled ? sinceTickMs : 0);
   }
 
   /** How long this node has run without a stall, counting one that no tick has seen yet. 0 before `start`. */

@@ -1,5 +1,5 @@
 import type { NodeId } from "../node-id.ts";
-import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
+import type { GcCandidateRow, SurveyedKeys, WatchMark } from "../version/gc.ts";
 import type { IdentityStore } from "./database.ts";
 import type { CacheableStore, MerkleStore, ReadError, RowDigest, StoreResult } from "./replica-store.ts";
 import type { PageQuery, PageRead, RangeQuery } from "./scan.ts";
@@ -153,6 +153,11 @@ export interface TombstoneGcStore {
    */
   checkCandidates(request: GcCheckRequest): Promise<GcCheckResult>;
   /**
+   * Reports which keys data.db and hints.db have held in these partitions since the mark. Without a mark, the
+   * writer starts to watch the partitions. The result reflects all writes submitted earlier.
+   */
+  surveyPartitions(request: SurveyRequest): Promise<SurveyResult>;
+  /**
    * Purges or prunes each candidate that is still collectable on this node. Resolves when the change is
    * durable.
    */
@@ -228,6 +233,17 @@ export type GcCheckResult =
       readonly mark: WatchMark;
     }
   | ReadError;
+
+export interface SurveyRequest {
+  readonly partitions: readonly number[];
+  /** The number of partitions of the ring. */
+  readonly partitionCount: number;
+  readonly since: WatchMark | undefined;
+}
+
+/** `mark` is the writer's current one, so its `writerId` shows whether the writer has restarted. */
+export type SurveyResult =
+  { readonly status: "surveyed"; readonly keys: SurveyedKeys; readonly mark: WatchMark } | ReadError;
 
 export type PurgeResult =
   | {

@@ -1,36 +1,31 @@
 import { decode, encode } from "../codec/codec.ts";
-import { type NodeId, nodeName } from "../node-id.ts";
+import type { NodeId } from "../node-id.ts";
 import type { GcEpoch } from "../ports/database.ts";
 import type { GcRoundResult } from "../ports/events.ts";
 import type { TombstoneGcStore } from "../ports/node-store.ts";
 import { LEAF_COUNT } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { RingView } from "../ring/preference-list.ts";
+import { partitionOf, type Ring } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { leafLowerBound } from "../storage/merkle/leaves.ts";
-import { WRITE_TIMED_OUT, WRITE_TIMEOUT_MS } from "../storage/timeouts.ts";
-import { MAX_WATCHED_ROWS } from "../storage/writer/row-watch.ts";
+import { WRITE_TIMEOUT_MS } from "../storage/timeouts.ts";
+import { MAX_WATCHED_ROWS, tagOf } from "../storage/writer/row-watch.ts";
 import { type GcCandidateRow, gcCandidateRowCodec, type WatchMark } from "../version/gc.ts";
 import {
-  firstPass,
-  gcRowsCodec,
-  type AbortReason,
-  type PassResult,
-  requiredGraceMs,
-  TOMBSTONE_GC,
-  type PassResponse,
-  MAX_GC_BATCH_ROWS,
-  tombstoneGcGraceMs,
-  type GcResponse,
   type GcRequest,
-  secondPass,
+  type GcResponse,
+  gcRowsCodec,
+  MAX_GC_BATCH_ROWS,
+  TOMBSTONE_GC,
+  tombstoneGcGraceMs,
 } from "./gc-protocol.ts";
 
 /**
  * Tombstone garbage collection. Purges tombstones that expiry alone never removes, and prunes idle vector
- * clock entries. See gc-protocol.ts for the safety argument.
+ * clock entries. See gc-protocol.ts for the steps of a round and the safety argument.
  *
  * Once per interval, each node scans the partitions for which it is the first owner. Most of a round's duration is the
  * grace period, so the size of a round determines the rate of collection. A round takes as many rows as memory
@@ -40,18 +35,29 @@ import {
  * is therefore throttled only for its first ten minutes.
  *
  * A round persists nothing but its GC epoch. If it is aborted or its process dies, a later scan starts over,
- * and also collects the rows that only some members have purged.
+ * and also collects the rows that only some owners have purged.
  */
 
-export interface TombstoneGcDeps extends Omit<GcServerDeps, "store"> {
+export interface TombstoneGcDeps extends Runtime {
   readonly store: TombstoneGcStore;
-  readonly throttle: Throttle;
+  /** Purges rows from the store and from any cache in front of it. */
+  readonly purge: TombstoneGcStore["purge"];
+  readonly ring: RingView;
+  readonly throttle: Pick<Throttle, "afterStep">;
   /** The cluster time up to which values count as expired for good (expiry.ts). */
   readonly expiredBeforeMs: () => number;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   /** Nodes that have left the ring but may still hand off data or hints to members. */
   readonly departed: () => readonly NodeId[];
+  /**
+   * Advances the GC epochs of the databases. Resolves to the round that they had reached before, or to
+   * undefined if the update was rejected or could not be written.
+   */
+  readonly advanceEpoch: (clock: GcEpoch) => Promise<number | undefined>;
+  readonly isRecovering: () => boolean;
+  /** The total of this process's stalls, including one that has only just ended. */
+  readonly stalledMs: () => number;
   readonly settings: NodeSettings;
 }
 
@@ -61,37 +67,25 @@ export interface LastRound {
   readonly status: GcRoundResult;
   /** The node that caused the round to abort, if a single node did. */
   readonly node: NodeId | undefined;
-  /** The number of rows that were checked, and the number that all members were told to purge. */
+  /** The number of rows that were checked, and the number that their owners were told to purge. */
   readonly candidates: number;
   readonly collected: number;
 }
 
-/** Limits the encoded rows that a round keeps between its passes. */
-const MAX_ROUND_BYTES = 32 * 1024 * 1024;
-/** Extends the grace period to allow for clock drift. */
-const GRACE_MARGIN = 1.01;
-const THROTTLED_FOR_MS = 600_000;
-
 type RoundResult = Omit<LastRound, "ageMs">;
 
-/** Rows that have passed the first pass. */
-interface Group {
-  /** Encoded, because a decoded row takes about ten times as much memory. */
-  readonly rows: Uint8Array;
-  readonly marks: ReadonlyMap<NodeId, WatchMark>;
-}
+const THROTTLED_FOR_MS = 600_000;
 
 export class TombstoneGc {
   readonly #deps: TombstoneGcDeps;
-  readonly #client: GcClient;
+  readonly #server: GcServer;
   #last: (RoundResult & { readonly endedMs: number }) | undefined;
-  #throttledUntilMs = 0;
+  #blockedSinceMs: number | undefined;
 
   constructor(deps: TombstoneGcDeps) {
     this.#deps = deps;
-    const server = new GcServer(deps);
-    deps.rpc.handle(TOMBSTONE_GC, (request, from) => server.handle(request, from));
-    this.#client = new GcClient({ ...deps, server });
+    this.#server = new GcServer(deps);
+    deps.rpc.handle(TOMBSTONE_GC, (request, from) => this.#server.handle(request, from));
   }
 
   /** Runs until the process exits. */
@@ -105,6 +99,11 @@ export class TombstoneGc {
     return { ...result, ageMs: this.#nowMs() - endedMs };
   }
 
+  /** For how long this node has had something to collect while all its rounds were aborted; normally 0. */
+  blockedMs(): number {
+    return this.#blockedSinceMs === undefined ? 0 : this.#nowMs() - this.#blockedSinceMs;
+  }
+
   /** The intervals are randomized so that nodes that started together drift apart. */
   async #run(): Promise<never> {
     const { timers, random, settings } = this.#deps;
@@ -116,173 +115,29 @@ export class TombstoneGc {
   }
 
   async #scan(): Promise<void> {
-    const { ring } = this.#deps;
+    const { ring, throttle, observer } = this.#deps;
     const digest = ring.hash();
-    this.#throttledUntilMs = this.#nowMs() + THROTTLED_FOR_MS;
-    const throttle = { afterStep: (startMs: number) => this.#afterStep(startMs) };
-    const scan = new CollectableScan({ ...this.#deps, throttle }, this.#deps.expiredBeforeMs());
-    while (ring.hash() === digest && (await scan.hasNext())) {
-      const obstacle = this.#findObstacle();
-      if (obstacle !== undefined) return this.#recordResult({ ...obstacle, candidates: 0, collected: 0 });
-      const result = await this.#round(scan, digest);
-      this.#recordResult(result);
-      if (result.status !== "completed") return;
-    }
-  }
-
-  /** Returns a locally known reason why a round cannot succeed, if there is one. */
-  #findObstacle(): Pick<RoundResult, "status" | "node"> | undefined {
-    const { ring, self, isReachable, isRecovering } = this.#deps;
-    if ((ring.current()?.change ?? null) !== null) return { status: "ring_changing", node: undefined };
-    if (isRecovering()) return { status: "recovering", node: self };
-    const unreachable = this.#participants().find(({ id }) => id !== self && !isReachable(id));
-    return unreachable && { status: "timeout", node: unreachable.id };
-  }
-
-  async #round(scan: CollectableScan, digest: string): Promise<RoundResult> {
-    // All members may be running a round, and each of them watches the rows of all rounds.
-    const maxRows = MAX_WATCHED_ROWS / this.#participants().length;
-    const roundStartMs = this.#nowMs();
-    const passed: Group[] = [];
-    let [candidates, bytes, graceMs] = [0, 0, 0];
-    do {
-      const rows = scan.next();
-      candidates += rows.length;
-      const { pass, marks, responses } = await this.#runFirstPass(rows, digest);
-      if (pass.kind === "aborted") return { status: pass.reason, node: pass.node, candidates, collected: 0 };
-      graceMs = Math.max(graceMs, requiredGraceMs(responses));
-      if (pass.covered.length === 0) continue;
-      // Copied, because the encoder's buffer is larger than the result.
-      const encoded = encode(gcRowsCodec, coveredRows(rows, pass)).slice();
-      passed.push({ rows: encoded, marks });
-      bytes += encoded.length;
-    } while (candidates < maxRows && bytes < MAX_ROUND_BYTES && (await scan.hasNext()));
-    const firstMs = this.#nowMs();
-    let collected = 0;
-    if (passed.length > 0) {
-      const abort = await this.#waitAndAdvanceEpoch(GRACE_MARGIN * graceMs, digest);
-      if (abort !== undefined) return { status: abort.reason, node: abort.node, candidates, collected };
-    }
-    for (const group of passed) {
-      const { pass, rows } = await this.#runSecondPass(group, { digest, roundStartMs, firstMs });
-      if (pass.kind === "aborted") return { status: pass.reason, node: pass.node, candidates, collected };
-      await this.#purgeAll(rows);
-      collected += rows.length;
-    }
-    return { status: "completed", node: undefined, candidates, collected };
-  }
-
-  async #runFirstPass(rows: readonly GcCandidateRow[], digest: string) {
-    const { responses, marks, rejectedBy } = await this.#callAll(() => ({
-      kind: "check",
-      since: undefined,
-      rows,
-    }));
-    const pass = markRejected(firstPass(this.#passRequest(rows), responses), rejectedBy);
-    const isSame = this.#deps.ring.hash() === digest;
-    return {
-      pass: isSame ? pass : ({ kind: "aborted", node: undefined, reason: "ring_changing" } as const),
-      marks,
-      responses: responses.values(),
+    const throttledUntilMs = this.#nowMs() + THROTTLED_FOR_MS;
+    const afterStep = async (startMs: number): Promise<void> => {
+      if (this.#nowMs() < throttledUntilMs) await throttle.afterStep(startMs);
     };
-  }
-
-  /**
-   * Runs between the passes: advances the GC epoch of every database to `reached`, waits for the grace
-   * period, and then advances it to `passed`. Resolves to undefined if all members have passed the round.
-   *
-   * A database that is later restored from a backup older than the first pass has reached less than all
-   * others have passed, which any member that it contacts can detect (repair/recovery/stale-data.ts).
-   *
-   * Invariant: both updates happen between the passes, so that the second pass detects any member that has
-   * restarted since the first. Such a member may be running on an older disk, and may have learned from
-   * others of a round that its data had not reached.
-   */
-  async #waitAndAdvanceEpoch(graceMs: number, digest: string): Promise<RoundAbort | undefined> {
-    const members = this.#participants().map(({ id }) => id);
-    const reached = await reachRound(members, this.#deps.clock.wallMs(), this.#client);
-    if ("reason" in reached) return reached;
-    await sleep(graceMs, this.#deps.timers);
-    // A node that joined during the grace period may not have reached the round, and would then count as
-    // stale.
-    if (this.#deps.ring.hash() !== digest) return { node: undefined, reason: "ring_changing" };
-    return passRound(members, reached.round, this.#client);
-  }
-
-  async #runSecondPass(
-    { rows: encoded, marks }: Group,
-    { digest, roundStartMs, firstMs }: { digest: string; roundStartMs: number; firstMs: number },
-  ) {
-    const newcomer = this.#participants().find(({ id }) => !marks.has(id));
-    if (newcomer !== undefined)
-      return { pass: { kind: "aborted", node: newcomer.id, reason: "ring_changing" } as const, rows: [] };
-    const rows = decode(gcRowsCodec, encoded);
-    const pausedMs = this.#nowMs() - firstMs;
-    const { responses, rejectedBy } = await this.#callAll((id) => ({
-      kind: "check",
-      since: marks.get(id),
-      rows,
-    }));
-    const since = { firstDigest: digest, pausedMs, sinceFirstMs: this.#nowMs() - roundStartMs };
-    const pass = markRejected(secondPass(this.#passRequest(rows), responses, since), rejectedBy);
-    return { pass, rows: coveredRows(rows, pass) };
-  }
-
-  #participants(): { readonly id: NodeId }[] {
-    const members = this.#deps.ring.current()?.members ?? [];
-    return [...members.map(({ id }) => ({ id })), ...this.#deps.departed().map((id) => ({ id }))];
-  }
-
-  #passRequest(rows: readonly GcCandidateRow[]) {
-    const { ring } = this.#deps;
-    return {
-      ring: { members: this.#participants(), change: ring.current()?.change ?? null },
-      digest: ring.hash(),
-      records: rows.length,
-    };
-  }
-
-  async #callAll(requestTo: (member: NodeId) => GcRequest) {
-    const startMs = this.#nowMs();
-    const responses = new Map<NodeId, PassResponse>();
-    const marks = new Map<NodeId, WatchMark>();
-    const rejectedBy = new Set<NodeId>();
-    const call = async (id: NodeId): Promise<void> => {
-      const response = await this.#client.call(id, requestTo(id));
-      if (response?.status === "rejected") rejectedBy.add(id);
-      if (response?.status !== "checked") return;
-      responses.set(id, response);
-      marks.set(id, response.addHintMarker);
-    };
-    await Promise.all(this.#participants().map(({ id }) => call(id)));
-    await this.#afterStep(startMs);
-    return { responses, marks, rejectedBy };
-  }
-
-  /** A member that cannot be reached keeps its rows, which a later round collects. */
-  async #purgeAll(rows: readonly GcCandidateRow[]): Promise<void> {
-    if (rows.length === 0) return;
-    const startMs = this.#nowMs();
-    await Promise.all(this.#participants().map(({ id }) => this.#client.call(id, { kind: "purge", rows })));
-    await this.#afterStep(startMs);
-  }
-
-  #afterStep(startMs: number): Promise<void> {
-    return this.#nowMs() < this.#throttledUntilMs
-      ? this.#deps.throttle.afterStep(startMs)
-      : Promise.resolve();
-  }
-
-  #recordResult(result: RoundResult): void {
-    this.#last = { ...result, endedMs: this.#nowMs() };
-    const { status, node, candidates, collected } = result;
-    this.#deps.observer.event({
-      kind: "tombstone_gc_round_finished",
-      result: status,
-      peerId: node ?? "",
-      candidates,
-      collected,
-    });
+    const deps = { ...this.#deps, throttle: { afterStep } };
+    const scan = new CollectableScan(deps, deps.expiredBeforeMs());
+    if (!(await scan.hasNext())) this.#blockedSinceMs = undefined;
+    while ((await scan.hasNext()) && ring.hash() === digest) {
+      const result = await new Round(deps, this.#server).run(scan);
+      const { status, node = "", candidates, collected } = result;
+      this.#last = { ...result, endedMs: this.#nowMs() };
+      this.#blockedSinceMs = status === "completed" ? undefined : (this.#blockedSinceMs ?? this.#nowMs());
+      observer.event({
+        kind: "tombstone_gc_round_finished",
+        result: status,
+        peerId: node,
+        candidates,
+        collected,
+      });
+      if (status !== "completed") return;
+    }
   }
 
   #nowMs(): number {
@@ -290,203 +145,340 @@ export class TombstoneGc {
   }
 }
 
-function coveredRows(rows: readonly GcCandidateRow[], pass: PassResult): GcCandidateRow[] {
-  return pass.kind === "passed" ? pass.covered.map((index) => rows[index]!) : [];
-}
-
-/** Distinguishes a member that rejected the request from one that timed out. */
-function markRejected(pass: PassResult, rejectedBy: ReadonlySet<NodeId>): PassResult {
-  if (pass.kind === "passed" || pass.node === undefined || !rejectedBy.has(pass.node)) return pass;
-  return { ...pass, reason: "rejected" };
-}
-
-/**
- * The dependencies of `GcServer`, which handles GC requests, including this node's own. Its only state
- * between the passes is the writer's watch on the rows. It limits concurrent requests and rejects the excess.
- */
-export interface GcServerDeps extends Runtime {
-  readonly ring: RingView;
-  readonly store: Pick<TombstoneGcStore, "checkCandidates">;
-  /** Purges rows from the store and from any cache in front of it. */
-  readonly purge: TombstoneGcStore["purge"];
-  /**
-   * Advances the GC epochs of the databases. Resolves to the round that they had reached before, or to
-   * undefined if the update was rejected or could not be written.
-   */
-  readonly advanceEpoch: (clock: GcEpoch) => Promise<number | undefined>;
-  readonly isRecovering: () => boolean;
-  readonly stallFreeMs: () => number;
-  readonly settings: NodeSettings;
-}
-
-/** A round has one request in flight. A second can arrive if the first has timed out. */
-const MAX_REQUESTS_PER_MEMBER = 2;
-
-export class GcServer {
-  readonly #deps: GcServerDeps;
-  #inFlight = 0;
-
-  constructor(deps: GcServerDeps) {
-    this.#deps = deps;
-  }
-
-  async handle(request: GcRequest, from: NodeId): Promise<GcResponse> {
-    const { self, ring } = this.#deps;
-    const isMember = ring.current()?.members.some(({ id }) => id === from) ?? false;
-    if (isMember) return this.respond(request);
-    const message = `${nodeName(from)} is not a member of the ring on ${nodeName(self)}`;
-    return { status: "rejected", message };
-  }
-
-  async respond(request: GcRequest): Promise<GcResponse> {
-    if (this.#inFlight >= MAX_REQUESTS_PER_MEMBER * (this.#deps.ring.current()?.members.length ?? 0))
-      return {
-        status: "rejected",
-        message: `${nodeName(this.#deps.self)} is busy with ${this.#inFlight} tombstone GC requests`,
-      };
-    this.#inFlight += 1;
-    try {
-      if (request.kind === "advance") return await this.#advanceEpoch(request.clock);
-      return await (request.kind === "check" ? this.#check(request) : this.#purge(request));
-    } finally {
-      this.#inFlight -= 1;
-    }
-  }
-
-  async #check({ rows, since }: Extract<GcRequest, { kind: "check" }>): Promise<GcResponse> {
-    const { store, ring, settings, timers } = this.#deps;
-    const result = await withTimeout(
-      store.checkCandidates({ rows, since }),
-      WRITE_TIMEOUT_MS,
-      timers,
-      TIMED_OUT,
-    );
-    if (result.status === "failed") return { status: "rejected", message: result.message };
-    return {
-      status: "checked",
-      ring: ring.hash(),
-      // Read after the store has responded, so that a loss detected in the meantime is included.
-      isRecovering: this.#deps.isRecovering(),
-      stallFreeMs: Math.floor(this.#deps.stallFreeMs()),
-      pauseMs: Math.ceil(tombstoneGcGraceMs(settings)),
-      addHintMarker: result.mark,
-      covered: result.covered,
-    };
-  }
-
-  async #advanceEpoch(clock: GcEpoch): Promise<GcResponse> {
-    const reachedBefore = await this.#deps.advanceEpoch(clock);
-    if (reachedBefore === undefined)
-      return {
-        status: "rejected",
-        message: "failed to advance the GC epoch: the write failed, or this node has not reached the round",
-      };
-    return { status: "advanced", reachedBefore };
-  }
-
-  async #purge({ rows }: Extract<GcRequest, { kind: "purge" }>): Promise<GcResponse> {
-    const result = await withTimeout(this.#deps.purge(rows), WRITE_TIMEOUT_MS, this.#deps.timers, TIMED_OUT);
-    if (result.status === "failed") return { status: "rejected", message: result.message };
-    const { dropped, pruned } = result;
-    this.#deps.observer.event({ kind: "tombstones_purged", dropped, pruned });
-    return { status: "completed", dropped, pruned };
-  }
-}
-
-const TIMED_OUT = { status: "failed", message: WRITE_TIMED_OUT } as const;
-
-/** The dependencies of `GcClient`, which sends idempotent GC requests to members, including this node. */
-export interface GcClientDeps extends Runtime {
-  readonly rpc: Rpc;
-  readonly server: GcServer;
-}
-
+/** Limits the encoded rows that a round keeps between its checks. */
+const MAX_ROUND_BYTES = 32 * 1024 * 1024;
+/** Extends the grace period to allow for clock drift. */
+const GRACE_MARGIN = 1.01;
+const MAX_ADVANCE_ATTEMPTS = 5;
 const RESPONSE_TIMEOUT_MS = 10_000;
 const MAX_ATTEMPTS = 3;
 const RETRY_MS = 500;
 
-export class GcClient {
-  readonly #deps: GcClientDeps;
+/** Rows that have passed the first check. */
+interface Group {
+  /** Encoded, because a decoded row takes about ten times as much memory. */
+  readonly rows: Uint8Array;
+  readonly marks: ReadonlyMap<NodeId, WatchMark>;
+}
 
-  constructor(deps: GcClientDeps) {
+type ResponseTo<K extends GcRequest["kind"]> = Extract<GcResponse, { status: K }>;
+type Survey = ReadonlyMap<NodeId, ResponseTo<"survey">>;
+
+class RoundAborted extends Error {
+  readonly status: Exclude<GcRoundResult, "completed">;
+  readonly node: NodeId | undefined;
+
+  constructor(status: RoundAborted["status"], node?: NodeId) {
+    super(status);
+    this.status = status;
+    this.node = node;
+  }
+}
+
+/** One round, on the node that initiates it. Its steps throw RoundAborted. */
+class Round {
+  readonly #deps: TombstoneGcDeps;
+  readonly #server: GcServer;
+  readonly #ring: Ring;
+  readonly #digest: string;
+  /** Includes departed nodes, which may still have data. */
+  readonly #members: readonly NodeId[];
+  /** The partitions of the rows that have passed the first check. */
+  readonly #partitions = new Set<number>();
+  readonly #counts = { candidates: 0, collected: 0 };
+
+  constructor(deps: TombstoneGcDeps, server: GcServer) {
+    this.#deps = deps;
+    this.#server = server;
+    this.#ring = deps.ring.current()!;
+    this.#digest = deps.ring.hash();
+    this.#members = [...this.#ring.members.map(({ id }) => id), ...deps.departed()];
+  }
+
+  async run(scan: CollectableScan): Promise<RoundResult> {
+    try {
+      this.#checkObstacles();
+      const groups = await this.#checkCandidates(scan);
+      if (groups.length > 0) {
+        const isOnlyOnOwners = await this.#awaitGracePeriod();
+        for (const group of groups) await this.#purge(group, isOnlyOnOwners);
+      }
+      return { status: "completed", node: undefined, ...this.#counts };
+    } catch (error) {
+      if (!(error instanceof RoundAborted)) throw error;
+      return { status: error.status, node: error.node, ...this.#counts };
+    }
+  }
+
+  /** Looks for a locally known reason why the round cannot succeed. */
+  #checkObstacles(): void {
+    const { self, isReachable, isRecovering } = this.#deps;
+    if (this.#ring.change !== null) throw new RoundAborted("ring_changing");
+    if (isRecovering()) throw new RoundAborted("recovering", self);
+    const unreachable = this.#members.find((id) => id !== self && !isReachable(id));
+    if (unreachable !== undefined) throw new RoundAborted("timeout", unreachable);
+  }
+
+  /** Step 1. */
+  async #checkCandidates(scan: CollectableScan): Promise<Group[]> {
+    // All members may be running a round, and the rows of each are watched by N owners.
+    const maxRows = MAX_WATCHED_ROWS / this.#ring.parameters.replicas;
+    const groups: Group[] = [];
+    let bytes = 0;
+    do {
+      const rows = scan.next();
+      this.#counts.candidates += rows.length;
+      const { covered, marks } = await this.#check(rows, undefined);
+      if (covered.length === 0) continue;
+      for (const row of covered) this.#partitions.add(this.#partitionOf(row));
+      // Copied, because the encoder's buffer is larger than the result.
+      const encoded = encode(gcRowsCodec, covered).slice();
+      groups.push({ rows: encoded, marks });
+      bytes += encoded.length;
+    } while (this.#counts.candidates < maxRows && bytes < MAX_ROUND_BYTES && (await scan.hasNext()));
+    return groups;
+  }
+
+  /**
+   * Steps 2 to 4. Resolves to a test of whether a key has been on no other node than its owners.
+   *
+   * The GC epoch of every database is advanced to `reached` before the grace period, and to `passed` after it,
+   * when nodes that are about to join have learned of the round. A database that is later restored from a backup
+   * older than the first survey has reached less than all others have passed, which any member that it contacts
+   * can detect (repair/recovery/stale-data.ts).
+   *
+   * Invariant: both updates happen between the surveys, so that the second detects any member that has restarted
+   * since the first. Such a member may be running on an older disk, and may have learned from others of a round
+   * that its data had not reached.
+   */
+  async #awaitGracePeriod(): Promise<(row: GcCandidateRow) => boolean> {
+    const { clock, timers } = this.#deps;
+    const first = await this.#survey(undefined);
+    const startMs = clock.monotonicMs();
+    const graceMs = Math.max(...Array.from(first.values(), (response) => response.graceMs));
+    const reached = await this.#reachNewEpoch();
+    await sleep(GRACE_MARGIN * graceMs, timers);
+    await this.#advanceEpoch({ reached, passed: reached });
+    for (;;) {
+      const waitedMs = clock.monotonicMs() - startMs;
+      const second = await this.#survey(first);
+      const requiredMs = graceMs + this.#sumStalls(first, second, graceMs);
+      if (waitedMs >= GRACE_MARGIN * requiredMs) return this.#findKeysOnOtherNodes(second);
+      await sleep(Math.max(RETRY_MS, startMs + GRACE_MARGIN * requiredMs - clock.monotonicMs()), timers);
+    }
+  }
+
+  /** The limit keeps nodes that stall all the time from extending the round forever. */
+  #sumStalls(first: Survey, second: Survey, limitMs: number): number {
+    const stalls = Array.from(second, ([node, { mark, stalledMs }]) => {
+      const before = first.get(node)!;
+      if (mark.writerId !== before.mark.writerId) throw new RoundAborted("interrupted", node);
+      return { node, ms: stalledMs - before.stalledMs };
+    });
+    const totalMs = stalls.reduce((sum, { ms }) => sum + ms, 0);
+    if (totalMs <= limitMs) return totalMs;
+    throw new RoundAborted("interrupted", stalls.sort((a, b) => b.ms - a.ms)[0]!.node);
+  }
+
+  #findKeysOnOtherNodes(survey: Survey): (row: GcCandidateRow) => boolean {
+    const tags = new Set<number>();
+    const unknown = new Set<number>();
+    for (const [node, { keys }] of survey)
+      for (const [i, partition] of this.#partitionsNotOwnedBy(node).entries()) {
+        if (keys[i] === undefined) unknown.add(partition);
+        for (const tag of keys[i] ?? []) tags.add(tag);
+      }
+    return (row) => !unknown.has(this.#partitionOf(row)) && !tags.has(tagOf(row.position));
+  }
+
+  /**
+   * Picks a GC epoch and has all members reach it. The epoch is greater than any that a member had reached
+   * before, so no older backup has it. It is the current wall time whenever that is greater, which makes it
+   * human-readable and keeps a cluster that was restored as a whole from reusing an epoch.
+   */
+  async #reachNewEpoch(): Promise<number> {
+    let reached = Math.max(1, Math.floor(this.#deps.clock.wallMs()));
+    for (let attempt = 1; attempt <= MAX_ADVANCE_ATTEMPTS; attempt++) {
+      const reachedBefore = await this.#advanceEpoch({ reached, passed: 0 });
+      if (reachedBefore < reached) return reached;
+      reached = reachedBefore + 1;
+    }
+    // Concurrent rounds keep advancing the epoch.
+    throw new RoundAborted("rejected");
+  }
+
+  /** Resolves to the highest epoch that any member had reached before. */
+  async #advanceEpoch(clock: GcEpoch): Promise<number> {
+    const responses = await this.#ask(this.#members, () => ({ kind: "advance", clock }));
+    return Math.max(...Array.from(responses.values(), ({ reachedBefore }) => reachedBefore));
+  }
+
+  /** Step 5. An owner that misses the request to purge keeps its rows, which a later round collects. */
+  async #purge(group: Group, isOnlyOnOwners: (row: GcCandidateRow) => boolean): Promise<void> {
+    const { covered } = await this.#check(
+      decode(gcRowsCodec, group.rows).filter(isOnlyOnOwners),
+      group.marks,
+    );
+    const startMs = this.#deps.clock.monotonicMs();
+    await Promise.all(
+      Array.from(this.#byOwner(covered), ([id, rows]) => this.#call(id, { kind: "purge", rows })),
+    );
+    this.#counts.collected += covered.length;
+    await this.#deps.throttle.afterStep(startMs);
+  }
+
+  /** Resolves to the rows that all their owners have confirmed. */
+  async #check(rows: readonly GcCandidateRow[], since: Group["marks"] | undefined) {
+    const startMs = this.#deps.clock.monotonicMs();
+    const byOwner = this.#byOwner(rows);
+    const responses = await this.#ask([...byOwner.keys()], (id) => ({
+      kind: "check",
+      ring: this.#digest,
+      since: since?.get(id),
+      rows: byOwner.get(id)!,
+    }));
+    const covered = new Set(rows);
+    const marks = new Map<NodeId, WatchMark>();
+    for (const [id, response] of responses) {
+      marks.set(id, response.mark);
+      for (const [i, row] of byOwner.get(id)!.entries())
+        if (response.covered[i] !== true) covered.delete(row);
+    }
+    await this.#deps.throttle.afterStep(startMs);
+    return { covered: [...covered], marks };
+  }
+
+  #survey(first: Survey | undefined): Promise<Survey> {
+    return this.#ask(this.#members, (id) => ({
+      kind: "survey",
+      ring: this.#digest,
+      since: first?.get(id)?.mark,
+      partitions: this.#partitionsNotOwnedBy(id),
+    }));
+  }
+
+  #partitionsNotOwnedBy(id: NodeId): number[] {
+    return [...this.#partitions].filter((partition) => !this.#ownersOf(partition).includes(id));
+  }
+
+  #byOwner(rows: readonly GcCandidateRow[]): Map<NodeId, GcCandidateRow[]> {
+    const byOwner = new Map<NodeId, GcCandidateRow[]>();
+    for (const row of rows)
+      for (const id of this.#ownersOf(this.#partitionOf(row))) {
+        if (!byOwner.has(id)) byOwner.set(id, []);
+        byOwner.get(id)!.push(row);
+      }
+    return byOwner;
+  }
+
+  #partitionOf({ position }: GcCandidateRow): number {
+    return partitionOf(position, this.#ring.parameters.partitions);
+  }
+
+  #ownersOf(partition: number): readonly NodeId[] {
+    this.#checkRing();
+    return this.#deps.ring.preferenceList(partition).owners;
+  }
+
+  #checkRing(): void {
+    if (this.#deps.ring.hash() !== this.#digest) throw new RoundAborted("ring_changing");
+  }
+
+  /** Sends each of the nodes its request, and aborts the round unless all of them succeed. */
+  async #ask<K extends GcRequest["kind"]>(
+    nodes: readonly NodeId[],
+    requestTo: (id: NodeId) => GcRequest & { readonly kind: K },
+  ): Promise<Map<NodeId, ResponseTo<K>>> {
+    // A node that has joined in the meantime may not have reached the GC epoch, and would then count as stale.
+    this.#checkRing();
+    const requests = nodes.map(requestTo);
+    const responses = await Promise.all(nodes.map((id, i) => this.#call(id, requests[i]!)));
+    this.#checkRing();
+    const results = new Map<NodeId, ResponseTo<K>>();
+    for (const [i, id] of nodes.entries()) {
+      const response = responses[i];
+      if (response === undefined) throw new RoundAborted("timeout", id);
+      const { status } = response;
+      if (status === "rejected" || status === "ring_mismatch" || status === "recovering")
+        throw new RoundAborted(status, id);
+      if (status !== requests[i]!.kind) throw new RoundAborted("invalid_response", id);
+      results.set(id, response as ResponseTo<K>);
+    }
+    return results;
+  }
+
+  /** Requests are idempotent, and are retried. Resolves to undefined if the node did not respond. */
+  async #call(node: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
+    const { self, rpc, timers, timeoutScale } = this.#deps;
+    const options = { timeoutMs: RESPONSE_TIMEOUT_MS * timeoutScale };
+    for (let attempt = 1; ; attempt++) {
+      const response =
+        node === self
+          ? await this.#server.handle(request, self)
+          : (await rpc.call(node, TOMBSTONE_GC, request, options)).response;
+      if (attempt === MAX_ATTEMPTS || (response !== undefined && response.status !== "rejected"))
+        return response;
+      await sleep(RETRY_MS, timers);
+    }
+  }
+}
+
+/** A round has one request in flight. A second can arrive if the first has timed out. */
+const MAX_REQUESTS_PER_MEMBER = 2;
+const REJECTED = { status: "rejected" } as const;
+
+/**
+ * Handles GC requests, including this node's own. Its only state between them is in the writer's watches. It
+ * limits concurrent requests and rejects the excess.
+ */
+class GcServer {
+  readonly #deps: TombstoneGcDeps;
+  #inFlight = 0;
+
+  constructor(deps: TombstoneGcDeps) {
     this.#deps = deps;
   }
 
-  /** Resolves to undefined if the member did not respond. Takes about three response timeouts at most. */
-  async call(member: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
-    let response: GcResponse | undefined;
-    for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
-      if (attempt > 1) await sleep(RETRY_MS, this.#deps.timers);
-      response = await this.#callOnce(member, request);
-      if (response !== undefined && response.status !== "rejected") return response;
+  async handle(request: GcRequest, from: NodeId): Promise<GcResponse> {
+    const { ring, timers, isRecovering } = this.#deps;
+    const members = ring.current()?.members ?? [];
+    if (!members.some(({ id }) => id === from) || this.#inFlight >= MAX_REQUESTS_PER_MEMBER * members.length)
+      return REJECTED;
+    this.#inFlight += 1;
+    const response = await withTimeout(this.#execute(request), WRITE_TIMEOUT_MS, timers, REJECTED);
+    this.#inFlight -= 1;
+    if (!("ring" in request)) return response;
+    // Checked after the store has responded, so that a loss detected in the meantime is included.
+    if (ring.hash() !== request.ring) return { status: "ring_mismatch" };
+    return isRecovering() ? { status: "recovering" } : response;
+  }
+
+  async #execute(request: GcRequest): Promise<GcResponse> {
+    const { store, ring, settings, observer } = this.#deps;
+    switch (request.kind) {
+      case "check": {
+        const result = await store.checkCandidates(request);
+        return result.status === "failed" ? REJECTED : { ...result, status: "check" };
+      }
+      case "survey": {
+        const partitionCount = ring.current()!.parameters.partitions;
+        const result = await store.surveyPartitions({ ...request, partitionCount });
+        if (result.status === "failed") return REJECTED;
+        const graceMs = Math.ceil(tombstoneGcGraceMs(settings));
+        return { ...result, status: "survey", graceMs, stalledMs: Math.ceil(this.#deps.stalledMs()) };
+      }
+      case "advance": {
+        const reachedBefore = await this.#deps.advanceEpoch(request.clock);
+        return reachedBefore === undefined ? REJECTED : { status: "advance", reachedBefore };
+      }
+      case "purge": {
+        const result = await this.#deps.purge(request.rows);
+        if (result.status === "failed") return REJECTED;
+        observer.event({ kind: "tombstones_purged", dropped: result.dropped, pruned: result.pruned });
+        return { status: "purge" };
+      }
     }
-    return response;
   }
-
-  async #callOnce(member: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
-    const { self, server, rpc } = this.#deps;
-    if (member === self) return server.respond(request);
-    const timeoutMs = RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale;
-    return (await rpc.call(member, TOMBSTONE_GC, request, { timeoutMs })).response;
-  }
-}
-
-/**
- * Picks a new GC epoch and has all members reach it. The epoch is greater than any that a member had reached
- * before, so no older backup has it. It is the current wall time whenever that is greater, which makes it
- * human-readable and keeps a cluster that was restored as a whole from reusing an epoch.
- */
-export async function reachRound(
-  members: readonly NodeId[],
-  wallMs: number,
-  client: Pick<GcClient, "call">,
-): Promise<RoundAbort | { readonly round: number }> {
-  let round = Math.max(1, Math.floor(wallMs));
-  for (let attempt = 1; attempt <= MAX_ADVANCE_ATTEMPTS; attempt++) {
-    const result = await advanceAll(members, { reached: round, passed: 0 }, client);
-    if ("reason" in result) return result;
-    if (result.reachedBefore < round) return { round };
-    round = result.reachedBefore + 1;
-  }
-  // Concurrent rounds keep advancing the epoch.
-  return { node: undefined, reason: "rejected" };
-}
-
-/**
- * Has all members pass the round, and resolves to undefined on success. Call it a grace period after
- * `reachRound`, so that nodes that are about to join have learned of the round.
- */
-export async function passRound(
-  members: readonly NodeId[],
-  round: number,
-  client: Pick<GcClient, "call">,
-): Promise<RoundAbort | undefined> {
-  const result = await advanceAll(members, { reached: round, passed: round }, client);
-  return "reason" in result ? result : undefined;
-}
-
-/** Why a round was aborted, and the node that caused it, if any. */
-export interface RoundAbort {
-  readonly node: NodeId | undefined;
-  readonly reason: AbortReason;
-}
-
-const MAX_ADVANCE_ATTEMPTS = 5;
-
-/** Returns the highest epoch that any member had reached before. */
-async function advanceAll(
-  members: readonly NodeId[],
-  clock: GcEpoch,
-  client: Pick<GcClient, "call">,
-): Promise<RoundAbort | { readonly reachedBefore: number }> {
-  const responses = await Promise.all(members.map((id) => client.call(id, { kind: "advance", clock })));
-  let reachedBefore = 0;
-  for (const [i, response] of responses.entries()) {
-    if (response?.status !== "advanced")
-      return { node: members[i], reason: response === undefined ? "timeout" : "rejected" };
-    reachedBefore = Math.max(reachedBefore, response.reachedBefore);
-  }
-  return { reachedBefore };
 }
 
 const ROWS_PER_STEP = 512;
@@ -495,8 +487,6 @@ const BYTES_PER_GROUP = 512 * 1024;
 const STORED_BYTES_PER_GROUP = 4 * 1024 * 1024;
 /** Members take about as long as this node to read a group's rows, and must respond within RESPONSE_TIMEOUT_MS. */
 const READ_MS_PER_GROUP = 1_000;
-/** Groups are smaller in a large cluster, so that one request from each member adds up to at most this. */
-const MAX_ROWS_IN_FLIGHT = 8_192;
 
 interface CollectableScanDeps extends Pick<Runtime, "self" | "clock"> {
   readonly store: Pick<TombstoneGcStore, "collectableRows">;
@@ -508,19 +498,17 @@ interface CollectableScanDeps extends Pick<Runtime, "self" | "clock"> {
  * Reads the GC candidates (storage/writer/gc.ts) of the partitions for which this node is the first owner, in
  * throttled steps. It ends early if rows cannot be read, and the scrub then reports the cause.
  */
-export class CollectableScan {
+class CollectableScan {
   readonly #deps: CollectableScanDeps;
   readonly #expiredBeforeMs: number;
   readonly #ranges: { after: Uint8Array; readonly before: Uint8Array }[];
-  readonly #pending: RowGroups;
+  readonly #pending = new RowGroups();
 
   /** @param expiredBeforeMs the cluster time up to which values count as expired for good */
   constructor(deps: CollectableScanDeps, expiredBeforeMs: number) {
     this.#deps = deps;
     this.#expiredBeforeMs = expiredBeforeMs;
     this.#ranges = primaryRanges(deps.ring, deps.self);
-    const members = deps.ring.current()?.members.length ?? 1;
-    this.#pending = new RowGroups(Math.min(MAX_GC_BATCH_ROWS, Math.ceil(MAX_ROWS_IN_FLIGHT / members)));
   }
 
   /** Reads until a group is complete. Resolves to false if there are no more rows. */
@@ -571,14 +559,9 @@ function primaryRanges(ring: RingView, self: NodeId): { after: Uint8Array; befor
 /** Batches rows into groups, one per request. */
 export class RowGroups {
   readonly groups: GcCandidateRow[][] = [];
-  readonly #maxRows: number;
   #bytes = Infinity;
   #storedBytes = 0;
   #readMs = 0;
-
-  constructor(maxRows: number) {
-    this.#maxRows = maxRows;
-  }
 
   /** `storedBytes` and `readMs` are estimates of the size of the row's record, and of the time to read it. */
   add(row: GcCandidateRow, storedBytes: number, readMs = 0): void {
@@ -588,7 +571,7 @@ export class RowGroups {
       this.#bytes + bytes > BYTES_PER_GROUP ||
       this.#storedBytes + storedBytes > STORED_BYTES_PER_GROUP ||
       this.#readMs + readMs > READ_MS_PER_GROUP ||
-      this.groups.at(-1)!.length >= this.#maxRows
+      this.groups.at(-1)!.length >= MAX_GC_BATCH_ROWS
     ) {
       this.groups.push([]);
       this.#bytes = 0;

@@ -1,15 +1,61 @@
 import type { Mutant } from "./mutant.ts";
 
+const ROUND = "node/core/repair/tombstone-gc.ts";
+const RACES = ["gc_races", "fallback_nodes"] as const;
+
 /** Mutants of tombstone GC. */
 export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
   {
     name: "gc_ignores_pending_hints",
-    breaks: "a member checks its own data for deleted values, but not its hints",
+    breaks: "a fallback node does not report the hints that it already had when a GC round began",
+    needs: RACES,
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
-        search: "return [deps.data, deps.hints].every((table) => {",
-        replace: "return [deps.data].every((table) => {",
+        search: "[data, hints].flatMap((table) => table.positions(",
+        replace: "[data, hints].slice(0, 1).flatMap((table) => table.positions(",
+      },
+    ],
+  },
+  {
+    name: "gc_ignores_late_hints",
+    breaks: "a fallback node reports only the hints that it had when a GC round began",
+    needs: RACES,
+    edits: [
+      {
+        file: "node/core/storage/writer/row-watch.ts",
+        search: "    this.#collect(partitionOf(position, this.#partitionCount), position);\n",
+        replace: "",
+      },
+      {
+        file: "node/core/storage/writer/row-watch.ts",
+        search: "const rows = listRows(limit);",
+        replace: "const rows = since === undefined ? listRows(limit) : [];",
+      },
+    ],
+  },
+  {
+    name: "gc_trusts_lost_watch",
+    breaks: "a GC round assumes that a node that has restarted has held no hints",
+    needs: RACES,
+    edits: [
+      {
+        file: ROUND,
+        search: 'if (mark.writerId !== before.mark.writerId) throw new RoundAborted("interrupted", node);',
+        replace: "",
+      },
+      { file: ROUND, search: "if (keys[i] === undefined) unknown.add(partition);", replace: "" },
+    ],
+  },
+  {
+    name: "gc_ignores_stalls",
+    breaks: "a GC round does not extend its grace period when a member has stalled",
+    needs: RACES,
+    edits: [
+      {
+        file: ROUND,
+        search: "const requiredMs = graceMs + this",
+        replace: "const requiredMs = graceMs + 0 * this",
       },
     ],
   },
@@ -18,29 +64,15 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     breaks: "a GC round proceeds without the members that are down",
     edits: [
       {
-        file: "node/core/repair/gc-protocol.ts",
-        search: 'if (response === undefined) return abortRound("timeout", id);',
+        file: ROUND,
+        search: 'if (response === undefined) throw new RoundAborted("timeout", id);',
         replace: "if (response === undefined) continue;",
       },
+      { file: ROUND, search: "id !== self && !isReachable(id)", replace: "id !== self && id === undefined" },
       {
-        file: "node/core/repair/gc-protocol.ts",
-        search: "responses.get(id)!.stallFreeMs < sinceFirstMs",
-        replace: "(responses.get(id)?.stallFreeMs ?? Infinity) < sinceFirstMs",
-      },
-      {
-        file: "node/core/repair/tombstone-gc.ts",
-        search: "id !== self && !isReachable(id)",
-        replace: "id !== self && id === undefined",
-      },
-      {
-        file: "node/core/repair/tombstone-gc.ts",
-        search: "find(({ id }) => !marks.has(id))",
-        replace: "find(({ id }) => id === undefined)",
-      },
-      {
-        file: "node/core/repair/tombstone-gc.ts",
-        search: 'if (response?.status !== "advanced")',
-        replace: 'if (response === undefined) continue;\n    if (response.status !== "advanced")',
+        file: ROUND,
+        search: "const before = first.get(node)!;",
+        replace: "const before = first.get(node) ?? second.get(node)!;",
       },
     ],
   },

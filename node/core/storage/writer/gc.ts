@@ -1,12 +1,14 @@
 import { encode } from "../../codec/codec.ts";
 import type { Database, ExpiryEntry, StoredRow } from "../../ports/database.ts";
-import type { GcCheckRequest, SweepRequest } from "../../ports/node-store.ts";
+import type { GcCheckRequest, SurveyRequest, SweepRequest } from "../../ports/node-store.ts";
+import { LEAF_COUNT } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
 import { stepTimer } from "../../scheduling.ts";
 import { encodeRecord } from "../../version/codec.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, removableAt, isRemovedByExpiry, type KeyRecord } from "../../version/record.ts";
-import { gcCheckResultCodec, purgeResultCodec, sweepResultCodec } from "../messages.ts";
+import { leafLowerBound } from "../merkle/leaves.ts";
+import { gcCheckResultCodec, purgeResultCodec, surveyResultCodec, sweepResultCodec } from "../messages.ts";
 import { type CheckedRow, isMarker, itemIndexKey, sameKey } from "../rows.ts";
 import type { BatchTable } from "./batch.ts";
 import type { RowWatch } from "./row-watch.ts";
@@ -40,7 +42,7 @@ function* withinStep<T>(rows: readonly T[], clock: Clock): Generator<T, void, un
   }
 }
 
-/** Runs one pass of a GC round. Returns the encoded result, with the mark from which the rows are watched. */
+/** Runs one check of a GC round. Returns the encoded result, with the mark from which the rows are watched. */
 export function checkCandidates({ rows, since }: GcCheckRequest, deps: GcDeps): Uint8Array {
   const { watch } = deps;
   const covered = Array.from(
@@ -50,6 +52,17 @@ export function checkCandidates({ rows, since }: GcCheckRequest, deps: GcDeps): 
   );
   const positions = rows.slice(0, covered.length).map(({ position }) => position);
   return encode(gcCheckResultCodec, { covered, mark: since ?? watch.begin(positions) });
+}
+
+/** Runs one survey of a GC round, for as many of the partitions as there is time. Returns the encoded result. */
+export function surveyPartitions(request: SurveyRequest, { watch, data, hints, clock }: GcDeps): Uint8Array {
+  const startOf = (partition: number) => leafLowerBound((partition * LEAF_COUNT) / request.partitionCount);
+  const keys = Array.from(withinStep(request.partitions, clock), (partition) =>
+    watch.survey(partition, request, (limit) =>
+      [data, hints].flatMap((table) => table.positions(startOf(partition), startOf(partition + 1), limit)),
+    ),
+  );
+  return encode(surveyResultCodec, { keys, mark: watch.mark() });
 }
 
 /** Purges or prunes the rows that a GC round found collectable. Returns the encoded counts. */

@@ -1,18 +1,23 @@
+import type { SurveyRequest } from "../../ports/node-store.ts";
+import { partitionOf } from "../../ring/ring.ts";
 import type { WatchMark } from "../../version/gc.ts";
 
 /**
  * Detects writes to the rows that a GC round has checked. An old version that is in flight during the first
- * pass could reach a row, be sent on from there, and be gone again before the second pass. A row must
- * therefore not only be covered in both passes, but also unmodified in between.
+ * check could reach a row, be sent on from there, and be gone again before the second. A row must
+ * therefore not only be covered in both checks, but also unmodified in between.
  *
  * Invariant: `isUnchangedSince(position, mark)` is true only if the position has been watched since the mark
  * and has had no write in either database, committed or not. The state is kept only in memory, so after a
  * restart, or if its entry was evicted, a row counts as changed.
  *
- * Every member watches all rows that the cluster collects in one grace period, so the table must be compact.
+ * A node watches all its rows that are collected in one grace period, so the table must be compact.
  * It is set-associative, like a CPU cache: the position, which is a hash, selects a set and provides a 32-bit
  * tag. An entry is a tag and the time since which it has been watched. A write removes the entry, so two
  * positions with the same set and tag can only make each other count as changed.
+ *
+ * A node does not learn the candidates of the partitions that it does not own. It watches such a partition as a
+ * whole, by collecting the tags of the few rows that it has or gets there.
  */
 export class RowWatch {
   readonly #generateWriterId: () => string;
@@ -20,6 +25,8 @@ export class RowWatch {
   #at = 0;
   /** By the last byte of the position, and allocated on first use. 16 MiB in total. */
   readonly #shards = new Map<number, Shard>();
+  readonly #partitions = new Map<number, { readonly since: number; readonly tags: Set<number> }>();
+  #partitionCount = 1;
 
   constructor(generateWriterId: () => string) {
     this.#generateWriterId = generateWriterId;
@@ -37,6 +44,34 @@ export class RowWatch {
       shard.tags[oldest] = tagOf(position);
       shard.since[oldest] = this.#at;
     }
+    return this.mark();
+  }
+
+  /**
+   * Returns the tags of all rows that a partition has had since the mark, or undefined if that is not known.
+   * Without a mark, it starts to watch the partition, which ends any earlier watch on it.
+   * @param listRows returns the positions of the present rows, or at least `limit` of them. They are listed every
+   * time, because the repair of an index can reveal a row without writing it.
+   */
+  survey(
+    partition: number,
+    { partitionCount, since }: Pick<SurveyRequest, "partitionCount" | "since">,
+    listRows: (limit: number) => Uint8Array[],
+  ): number[] | undefined {
+    if (partitionCount !== this.#partitionCount) this.#partitions.clear();
+    this.#partitionCount = partitionCount;
+    if (since === undefined) this.#partitions.set(partition, { since: ++this.#at, tags: new Set() });
+    const limit = MAX_PARTITION_TAGS / partitionCount;
+    const rows = listRows(limit);
+    if (rows.length >= limit) this.#partitions.delete(partition);
+    for (const position of rows) this.#collect(partition, position);
+    const watched = this.#partitions.get(partition);
+    if (watched === undefined || since === undefined) return undefined;
+    return since.writerId === this.#writerId && watched.since <= since.at ? [...watched.tags] : undefined;
+  }
+
+  /** The present time. */
+  mark(): WatchMark {
     this.#writerId ??= this.#generateWriterId();
     return { writerId: this.#writerId, at: this.#at };
   }
@@ -48,7 +83,20 @@ export class RowWatch {
     return entry !== undefined && shard.since[entry]! <= at;
   }
 
-  /** Call this for every row that is written or deleted, and when the round of a row has finished. */
+  /** Call this for every row that is written or deleted. */
+  changed(position: Uint8Array): void {
+    this.release(position);
+    this.#collect(partitionOf(position, this.#partitionCount), position);
+  }
+
+  #collect(partition: number, position: Uint8Array): void {
+    const tags = this.#partitions.get(partition)?.tags;
+    if (tags === undefined) return;
+    tags.add(tagOf(position));
+    if (tags.size >= MAX_PARTITION_TAGS / this.#partitionCount) this.#partitions.delete(partition);
+  }
+
+  /** Stops watching a row. Call this when its round has finished. */
   release(position: Uint8Array): void {
     const shard = this.#shards.get(position[15]!);
     if (shard === undefined) return;
@@ -59,6 +107,7 @@ export class RowWatch {
   /** Treats all rows as changed. Call this when rows may have changed without a write. */
   clear(): void {
     this.#shards.clear();
+    this.#partitions.clear();
   }
 
   #allocate(index: number): Shard {
@@ -75,11 +124,13 @@ interface Shard {
   readonly since: Uint32Array;
 }
 
+/** Divided equally among the partitions. At most 10 MiB. */
+const MAX_PARTITION_TAGS = 2 ** 18;
 const FREE = 0;
 const WAYS = 16;
 const SETS_PER_SHARD = 512;
 
-/** How many rows the rounds of all nodes may watch at once. At this load, about 1% of them are evicted. */
+/** How many rows a node may watch at once. At this load, about 1% of them are evicted. */
 export const MAX_WATCHED_ROWS = 0.7 * 256 * SETS_PER_SHARD * WAYS;
 
 function findEntry({ tags, since }: Shard, position: Uint8Array): number | undefined {
@@ -95,6 +146,7 @@ function firstEntryOfSet(position: Uint8Array): number {
   return (((position[13]! << 8) | position[14]!) % SETS_PER_SHARD) * WAYS;
 }
 
-function tagOf(position: Uint8Array): number {
+/** A 32-bit hash of a position. */
+export function tagOf(position: Uint8Array): number {
   return ((position[9]! << 24) | (position[10]! << 16) | (position[11]! << 8) | position[12]!) >>> 0;
 }

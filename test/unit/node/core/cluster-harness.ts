@@ -308,6 +308,11 @@ export class TestNode {
     await this.#cluster.connected();
   }
 
+  /** Takes effect at the next start. */
+  configure(settings: Partial<NodeSettings>): void {
+    this.#host.settings = { ...this.#host.settings, ...settings };
+  }
+
   /** Suspends the process, as SIGSTOP does. */
   pause(durationMs: number): void {
     this.#host.pause(durationMs);

@@ -1,27 +1,18 @@
 import { expect } from "chai";
-import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { GcEpoch } from "../../../../../node/core/ports/database.ts";
-import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
 import {
   TOMBSTONE_GC,
   MAX_GC_BATCH_ROWS,
   type GcRequest,
 } from "../../../../../node/core/repair/gc-protocol.ts";
-import {
-  passRound,
-  reachRound,
-  CollectableScan,
-  type GcClient,
-  RowGroups,
-} from "../../../../../node/core/repair/tombstone-gc.ts";
+import { RowGroups } from "../../../../../node/core/repair/tombstone-gc.ts";
+import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
-import { leafLowerBound } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
-import { leave } from "../reconfig/change-fixtures.ts";
+import { join, leave } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import { member, makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
 import { requestOf } from "../rpc/rpc-fixtures.ts";
 import { keyNamed, OWNER_A, seenBytes, writeOf } from "../storage/sample-writes.ts";
 
@@ -42,33 +33,55 @@ const settings = {
   handoffIntervalMs: 3_600_000,
 };
 
-/** Nodes 0 to 3 are members, and each has a tombstone for every key. */
+/** Nodes 0 to 3 are members, and the three owners of each key have its tombstone. */
 describe("tombstone GC", () => {
+  const ALL_ROWS = 3 * keys.length;
   let cluster: ClusterHarness;
   let members: readonly TestNode[];
+  /** The first owner of key-0, another one, and the member that does not own it. */
+  let initiator: TestNode, owner: TestNode, fallback: TestNode;
   /** The record of key-0 before it was deleted. */
   let value: Uint8Array;
 
-  beforeEach(async () => {
-    cluster = await startCluster({ nodes: 5, ring, settings, tasks: ["membership"] });
+  function ownersOf(key: string): TestNode[] {
+    const { owners } = cluster.nodes[0]!.core.ring.preferenceList(partitionOf(keyNamed(key).position, 8));
+    return owners.map((id) => cluster.nodes.find((node) => node.id === id)!);
+  }
+
+  async function deleteKeys(): Promise<void> {
     members = cluster.nodes.slice(0, 4);
-    const first = members[0]!;
-    await first.put(keys, "value");
-    value = first.record("key-0")!;
-    for (const key of keys)
+    for (const key of keys) {
+      const [first, ...others] = ownersOf(key) as [TestNode, ...TestNode[]];
+      await first.put(key, "value");
+      if (key === "key-0") value = first.record(key)!;
       await first.put(key, "", {
         seen: seenBytes(decodeRecord(first.record(key)!).vectorClock),
         tombstone: true,
       });
-    await first.copyTo(members.slice(1), keys);
+      await first.copyTo(others, key);
+    }
+    [initiator, owner] = ownersOf("key-0") as [TestNode, TestNode];
+    fallback = members.find((node) => !ownersOf("key-0").includes(node))!;
+  }
+
+  beforeEach(async () => {
+    cluster = await startCluster({ nodes: 5, ring, settings, tasks: ["membership"] });
+    await deleteKeys();
   });
 
   function enableGc(nodes = members): void {
     for (const node of nodes) node.enable("tombstoneGc");
   }
 
-  const countRows = (): number =>
-    cluster.nodes.reduce((sum, { disk }) => sum + disk.data.rows.size + disk.hints.rows.size, 0);
+  /** Starts the rounds, and advances to their grace period. */
+  async function beginRounds(nodes = members): Promise<void> {
+    enableGc(nodes);
+    await cluster.advance(2 * INTERVAL_MS);
+  }
+
+  /** Advances to the end of the rounds of `beginRounds`, but not to that of later ones. */
+  const endRounds = () => cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
+  const countRows = (): number => cluster.nodes.reduce((sum, { disk }) => sum + disk.data.rows.size, 0);
   const statuses = (): string[] =>
     members.flatMap((node) => (node.isUp ? (node.core.tombstoneGc.lastRound()?.status ?? []) : []));
 
@@ -85,108 +98,201 @@ describe("tombstone GC", () => {
     );
   }
 
-  it("purges a key that is deleted on all members, but only after the grace period", async () => {
+  it("purges a key that is deleted on all owners, but only after the grace period", async () => {
     enableGc();
     await cluster.advance(GRACE_MS);
-    expect(countRows()).to.equal(4 * keys.length);
+    expect(countRows()).to.equal(ALL_ROWS);
     await cluster.advance(ROUND_MS);
     expect(countRows()).to.equal(0);
     expect(statuses()).to.include("completed");
   });
 
-  it("skips a key whose value is still in a fallback node's hint, and purges the others", async () => {
-    await storeHint(cluster.nodes[3]!);
+  it("sends a key only to its owners, and only from the first", async () => {
+    const links = new Set<string>();
+    cluster.drop(({ from, to, endpoint, isResponse, bytes }) => {
+      const request = endpoint === "tombstone_gc" && !isResponse ? requestOf(TOMBSTONE_GC, bytes) : {};
+      const { rows = [] } = request as Partial<Extract<GcRequest, { kind: "purge" }>>;
+      if (rows.some(({ key }) => Buffer.from(key).toString() === "key-0")) links.add(`${from.id} ${to.id}`);
+      return false;
+    });
     enableGc();
-    await cluster.advance(2 * ROUND_MS);
-    expect(countRows()).to.equal(4 + 1);
-    for (const node of members) expect(node.row("key-0")).to.not.equal(undefined);
+    await cluster.advance(ROUND_MS);
+    expect([...links]).to.have.members(
+      ownersOf("key-0")
+        .slice(1)
+        .map(({ id }) => `${initiator.id} ${id}`),
+    );
   });
 
-  it("skips a key that was written between the passes, even if that write is gone by the second", async () => {
-    enableGc();
-    await cluster.advance(2 * INTERVAL_MS);
-    const fallback = cluster.nodes[3]!;
-    await storeHint(fallback);
-    fallback.loseRow("key-0", "hints");
-    await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
-    expect(countRows()).to.equal(4);
+  for (const [role, choose] of Object.entries({
+    "an owner": () => owner,
+    "a fallback node": () => fallback,
+  })) {
+    it(`skips a key whose value is still in a hint on ${role}, and purges the others`, async () => {
+      await storeHint(choose());
+      enableGc();
+      await cluster.advance(2 * ROUND_MS);
+      expect(countRows()).to.equal(3);
+      expect(initiator.row("key-0")).to.not.equal(undefined);
+    });
+
+    it(`skips a key that was written on ${role} in the grace period, even if that write is gone again`, async () => {
+      await beginRounds();
+      await storeHint(choose());
+      choose().loseRow("key-0", "hints");
+      await endRounds();
+      expect(countRows()).to.equal(3);
+    });
+  }
+
+  it("skips a key that a former owner still has", async () => {
+    await cluster.run(
+      fallback.store.store({ position: keyNamed("key-0").position, record: value, hintFor: [] }),
+    );
+    enableGc([initiator]);
+    await cluster.advance(2 * ROUND_MS);
+    expect(statuses()).to.deep.equal(["completed"]);
+    expect(initiator.row("key-0")).to.not.equal(undefined);
   });
 
   const obstacles: readonly (readonly [string, string, (node: TestNode) => unknown])[] = [
     ["is down", "timeout", (node) => node.crash()],
     [
-      "does not respond to the second pass",
+      "does not respond to the second survey",
       "timeout",
-      (node) => dropRequests(node, (request) => request.kind === "check" && request.since !== undefined),
+      (node) => dropRequests(node, (request) => request.kind === "survey" && request.since !== undefined),
+    ],
+    [
+      "does not advance its GC epoch",
+      "timeout",
+      (node) => dropRequests(node, ({ kind }) => kind === "advance"),
     ],
     ["has lost data", "recovering", (node) => node.core.recovery.beforeFirstRing(true)],
   ];
   for (const [title, status, inject] of obstacles) {
     it(`purges nothing while a member ${title}`, async () => {
-      inject(members[3]!);
-      enableGc(members.slice(0, 3));
+      inject(fallback);
+      enableGc(members.filter((node) => node !== fallback));
       await cluster.advance(ROUND_MS + TIMEOUT_MS);
-      expect(countRows()).to.equal(4 * keys.length);
+      expect(countRows()).to.equal(ALL_ROWS);
       expect(new Set(statuses())).to.deep.equal(new Set([status]));
     });
   }
 
-  it("purges nothing if a member has stalled since the first pass", async () => {
+  it("purges nothing while a member has another ring", async () => {
+    cluster.drop(({ endpoint }) => endpoint.startsWith("ring.") || endpoint.startsWith("gossip"));
+    await cluster.install({ ...ring, epoch: 2 }, [fallback]);
+    enableGc([initiator]);
+    await cluster.advance(ROUND_MS);
+    expect(countRows()).to.equal(ALL_ROWS);
+    expect(statuses()).to.deep.equal(["ring_mismatch"]);
+  });
+
+  it("purges nothing while the ring is changing", async () => {
+    await cluster.install(applyChange(ring, join(member(4))).transfer);
     enableGc();
-    await cluster.advance(2 * INTERVAL_MS);
-    members[3]!.pause(1_000);
-    await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
-    expect(countRows()).to.equal(4 * keys.length);
+    await cluster.advance(ROUND_MS);
+    expect(new Set(statuses())).to.deep.equal(new Set(["ring_changing"]));
+  });
+
+  it("reports for how long it has been blocked, until a round completes", async () => {
+    fallback.crash();
+    enableGc([initiator]);
+    await cluster.advance(60_000);
+    expect(initiator.core.tombstoneGc.blockedMs()).to.be.above(20_000);
+    await fallback.restart();
+    await cluster.advance(TIMEOUT_MS + ROUND_MS);
+    expect(initiator.core.tombstoneGc.blockedMs()).to.equal(0);
+  });
+
+  it("extends the grace period by the stalls of all members", async () => {
+    await beginRounds();
+    for (const node of [owner, fallback]) node.pause(GRACE_MS / 4);
+    await cluster.advance(1.5 * GRACE_MS - 2 * INTERVAL_MS);
+    expect(countRows()).to.equal(ALL_ROWS);
+    await cluster.advance(3 * INTERVAL_MS);
+    expect(countRows()).to.equal(0);
+  });
+
+  it("aborts a round whose members stall for longer than its grace period", async () => {
+    await beginRounds();
+    fallback.pause(GRACE_MS + 500);
+    await cluster.until(() => initiator.core.tombstoneGc.lastRound() !== undefined, ROUND_MS);
+    expect(initiator.core.tombstoneGc.lastRound()).to.include({ status: "interrupted", node: fallback.id });
+    expect(countRows()).to.equal(ALL_ROWS);
+  });
+
+  it("purges nothing if a member has restarted in the grace period", async () => {
+    await beginRounds([initiator]);
+    await fallback.restart();
+    await endRounds();
+    expect(countRows()).to.equal(ALL_ROWS);
     expect(statuses()).to.include("interrupted");
   });
 
-  it("purges nothing if the ring has changed since the first pass", async () => {
+  it("waits for the longest grace period that any member requires", async () => {
+    fallback.configure({ maxRequestTimeoutMs: GRACE_MS });
+    await fallback.restart();
+    await cluster.advance(INTERVAL_MS);
     enableGc();
-    await cluster.advance(2 * INTERVAL_MS);
+    await cluster.advance(2 * GRACE_MS);
+    expect(countRows()).to.equal(ALL_ROWS);
+    await cluster.advance(ROUND_MS);
+    expect(countRows()).to.equal(0);
+  });
+
+  it("has all members reach a GC epoch above their own, whatever the clock, and pass it after the grace period", async () => {
+    const future = 2 ** 50;
+    await cluster.run(fallback.core.recovery.staleData.advanceEpoch({ reached: future, passed: 0 }));
+    const epochs: unknown[] = [];
+    dropRequests(owner, (request) => request.kind === "advance" && epochs.push(request.clock) < 0);
+    enableGc([initiator]);
+    await cluster.advance(GRACE_MS);
+    expect(epochs.at(-1)).to.deep.equal({ reached: future + 1, passed: 0 });
+    await cluster.advance(3 * INTERVAL_MS);
+    expect(epochs.at(-1)).to.deep.equal({ reached: future + 1, passed: future + 1 });
+  });
+
+  it("purges nothing if the ring has changed in the grace period", async () => {
+    await beginRounds();
     await cluster.install({ ...ring, epoch: 2 }, members);
-    await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
-    expect(countRows()).to.equal(4 * keys.length);
+    await endRounds();
+    expect(countRows()).to.equal(ALL_ROWS);
     expect(statuses()).to.include("ring_changing");
   });
 
   it("includes a departed node in its rounds until that node is released", async () => {
+    const { ended } = applyChange(makeRing({ members: makeMembers(5), partitions: 8 }), leave(member(4)));
+    cluster = await startCluster({ nodes: 5, ring: ended, settings, tasks: ["membership"] });
+    await deleteKeys();
     const departed = cluster.nodes[4]!;
     await storeHint(departed);
-    const { ended } = applyChange(makeRing({ members: makeMembers(5), partitions: 8 }), leave(member(4)));
-    await cluster.install(ended);
     enableGc();
     await cluster.advance(2 * ROUND_MS);
-    expect(countRows()).to.equal(4 + 1);
+    expect(countRows()).to.equal(3);
     departed.crash();
-    await cluster.advance(ROUND_MS);
+    await cluster.advance(ROUND_MS + TIMEOUT_MS);
     expect(statuses()).to.include("timeout");
     await cluster.install(mustApplyStep(ended, { kind: "release", node: departed.id }), members);
-    departed.loseRow("key-0", "hints");
     await cluster.advance(2 * ROUND_MS);
     expect(countRows()).to.equal(0);
   });
 
-  it("purges the rows in a later round if a member missed the purge request", async () => {
-    const unreachable = cluster.nodes[3]!;
-    const restore = dropRequests(unreachable, ({ kind }) => kind === "purge");
-    enableGc();
+  it("purges the rows on the other owners if one misses the request", async () => {
+    dropRequests(owner, ({ kind }) => kind === "purge");
+    enableGc([initiator]);
     await cluster.advance(ROUND_MS);
-    const remaining = unreachable.disk.data.rows.size;
-    expect(remaining).to.be.greaterThan(0);
-    expect(countRows()).to.be.within(remaining, remaining + 4 * keys.length - 1);
-    restore();
-    await cluster.advance(2 * ROUND_MS);
-    for (const { disk } of members.slice(0, 3)) expect(disk.data.rows.size).to.equal(0);
+    expect(ownersOf("key-0").filter((node) => node.row("key-0") !== undefined)).to.deep.equal([owner]);
   });
 
   it("rejects requests from non-members", async () => {
     const request = { kind: "purge", rows: [] } as const;
     const { response } = await cluster.nodes[4]!.call(members[0]!, TOMBSTONE_GC, request);
-    expect(response).to.have.property("message").that.includes("is not a member of the ring");
+    expect(response).to.deep.equal({ status: "rejected" });
   });
 
   it("splits rows into groups of bounded count and size", async () => {
-    const groups = new RowGroups(MAX_GC_BATCH_ROWS);
+    const groups = new RowGroups();
     const row = {
       ...keyNamed("a"),
       vectorClock: emptyVectorClock,
@@ -199,28 +305,6 @@ describe("tombstone GC", () => {
     groups.add(row, 100);
     for (let n = 0; n < 5; n++) groups.add(row, 1024 * 1024);
     expect(groups.groups.map(({ length }) => length)).to.deep.equal([MAX_GC_BATCH_ROWS, 1, 1, 4, 2]);
-  });
-
-  it("scans only the partitions for which the node is the first owner", async () => {
-    const found: string[] = [];
-    for (const node of cluster.nodes.slice(0, 4)) {
-      const state = {
-        current: () => ring,
-        hash: () => "",
-        preferenceList: (partition: number) => ({
-          partition,
-          owners: [nodeId(partition % 4), nodeId((partition + 1) % 4)],
-          fallbacks: [],
-        }),
-      };
-      const { ports } = cluster.nodes[0]!;
-      const throttle = new Throttle(ports);
-      const scan = new CollectableScan({ ...ports, ring: state, self: node.id, throttle }, 0);
-      while (await cluster.run(scan.hasNext()))
-        found.push(...scan.next().map(({ key }) => Buffer.from(key).toString()));
-    }
-    expect(found.sort()).to.deep.equal([...keys].sort());
-    expect(leafLowerBound(LEAF_COUNT).length).to.equal(17);
   });
 });
 
@@ -272,53 +356,5 @@ describe("tombstone GC with a backlog", () => {
     } finally {
       Object.defineProperty(Throttle.prototype, "afterStep", afterStep);
     }
-  });
-});
-
-describe("GC epochs", () => {
-  const members = [0, 1, 2].map(nodeId);
-  const fromEach = (clock: GcEpoch): GcEpoch[] => members.map(() => clock);
-  const reached = new Map<NodeId, number>();
-  let epochs: GcEpoch[];
-  let unresponsive: NodeId | undefined;
-
-  const client: Pick<GcClient, "call"> = {
-    call: async (id, request) => {
-      if (request.kind !== "advance") throw new Error(`unexpected request: ${request.kind}`);
-      if (unresponsive === id) return undefined;
-      epochs.push(request.clock);
-      const reachedBefore = reached.get(id) ?? 0;
-      reached.set(id, Math.max(reachedBefore, request.clock.reached));
-      return { status: "advanced", reachedBefore };
-    },
-  };
-
-  beforeEach(() => {
-    reached.clear();
-    epochs = [];
-    unresponsive = undefined;
-  });
-
-  it("are first reached by all members, using the current time, and not yet passed", async () => {
-    expect(await reachRound(members, 1_000.5, client)).to.deep.equal({ round: 1_000 });
-    expect(epochs).to.deep.equal(fromEach({ reached: 1_000, passed: 0 }));
-  });
-
-  it("exceed every epoch that a member has reached, regardless of the clock", async () => {
-    reached.set(members[1]!, 5_000);
-    expect(await reachRound(members, 1_000, client)).to.deep.equal({ round: 5_001 });
-    expect([...reached.values()]).to.deep.equal([5_001, 5_001, 5_001]);
-  });
-
-  it("are passed by all members in a second step", async () => {
-    expect(await passRound(members, 1_000, client)).to.equal(undefined);
-    expect(epochs).to.deep.equal(fromEach({ reached: 1_000, passed: 1_000 }));
-  });
-
-  it("abort the round if a member does not acknowledge them", async () => {
-    unresponsive = members[2];
-    const abort = { node: unresponsive, reason: "timeout" };
-    expect(await reachRound(members, 1_000, client)).to.deep.equal(abort);
-    expect(await passRound(members, 1_000, client)).to.deep.equal(abort);
   });
 });

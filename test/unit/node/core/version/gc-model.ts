@@ -1,13 +1,7 @@
-import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { firstPass, type PassResponse, secondPass } from "../../../../../node/core/repair/gc-protocol.ts";
-import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { applyGc, isCovered, type GcCandidate, toGcCandidate } from "../../../../../node/core/version/gc.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
 import { type ActorId, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 import { mulberry } from "../ring/seeded.ts";
-
-const TOMBSTONE_GC_GRACE_MS = defaultSettings.tombstoneGcGraceMs;
 
 /**
  * A differential model of tombstone GC. It runs one key on owners and fallback nodes twice, with and without
@@ -31,7 +25,6 @@ const TICKS = 900;
 const CYCLE_TICKS = 180;
 const BURST_TICKS = 20;
 const key = { bucket: new Uint8Array([1]), key: new Uint8Array([2]) };
-const ring = makeRing({ members: makeMembers(NODES), partitions: 8 });
 
 type RecordPair = { withGc: KeyRecord | undefined; withoutGc: KeyRecord | undefined };
 
@@ -48,7 +41,8 @@ interface Message {
 
 interface Round {
   readonly candidate: GcCandidate;
-  readonly responses: Map<NodeId, PassResponse>;
+  /** By node, whether it holds nothing older. */
+  readonly responses: Map<number, boolean>;
   readonly startedAt: number;
   readonly pass: 1 | 2;
   readonly passedAt: number;
@@ -180,17 +174,11 @@ class GcRun {
     if (round === undefined) return;
     if (round.pass === 2 && this.#tick - round.passedAt <= this.#maxDelayTicks) return;
     const queriedNodes = this.#rules.queriesAllNodes ? NODES : OWNERS;
-    const pending = Array.from({ length: NODES }, (_, n) => n).filter((n) => !round.responses.has(nodeId(n)));
+    const pending = Array.from({ length: NODES }, (_, n) => n).filter((n) => !round.responses.has(n));
     const n = pending[this.#below(pending.length)]!;
     if (n < queriedNodes && this.#isDown(n)) return;
     const covered = n >= queriedNodes || this.#rules.isCovered(this.#nodes[n]!.withGc, round.candidate, 0);
-    round.responses.set(nodeId(n), {
-      ring: "d",
-      isRecovering: false,
-      stallFreeMs: Infinity,
-      pauseMs: TOMBSTONE_GC_GRACE_MS,
-      covered: [covered],
-    });
+    round.responses.set(n, covered);
     if (round.responses.size === NODES) this.#finishPass(round);
   }
 
@@ -201,13 +189,7 @@ class GcRun {
   }
 
   #finishPass(round: Round): void {
-    const request = { ring, digest: "d", records: 1 };
-    const pausedMs = (this.#tick - round.passedAt) * (TOMBSTONE_GC_GRACE_MS / (this.#maxDelayTicks + 1));
-    const pass =
-      round.pass === 1
-        ? firstPass(request, round.responses)
-        : secondPass(request, round.responses, { firstDigest: "d", pausedMs, sinceFirstMs: pausedMs });
-    const isCoveredByAll = pass.kind === "passed" && pass.covered.length === 1;
+    const isCoveredByAll = [...round.responses.values()].every(Boolean);
     if (isCoveredByAll && round.pass === 1 && this.#rules.twoPasses) {
       this.#round = { ...round, responses: new Map(), pass: 2, passedAt: this.#tick };
       return;

@@ -13,6 +13,25 @@ describe("RowWatch", () => {
     watch = new RowWatch(() => "a");
   });
 
+  it("does not know the keys of a partition that has too many, or whose watch has ended since the mark", () => {
+    const request = { partitionCount: 4_096, since: undefined };
+    const rows = (count: number) => Array.from({ length: count }, (_, n) => inSameSet(n));
+    const interruptions = [
+      () => rows(64).forEach((position) => watch.changed(position)),
+      () => watch.survey(0, request, () => []),
+      () => watch.clear(),
+    ];
+    for (const interrupt of interruptions) {
+      watch.survey(0, request, () => rows(2));
+      const second = { ...request, since: watch.mark() };
+      expect(watch.survey(0, second, () => [inSameSet(9)])).to.deep.equal([0, 1, 9]);
+      interrupt();
+      expect(watch.survey(0, second, () => [])).to.equal(undefined);
+    }
+    watch.survey(0, request, rows);
+    expect(watch.survey(0, { ...request, since: watch.mark() }, () => [])).to.equal(undefined);
+  });
+
   it("reports a row as unchanged until it is written", () => {
     const mark = watch.begin([positionAt(1), positionAt(2)]);
     expect(watch.isUnchangedSince(positionAt(1), mark)).to.equal(true);
