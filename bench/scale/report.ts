@@ -13,7 +13,7 @@ export function gcTable(runs: readonly GcMetrics[]): string {
     [nodes, stalls, rounds, completed, collected, bytesPerKey].map(formatInteger).join(" | "),
   );
   const header = "nodes | stalls | rounds | completed | keys collected | bytes per key";
-  return [header, "--: | --: | --: | --: | --: | --:", ...rows].map((row) => `| ${row} |`).join("\n");
+  return [header, "--: | --: | --: | --: | --: | --:", ...rows].map((line) => `| ${line} |`).join("\n");
 }
 
 /** A table row: how to extract a figure from a cluster's results, and how to format it. */

@@ -116,11 +116,11 @@ async function run(cluster: Cluster, script: (race: Race) => Promise<void>): Pro
   if (written.kind !== "written" || fallback === undefined) return;
   await initiator.node!.delete({ ...request, requestId: "collected.delete", context: written.context });
 
-  await script({ cluster, sender, fallback, deliver, afterSurvey: () => afterSurvey(cluster, initiator) });
+  await script({ cluster, sender, fallback, deliver, afterSurvey: () => awaitSurvey(cluster, initiator) });
   await cluster.sleep(TOMBSTONE_GC_GRACE_MS + 2 * STEP_MS);
 }
 
-async function afterSurvey(cluster: Cluster, initiator: SimulatedHost): Promise<void> {
+async function awaitSurvey(cluster: Cluster, initiator: SimulatedHost): Promise<void> {
   let [isChecked, isSurveyed] = [false, false];
   const stopObserving = cluster.network.hold((from, _, message) => {
     if (from !== initiator.id || message[0] !== KIND.tombstone_gc) return false;
