@@ -36,6 +36,8 @@ export function withDescription<Schema extends TSchema>(
  */
 export const closed = { additionalProperties: false } as const;
 
+export const time = (description: string) => Type.String({ format: "date-time", description });
+
 export const nodeId = Type.String({
   pattern: "^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$",
   description: "Node ID: a lowercase UUID.",

@@ -1,3 +1,4 @@
+import { UpdateOperation, UpdateRequest } from "../../common/api/operations.ts";
 import { MalformedBytes } from "../core/codec/bytes.ts";
 import {
   isExactNumber,
@@ -7,26 +8,22 @@ import {
   withoutNulls,
   withoutZeroFraction,
 } from "../core/codec/json.ts";
-import { quote } from "../core/codec/schema.ts";
-import { isName } from "../core/version/cells.ts";
 import type { DocumentOperation } from "../core/version/document-update.ts";
-import { MAX_DOCUMENT_ELEMENTS, MAX_JSON_ELEMENTS, MAX_PATH_NAMES } from "../core/version/document.ts";
+import { MAX_DOCUMENT_ELEMENTS, MAX_JSON_ELEMENTS } from "../core/version/document.ts";
 import { HttpError } from "./errors.ts";
+import {
+  isJsonObject,
+  type JsonObject,
+  listOperations,
+  operationsForm,
+  validateOperation,
+} from "./validation.ts";
 
-const MAX_OPERATIONS = 100;
 /** Enough to replace every member of a full document. */
 const MAX_MEMBERS = 2 * MAX_DOCUMENT_ELEMENTS;
 
-const FIELDS = {
-  set: ["op", "path", "value"],
-  unset: ["op", "path"],
-  increment: ["op", "path", "by"],
-  add: ["op", "path", "members"],
-  remove: ["op", "path", "members"],
-};
-
 /**
- * Parses the body of an update: `{ "operations": [ { "op": …, "path": […], … }, … ] }`.
+ * Parses the body of an update, which is an UpdateRequest.
  * @throws HttpError 400 invalid_operation
  */
 export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
@@ -36,11 +33,9 @@ export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
   } catch (error) {
     throw error instanceof MalformedBytes ? invalid(`the body is not usable: ${error.message}`) : error;
   }
-  const list = isObject(body) && Object.keys(body).length === 1 ? body["operations"] : undefined;
-  if (!Array.isArray(list) || list.length === 0 || list.length > MAX_OPERATIONS)
-    throw invalid(
-      `the body must be {"operations": […]} with 1 to ${MAX_OPERATIONS} operations; to store a value, use PUT`,
-    );
+  const list = listOperations(UpdateRequest, body);
+  if (list === undefined)
+    throw invalid(`the body must be ${operationsForm(UpdateRequest)}; to store a value, use PUT`);
   const operations = list.map((each, i) => parseOperation(each, `operations[${i}]`));
   const members = operations.reduce(
     (sum, each) => sum + ("members" in each ? (each.members?.length ?? 0) : 0),
@@ -53,41 +48,46 @@ export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
 }
 
 function parseOperation(fields: unknown, name: string): DocumentOperation {
-  if (!isObject(fields) || typeof fields["op"] !== "string" || !Object.hasOwn(FIELDS, fields["op"]))
-    throw invalid(`${name}.op must be one of ${Object.keys(FIELDS).join(", ")}`);
-  const op = fields["op"] as keyof typeof FIELDS;
+  if (!isJsonObject(fields)) throw invalid(`${name} must be an object`);
+  // Finding the cause of an error is slow, so a list that is too long in any case is not validated.
+  if ([fields["path"], fields["members"]].some((list) => Array.isArray(list) && list.length > MAX_MEMBERS))
+    throw invalid(`${name} lists more than ${MAX_MEMBERS} names or members: split the request`);
+  const operation = validateOperation(UpdateOperation, normalize(fields), invalid, name);
+  const { op, path } = operation;
+  switch (op) {
+    case "set":
+      // A deeper document could not be converted again after a restore.
+      if (path.length + depthOf(operation.value) > MAX_JSON_DEPTH)
+        throw invalid(`${name} would nest the document more than ${MAX_JSON_DEPTH} levels deep`);
+      return { op, path, value: JSON.stringify(operation.value) };
+    case "increment":
+      return { op, path, by: BigInt(operation.by ?? 1) };
+    case "unset":
+      return { op: "remove", path, members: undefined };
+    case "add":
+    case "remove":
+      return { op, path, members: operation.members };
+  }
+}
+
+/** Undoes the habits of JSON encoders, which the schema does not describe. */
+function normalize(fields: JsonObject): JsonObject {
+  const { op, value, by, members } = fields;
   const given = withoutNulls(fields);
-  const unknown = Object.keys(given).find((field) => !FIELDS[op].includes(field));
-  if (unknown !== undefined)
-    throw invalid(`${name} has the unknown field ${quote(unknown)}; ${op} takes ${FIELDS[op].join(", ")}`);
-  const { path } = given;
+  if (op === "set" && value === null) return { ...given, value };
   // Go encodes an empty slice as null, unless it was allocated.
-  const members = fields["members"] === null ? [] : fields["members"];
+  if ((op === "add" || op === "remove") && members === null) return { ...given, members: [] };
   // A null amount is not taken for the default, because JavaScript encodes NaN as null.
-  const { value, by = 1 } = fields;
-  if (!isNameList(path) || path.length > MAX_PATH_NAMES)
-    throw invalid(`${name}.path must be an array of 0 to ${MAX_PATH_NAMES} Unicode strings`);
-  if (op === "set") {
-    if (value === undefined) throw invalid(`${name}.value is missing`);
-    // A deeper document could not be converted again after a restore.
-    if (path.length + depthOf(value) > MAX_JSON_DEPTH)
-      throw invalid(`${name} would nest the document more than ${MAX_JSON_DEPTH} levels deep`);
-    return { op, path, value: JSON.stringify(value) };
-  }
-  if (op === "increment") {
-    const text = JSON.stringify(by);
-    // Java writes a double from ten million on with an exponent. Up to 15 digits convert without rounding.
-    const isScientific = /^-?\d(?:\.\d{1,14})?e\+?\d+$/i.test(text);
-    const digits = isScientific ? String(Number(text)) : withoutZeroFraction(text);
-    if (!/^-?\d+$/.test(digits) || !Number.isSafeInteger(Number(digits)))
-      throw invalid(`${name}.by must be an integer between -(2^53-1) and 2^53-1`);
-    return { op, path, by: BigInt(digits) };
-  }
-  if (op === "unset") return { op: "remove", path, members: undefined };
-  if (op === "remove" && members === undefined)
-    throw invalid(`${name}.members is missing; to remove everything at the path, use "unset"`);
-  if (!isNameList(members)) throw invalid(`${name}.members must be an array of Unicode strings`);
-  return { op, path, members };
+  if (op === "increment" && by !== undefined) return { ...given, by: toInteger(JSON.stringify(by)) };
+  return given;
+}
+
+/** Returns null unless the JSON text is an integer, without rounding a fraction. */
+function toInteger(text: string): number | null {
+  // Java writes a double from ten million on with an exponent. Up to 15 digits convert without rounding.
+  const isScientific = /^-?\d(?:\.\d{1,14})?e\+?\d+$/i.test(text);
+  const digits = isScientific ? String(Number(text)) : withoutZeroFraction(text);
+  return /^-?\d+$/.test(digits) ? Number(digits) : null;
 }
 
 /** No path may be a prefix of another, where a member counts as the last name of its path. */
@@ -112,14 +112,6 @@ function checkDisjoint(operations: readonly DocumentOperation[]): void {
 function depthOf(value: unknown): number {
   if (typeof value !== "object" || value === null || isExactNumber(value)) return 0;
   return 1 + Object.values(value).reduce<number>((deepest, child) => Math.max(deepest, depthOf(child)), 0);
-}
-
-function isNameList(value: unknown): value is string[] {
-  return Array.isArray(value) && value.every(isName);
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function invalid(message: string): HttpError {

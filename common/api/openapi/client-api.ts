@@ -15,9 +15,9 @@ import {
   MAX_TTL_SECONDS,
   MAX_WAIT_MS,
 } from "../http.ts";
+import { BatchRequest, UpdateRequest } from "../operations.ts";
 import {
   BatchResponse,
-  BatchRequest,
   ClientError,
   ClusterTime,
   KeyPage,
@@ -26,7 +26,6 @@ import {
   RoutingTableSchema,
   ScanPage,
   Siblings,
-  UpdateRequest,
 } from "./client-schemas.ts";
 import {
   type OperationResponse,

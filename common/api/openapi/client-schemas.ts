@@ -1,15 +1,13 @@
 import { Type } from "typebox";
 import { ErrorBody } from "../admin.ts";
 import type { RoutingTable } from "../http.ts";
-import { closed, type Infer } from "../schema.ts";
+import { type Infer, time } from "../schema.ts";
 
 /**
- * JSON schemas of the client API. They are for documentation only: the data path uses its own, faster code
- * instead of validating against them. Tests check them against real responses.
+ * JSON schemas of the client API's responses, which tests check against real ones. The request bodies are in
+ * ../operations.ts.
  */
 export const ClientError = Type.Object({ error: ErrorBody.properties.error }, { title: "ErrorResponse" });
-
-const time = (description: string) => Type.String({ format: "date-time", description });
 
 export const ClusterTime = Type.Object(
   { time: time("The median of the members' clocks.") },
@@ -110,98 +108,6 @@ export const RangePage = Type.Object(
 export const RangeDeletion = Type.Object(
   { deleted: Type.Integer({ description: "The number of items that this request deleted." }), next },
   { title: "RangeDeletion" },
-);
-
-const keyFields = {
-  bucket: Type.String({ description: "Percent-encoded as in a URL path." }),
-  key: Type.String({ description: "Percent-encoded as in a URL path." }),
-  sort: Type.Optional(
-    Type.String({ description: "Selects an item of the key. Percent-encoded like the key." }),
-  ),
-};
-const context = Type.Optional(Type.String({ description: "Without a context, a put supersedes nothing." }));
-const ttlSeconds = Type.Optional(Type.Integer({ minimum: 0 }));
-
-export const BatchRequest = Type.Object(
-  {
-    operations: Type.Array(
-      Type.Union([
-        Type.Object({ op: Type.Literal("get"), ...keyFields }, { title: "BatchGet", ...closed }),
-        Type.Object(
-          {
-            op: Type.Literal("put"),
-            ...keyFields,
-            value: Type.String({ contentEncoding: "base64" }),
-            contentType: Type.Optional(Type.String()),
-            context,
-            ttlSeconds,
-            maxAgeSeconds: ttlSeconds,
-            expires: Type.Optional(
-              time(
-                "To copy a value from a scan: its expiry time, instead of `ttlSeconds` and `maxAgeSeconds`.",
-              ),
-            ),
-            renewableUntil: Type.Optional(time("The limit for renewals. Default: `expires`.")),
-            modified: Type.Optional(
-              time("For last-write-wins buckets only, like `modified_ms`. Requires a context."),
-            ),
-            requestId: Type.Optional(
-              Type.String({
-                description:
-                  "Identifies the write, so that it can be retried in another batch. Default: the request " +
-                  "ID of the batch and the operation's index.",
-              }),
-            ),
-          },
-          { title: "BatchPut", ...closed },
-        ),
-        Type.Object(
-          { op: Type.Literal("delete"), ...keyFields, context },
-          { title: "BatchDelete", ...closed },
-        ),
-        Type.Object(
-          { op: Type.Literal("renew"), ...keyFields, ttlSeconds },
-          { title: "BatchRenew", ...closed },
-        ),
-      ]),
-      { minItems: 1, maxItems: 100, description: "Each key or item may appear at most once." },
-    ),
-  },
-  { title: "BatchRequest", ...closed },
-);
-
-const documentPath = Type.Array(Type.String(), {
-  maxItems: 8,
-  description: "The names that lead from the root to a field. Empty for the whole document.",
-});
-const members = Type.Array(Type.String(), { description: "An empty list changes nothing." });
-const operation = <Fields extends Type.TProperties>(
-  op: string,
-  title: string,
-  description: string,
-  fields: Fields,
-) => Type.Object({ op: Type.Literal(op), path: documentPath, ...fields }, { title, description, ...closed });
-
-export const UpdateRequest = Type.Object(
-  {
-    operations: Type.Array(
-      Type.Union([
-        operation("set", "SetOperation", "Replaces everything at the path.", {
-          value: Type.Unknown({ description: "Any JSON value." }),
-        }),
-        operation("unset", "UnsetOperation", "Removes everything at the path.", {}),
-        operation("increment", "IncrementOperation", "Adds to an integer, or to 0 if nothing is there.", {
-          by: Type.Optional(
-            Type.Integer({ format: "int64", description: "At most ±(2^53−1). Defaults to 1." }),
-          ),
-        }),
-        operation("add", "AddOperation", "Adds members to a set.", { members }),
-        operation("remove", "RemoveOperation", "Removes members from a set.", { members }),
-      ]),
-      { minItems: 1, maxItems: 100, description: "No path may be a prefix of another." },
-    ),
-  },
-  { title: "UpdateRequest", ...closed },
 );
 
 /** One type for all results, because generated clients cannot tell the members of a union apart. */

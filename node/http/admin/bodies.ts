@@ -1,15 +1,12 @@
 import type { Request, Response } from "express";
-import type { TSchema } from "typebox";
-import { Errors } from "typebox/schema";
 import type { AdminRing } from "../../../common/api/admin.ts";
-import type { Infer } from "../../../common/api/schema.ts";
 import { MAX_ACCESS_BYTES } from "../../core/auth/acl.ts";
 import type { CoreError } from "../../core/errors.ts";
 import type { RecoveryErrorCode, SubmissionErrorCode } from "../../core/reconfig/changes.ts";
 import { type ErrorResponse, HttpError } from "../errors.ts";
 import { readBody } from "../request.ts";
 
-/** Request and response bodies of the admin API: JSON parsing, schema validation and error responses. */
+/** Request and response bodies of the admin API: JSON parsing and error responses. */
 
 /**
  * The HTTP status of each admin error code. 400: the request is invalid for any cluster. 409: it conflicts
@@ -66,66 +63,9 @@ export function toAdminErrorResponse(
   return { status, code, message, ...extra };
 }
 
-/**
- * Validates a JSON body against the schema that also documents it. Throws HttpError for the first invalid
- * field.
- */
-export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Infer<Schema> {
-  const [isValid, errors] = Errors(schema, body);
-  if (isValid) return body as Infer<Schema>;
-  throw invalidBody(formatSchemaError(errors[0]!, schema));
-}
-
 export function invalidBody(message: string): HttpError {
   return new HttpError(400, "invalid_request", message);
 }
-
-type SchemaError = ReturnType<typeof Errors>[1][number];
-
-function formatSchemaError(error: SchemaError, schema: TSchema): string {
-  const { instancePath, message } = error;
-  const field = formatPointer(instancePath);
-  const subschema = resolvePointer(schema, error.schemaPath);
-  // An unknown field fails against the boolean schema `false`.
-  if (error.keyword === "boolean") {
-    const end = instancePath.lastIndexOf("/");
-    const name = instancePath
-      .slice(end + 1)
-      .replaceAll("~1", "/")
-      .replaceAll("~0", "~");
-    return `${withSeparator(formatPointer(instancePath.slice(0, end)), ": ")}unknown field ${JSON.stringify(name.slice(0, 40))}`;
-  }
-  if (error.keyword === "required") {
-    const name = error.params.requiredProperties[0]!;
-    return `${withSeparator(field, ".")}${name} is required${formatDescription(resolvePointer(subschema, `#/properties/${name}`))}`;
-  }
-  if (error.keyword === "enum")
-    return `${field} must be one of ${error.params.allowedValues.join(", ")}${formatDescription(subschema)}`;
-  // The field's description is more helpful than the regular expression.
-  if (error.keyword === "pattern") return `${field} has an invalid format${formatDescription(subschema)}`;
-  return `${field === "" ? "the body" : field} ${message}${formatDescription(subschema)}`;
-}
-
-const withSeparator = (field: string, separator: string): string => (field === "" ? "" : field + separator);
-
-/** The field's description as a suffix for an error message, or "" if it has none. */
-const formatDescription = (subschema: unknown): string => {
-  const { description } = subschema as { readonly description?: string };
-  return description === undefined ? "" : `. Description: ${description}`;
-};
-
-/** Converts a JSON pointer such as "/buckets/1/name" to `buckets[1].name`. */
-const formatPointer = (pointer: string): string =>
-  pointer
-    .slice(1)
-    .replaceAll(/\/(\d+)(?=\/|$)/g, "[$1]")
-    .replaceAll("/", ".");
-
-const resolvePointer = (schema: unknown, pointer: string): unknown =>
-  pointer
-    .split("/")
-    .slice(1)
-    .reduce<unknown>((subschema, name) => (subschema as Readonly<Record<string, unknown>>)[name], schema);
 
 /** The ACL is the largest body. */
 const MAX_BODY_BYTES = MAX_ACCESS_BYTES;

@@ -18,9 +18,10 @@ import { HttpError } from "../errors.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
 import { parseName } from "../params.ts";
 import { checkNoBody } from "../request.ts";
+import { validate } from "../validation.ts";
 import { addAuditDetails } from "./audit.ts";
 import type { AdminAuth } from "./auth.ts";
-import { type AdminError, checkBody, readJsonBody, toAdminErrorResponse } from "./bodies.ts";
+import { type AdminError, invalidBody, readJsonBody, toAdminErrorResponse } from "./bodies.ts";
 
 /**
  * Serves the routes of common/api/routes.ts. It does all that they have in common: 405, authorization, validation,
@@ -72,7 +73,7 @@ export function serveRoutes(handlers: Handlers, { auth, forward, ring }: RouterD
 
 async function parseBody(request: Request, response: Response, route: Route): Promise<object | undefined> {
   if (route.body !== undefined)
-    return checkBody(SCHEMAS[route.body], await readJsonBody(request, response)) as object;
+    return validate(SCHEMAS[route.body], await readJsonBody(request, response), invalidBody) as object;
   // An unread body would block the connection.
   checkNoBody(request);
   return undefined;

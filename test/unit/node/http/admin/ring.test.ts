@@ -346,11 +346,11 @@ describe("ring change routes", () => {
       [[{ name: "a" }, { name: "b", ttlSecond: 60 }], /^buckets\[1\]: unknown field "ttlSecond"/],
       [
         [{ name: "b", ttlSeconds: 1.5 }],
-        /^buckets\[0\]\.ttlSeconds must be integer\. Description: Default `ttl_s`/,
+        /^buckets\[0\]\.ttlSeconds must be an integer\. Description: Default `ttl_s`/,
       ],
       [[{ name: "b", maxAgeSeconds: 9 }], /^buckets\[0\]\.maxAgeSeconds: requires ttlSeconds/],
       [[{ name: "carts-*", quotaKeys: 9 }], /^buckets\[0\]\.name: .* patterns are not supported/],
-      [{}, /^buckets must be array/],
+      [{}, /^buckets must be an array/],
     ] as const) {
       const response = await put({ epoch: 7, buckets });
       expect([response.status, errorCode(response)]).to.deep.equal([400, "invalid_request"]);
