@@ -25,7 +25,9 @@ export class RowWatch {
   #at = 0;
   /** By the last byte of the position, and allocated on first use. 16 MiB in total. */
   readonly #shards = new Map<number, Shard>();
+  /** Oldest first. A watch outlasts its round, until it is started again or evicted. */
   readonly #partitions = new Map<number, { readonly since: number; readonly tags: Set<number> }>();
+  #tagCount = 0;
   #partitionCount = 1;
 
   constructor(generateWriterId: () => string) {
@@ -58,12 +60,16 @@ export class RowWatch {
     { partitionCount, since }: Pick<SurveyRequest, "partitionCount" | "since">,
     listRows: (limit: number) => Uint8Array[],
   ): number[] | undefined {
-    if (partitionCount !== this.#partitionCount) this.#partitions.clear();
+    if (partitionCount !== this.#partitionCount) this.#endWatches();
     this.#partitionCount = partitionCount;
-    if (since === undefined) this.#partitions.set(partition, { since: ++this.#at, tags: new Set() });
-    const limit = MAX_PARTITION_TAGS / partitionCount;
+    if (since === undefined) {
+      this.#endWatch(partition);
+      this.#partitions.set(partition, { since: ++this.#at, tags: new Set() });
+    }
+    // The list omits corrupt index entries, so one that was cut off can be shorter than the limit.
+    const limit = 2 * MAX_PARTITION_TAGS;
     const rows = listRows(limit);
-    if (rows.length >= limit) this.#partitions.delete(partition);
+    if (rows.length >= MAX_PARTITION_TAGS) this.#endWatch(partition);
     for (const position of rows) this.#collect(partition, position);
     const watched = this.#partitions.get(partition);
     if (watched === undefined || since === undefined) return undefined;
@@ -91,9 +97,21 @@ export class RowWatch {
 
   #collect(partition: number, position: Uint8Array): void {
     const tags = this.#partitions.get(partition)?.tags;
-    if (tags === undefined) return;
+    if (tags === undefined || tags.has(tagOf(position))) return;
     tags.add(tagOf(position));
-    if (tags.size >= MAX_PARTITION_TAGS / this.#partitionCount) this.#partitions.delete(partition);
+    this.#tagCount += 1;
+    if (tags.size >= MAX_PARTITION_TAGS) this.#endWatch(partition);
+    while (this.#tagCount > MAX_TAGS) this.#endWatch(this.#partitions.keys().next().value!);
+  }
+
+  #endWatch(partition: number): void {
+    this.#tagCount -= this.#partitions.get(partition)?.tags.size ?? 0;
+    this.#partitions.delete(partition);
+  }
+
+  #endWatches(): void {
+    this.#partitions.clear();
+    this.#tagCount = 0;
   }
 
   /** Stops watching a row. Call this when its round has finished. */
@@ -107,7 +125,7 @@ export class RowWatch {
   /** Treats all rows as changed. Call this when rows may have changed without a write. */
   clear(): void {
     this.#shards.clear();
-    this.#partitions.clear();
+    this.#endWatches();
   }
 
   #allocate(index: number): Shard {
@@ -124,8 +142,10 @@ interface Shard {
   readonly since: Uint32Array;
 }
 
-/** Divided equally among the partitions. At most 10 MiB. */
-const MAX_PARTITION_TAGS = 2 ** 18;
+/** At most 10 MiB. It is not divided equally, because all items of a busy collection are in one partition. */
+const MAX_TAGS = 2 ** 18;
+/** Limits the time that the writer spends on listing a partition. */
+export const MAX_PARTITION_TAGS = 2 ** 14;
 const FREE = 0;
 const WAYS = 16;
 const SETS_PER_SHARD = 512;

@@ -1,6 +1,10 @@
 import { hash } from "node:crypto";
 import { expect } from "chai";
-import { MAX_WATCHED_ROWS, RowWatch } from "../../../../../../node/core/storage/writer/row-watch.ts";
+import {
+  MAX_PARTITION_TAGS,
+  MAX_WATCHED_ROWS,
+  RowWatch,
+} from "../../../../../../node/core/storage/writer/row-watch.ts";
 
 const positionAt = (n: number): Uint8Array => hash("md5", String(n), "buffer");
 
@@ -13,23 +17,43 @@ describe("RowWatch", () => {
     watch = new RowWatch(() => "a");
   });
 
-  it("does not know the keys of a partition that has too many, or whose watch has ended since the mark", () => {
+  describe("surveys", () => {
     const request = { partitionCount: 4_096, since: undefined };
-    const rows = (count: number) => Array.from({ length: count }, (_, n) => inSameSet(n));
-    const interruptions = [
-      () => rows(64).forEach((position) => watch.changed(position)),
-      () => watch.survey(0, request, () => []),
-      () => watch.clear(),
-    ];
-    for (const interrupt of interruptions) {
-      watch.survey(0, request, () => rows(2));
-      const second = { ...request, since: watch.mark() };
-      expect(watch.survey(0, second, () => [inSameSet(9)])).to.deep.equal([0, 1, 9]);
-      interrupt();
-      expect(watch.survey(0, second, () => [])).to.equal(undefined);
-    }
-    watch.survey(0, request, rows);
-    expect(watch.survey(0, { ...request, since: watch.mark() }, () => [])).to.equal(undefined);
+    /** Rows of partition 0 with the tags 0, 1, 2 and so on. */
+    const rows = (count: number) =>
+      Array.from({ length: count }, (_, n) => inSameSet(n).fill(n >> 8, 11, 12));
+    const keysOf = (partition: number) =>
+      watch.survey(partition, { ...request, since: watch.mark() }, () => []);
+
+    it("do not know the keys of a partition that has too many, or whose watch has ended since the mark", () => {
+      const interruptions = [
+        () => rows(MAX_PARTITION_TAGS).forEach((position) => watch.changed(position)),
+        () => watch.survey(0, request, () => []),
+        () => watch.clear(),
+      ];
+      for (const interrupt of interruptions) {
+        watch.survey(0, request, () => rows(2));
+        const second = { ...request, since: watch.mark() };
+        expect(watch.survey(0, second, () => [inSameSet(9)])).to.deep.equal([0, 1, 9]);
+        interrupt();
+        expect(watch.survey(0, second, () => [])).to.equal(undefined);
+      }
+    });
+
+    it("do not take a truncated list for complete if it lacks a corrupt index entry", () => {
+      watch.survey(0, request, (limit) => rows(limit - 1));
+      expect(keysOf(0)).to.equal(undefined);
+    });
+
+    it("know many keys of a busy partition, and end the oldest watches when memory runs out", () => {
+      const many = rows(10_000);
+      for (let partition = 0; partition < 27; partition++) watch.survey(partition, request, () => many);
+      expect([0, 1, 26].map((partition) => keysOf(partition)?.length)).to.deep.equal([
+        undefined,
+        10_000,
+        10_000,
+      ]);
+    });
   });
 
   it("reports a row as unchanged until it is written", () => {
