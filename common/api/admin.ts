@@ -126,7 +126,8 @@ export const AdminTombstoneGcRound = Type.Object(
         "`completed`: the round succeeded, possibly without collecting any key. `ring_changing`: a " +
         "ring change was in progress. The other values blame a member, or a departed node that the " +
         "cluster still waits for: `timeout`, `recovering`, `interrupted` (it restarted during " +
-        "the round, or stalled for too long), `ring_mismatch`, `rejected` or `invalid_response`.",
+        "the round, or stalled for too long), `too_many_hints` (some partitions were skipped), " +
+        "`ring_mismatch`, `rejected` or `invalid_response`.",
     }),
     node: Type.String({ description: "ID of the node that caused the round to fail. Empty if no node did." }),
     candidates: Type.Integer({
@@ -353,8 +354,8 @@ export const AdminStatus = Type.Object(
       },
       {
         description:
-          "Tombstone GC rounds initiated by this node, in which all members agree on which tombstones " +
-          "to purge.",
+          "Tombstone GC rounds initiated by this node, which purge a tombstone once no member holds " +
+          "an older version.",
       },
     ),
     peers: Type.Object(

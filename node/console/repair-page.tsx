@@ -221,7 +221,7 @@ function TombstoneGcCard({
   return (
     <section class="card">
       <h2>Tombstone GC</h2>
-      <p class="note">A delete leaves a tombstone, which is purged once every node has seen it.</p>
+      <p class="note">A delete leaves a tombstone, which is purged once no node holds an older version.</p>
       <p>
         {tombstones === 0
           ? "No tombstones are stored."
@@ -247,7 +247,8 @@ const GC_FAILURE_REASONS: Readonly<Record<string, string>> = {
   ring_changing: "is changing",
   timeout: "did not respond",
   recovering: "is recovering",
-  interrupted: "stalled or restarted",
+  interrupted: "restarted, or stalled for too long",
+  too_many_hints: "has too many hints or misplaced keys in some partitions",
   ring_mismatch: "has a different ring",
   rejected: "rejected the round",
   invalid_response: "sent an invalid response",

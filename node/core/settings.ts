@@ -78,7 +78,7 @@ const DEFAULTS = {
   /** The interval between scans for collectable tombstones. With 0, this node starts no GC rounds. */
   tombstoneGcIntervalMs: 600_000,
   /**
-   * The grace period between the two passes of a GC round (repair/gc-protocol.ts). The longest of all members
+   * The grace period between the two surveys of a GC round (repair/gc-protocol.ts). The longest of all members
    * applies.
    */
   tombstoneGcGraceMs: 120_000,

@@ -64,7 +64,7 @@ const GAUGES: MetricTable<GaugeDeps> = {
     ({ node }) => node.transfers.misplaced().keys ?? 0,
   ],
   dynamokv_tombstone_gc_blocked_seconds: [
-    "for how long all of this node's tombstone GC rounds have been aborted",
+    "for how long this node's tombstone GC rounds have failed to complete",
     ({ node }) => node.tombstoneGc.blockedMs() / 1_000,
   ],
   dynamokv_quarantined_bytes: [

@@ -367,6 +367,7 @@ const GC_SKIP_REASONS: Readonly<Record<Exclude<GcRoundResult, "completed">, (nod
   recovering: (node) => `${node} is recovering lost data`,
   invalid_response: (node) => `${node} sent an invalid response`,
   interrupted: (node) => `${node} restarted, or stalled for too long`,
+  too_many_hints: (node) => `${node} has too many hints or misplaced keys in some partitions`,
 };
 
 /** Data movement caused by ring changes: incoming transfers, and the handoff of misplaced rows afterwards. */

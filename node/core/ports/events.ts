@@ -181,8 +181,8 @@ export type TransferEvent =
   | { readonly kind: "data_abandoned"; readonly keys: number; readonly hasHints: boolean };
 
 /**
- * "completed" means that the round succeeded, even if it collected nothing. The others say why it was
- * aborted.
+ * "completed" means that the round succeeded, even if it collected nothing. After "too_many_hints", it has
+ * skipped some partitions. The others say why it was aborted.
  */
 export type GcRoundResult =
   | "completed"
@@ -192,12 +192,13 @@ export type GcRoundResult =
   | "ring_mismatch"
   | "recovering"
   | "invalid_response"
-  | "interrupted";
+  | "interrupted"
+  | "too_many_hints";
 
 export type TombstoneGcEvent =
   /**
    * A GC round that this node initiated has finished (repair/tombstone-gc.ts). `peerId` is the node that
-   * caused it to be aborted, or empty.
+   * kept it from completing, or empty.
    */
   | {
       readonly kind: "tombstone_gc_round_finished";

@@ -220,7 +220,7 @@ export type CollectableRead =
 export interface GcCheckRequest {
   readonly rows: readonly GcCandidateRow[];
   /**
-   * The mark from the first pass. If set, a row is covered only if it has been watched and unmodified since.
+   * The mark from the first check. If set, a row is covered only if it has been watched and unmodified since.
    */
   readonly since: WatchMark | undefined;
 }

@@ -65,7 +65,7 @@ export interface TombstoneGcDeps extends Runtime {
 export interface LastRound {
   readonly ageMs: number;
   readonly status: GcRoundResult;
-  /** The node that caused the round to abort, if a single node did. */
+  /** The node that kept the round from completing, if a single node did. */
   readonly node: NodeId | undefined;
   /** The number of rows that were checked, and the number that their owners were told to purge. */
   readonly candidates: number;
@@ -99,7 +99,7 @@ export class TombstoneGc {
     return { ...result, ageMs: this.#nowMs() - endedMs };
   }
 
-  /** For how long this node has had something to collect while all its rounds were aborted; normally 0. */
+  /** For how long this node has had something to collect while its rounds did not complete; normally 0. */
   blockedMs(): number {
     return this.#blockedSinceMs === undefined ? 0 : this.#nowMs() - this.#blockedSinceMs;
   }
@@ -124,11 +124,13 @@ export class TombstoneGc {
     const deps = { ...this.#deps, throttle: { afterStep } };
     const scan = new CollectableScan(deps, deps.expiredBeforeMs());
     if (!(await scan.hasNext())) this.#blockedSinceMs = undefined;
+    let isBlocked = false;
     while ((await scan.hasNext()) && ring.hash() === digest) {
       const result = await new Round(deps, this.#server).run(scan);
       const { status, node = "", candidates, collected } = result;
       this.#last = { ...result, endedMs: this.#nowMs() };
-      this.#blockedSinceMs = status === "completed" ? undefined : (this.#blockedSinceMs ?? this.#nowMs());
+      isBlocked ||= status !== "completed";
+      this.#blockedSinceMs = isBlocked ? (this.#blockedSinceMs ?? this.#nowMs()) : undefined;
       observer.event({
         kind: "tombstone_gc_round_finished",
         result: status,
@@ -136,7 +138,8 @@ export class TombstoneGc {
         candidates,
         collected,
       });
-      if (status !== "completed") return;
+      // One partition must not keep the scan from the others.
+      if (status !== "completed" && status !== "too_many_hints") return;
     }
   }
 
@@ -186,6 +189,8 @@ class Round {
   /** The partitions of the rows that have passed the first check. */
   readonly #partitions = new Set<number>();
   readonly #counts = { candidates: 0, collected: 0 };
+  /** A member that could not tell which keys it has held in some partition, which the round therefore skips. */
+  #overflowed: NodeId | undefined;
 
   constructor(deps: TombstoneGcDeps, server: GcServer) {
     this.#deps = deps;
@@ -203,7 +208,8 @@ class Round {
         const isOnlyOnOwners = await this.#awaitGracePeriod();
         for (const group of groups) await this.#purge(group, isOnlyOnOwners);
       }
-      return { status: "completed", node: undefined, ...this.#counts };
+      const node = this.#overflowed;
+      return { status: node === undefined ? "completed" : "too_many_hints", node, ...this.#counts };
     } catch (error) {
       if (!(error instanceof RoundAborted)) throw error;
       return { status: error.status, node: error.node, ...this.#counts };
@@ -286,6 +292,7 @@ class Round {
     for (const [node, { keys }] of survey)
       for (const [i, partition] of this.#partitionsNotOwnedBy(node).entries()) {
         if (keys[i] === undefined) unknown.add(partition);
+        if (keys[i] === undefined) this.#overflowed = node;
         for (const tag of keys[i] ?? []) tags.add(tag);
       }
     return (row) => !unknown.has(this.#partitionOf(row)) && !tags.has(tagOf(row.position));

@@ -7,6 +7,7 @@ import {
 import { RowGroups } from "../../../../../node/core/repair/tombstone-gc.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
+import { MAX_PARTITION_TAGS } from "../../../../../node/core/storage/writer/row-watch.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
@@ -205,6 +206,24 @@ describe("tombstone GC", () => {
     expect(initiator.core.tombstoneGc.blockedMs()).to.equal(0);
   });
 
+  it("counts as blocked while a fallback node has too many hints in a partition", async () => {
+    await storeHint(fallback);
+    const hint = fallback.row("key-0", "hints")!;
+    for (let n = 0; n < MAX_PARTITION_TAGS; n++) {
+      const position = Uint8Array.from(hint.position);
+      position.set([n >> 8, n], 11);
+      fallback.disk.hints.putRow({ ...hint, position });
+    }
+    enableGc([initiator]);
+    await cluster.advance(2 * ROUND_MS);
+    expect(initiator.core.tombstoneGc.lastRound()).to.include({
+      status: "too_many_hints",
+      node: fallback.id,
+    });
+    expect(initiator.core.tombstoneGc.blockedMs()).to.be.above(GRACE_MS);
+    expect(initiator.row("key-0")).to.not.equal(undefined);
+  });
+
   it("extends the grace period by the stalls of all members", async () => {
     await beginRounds();
     for (const node of [owner, fallback]) node.pause(GRACE_MS / 4);
@@ -346,13 +365,13 @@ describe("tombstone GC with a backlog", () => {
     try {
       node.enable("tombstoneGc");
       await cluster.advance(2 * INTERVAL_MS);
-      expect(throttledSteps, "in the first pass").to.be.greaterThan(0);
+      expect(throttledSteps, "in the first check").to.be.greaterThan(0);
       await cluster.advance(603_000);
       throttledSteps = 0;
       expect(await cluster.until(() => node.core.tombstoneGc.lastRound()?.collected === 1, 10_000)).to.equal(
         true,
       );
-      expect(throttledSteps, "in the second pass and the purge").to.equal(0);
+      expect(throttledSteps, "in the second check and the purge").to.equal(0);
     } finally {
       Object.defineProperty(Throttle.prototype, "afterStep", afterStep);
     }
