@@ -36,31 +36,36 @@ export interface LogOptions {
   readonly stream: NodeJS.WritableStream;
 }
 
-const LEVELS = { error: 0, warn: 1, info: 2, debug: 3 } as const;
+const { format } = winston;
+/** The properties in which winston keeps the level to filter by, and the finished text. */
+const LEVEL = Symbol.for("level");
+const MESSAGE = Symbol.for("message");
 
 export function createLog({ level, base, stream }: LogOptions): Log {
-  const logger = winston.createLogger({
-    // Lines are filtered below, before they are formatted.
-    level: "debug",
-    levels: LEVELS,
-    format: winston.format.printf(({ message }) => String(message)),
-    transports: [new winston.transports.Stream({ stream })],
-    exitOnError: false,
-  });
   const throttle = new Throttle();
-  return (line) => {
-    if ((LEVELS[line.level] > LEVELS[level] && line.audit !== true) || throttle.shouldDrop(line)) return;
-    logger.log({ level: line.level, message: formatLine(line, base) });
-  };
+  const throttled = format((line) => !throttle.shouldDrop(line as typeof line & LogLine) && line);
+  const logger = winston.createLogger({
+    level,
+    // This runs before winston filters by level, and the transport's format runs afterwards.
+    format: format((line) => (line["audit"] === true ? { ...line, [LEVEL]: "error" } : line))(),
+    transports: [new winston.transports.Stream({ stream, format: format.combine(throttled(), LINE_FORMAT) })],
+  });
+  return (line) => void logger.log({ ...base, ...line });
 }
 
-/** Formats a line without the trailing newline. */
-function formatLine({ level, event, message, ...fields }: LogLine, base = {}): string {
-  const time = new Date().toISOString();
-  const line = { time, level, event, message, ...base, ...fields, throttleBy: undefined };
+const LINE_FORMAT = format.combine(
+  format(({ level, event, message, ...fields }) => ({
+    time: new Date(),
+    level,
+    event,
+    message,
+    ...fields,
+    throttleBy: undefined,
+  }))(),
+  format.json({ deterministic: false, replacer: jsonReplacer }),
   // Some fields come from peers and clients, and logs are read in terminals.
-  return escapeControlCharacters(JSON.stringify(line, jsonReplacer));
-}
+  format.printf((line) => escapeControlCharacters(line[MESSAGE] as string)),
+);
 
 function jsonReplacer(_name: string, value: unknown): unknown {
   // An Error would otherwise be serialized as {}.
@@ -98,7 +103,8 @@ export function pluralize(count: number, singular: string, plural = `${singular}
  * Writes log lines to a standard stream whose reader may have exited or stalled, or whose disk may be full.
  *
  * Invariant: none of these conditions terminates the process, blocks it or exhausts its memory. Lines that
- * cannot be written are dropped and counted, and the next successful write reports the count.
+ * cannot be written are dropped and counted, and the next successful write reports the count. winston's
+ * transports ignore backpressure and write errors.
  */
 class LogOutput extends Writable {
   readonly #target: NodeJS.WriteStream;
@@ -156,7 +162,8 @@ function formatDropNotice(lines: number): string {
   const message =
     `dropped ${pluralize(lines, "log line")}: the log reader was blocked or had exited, or the log disk ` +
     "was full";
-  return `\n${formatLine({ level: "warn", event: "log_lines_dropped", message, lines })}\n`;
+  const notice = LINE_FORMAT.transform({ level: "warn", event: "log_lines_dropped", message, lines });
+  return `\n${(notice as winston.Logform.TransformableInfo)[MESSAGE] as string}\n`;
 }
 
 /** Enough for a few thousand lines. */

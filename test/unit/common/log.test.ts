@@ -39,6 +39,23 @@ describe("log", () => {
     expect(second).to.include({ level: "error", message: "two\nlines" });
   });
 
+  it("writes audit entries at every level, with their own level", () => {
+    const log = createLog({ level: "error", base: {}, stream });
+    log({ level: "warn", event: "peer_down", message: "not at this level" });
+    log({ level: "info", event: "admin_request", message: "audited", audit: true });
+    expect(lines().map(({ level, message }) => [level, message])).to.deep.equal([["info", "audited"]]);
+  });
+
+  it("holds back no line during a burst of filtered and throttled ones", () => {
+    const log = createLog({ level: "info", base: {}, stream });
+    for (let i = 0; i < 1_000; i++) {
+      log({ level: "debug", event: "detail_seen", message: "filtered", throttleBy: "p" });
+      log({ level: "info", event: "detail_seen", message: "throttled", throttleBy: "p" });
+      log({ level: "info", event: "step_taken", message: "written" });
+    }
+    expect(lines()).to.have.length(1_001);
+  });
+
   it("escapes terminal control characters without changing the parsed value", () => {
     const reason = "\u001B[2J\u009B2J\u202E";
     const log = createLog({ level: "info", base: {}, stream });
