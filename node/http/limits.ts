@@ -1,25 +1,20 @@
 import type { ShedReason } from "../server/admission.ts";
+import {
+  type ConnectionLimits,
+  type ConnectionObserver,
+  defaultConnectionLimits,
+} from "../server/connections.ts";
 
 /**
  * Limits of the HTTP servers, documented in docs/reference/http-api.md. The defaults suit one core and 1 KiB
  * values.
  */
-export interface HttpLimits {
-  /** Beyond this limit, the connection that has been idle longest is closed. */
-  readonly maxConnections: number;
+export interface HttpLimits extends ConnectionLimits {
   /** The number of in-flight requests per connection. Further pipelined requests are rejected. */
   readonly maxPipelinedRequests: number;
   readonly headersTimeoutMs: number;
   /** The time allowed to receive a request, from its first byte to its last. */
   readonly requestTimeoutMs: number;
-  /** How long a client may go without reading any of its response. */
-  readonly responseIdleTimeoutMs: number;
-  /** The time allowed to read an entire response. */
-  readonly responseTimeoutMs: number;
-  /** Under memory pressure, the time allowed to send a body or to read a response. */
-  readonly pressureTimeoutMs: number;
-  /** Under memory pressure, how long a client may stall while sending a body or reading a response. */
-  readonly pressureIdleTimeoutMs: number;
   readonly keepAliveTimeoutMs: number;
   readonly maxHeaderBytes: number;
 }
@@ -34,14 +29,10 @@ export const MAX_DISCARDED_BYTES = 128 * 1024 * 1024;
 export const MAX_HEADERS = 256;
 
 export const defaultHttpLimits: HttpLimits = {
-  maxConnections: 8_192,
+  ...defaultConnectionLimits,
   maxPipelinedRequests: 64,
   headersTimeoutMs: 10_000,
   requestTimeoutMs: 30_000,
-  responseIdleTimeoutMs: 30_000,
-  responseTimeoutMs: 60_000,
-  pressureTimeoutMs: 5_000,
-  pressureIdleTimeoutMs: 500,
   keepAliveTimeoutMs: 60_000,
   maxHeaderBytes: 24 * 1024,
 };
@@ -61,7 +52,7 @@ export const adminHttpLimits: HttpLimits = {
 /**
  * Events from the HTTP servers, for metrics and logs. Called once or twice per request, so it must be cheap.
  */
-export interface HttpObserver {
+export interface HttpObserver extends ConnectionObserver {
   /**
    * A key-value request completed. `durationMs` runs from the end of its headers until its response is
    * written, and is undefined for a watch.
@@ -75,8 +66,6 @@ export interface HttpObserver {
   denied(code: "unauthenticated" | "forbidden"): void;
   /** A connection to the client port was opened. */
   connected(): void;
-  /** A connection was closed because of the client's behavior or the connection limit. */
-  connectionRejected(code: string): void;
   /** A handler threw an unexpected error. This is a bug, and the client receives a 500. */
   handlerFailed(error: unknown, requestId: string): void;
 }

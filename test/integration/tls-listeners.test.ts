@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { text as readText } from "node:stream/consumers";
 import { connect } from "node:tls";
@@ -9,6 +9,7 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { generateCa } from "../../operator/controller/ca.ts";
 import { certificate } from "../certificates.ts";
+import { eventually } from "../unit/until.ts";
 import { SingleNode } from "./single-node.ts";
 
 /**
@@ -49,6 +50,23 @@ describe("cluster: TLS and plaintext listeners", () => {
     const response = await fetch(url);
     return [response.status, await response.text()];
   };
+
+  if (process.platform === "linux")
+    it("all have several handles, so that a busy node keeps accepting connections", async () => {
+      const proc = `/proc/${node.child!.pid}`;
+      // The columns include the local address, the state (0A means listening) and the inode.
+      const rows = readFileSync(`${proc}/net/tcp`, "utf8")
+        .split("\n")
+        .map((row) => row.trim().split(/\s+/));
+      const handlesOf = (port: number): number => {
+        const row = rows.find((each) => each[3] === "0A" && parseInt(each[1]!.split(":")[1]!, 16) === port);
+        return readdirSync(`${proc}/fd`).filter(
+          (fd) => statSync(`${proc}/fd/${fd}`, { throwIfNoEntry: false })?.ino === Number(row![9]),
+        ).length;
+      };
+      for (const offset of [0, 1, 3, 4, 5, 6])
+        await eventually(() => expect(handlesOf(node.clientPort + offset), at(offset)).to.be.above(1));
+    });
 
   it("serve clients over TLS, and in plaintext where that is enabled", async () => {
     const client = new DynamoClient({ endpoints: [`https://${at(3)}`], ca, retries: 0, timeoutMs: 30_000 });

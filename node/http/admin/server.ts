@@ -8,7 +8,7 @@ import type { Principal } from "../../core/auth/acl.ts";
 import { OverloadedError } from "../../server/admission.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
-import { Listener } from "../../server/listener.ts";
+import { type HostPort, Listener } from "../../server/listener.ts";
 import { handleConnectionErrors, Connections, enableFairParsing, rejectRequest } from "../connections.ts";
 import { HttpError, overloadedResponse } from "../errors.ts";
 import { RequestContext, type RequestContextDeps } from "../request-context.ts";
@@ -21,14 +21,7 @@ import {
 } from "../express.ts";
 import { handleKv, isKvRequest, type KvDeps } from "../kv.ts";
 import type { HttpLimits, HttpObserver } from "../limits.ts";
-import {
-  closeGracefully,
-  createServer,
-  type HostPort,
-  listen,
-  openPlaintextListener,
-  type PortOptions,
-} from "../listen.ts";
+import { closeGracefully, createServer, listen, openPlaintextListener, type PortOptions } from "../listen.ts";
 import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
 import { addAuditDetails, auditRequest } from "./audit.ts";
 import { AdminAuth } from "./auth.ts";
@@ -84,7 +77,10 @@ export class AdminServer {
     const server = createServer(limits);
     enableFairParsing(server, observer);
     this.listener = new Listener(server, { allowHalfOpen: true, backlog: ADMIN_BACKLOG });
-    this.#connections = new Connections(server, limits, observer, { evictsAfterResponse: true });
+    this.#connections = new Connections(server, limits, observer, {
+      admission: kv.admission,
+      evictsAfterResponse: true,
+    });
     // Listening for expectations ensures that "100 Continue" is sent only by routes that read a body
     // (bodies.ts).
     for (const event of ["request", "checkContinue", "checkExpectation"])
@@ -109,6 +105,8 @@ export class AdminServer {
     if (connection.isClosing) return;
     auditRequest(request, response, { auth: this.#auth, audit: this.#options.audit });
     connection.recordRequest(request, response);
+    // A repair can take an hour, which must not count toward the time that its client has to read the result.
+    response.once("prefinish", () => (connection.lastActiveMs = performance.now()));
     response.once("close", () => (connection.unsentResponses -= 1));
     if (++connection.unsentResponses > this.#options.limits.maxPipelinedRequests) {
       // Stop parsing, because a connection with a backlog cannot be evicted and delays all others.

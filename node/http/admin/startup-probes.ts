@@ -1,8 +1,13 @@
 import type { Readiness } from "../../../common/api/admin.ts";
 import { LIVENESS_PATH } from "../../../common/api/deployment.ts";
+import { type HostPort, Listener } from "../../server/listener.ts";
+import { Connections, enableFairParsing } from "../connections.ts";
 import { adminHttpLimits } from "../limits.ts";
-import { createServer, type HostPort, listen } from "../listen.ts";
+import { closeGracefully, createServer, listen } from "../listen.ts";
+import { connectionState } from "../request.ts";
 import { NOT_READY_REASONS } from "./status.ts";
+
+const GRACE_MS = 1_000;
 
 /**
  * Serves the probe port while the node opens its storage: live, and not ready. That can take minutes if a database
@@ -12,13 +17,17 @@ import { NOT_READY_REASONS } from "./status.ts";
  */
 export async function serveStartupProbes(address: HostPort): Promise<() => void> {
   const server = createServer(adminHttpLimits);
-  server.maxConnections = adminHttpLimits.maxConnections;
-  server.on("request", ({ url }, response) => {
-    const isLiveness = url === LIVENESS_PATH;
+  // There are no metrics yet.
+  const observer = { connectionRejected: () => undefined };
+  enableFairParsing(server, observer);
+  const connections = new Connections(server, adminHttpLimits, observer, { evictsAfterResponse: true });
+  server.on("request", (request, response) => {
+    connectionState(request.socket).recordRequest(request, response);
+    const isLiveness = request.url === LIVENESS_PATH;
     const starting: Readiness = { ready: false, reason: NOT_READY_REASONS.starting };
     response.writeHead(isLiveness ? 200 : 503, { "Content-Type": "application/json", Connection: "close" });
     response.end(JSON.stringify(isLiveness ? { live: true } : starting));
   });
   await listen(server, address);
-  return () => void server.close();
+  return () => void closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, GRACE_MS);
 }

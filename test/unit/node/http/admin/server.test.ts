@@ -40,6 +40,8 @@ describe("admin port", () => {
   let access: Access;
   const audited: LogLine[] = [];
   const audit = new AuditLog((line) => audited.push(line));
+  const admission = new Admission(256, new MemoryBudget(1_000_000));
+  const limits = { ...adminHttpLimits, ...GENEROUS_LIMITS };
   const server = new AdminServer({
     status: admin,
     admin,
@@ -63,7 +65,7 @@ describe("admin port", () => {
     audit,
     kv: {
       service,
-      admission: new Admission(256, new MemoryBudget(1_000_000)),
+      admission,
       maxValueBytes: 1024,
       requestTimeoutMs: 2_000,
       maxRequestTimeoutMs: 60_000,
@@ -71,7 +73,7 @@ describe("admin port", () => {
     },
     metrics: () =>
       metrics.scrape().then(() => ({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" })),
-    limits: { ...adminHttpLimits, ...GENEROUS_LIMITS },
+    limits,
     observer: {
       responded: () => {},
       shed: () => {},
@@ -288,6 +290,20 @@ describe("admin port", () => {
     }
     expect((await get("/livez")).status).to.equal(200);
     for (const client of clients) client.destroy();
+  });
+
+  it("rejects a stalled body under memory pressure", async () => {
+    const others = admission.openReservation();
+    others.grow(800_000);
+    Object.assign(limits, { pressureIdleTimeoutMs: 50 });
+    try {
+      const headers = ["Content-Type: application/json", "Content-Length: 9", bearer(SECRET)];
+      const response = await sendRequest(target, request("POST", "/admin/v1/ring/bootstrap", headers));
+      expect([response.status, errorCode(response)]).to.deep.equal([503, "overloaded"]);
+    } finally {
+      others.release();
+      Object.assign(limits, GENEROUS_LIMITS);
+    }
   });
 
   it("serves metrics with the content type that prom-client specifies", async () => {
