@@ -1,4 +1,5 @@
-import { type Command, Option } from "commander";
+import { setTimeout as delay } from "node:timers/promises";
+import type { Command } from "commander";
 import type { AdminClient } from "../../client/admin.ts";
 import type { AdminMember } from "../../common/api/admin.ts";
 import type { AdminRepair } from "../../common/api/replicas.ts";
@@ -8,7 +9,6 @@ import {
   type GlobalOptions,
   unresponsiveNodeName,
   openAdmins,
-  parseCount,
   readAdminToken,
 } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
@@ -23,8 +23,12 @@ import { scaled } from "../timeout-scale.ts";
 type NodeRepair =
   { readonly endpoint: string; readonly node: string; readonly repair: AdminRepair } | NodeError;
 
-/** Extra time for the response to arrive after the repair's own timeout. */
-const RESPONSE_MARGIN_MS = 5_000;
+/** How long an exchange may go without progress, and how long a node waits for a busy peer. */
+const STALL_TIMEOUT_MS = 60_000;
+/** A repair can take hours, so its request has the longest timeout that a timer allows, and a separate check. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
+const CHECK_INTERVAL_MS = 1_000;
+const MAX_FAILED_CHECKS = 3;
 
 export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
@@ -32,37 +36,37 @@ export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitC
     .description("synchronize replicas now (anti-entropy)")
     .addHelpText(
       "after",
-      "\nRepairs each --admin node in turn. Exits with 1 unless every exchange completes.",
-    )
-    .addOption(
-      new Option("--repair-timeout-ms <ms>", "time limit for each node")
-        .default(60_000)
-        .argParser((text) => parseCount(text, { min: 1, max: 3_600_000 })),
+      `
+Repairs each --admin node in turn, for as long as the repair makes progress. Ctrl-C stops it, and the nodes then
+continue on their own schedule. Exits with 1 unless every exchange completes.`,
     )
     .action(async (_: unknown, command: Command) => {
-      const options = { ...globalOptions(command), ...command.opts<{ repairTimeoutMs: number }>() };
-      const isDefault = command.getOptionValueSource("repairTimeoutMs") === "default";
-      const repairTimeoutMs = isDefault ? scaled(options.repairTimeoutMs) : options.repairTimeoutMs;
+      const options = globalOptions(command);
       const token = await readAdminToken(options);
       const admins = await openAdmins(options, token);
-      const repairAdmins = await openAdmins(
-        { ...options, timeoutMs: repairTimeoutMs + scaled(RESPONSE_MARGIN_MS) },
-        token,
-      );
-      const nodes: NodeRepair[] = [];
+      const repairAdmins = await openAdmins({ ...options, timeoutMs: MAX_TIMER_MS }, token);
+      const repair = async (i: number): Promise<NodeRepair> => {
+        const identity = await fetchIdentity(admins[i]!);
+        if ("error" in identity) return identity;
+        io.err(`repairing ${identity.name}\n`);
+        const finished = new AbortController();
+        const result = await Promise.race([
+          repairNode(repairAdmins[i]!, identity.node),
+          untilUnresponsive(admins[i]!, finished.signal),
+        ]);
+        finished.abort();
+        return result;
+      };
       try {
-        for (const [i, admin] of admins.entries()) {
-          const identity = await fetchIdentity(admin);
-          if ("node" in identity) io.err(`repairing ${identity.name}\n`);
-          nodes.push(
-            "error" in identity
-              ? identity
-              : await repairNode(repairAdmins[i]!, identity.node, repairTimeoutMs),
-          );
-        }
+        const nodes: NodeRepair[] = [];
+        for (const i of admins.keys()) nodes.push(await repair(i));
+        // A peer that is far behind defers, and catches up in its own turn. Check again after that.
+        const latest = [...nodes];
+        for (const [i, node] of latest.slice(0, -1).entries())
+          if (isDeferred(node)) nodes.push((latest[i] = await repair(i)));
         if (options.output === "json") io.out(`${JSON.stringify({ nodes })}\n`);
         else io.out(formatRepairs(nodes, await knownNodes(admins), options));
-        exit(nodes.every(isComplete) ? EXIT.ok : EXIT.failed);
+        exit(latest.every(isComplete) ? EXIT.ok : EXIT.failed);
       } finally {
         for (const admin of [...admins, ...repairAdmins]) admin.close();
       }
@@ -85,7 +89,18 @@ async function fetchIdentity(
   }
 }
 
-async function repairNode(admin: AdminClient, node: string, timeoutMs: number): Promise<NodeRepair> {
+/** Resolves when several checks in a row have failed. Rejects when the signal aborts. */
+async function untilUnresponsive(admin: AdminClient, signal: AbortSignal): Promise<NodeError> {
+  for (let failures = 0; ;) {
+    await delay(CHECK_INTERVAL_MS, undefined, { signal });
+    const identity = await fetchIdentity(admin);
+    if (!("error" in identity)) failures = 0;
+    else if (++failures === MAX_FAILED_CHECKS) return identity;
+  }
+}
+
+async function repairNode(admin: AdminClient, node: string): Promise<NodeRepair> {
+  const timeoutMs = scaled(STALL_TIMEOUT_MS);
   try {
     return { endpoint: admin.endpoint, node, repair: await admin.repair({ timeout_ms: timeoutMs }) };
   } catch (error) {
@@ -95,6 +110,10 @@ async function repairNode(admin: AdminClient, node: string, timeoutMs: number): 
 
 function toNodeError({ endpoint }: AdminClient, error: unknown): NodeError {
   return { endpoint, error: error instanceof Error ? error.message : String(error) };
+}
+
+function isDeferred(node: NodeRepair): boolean {
+  return "repair" in node && node.repair.exchanges.some(({ status }) => status === "deferred");
 }
 
 function isComplete(node: NodeRepair): boolean {

@@ -3,7 +3,7 @@ import type { StoreResult } from "../../ports/replica-store.ts";
 import { type RoutingRing, writeOwnersOf } from "../../ring/preference-list.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
 import { CorruptRows, Scrub } from "../scrub.ts";
-import { type ExchangeReport, zeroCounters, type TimeLimit } from "./client.ts";
+import { type ExchangeReport, zeroCounters } from "./client.ts";
 import { peerReplicas } from "./diff.ts";
 import { Exchange, type ExchangeLimits, type ExchangeDeps } from "./exchange.ts";
 import { Prefill } from "./prefill.ts";
@@ -58,6 +58,13 @@ const DEFERRED_BACKOFF_MS = 500;
 const MAX_DEFERRED_BACKOFF_MS = 8_000;
 /** An exchange does not defer a peer that had already been waiting this long when the exchange started. */
 const MAX_DEFERRAL_MS = 60_000;
+const CALLER_CHECK_MS = 1_000;
+
+interface RunLimits {
+  /** Counts from the start of the exchange, not while it is queued. */
+  readonly timeoutMs: number;
+  readonly isWanted: () => boolean;
+}
 
 interface ExchangeRecord {
   readonly endedMs: number;
@@ -184,15 +191,18 @@ export class AntiEntropy {
 
   /**
    * Runs one exchange with each peer replica in turn, and then retries those that deferred, with exponential
-   * backoff. Scheduled exchanges continue in between. Never rejects, and takes little more than `timeoutMs`.
-   * Ends early if `isWanted` returns false, in which case an exchange in progress stops before its next
-   * request.
+   * backoff and for up to `timeoutMs`. Scheduled exchanges continue in between. Each exchange has `timeoutMs` too,
+   * but steps that compare rows do not count, so this goes on for as long as it makes progress.
+   *
+   * Never rejects. Ends early if `isWanted` returns false, in which case an exchange in progress stops before its
+   * next request.
    */
   async compareNow(timeoutMs: number, isWanted: () => boolean = () => true): Promise<CompareNowResult> {
     const { ring, self } = this.#deps;
     if (ring.current() === undefined) return { status: "no_ring" };
     if (this.#retryPeers !== undefined) return { status: "busy" };
-    const limits = { deadlineMs: this.#nowMs() + timeoutMs, isWanted };
+    const limits = { timeoutMs, isWanted };
+    let retryUntilMs: number | undefined;
     const reports = new Map<NodeId, ExchangeReport>();
     let peers: readonly NodeId[] = peerReplicas(ring, self);
     this.#retryPeers = peers;
@@ -200,7 +210,8 @@ export class AntiEntropy {
       const pauseMs = backoffMs(attempt, DEFERRED_BACKOFF_MS, MAX_DEFERRED_BACKOFF_MS);
       for (const peer of peers) await this.#compareWith(peer, limits, reports);
       peers = peers.filter((peer) => reports.get(peer)?.status === "deferred");
-      if (peers.length === 0 || !isWanted() || limits.deadlineMs - this.#nowMs() <= pauseMs) break;
+      retryUntilMs ??= this.#nowMs() + timeoutMs;
+      if (peers.length === 0 || !isWanted() || retryUntilMs - this.#nowMs() <= pauseMs) break;
       this.#retryPeers = peers;
       this.#scheduleNext();
       await sleep(pauseMs, this.#deps.timers);
@@ -211,25 +222,23 @@ export class AntiEntropy {
   }
 
   /** An exchange that never started says nothing about the peer, so an earlier report is preserved. */
-  async #compareWith(peer: NodeId, limits: TimeLimit, reports: Map<NodeId, ExchangeReport>): Promise<void> {
+  async #compareWith(peer: NodeId, limits: RunLimits, reports: Map<NodeId, ExchangeReport>): Promise<void> {
     const report = this.#deps.isReachable(peer)
-      ? await this.#exchangeUntil(peer, limits)
+      ? await this.#exchangeWhileWanted(peer, limits)
       : failedReport(peer, "this node is not connected to the peer");
     if (report !== undefined) reports.set(peer, report);
     else if (!reports.has(peer))
-      reports.set(peer, failedReport(peer, "timed out before the exchange could start"));
+      reports.set(peer, failedReport(peer, "the client that requested this exchange disconnected"));
   }
 
-  /** Resolves to undefined if the exchange could not start in time. */
-  #exchangeUntil(peer: NodeId, limits: TimeLimit): Promise<ExchangeReport | undefined> {
+  /** Resolves to undefined soon after the caller has given up, even behind an exchange that takes hours. */
+  #exchangeWhileWanted(peer: NodeId, limits: RunLimits): Promise<ExchangeReport | undefined> {
     return new Promise((resolve) => {
-      const cancel = this.#deps.timers.after(Math.max(0, limits.deadlineMs - this.#nowMs()), () =>
-        resolve(
-          this.#activeExchange?.peer === peer
-            ? failedReport(peer, "timed out; the exchange in progress continues in the background")
-            : undefined,
-        ),
-      );
+      const check = (): void => {
+        if (limits.isWanted()) cancel = this.#deps.timers.after(CALLER_CHECK_MS, check);
+        else resolve(undefined);
+      };
+      let cancel = this.#deps.timers.after(CALLER_CHECK_MS, check);
       void this.#exchange(peer, limits).then((report) => {
         cancel();
         resolve(report);
@@ -256,18 +265,21 @@ export class AntiEntropy {
       // The exchange in progress resets the timer when it finishes.
       if (this.#activeExchange !== undefined) return;
       if (!isReachable(first.peer)) return this.#scheduleNext();
-      void this.#exchange(first.peer, { deadlineMs: this.#nowMs() + MAX_EXCHANGE_MS, isWanted: () => true });
+      void this.#exchange(first.peer, { timeoutMs: MAX_EXCHANGE_MS, isWanted: () => true });
     });
   }
 
-  /** Resolves to undefined if the exchange could not start in time. */
-  #exchange(peer: NodeId, timeLimit: TimeLimit): Promise<ExchangeReport | undefined> {
+  /** Resolves to undefined if the caller gave up while the exchange was queued. */
+  #exchange(peer: NodeId, { timeoutMs, isWanted }: RunLimits): Promise<ExchangeReport | undefined> {
     const report = this.#queue.then(async () => {
-      // The deadline may have passed, or the caller given up, while this exchange was queued.
-      if (this.#nowMs() >= timeLimit.deadlineMs || !timeLimit.isWanted()) return undefined;
+      if (!isWanted()) return undefined;
       // A node that has lost data expects real differences, so a recheck would only delay its recovery.
       const recheckMs = this.#deps.lacksOwnedData() ? undefined : this.#deps.settings.antiEntropyRecheckMs;
-      const exchange = new Exchange(peer, { ...timeLimit, recheckMs }, this.#exchangeDeps);
+      const exchange = new Exchange(
+        peer,
+        { deadlineMs: this.#nowMs() + timeoutMs, isWanted, recheckMs },
+        this.#exchangeDeps,
+      );
       this.#activeExchange = exchange;
       this.#activeSinceMs = this.#nowMs();
       try {

@@ -1,5 +1,6 @@
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import http from "node:http";
 import net from "node:net";
 import os from "node:os";
 import path from "node:path";
@@ -55,13 +56,13 @@ describe("dynamokv repair", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
-  async function node(response: ScriptedResponse): Promise<ScriptedServer> {
+  async function node(...responses: ScriptedResponse[]): Promise<ScriptedServer> {
     const members = [
       { id: SELF, name: "node-1" },
       { id: PEER, name: "node-2" },
     ];
     const server = await ScriptedServer.start(({ method }) =>
-      method === "GET" ? json({ node: members[0], members }) : response,
+      method === "GET" ? json({ node: members[0], members }) : responses.shift()!,
     );
     servers.push(server);
     return server;
@@ -73,12 +74,11 @@ describe("dynamokv repair", () => {
     bytesMoved: 1_000,
   });
 
-  it("sends each node the admin token and the repair timeout", async () => {
+  it("sends each node the admin token", async () => {
     const server = await node(json(repaired(exchange({}))));
-    const run = await cli(["repair", "--repair-timeout-ms", "1500", "--admin", server.endpoint, ...secret]);
+    const run = await cli(["repair", "--admin", server.endpoint, ...secret]);
     expect(run).to.include({ code: 0, err: "repairing node-1\n" });
     const post = server.requests.find(({ method }) => method === "POST")!;
-    expect(post.target).to.equal("/admin/v1/anti-entropy?timeout_ms=1500");
     expect(post.headers.authorization).to.equal(`Bearer ${adminToken(KEY)}`);
     const [, row] = run.out.split("\n");
     expect(row).to.match(/^node-1 +node-2 +Repaired +3 +2 +1 +1000 B +-$/);
@@ -97,19 +97,37 @@ describe("dynamokv repair", () => {
     const unresponsive = net.createServer(() => undefined).listen(0, "127.0.0.1");
     await once(unresponsive, "listening");
     const endpoint = `http://127.0.0.1:${(unresponsive.address() as net.AddressInfo).port}`;
-    const run = await cli([
-      "repair",
-      "--timeout-ms",
-      "100",
-      "--repair-timeout-ms",
-      "3600000",
-      "--admin",
-      endpoint,
-      ...secret,
-    ]);
+    const run = await cli(["repair", "--timeout-ms", "100", "--admin", endpoint, ...secret]);
     expect(run.code).to.equal(1);
     expect(run.out).to.include("Failed");
     unresponsive.close();
+  });
+
+  it("repairs a node again if its peer deferred, after that peer has had its turn", async () => {
+    const first = await node(
+      json(repaired(exchange({ status: "deferred" }))),
+      json(repaired(exchange({ status: "in_sync" }))),
+    );
+    const second = await node(json(repaired(exchange({}))));
+    const run = await cli(["repair", "--admin", `${first.endpoint},${second.endpoint}`, ...secret]);
+    expect(run.code).to.equal(0);
+    expect(run.out).to.match(/Deferred.*\n.*Repaired.*\n.*InSync/);
+  });
+
+  it("waits for a repair while the node responds to other requests, and no longer", async () => {
+    let checks = 0;
+    const server = http.createServer(({ method }, response) => {
+      if (method === "GET" && ++checks <= 2)
+        response.end(JSON.stringify({ node: { id: SELF, name: "node-1" } }));
+      else if (method === "GET") response.destroy();
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const endpoint = `http://127.0.0.1:${(server.address() as net.AddressInfo).port}`;
+    const run = await cli(["repair", "-o", "json", "--admin", endpoint, ...secret]);
+    expect([run.code, run.err]).to.deep.equal([1, "repairing node-1\n"]);
+    expect(checks).to.be.at.least(5);
+    // This waits for the command to close the repair's connection.
+    await once(server.close(), "close");
   });
 
   it("fails if a node is already running a repair, also with JSON output", async () => {

@@ -126,22 +126,8 @@ describe("anti-entropy scheduler", () => {
     expect(report!.reason).to.include("not connected");
   });
 
-  it("neither starts nor records an exchange that timed out while waiting for another one", async () => {
-    const { cluster, a, b } = await startReplicas(2);
-    a.enable("antiEntropy");
-    const restore = cluster.drop(() => true);
-    a.core.antiEntropy.compareSoon(b.id);
-    await cluster.advance(2_000);
-    const [report] = await compareNow(cluster, a, 1_000);
-    expect(report!.status).to.equal("failed");
-    restore();
-    await cluster.advance(20_000);
-    expect(exchanges(a).map(({ reason }) => reason)).not.to.include(
-      "the exchange timed out; the next exchange will continue the repair",
-    );
-  });
-
-  it("outlasts its deadline while a slow peer keeps listing rows", async () => {
+  /** Node b has 100 keys that a lacks, and takes 5 s to list them. */
+  async function withSlowB() {
     const { cluster, a, b } = await startReplicas(2, { partitions: 8 });
     const keys = Array.from({ length: 100 }, (_, n) => `key-${n}`);
     await b.put(keys, "value");
@@ -150,13 +136,25 @@ describe("anti-entropy scheduler", () => {
       await new Promise<void>((resolve) => b.ports.timers.after(50, resolve));
       return leafRows({ ...query, maxRows: 1 });
     };
-    const limits = {
-      deadlineMs: a.ports.clock.monotonicMs() + 1_000,
-      isWanted: () => true,
-      recheckMs: undefined,
-    };
-    const report = await cluster.run(a.core.antiEntropy.exchange(b.id, [0, 1, 2, 3, 4, 5, 6, 7], limits));
-    expect(report).to.include({ reason: "", recordsPulled: keys.length });
+    return { cluster, a, b };
+  }
+
+  it("outlasts its timeout while a slow peer keeps listing rows", async () => {
+    const { cluster, a } = await withSlowB();
+    const [report] = await compareNow(cluster, a, 2_000);
+    expect(report).to.include({ status: "repaired", recordsPulled: 100 });
+  });
+
+  it("waits for a scheduled exchange that makes progress, unless the caller gives up", async () => {
+    const { cluster, a, b } = await withSlowB();
+    a.enable("antiEntropy");
+    a.core.antiEntropy.compareSoon(b.id);
+    await cluster.advance(2_000);
+    await cluster.run(a.core.antiEntropy.compareNow(30_000, () => false));
+    expect(exchanges(a), "finished before the canceled call returned").to.deep.equal([]);
+    const [report] = await compareNow(cluster, a, 1_000);
+    expect(report!.status).to.equal("in_sync");
+    expect(exchanges(a).map(({ result }) => result)).to.deep.equal(["repaired", "in_sync"]);
   });
 
   it("gives up at its deadline if the peer does not respond", async () => {
