@@ -8,7 +8,8 @@ import {
 
 /** The console's client for the admin API of the node that served the page. */
 
-const TIMEOUT_MS = 5_000;
+/** Set by the node, because it depends on the node's timeouts. */
+const TIMEOUT_MS = Number(document.body.dataset["timeoutMs"]);
 /** The sessionStorage key of the Authorization header, which therefore lasts as long as the tab. */
 const STORAGE_KEY = "dynamokv-sign-in";
 

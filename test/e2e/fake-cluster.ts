@@ -33,7 +33,7 @@ export async function serveFakeCluster(
 ): Promise<{ server: Server; address: string }> {
   const responses = buildResponses(options);
   const app = express();
-  addConsole(app);
+  addConsole(app, 5_000);
   app.get("/admin/v1/cluster", (_request, response) => void response.json(responses.cluster));
   app.get("/admin/v1/status", ({ query }, response) => {
     response.json(responses.nodeStatus(findNodeIndex(responses.cluster, query["node"])));

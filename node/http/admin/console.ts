@@ -37,7 +37,7 @@ const IMPORT_MAP = JSON.stringify({
   },
 });
 
-const PAGE = `<!doctype html>
+const page = (timeoutMs: number): string => `<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
@@ -47,7 +47,7 @@ const PAGE = `<!doctype html>
 <script type="importmap">${IMPORT_MAP}</script>
 <script type="module" src="${PAGE_PATH}node/console/main.js"></script>
 </head>
-<body><div id="console"></div><noscript>The console needs JavaScript. \`dynamokv status\` shows the same information.</noscript></body>
+<body data-timeout-ms="${timeoutMs}"><div id="console"></div><noscript>The console needs JavaScript. \`dynamokv status\` shows the same information.</noscript></body>
 </html>
 `;
 
@@ -65,13 +65,14 @@ const HEADERS = {
   "Referrer-Policy": "no-referrer",
 };
 
-export function addConsole(app: Express): void {
+/** `timeoutMs` is how long the page waits for a response from this node. */
+export function addConsole(app: Express, timeoutMs: number): void {
   app.get("/", (request, response) => {
     if (request.accepts(["json", "html"]) === "html") response.redirect(PAGE_PATH);
     else response.json({ console: PAGE_PATH, status: "/admin/v1/cluster", metrics: "/metrics" });
   });
   app.get(PAGE_PATH, (_request, response) => {
-    response.set(HEADERS).type("html").end(PAGE);
+    response.set(HEADERS).type("html").end(page(timeoutMs));
   });
   app.get(`${PAGE_PATH}{*path}`, async (request, response) => {
     const name = request.path.slice(PAGE_PATH.length);

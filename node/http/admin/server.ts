@@ -43,6 +43,7 @@ interface AdminServerOptions extends HandlerDeps {
   readonly audit: AuditLog;
   /** For the web console, because a browser can only call the port that served the page. */
   readonly kv: KvDeps;
+  readonly timeoutScale: number;
   readonly metrics: () => Promise<{ contentType: string; text: string }>;
   readonly limits: HttpLimits;
   readonly observer: HttpObserver;
@@ -160,6 +161,8 @@ export class AdminServer {
   }
 }
 
+/** How much longer than a request's own timeout the console waits. */
+const CONSOLE_MARGIN_MS = 3_000;
 const CONSOLE_METHODS: ReadonlySet<string> = new Set(["GET", "HEAD", "PUT", "DELETE"]);
 
 const PROBE_PATHS: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
@@ -176,7 +179,7 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
   // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
   // administrators.
   app.use(["/console", "/openapi.json", METRICS_PATH], limitConcurrentReads());
-  addConsole(app);
+  addConsole(app, options.kv.requestTimeoutMs + CONSOLE_MARGIN_MS * options.timeoutScale);
   addOpenApi(app, adminDocument);
   addMetrics(app, metrics);
   const [clusterLimit, defaultLimit] = [

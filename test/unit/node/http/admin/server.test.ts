@@ -43,6 +43,7 @@ describe("admin port", () => {
   const admission = new Admission(256, new MemoryBudget(1_000_000));
   const limits = { ...adminHttpLimits, ...GENEROUS_LIMITS };
   const server = new AdminServer({
+    timeoutScale: 1,
     status: admin,
     admin,
     // Its responses are tested in ring.test.ts.
