@@ -155,7 +155,9 @@ export const ROUTES = {
         type: "integer",
         minimum: 1,
         maximum: 3_600_000,
-        description: "Timeout in milliseconds. Defaults to one minute.",
+        description:
+          "How long an exchange may go without progress, and how long the node waits for a busy peer, in " +
+          "milliseconds. Defaults to one minute. The whole repair can take much longer.",
       },
     },
     response: "AdminRepair",

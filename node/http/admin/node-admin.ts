@@ -53,8 +53,8 @@ export class NodeAdmin {
   }
 
   /**
-   * Runs anti-entropy with every peer replica. Takes little more than `timeoutMs`, and stops early when
-   * `isWanted` returns false.
+   * Runs anti-entropy with every peer replica. An exchange fails after `timeoutMs` without progress. Stops
+   * early when `isWanted` returns false.
    */
   async repair(
     timeoutMs: number,
