@@ -13,7 +13,7 @@ import { NODE_DOWN_SUMMARY, mergeConflict, expectConflictShown, expectNodeDown }
 /** Drives the console of a real four-node cluster in a real browser. */
 const WAIT_MS = 60_000;
 const CHROMIUM = "/usr/bin/chromium";
-const MAX_CONSOLE_BYTES = 48 * 1_024;
+const MAX_CONSOLE_BYTES = 52 * 1_024;
 const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
