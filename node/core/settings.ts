@@ -43,12 +43,13 @@ const DEFAULTS = {
   documentIdleMs: 86_400_000,
   /**
    * Bounds of the hedge delay, after which a request to an unresponsive replica is also sent to another node.
+   * The round trip to distant nodes is added (coordinator/hedging.ts).
    */
   minHedgeDelayMs: 20,
   maxHedgeDelayMs: 250,
   /**
-   * The longest that a forwarded request waits for an unresponsive node before failing over
-   * (coordinator/forward.ts).
+   * The longest that a forwarded request waits for an unresponsive node before failing over, unless that
+   * node is distant or all peers are late (coordinator/hedging.ts).
    */
   maxFailoverDelayMs: 75,
   /** The limit on concurrent read repairs. Further ones are dropped and counted. */

@@ -24,12 +24,13 @@ import {
   type Ring,
   type RingVersion,
 } from "../ring/ring.ts";
-import type { Rpc } from "../rpc/rpc.ts";
+import type { MeasuredKind, Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { type ContextVerification, verifyContext } from "../version/context.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import { type ConflictPolicy, type Expiry, keepSiblings } from "../version/record.ts";
+import type { HedgeBudget } from "./hedge-budget.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
   RequestedTimeToLive,
@@ -58,8 +59,15 @@ export interface CoordinatorDeps extends Runtime {
   readonly isHealthy: (node: NodeId) => boolean;
   /** For how long this node has continuously considered all members healthy. */
   readonly allHealthyMs: () => number;
-  /** Whether the member responds with high latency. It is still used, but tried after the others. */
+  /** Whether the member, which may be this node, is slower than the others. It is still used, but tried last. */
   readonly isSlow: (node: NodeId) => boolean;
+  /** See `PeerLatencies` in membership/latency.ts. */
+  readonly latency: {
+    roundTripMs(node: NodeId): number;
+    typicalMs(kind: MeasuredKind): number;
+    lateMs(kind: MeasuredKind): number;
+  };
+  readonly hedgeBudget: HedgeBudget;
   /**
    * Pings the node, which responds without touching its disk. The RPC layer records the response like any
    * other.
@@ -218,46 +226,33 @@ export function beforeDeadline<T>(
   return withTimeout(promise, remainingMs(plan, deps), deps.timers, undefined);
 }
 
+/** A node with a longer round trip is in another data center. `timeoutScale` multiplies it. */
+const MAX_NEARBY_MS = 10;
+
 /**
- * Returns the healthy nodes in order of preference: this node first, because it needs no message, then the
- * others in their given order, then slow nodes, and finally those that did not respond to this request.
+ * Returns the healthy nodes in order of preference: nearby nodes, distant ones, slow ones, and finally those that
+ * did not respond to this request. Each group keeps the given order, except that this node leads its group,
+ * because it needs no message.
  */
 export function rankNodes(
   nodes: readonly NodeId[],
   { unresponsive }: Pick<RequestPlan, "unresponsive">,
-  deps: Pick<CoordinatorDeps, "self" | "isHealthy" | "isSlow">,
+  deps: CoordinatorDeps,
 ): NodeId[] {
   const best: NodeId[] = [];
+  let distant: NodeId[] | undefined;
   let slow: NodeId[] | undefined;
   let last: NodeId[] | undefined;
   for (const node of nodes) {
     if (!deps.isHealthy(node)) continue;
-    if (node === deps.self) best.unshift(node);
+    if (node === deps.self) (deps.isSlow(node) ? (slow ??= []) : best).unshift(node);
     else if (unresponsive.has(node)) (last ??= []).push(node);
     else if (deps.isSlow(node)) (slow ??= []).push(node);
+    else if (deps.latency.roundTripMs(node) > MAX_NEARBY_MS * deps.timeoutScale) (distant ??= []).push(node);
     else best.push(node);
   }
   // This runs for every request and almost always all nodes are fast, so avoid the extra allocation.
-  return slow === undefined && last === undefined ? best : best.concat(slow ?? [], last ?? []);
-}
-
-/** How long to wait for a replica before also sending to another one: a recent latency quantile, clamped. */
-export function hedgeDelayMs(kind: "replicate" | "read", deps: CoordinatorDeps): number {
-  const recent = deps.rpc.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
-  return Math.min(deps.settings.maxHedgeDelayMs, Math.max(deps.settings.minHedgeDelayMs, recent));
-}
-
-/**
- * How long a forwarded request waits for an unresponsive node before failing over. It should exceed that
- * node's hedge delay, or the node would be given up on while it is itself waiting for an unresponsive
- * replica.
- */
-export function failoverDelayMs(deps: CoordinatorDeps): number {
-  const { minHedgeDelayMs, maxFailoverDelayMs } = deps.settings;
-  // Without latency samples, use the maximum, because the first request on a cold path is slow.
-  const recentMs = deps.rpc.latencyMs("forward", 0.99) ?? maxFailoverDelayMs;
-  const hedgedMs = hedgeDelayMs("replicate", deps) + minHedgeDelayMs;
-  return Math.min(maxFailoverDelayMs, Math.max(hedgedMs, recentMs));
+  return (distant ?? slow ?? last) === undefined ? best : best.concat(distant ?? [], slow ?? [], last ?? []);
 }
 
 /**

@@ -181,8 +181,8 @@ export class ReadQuorumTracker {
     return count;
   }
 
-  get waitingCount(): number {
-    return this.#waiting.size;
+  get waiting(): ReadonlySet<NodeId> {
+    return this.#waiting;
   }
 
   get responses(): ReadonlyMap<NodeId, ReadResponse> {

@@ -1,5 +1,6 @@
 import type { NodeId } from "../node-id.ts";
-import { CALL_LATE_MS, type CallObserver } from "../rpc/rpc.ts";
+import type { CallObserver, MeasuredKind, Wait } from "../rpc/rpc.ts";
+import { PeerLatencies } from "./latency.ts";
 
 /**
  * The failure detector. Each node decides locally, from its own traffic, which peers are down (Dynamo
@@ -7,7 +8,7 @@ import { CALL_LATE_MS, type CallObserver } from "../rpc/rpc.ts";
  *
  * - A peer that sends nothing at all after a request is suspected, and gets a probe that bypasses queued
  *   data. If it still sends nothing, it is marked down. Any message from it marks it up again immediately.
- * - A peer that responds, but whose disk keeps reads or writes waiting, is marked slow rather than down.
+ * - A peer that responds, but much later than the others, is marked slow rather than down (latency.ts).
  * - A peer that sends messages but never responds is not receiving this node's messages (a one-way link), and
  *   is also marked down.
  * - A timed-out peer that reappears with an unsolicited message is on probation and must respond to a probe
@@ -48,10 +49,8 @@ export const DETECTOR = {
   idleProbesPerTick: 10,
   /** A peer that is connected but marked down is probed after 1, 2, 4 and 8 s, and then every 10 s. */
   downProbeTicks: [5, 10, 20, 40, 50],
-  /** A peer is marked slow after this many consecutive late reads, or consecutive late writes. */
-  maxConsecutiveLate: 3,
-  /** A peer is no longer slow after this many ticks without a late call. */
-  slowTicks: 50,
+  /** A slow peer gets few requests, so it is probed every second to see whether it still is. */
+  slowProbeTicks: 5,
 } as const;
 
 /** The local status of a peer. A slow peer is a member like any other, but is tried last. */
@@ -62,7 +61,7 @@ export type PeerStatus = "up" | "slow" | "down";
  *
  * - `timeout`: no message of any kind has arrived since a request was sent.
  * - `one_way_link`: messages arrive but responses do not, so this node's messages are not reaching the peer.
- * - `high_latency`: the peer responds, but is late on calls that need its disk.
+ * - `high_latency`: the peer responds, but much later than the others.
  * - `responsive`: the peer is up.
  */
 type PeerStatusReason =
@@ -80,9 +79,6 @@ export interface PeerStatusChange extends PeerHealth {
   readonly before: PeerHealth;
 }
 
-/** Foreground calls to a replica. A peer can be slow for one kind and not for the other. */
-type MeasuredCall = "replicate" | "read";
-
 interface Peer {
   connected: boolean;
   health: PeerHealth;
@@ -98,8 +94,6 @@ interface Peer {
   probeTick: number;
   /** The number of probes since the status was set. */
   probes: number;
-  readonly late: Record<MeasuredCall, number>;
-  lateTick: number;
 }
 
 const NONE = -1;
@@ -108,11 +102,14 @@ interface DetectorDeps {
   /** Monotonic. */
   readonly nowMs: () => number;
   readonly timeoutScale: number;
+  /** The age of the oldest write that waits for this node's own disk. */
+  readonly oldestWriteAgeMs: () => number;
   /** Called synchronously by the event that changed the status. */
   readonly onChange: (change: PeerStatusChange) => void;
 }
 
 export class FailureDetector implements CallObserver {
+  readonly latency: PeerLatencies;
   readonly #deps: DetectorDeps;
   readonly #peers = new Map<NodeId, Peer>();
   /** The number of connected peers. */
@@ -127,14 +124,16 @@ export class FailureDetector implements CallObserver {
 
   constructor(deps: DetectorDeps) {
     this.#deps = deps;
+    this.latency = new PeerLatencies(deps.timeoutScale);
   }
 
   connected(id: NodeId): void {
     const peer = this.#peers.get(id) ?? this.#newPeer(id);
     if (!peer.connected) this.#connected += 1;
     peer.connected = true;
+    this.latency.connected(id);
     this.#clear(peer);
-    this.#setStatus(id, peer, "up", "responsive");
+    this.#setResponsive(id, peer);
   }
 
   disconnected(id: NodeId): void {
@@ -142,6 +141,7 @@ export class FailureDetector implements CallObserver {
     if (peer === undefined) return;
     if (peer.connected) this.#connected -= 1;
     peer.connected = false;
+    this.latency.disconnected(id);
     this.#clear(peer);
     this.#setStatus(id, peer, "down", "disconnected");
   }
@@ -164,29 +164,21 @@ export class FailureDetector implements CallObserver {
     // Calls sent before the timeout may be lost for good, which does not indicate a one-way link.
     peer.awaitingResponseSince = NONE;
     peer.onProbation = true;
-    this.#setStatus(id, peer, "up", "responsive");
+    this.#setResponsive(id, peer);
   }
 
-  /** Records a response. `measuredKind` is set for foreground calls to a replica. */
-  responded(id: NodeId, waitedMs: number, measuredKind: MeasuredCall | undefined): void {
+  responded(id: NodeId, kind: MeasuredKind | undefined, wait: Wait): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.awaitingResponseSince = NONE;
     peer.onProbation = false;
-    if (peer.health.reason === "one_way_link") this.#setStatus(id, peer, "up", "responsive");
-    if (measuredKind === undefined || waitedMs > CALL_LATE_MS * this.#deps.timeoutScale) return;
-    peer.late[measuredKind] = 0;
-    if (peer.health.status === "slow" && !isSlow(peer)) this.#setStatus(id, peer, "up", "responsive");
+    if (peer.health.reason === "one_way_link") this.#setResponsive(id, peer);
+    // A call that has lasted through an outage says nothing about how fast the peer is now.
+    if (wait.elapsedMs <= this.healthyMs(id)) this.latency.recordResponse(id, kind, wait);
   }
 
-  /** Records a foreground call to a replica that is still pending after `CALL_LATE_MS`, once per call. */
-  late(id: NodeId, sentAtMs: number, measuredKind: MeasuredCall): void {
-    const peer = this.#peers.get(id);
-    // If this node has stalled since the call was sent, the response may have arrived without being read.
-    if (peer === undefined || sentAtMs < this.#stallEndMs) return;
-    peer.late[measuredKind] += 1;
-    peer.lateTick = this.#tick;
-    if (peer.health.status === "up" && isSlow(peer)) this.#setStatus(id, peer, "slow", "high_latency");
+  waiting(id: NodeId, kind: MeasuredKind, wait: Wait): void {
+    if (wait.elapsedMs <= this.healthyMs(id)) this.latency.recordPending(id, kind, wait);
   }
 
   /** The first tick is expected `tickMs` from now, so a stall before it is detected too. */
@@ -209,6 +201,7 @@ export class FailureDetector implements CallObserver {
       return { probe: [], stalledMs: lateMs };
     }
     this.#tick += 1;
+    this.latency.tick(this.#deps.oldestWriteAgeMs());
     const probe: NodeId[] = [];
     const idleTicks = Math.max(DETECTOR.idleTicks, Math.ceil(this.#connected / DETECTOR.idleProbesPerTick));
     for (const [id, peer] of this.#peers) {
@@ -277,8 +270,6 @@ export class FailureDetector implements CallObserver {
       onProbation: false,
       probeTick: this.#tick,
       probes: 0,
-      late: { replicate: 0, read: 0 },
-      lateTick: NONE,
     };
     this.#peers.set(id, peer);
     return peer;
@@ -289,8 +280,6 @@ export class FailureDetector implements CallObserver {
     peer.awaitingResponseSince = NONE;
     peer.lastMessageTick = this.#tick;
     peer.onProbation = false;
-    peer.late.replicate = 0;
-    peer.late.read = 0;
   }
 
   #updateStatus(id: NodeId, peer: Peer): void {
@@ -302,11 +291,12 @@ export class FailureDetector implements CallObserver {
       (peer.onProbation ? DETECTOR.silentTicks : DETECTOR.oneWayTicks) * this.#deps.timeoutScale
     ) {
       this.#setStatus(id, peer, "down", "one_way_link");
-    } else if (peer.health.status === "slow" && this.#ticksSince(peer.lateTick) >= DETECTOR.slowTicks) {
-      peer.late.replicate = 0;
-      peer.late.read = 0;
-      this.#setStatus(id, peer, "up", "responsive");
-    }
+    } else this.#setResponsive(id, peer);
+  }
+
+  #setResponsive(id: NodeId, peer: Peer): void {
+    if (this.latency.isSlow(id)) this.#setStatus(id, peer, "slow", "high_latency");
+    else this.#setStatus(id, peer, "up", "responsive");
   }
 
   #isProbeDue(peer: Peer, idleTicks: number): boolean {
@@ -321,6 +311,7 @@ export class FailureDetector implements CallObserver {
     if (peer.onProbation || this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.suspectTicks) return true;
     if (this.#ticksSince(peer.awaitingResponseSince) >= DETECTOR.noResponseProbeTicks)
       return sinceProbe >= DETECTOR.noResponseProbeTicks;
+    if (peer.health.status === "slow") return sinceProbe >= DETECTOR.slowProbeTicks;
     return this.#tick - peer.lastMessageTick >= idleTicks && sinceProbe >= idleTicks;
   }
 
@@ -336,14 +327,8 @@ export class FailureDetector implements CallObserver {
     if (before.status === "down") peer.healthySinceMs = peer.health.sinceMs;
     peer.probes = 0;
     if (status === "down") peer.probeTick = this.#tick;
-    // Earlier late calls are irrelevant once the peer has recovered.
-    if (status === "up") peer.late.replicate = peer.late.read = 0;
     this.#deps.onChange({ peer: id, before, ...peer.health });
   }
 }
 
 const NEVER_CONNECTED: PeerHealth = { status: "down", reason: "never_connected", sinceMs: 0 };
-
-function isSlow({ late }: Peer): boolean {
-  return late.replicate >= DETECTOR.maxConsecutiveLate || late.read >= DETECTOR.maxConsecutiveLate;
-}

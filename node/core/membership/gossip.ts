@@ -37,6 +37,8 @@ interface GossipDeps extends Runtime {
   readonly settings: NodeSettings;
   /** Returns this node's current description. Called before each message that includes it. */
   readonly describeSelf: () => OwnDescription;
+  /** Called at the start of each round, even without peers. */
+  readonly onRound: () => void;
   /** Called after processing the entries that a peer has sent. */
   readonly onEntries: () => void;
 }
@@ -132,6 +134,7 @@ export class Gossip {
     const connected = detector.connectedPeers();
     // A node without peers still needs its own entry, to know that its ring is settled.
     if (connected.length === 0) table.describeSelf(this.#deps.describeSelf());
+    this.#deps.onRound();
     const live = connected.filter((peer) => detector.isHealthy(peer));
     this.#exchangeWithOneOf(live);
     this.#rounds += 1;

@@ -43,6 +43,15 @@ export interface MemberEntry {
   readonly condition: string;
   /** The first `MAX_DOWN` members and departed nodes that it has marked down, sorted by ID. */
   readonly down: readonly NodeId[];
+  /**
+   * The first `MAX_DOWN` nodes that it has found slow for some time, sorted by ID (latency.ts). It lists itself if its
+   * own disk is. Absent if there are none.
+   */
+  readonly slow?: readonly NodeId[] | undefined;
+  /** Present if a write has waited for its disk for seconds. */
+  readonly isDiskStuck?: boolean | undefined;
+  /** Present if most of its peers have been very late to respond for some time. */
+  readonly seesOverload?: boolean | undefined;
   /** The features that its release supports. */
   readonly features: readonly string[];
   /** Its ring store ID, or undefined if no ring may list it yet (`RingManager.ringStore`). */
@@ -225,6 +234,9 @@ export const entrySchema = Type.Unsafe<MemberEntry>(
       software: shortText,
       condition: shortText,
       down: Type.Array(nodeIdSchema, { maxItems: MAX_DOWN }),
+      slow: Type.Optional(Type.Array(nodeIdSchema, { maxItems: MAX_DOWN })),
+      isDiskStuck: Type.Optional(Type.Boolean()),
+      seesOverload: Type.Optional(Type.Boolean()),
       features: Type.Array(shortText, { maxItems: 32 }),
       ringStore: Type.Optional(shortText),
       ring: Type.Optional(Type.Object({ generation: integer(0), epoch: integer(0) })),

@@ -29,7 +29,8 @@ import {
  *
  * Invariant: marking a member down is a local decision that affects only request routing and never changes
  * the ring. Other nodes' suspicions are displayed to administrators but do not affect routing here, so a
- * false positive does not spread.
+ * false positive does not spread. Reports of slow nodes do, once several nodes agree, because they only change the
+ * order in which nodes are tried.
  */
 
 interface MembershipDeps extends Runtime {
@@ -50,6 +51,9 @@ interface MembershipDeps extends Runtime {
   readonly settings: NodeSettings;
 }
 
+/** "responses" means that only its peers notice, as with a lack of CPU or a bad link. */
+type Slowness = "stuck_disk" | "disk" | "responses";
+
 /** What this node knows about another node. */
 interface MemberView extends PeerHealth {
   /** The wall time at which the status was set, or undefined if the node has never connected. */
@@ -58,6 +62,8 @@ interface MemberView extends PeerHealth {
   readonly entry: MemberEntry | undefined;
   /** The locally healthy nodes that report this one as down, sorted by ID. */
   readonly suspectedBy: readonly NodeId[];
+  /** Why the members agree that it is slow, or undefined if they do not. */
+  readonly slowness: Slowness | undefined;
 }
 
 export class Membership {
@@ -68,6 +74,8 @@ export class Membership {
   #memberIds: ReadonlySet<NodeId> = new Set();
   #cachedRing: Ring | undefined;
   readonly #startedMs: number;
+  /** Updated in each gossip round, and when entries arrive. */
+  #agreedSlow = new Map<NodeId, Slowness>();
 
   constructor(deps: MembershipDeps) {
     this.#deps = deps;
@@ -82,7 +90,11 @@ export class Membership {
       table: this.#table,
       detector: health.detector,
       describeSelf: () => this.#describeSelf(),
-      onEntries: () => deps.access.onGossip(),
+      onRound: () => this.#updateAgreedSlow(),
+      onEntries: () => {
+        this.#updateAgreedSlow();
+        deps.access.onGossip();
+      },
     });
     deps.rpc.handle(PING, () => {});
   }
@@ -122,11 +134,14 @@ export class Membership {
   }
 
   /**
-   * Whether the node should be tried last, because it is slow or reports that it is draining or recovering.
+   * Whether the node should be tried last, because it is slow or reports that it is draining or recovering. This
+   * node is slow if the others say so, and for as long as a write to its own disk is late by their standard.
    */
   isSlow(id: NodeId): boolean {
-    if (id === this.#deps.self) return false;
-    if (this.#deps.health.detector.isSlow(id)) return true;
+    const { self, health } = this.#deps;
+    if (this.#agreedSlow.has(id)) return true;
+    if (id === self) return health.isDiskLate();
+    if (health.detector.isSlow(id)) return true;
     const condition = this.#table.get(id)?.condition;
     return condition === "draining" || condition === "recovering";
   }
@@ -200,6 +215,7 @@ export class Membership {
       ...this.#deps.health.describe(id),
       entry: this.#table.get(id),
       suspectedBy: this.#suspectedBy(id),
+      slowness: this.#agreedSlow.get(id),
     };
   }
 
@@ -214,6 +230,25 @@ export class Membership {
     return this.#memberIds.has(id);
   }
 
+  /**
+   * One node's word is not enough, because the fault may be its own. It takes most of the other healthy members, or
+   * one of them and the node itself: a slow disk shows only to the nodes that write to it. A stuck disk
+   * needs no comparison.
+   */
+  #updateAgreedSlow(): void {
+    const members = this.#table.entries().filter(({ id }) => this.isMember(id) && this.isHealthy(id));
+    const reports = new Map<NodeId, number>();
+    for (const { slow = [] } of members) for (const id of slow) reports.set(id, (reports.get(id) ?? 0) + 1);
+    const agreed = new Map<NodeId, Slowness>();
+    for (const [id, count] of reports) {
+      if (count < 2) continue;
+      if (this.#table.get(id)?.slow?.includes(id) === true) agreed.set(id, "disk");
+      else if (count > (members.length - 1) / 2) agreed.set(id, "responses");
+    }
+    for (const { id, isDiskStuck } of members) if (isDiskStuck === true) agreed.set(id, "stuck_disk");
+    this.#agreedSlow = agreed;
+  }
+
   #suspectedBy(id: NodeId): NodeId[] {
     const suspecting = this.#table.entries().filter(({ id: author, down }) => {
       return author !== this.#deps.self && down.includes(id) && this.isHealthy(author);
@@ -226,10 +261,15 @@ export class Membership {
     const members = ring?.members ?? [];
     const down = [...members.map(({ id }) => id), ...departedOf(ring)].filter((id) => !this.isHealthy(id));
     const condition = members.length === 0 ? "no_ring" : this.#deps.condition();
+    const { slowPeers, hasSlowDisk, seesOverload } = this.#deps.health.detector.latency.report();
+    const slow = hasSlowDisk ? [this.#deps.self, ...slowPeers] : slowPeers;
     return {
       ...this.#deps.about,
       condition,
       down: down.sort().slice(0, MAX_DOWN),
+      ...(slow.length > 0 && { slow: slow.sort().slice(0, MAX_DOWN) }),
+      ...(this.#deps.health.isDiskStuck() && { isDiskStuck: true }),
+      ...(seesOverload && { seesOverload }),
       features: [],
       ringStore: this.#deps.ring.ringStore(),
       ring: ring && { generation: ring.generation, epoch: ring.epoch },
@@ -244,11 +284,16 @@ const PING = endpoint("gossip.ping", empty, empty, "control");
 
 /** A response after the timeout still counts as a sign of life; only the caller has stopped waiting. */
 const PROBE_TIMEOUT_MS = 1_000;
+const STUCK_DISK_MS = 5_000;
 
 const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const satisfies Record<
   PeerStatus,
   string
 >;
+
+interface HealthMonitorDeps extends Runtime {
+  readonly oldestWriteAgeMs: () => number;
+}
 
 /**
  * Drives the failure detector: supplies its ticks, sends its probes and reports its status changes. One timer
@@ -259,16 +304,17 @@ const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const s
  */
 export class HealthMonitor {
   readonly detector: FailureDetector;
-  readonly #deps: Runtime;
+  readonly #deps: HealthMonitorDeps;
   readonly #recoveredHandlers: ((peer: NodeId) => void)[] = [];
   /** The wall time at which each peer's status was set, for display. */
   readonly #sinceWallMs = new Map<NodeId, number>();
 
-  constructor(deps: Runtime) {
+  constructor(deps: HealthMonitorDeps) {
     this.#deps = deps;
     this.detector = new FailureDetector({
       nowMs: () => deps.clock.monotonicMs(),
       timeoutScale: deps.timeoutScale,
+      oldestWriteAgeMs: deps.oldestWriteAgeMs,
       onChange: (change) => this.#onStatusChange(change),
     });
   }
@@ -291,6 +337,15 @@ export class HealthMonitor {
 
   probe(peer: NodeId, rpc: Rpc): void {
     void rpc.call(peer, PING, undefined, { timeoutMs: PROBE_TIMEOUT_MS * this.#deps.timeoutScale });
+  }
+
+  /** Whether a write has waited for this node's disk for so long that a peer would count as late. */
+  isDiskLate(): boolean {
+    return this.#deps.oldestWriteAgeMs() > this.detector.latency.lateMs("replicate");
+  }
+
+  isDiskStuck(): boolean {
+    return this.#deps.oldestWriteAgeMs() > STUCK_DISK_MS * this.#deps.timeoutScale;
   }
 
   /** Calls `handler` for each peer that was marked down and recovers without having disconnected. */

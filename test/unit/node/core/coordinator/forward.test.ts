@@ -29,14 +29,7 @@ import {
 } from "../../../../../node/core/version/vector-clock.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { requestOf } from "../rpc/rpc-fixtures.ts";
-import {
-  CART,
-  CoordinatorHarness,
-  forwardedPut,
-  hash,
-  type SentRequest,
-  replicaRead,
-} from "./coordinator-harness.ts";
+import { CART, CoordinatorHarness, hash, type SentRequest, replicaRead } from "./coordinator-harness.ts";
 
 const written: OperationResult = { kind: "written", context: new Uint8Array(0) };
 
@@ -59,28 +52,14 @@ function assignedVersionOf({ request }: SentRequest): AssignedVersion {
   return body.request.assigned;
 }
 
-/**
- * The last of seven nodes (three owners, four fallbacks) receives the request. Recent responses were fast.
- */
-async function startNonOwner(): Promise<CoordinatorHarness> {
-  const harness = new CoordinatorHarness({ at: 6, members: makeMembers(7) });
-  await recordFastResponse(harness);
-  return harness;
-}
-
-async function recordFastResponse(harness: CoordinatorHarness): Promise<void> {
-  void harness.rpc.call(
-    harness.node(0),
-    FORWARD,
-    { ringVersion: FIRST_RING_VERSION, body: forwardedPut("v") },
-    { timeoutMs: 1_000 },
-  );
-  for (const sent of await harness.sent()) await harness.respondToForward(sent, written);
+/** The last of seven nodes (three owners, four fallbacks) receives the request. */
+function startNonOwner(): CoordinatorHarness {
+  return new CoordinatorHarness({ at: 6, members: makeMembers(7) });
 }
 
 describe("failover", () => {
   it("fails a write over to the next owner with the same request ID if the first owner does not respond", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(39);
@@ -94,7 +73,7 @@ describe("failover", () => {
   });
 
   it("sends the same dot and timestamp to every node that may execute a write", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     void harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
@@ -114,7 +93,7 @@ describe("failover", () => {
   });
 
   it("returns a context with the write's dot if no node reports a result", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const put = harness.put("v", { timeoutMs: 100 });
     const [first] = await harness.sent();
     await harness.advance(100);
@@ -128,17 +107,8 @@ describe("failover", () => {
     expect(verification.ok && covers(verification.vectorClock, assignedVersionOf(first!).dot)).to.equal(true);
   });
 
-  it("uses the maximum failover delay until it has a latency sample", async () => {
-    const harness = new CoordinatorHarness({ at: 6, members: makeMembers(7) });
-    void harness.put("v");
-    await harness.advance(74);
-    expect(forwards(await harness.sent()).length).to.equal(1);
-    await harness.advance(1);
-    expect(forwards(await harness.sent()).length).to.equal(1);
-  });
-
   it("accepts the first owner's late response after failing over to the second", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
@@ -148,7 +118,7 @@ describe("failover", () => {
   });
 
   it("coordinates locally after two unresponsive owners, and sends hedged writes to fallback nodes immediately", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const put = harness.put("v");
     await harness.advance(79);
     await harness.sent();
@@ -170,23 +140,8 @@ describe("failover", () => {
   });
 
   it("responds within 500 ms at the maximum delays when all owners and one fallback node drop every message", async () => {
-    const harness = await startNonOwner();
-    // Make recent responses slow, so that all delays are at their maximum.
-    const bytes = new Uint8Array(16);
-    const limits = { timeoutMs: 60_000, priority: "foreground" } as const;
-    const body = { position: bytes, record: bytes, hintFor: [] };
-    void harness.rpc.call(harness.node(0), REPLICATE, { body, ringVersion: FIRST_RING_VERSION }, limits);
-    void harness.rpc.call(
-      harness.node(0),
-      FORWARD,
-      { body: forwardedPut("v"), ringVersion: FIRST_RING_VERSION },
-      limits,
-    );
-    const slow = await harness.sent();
-    await harness.advance(2_000);
-    await harness.ack(slow[0]!);
-    await harness.respondToForward(slow[1]!, written);
-
+    const harness = startNonOwner();
+    harness.typicalMs.replicate = 2_000;
     const startMs = harness.nowMs;
     let endMs = Infinity;
     void harness.put("v").then(({ kind }) => {
@@ -204,7 +159,7 @@ describe("failover", () => {
   });
 
   it("waits longer for an owner that responds to other calls, because it is busy rather than down", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     void harness.get({ r: 1 });
     void harness.put("v");
     const [get] = await harness.sent();
@@ -217,7 +172,7 @@ describe("failover", () => {
   });
 
   it("probes an owner before failing over, and waits up to 900 ms while the owner is responsive", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const bytes = new Uint8Array(16);
     void harness.put("v");
     await harness.sent();
@@ -241,22 +196,15 @@ describe("failover", () => {
     expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(1)]);
   });
 
-  it("does not probe for a get, which can safely run twice", async () => {
-    const harness = await startNonOwner();
-    void harness.get({ r: 1 });
-    await harness.advance(39);
-    expect(harness.probed).to.deep.equal([]);
-  });
-
   it("tries slow owners last", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     harness.slow.add(harness.node(0));
     void harness.put("v");
     expect((await harness.sent())[0]!.to).to.equal(harness.node(1));
   });
 
   it("fails over immediately if an owner disconnects or its send window is full", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     harness.full.add(harness.node(0));
     const put = harness.put("v");
     const [second] = await harness.sent();
@@ -270,7 +218,6 @@ describe("failover", () => {
 
   it("fails only after all candidates have failed, and reports that a disconnected node may have applied the write", async () => {
     const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
-    await recordFastResponse(harness);
     harness.unreachable.add(harness.node(2)).add(harness.node(3));
     const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
     harness.localWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
@@ -305,7 +252,7 @@ describe("failover", () => {
   });
 
   it("reports a rejected write as possibly applied if an unresponsive owner may be executing it", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const put = harness.put("v");
     await harness.sent();
     await harness.advance(40);
@@ -315,7 +262,7 @@ describe("failover", () => {
   });
 
   it("reports a rejected write as possibly applied if another owner started it and failed earlier", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
@@ -326,7 +273,7 @@ describe("failover", () => {
   });
 
   it("lets a get fail over like a put, and reads the replicas itself after two unresponsive owners", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     const get = harness.get({ r: 1 });
     await harness.advance(40);
     expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([
@@ -341,7 +288,7 @@ describe("failover", () => {
   });
 
   it("reads before forwarding a delete, so that a second coordinator does not delete a later write", async () => {
-    const harness = await startNonOwner();
+    const harness = startNonOwner();
     void harness.delete("d", { r: 1 });
     const [read] = await harness.sent();
     expect(read!.request.kind).to.equal("read");

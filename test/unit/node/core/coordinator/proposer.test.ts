@@ -120,6 +120,17 @@ async function connect(bucket: string, settings: Partial<NodeSettings> = {}, rin
 }
 
 describe("conditional requests", () => {
+  for (const healthy of [0, 1, 2])
+    it(`refuse a write for certain if only owner ${healthy} has disk space, and still read`, async () => {
+      const client = await connect(SIBLINGS);
+      expect(await client.put("a", { precondition: ABSENT })).to.equal("ok");
+      await client.cluster.settle();
+      for (const { store } of client.owners.toSpliced(healthy, 1))
+        store.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+      expect(await client.put("b", { precondition: PRESENT })).to.equal("read_only");
+      expect((await client.get(true)).text).to.equal("a");
+    });
+
   for (const bucket of [SIBLINGS, LWW])
     it(`compare and set a value in the bucket "${bucket}"`, async () => {
       const client = await connect(bucket);
@@ -436,7 +447,7 @@ describe("an acceptor", () => {
   }
 
   async function promise(client: Client, node: TestNode, fields = {}): Promise<void> {
-    const request = { ...client.name, position: client.position, ballot, ...fields };
+    const request = { ...client.name, position: client.position, ballot, isWrite: false, ...fields };
     expect((await client.other.call(node, PREPARE, request)).response).to.include({ status: "granted" });
   }
 

@@ -86,7 +86,7 @@ describe("update", () => {
   it("marks an update as a retry when it fails over", async () => {
     const harness = new CoordinatorHarness({ at: 3, members: makeMembers(5) });
     void update(harness, "a");
-    await harness.advance(80);
+    await harness.advance(40);
     const forwarded = (await harness.sent()).map(
       ({ request }) => request.kind === "forward" && request.body.request,
     );

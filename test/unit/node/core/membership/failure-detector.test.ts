@@ -26,6 +26,7 @@ class DetectorHarness {
   constructor(timeoutScale = 1) {
     this.detector = new FailureDetector({
       timeoutScale,
+      oldestWriteAgeMs: () => 0,
       nowMs: () => this.nowMs,
       onChange: (change) => void this.changes.push(change),
     });
@@ -50,9 +51,9 @@ class DetectorHarness {
     this.#tick();
   }
 
-  respond(from = peer, waitedMs = 1, measured?: "replicate" | "read"): void {
+  respond(from = peer, waitedMs = 1): void {
     this.detector.received(from);
-    this.detector.responded(from, waitedMs, measured);
+    this.detector.responded(from, undefined, { elapsedMs: waitedMs, stalledMs: 0 });
   }
 
   reasons(): string[] {
@@ -72,7 +73,12 @@ class DetectorHarness {
 
 describe("failure detector", () => {
   it("treats a peer as down until it first connects, and again after it disconnects", () => {
-    const detector = new FailureDetector({ nowMs: () => 7, timeoutScale: 1, onChange: () => undefined });
+    const detector = new FailureDetector({
+      nowMs: () => 7,
+      timeoutScale: 1,
+      oldestWriteAgeMs: () => 0,
+      onChange: () => undefined,
+    });
     expect(detector.health(peer)).to.deep.equal({ status: "down", reason: "never_connected", sinceMs: 0 });
     detector.connected(peer);
     expect(detector.health(peer)).to.deep.equal({ status: "up", reason: "responsive", sinceMs: 7 });
@@ -184,34 +190,6 @@ describe("failure detector", () => {
     expect(change!.sinceMs).to.be.within(5_000, 8_000);
   });
 
-  it("marks a peer slow after three consecutive late writes, and clears that after a timely one", () => {
-    const harness = new DetectorHarness();
-    harness.responds = () => true;
-    harness.detector.late(peer, harness.nowMs, "replicate");
-    harness.detector.late(peer, harness.nowMs, "replicate");
-    harness.respond(peer, 900, "replicate");
-    expect(harness.detector.isSlow(peer), "two are not enough").to.equal(false);
-    harness.detector.late(peer, harness.nowMs, "replicate");
-    expect(harness.detector.isSlow(peer)).to.equal(true);
-    expect(harness.detector.isHealthy(peer)).to.equal(true);
-    harness.respond(peer, 3, "read");
-    expect(harness.detector.isSlow(peer), "reads are tracked separately").to.equal(true);
-    harness.respond(peer, 20, "replicate");
-    expect(harness.reasons()).to.deep.equal(["slow high_latency", "up responsive"]);
-  });
-
-  it("clears the slow status after 10 s without a late response", () => {
-    const harness = new DetectorHarness();
-    harness.responds = () => true;
-    for (let i = 0; i < 3; i++) harness.detector.late(peer, harness.nowMs, "read");
-    harness.run(9_800);
-    expect(harness.detector.isSlow(peer)).to.equal(true);
-    harness.run(400);
-    expect(harness.detector.isSlow(peer)).to.equal(false);
-    harness.detector.late(peer, harness.nowMs, "read");
-    expect(harness.detector.isSlow(peer), "the count restarts").to.equal(false);
-  });
-
   it("marks a peer down if it keeps sending but never responds, until it does respond", () => {
     const harness = new DetectorHarness();
     harness.detector.sent(peer);
@@ -269,14 +247,6 @@ describe("failure detector", () => {
     expect(harness.stalls).to.equal(1);
   });
 
-  it("does not mark a peer slow for responses that were delayed by a local stall", () => {
-    const harness = new DetectorHarness();
-    const sentMs = harness.nowMs;
-    harness.stall(2_000);
-    for (let i = 0; i < 5; i++) harness.detector.late(peer, sentMs, "replicate");
-    expect(harness.changes).to.deep.equal([]);
-  });
-
   it("does not flap when an overloaded peer's event loop blocks for up to 500 ms at a time", () => {
     const stalls = fc.array(fc.tuple(fc.integer({ min: 50, max: 500 }), fc.integer({ min: 50, max: 300 })), {
       minLength: 20,
@@ -291,7 +261,7 @@ describe("failure detector", () => {
             harness.respond(other);
           });
           harness.run(runningMs, () => {
-            harness.respond(peer, blockedMs, "replicate");
+            harness.respond(peer, blockedMs);
             harness.respond(other);
           });
         }

@@ -24,7 +24,7 @@ function createMembership(
   const clock = { monotonicMs: () => state.nowMs, wallMs: () => 1_700_000_000_000 };
   const timers = { after: () => () => undefined, soon: (run: () => void) => run() };
   const observer = { event: () => undefined };
-  const health = new HealthMonitor({ ...idleRuntime, clock, timers, observer });
+  const health = new HealthMonitor({ ...idleRuntime, clock, timers, observer, oldestWriteAgeMs: () => 0 });
   const rpc = new DirectRpc();
   const members = new Membership({
     ...idleRuntime,
@@ -159,6 +159,7 @@ function createMonitor() {
   let nowMs = 0;
   let tick: () => void = () => undefined;
   const monitor = new HealthMonitor({
+    oldestWriteAgeMs: () => 0,
     ...idleRuntime,
     clock: { monotonicMs: () => nowMs, wallMs: () => 1_000_000 + nowMs },
     timers: {

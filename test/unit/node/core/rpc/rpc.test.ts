@@ -140,40 +140,42 @@ describe("RPC calls", () => {
     expect(sent).to.have.lengthOf(2 + 64);
   });
 
-  it("measure the latency of foreground calls only", async () => {
-    const node = new Node();
-    for (const [i, priority] of (["bulk", "foreground"] as const).entries()) {
-      void node.rpc.call(peer, DATA, 0, { timeoutMs: 1_000, priority });
-      await node.advance(priority === "bulk" ? 500 : 5);
-      node.respond(i, 0);
-    }
-    expect(node.rpc.latencyMs("read", 0.99)).to.equal(5);
+  function observedNode(deps: Partial<RpcDeps> = {}): { node: Node; log: unknown[] } {
+    const log: unknown[] = [];
+    const node = new Node({
+      ...deps,
+      callObserver: {
+        sent: () => void log.push("sent"),
+        responded: (_, kind, { elapsedMs, stalledMs }) =>
+          void log.push(["responded", kind, elapsedMs, stalledMs]),
+        waiting: (_, kind, { elapsedMs }) => void log.push(["waiting", kind, elapsedMs]),
+      },
+    });
+    return { node, log };
+  }
+
+  it("report every response to the failure detector, but do not measure bulk calls", async () => {
+    const { node, log } = observedNode();
+    for (const priority of ["bulk", "foreground"] as const)
+      void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000, priority });
+    await node.advance(20);
+    for (const call of [0, 1]) node.respond(call, 1);
+    expect(log).to.deep.equal([
+      "sent",
+      "sent",
+      ["waiting", "read", 20],
+      ["responded", undefined, 20, 0],
+      ["responded", "read", 20, 0],
+    ]);
   });
 
-  it("report sends, latencies and late replica calls to the failure detector", async () => {
-    const log: unknown[] = [];
-    const record =
-      (name: string) =>
-      (...values: unknown[]) =>
-        void log.push([name, ...values]);
-    const node = new Node({
-      callObserver: { sent: record("sent"), responded: record("responded"), late: record("late") },
-    });
-    void node.rpc.call(peer, CONTROL, 0, { timeoutMs: 5_000 });
+  it("do not blame the peer for the time in which this node was stalled", () => {
+    let nowMs = 0;
+    const { node, log } = observedNode({ clock: { monotonicMs: () => nowMs, wallMs: () => 0 } });
     void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000 });
-    void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000, priority: "bulk" });
-    await node.advance(300);
+    nowMs += 400;
     node.respond(0, 1);
-    await node.advance(2_000);
-    node.respond(1, 1);
-    expect(log).to.deep.equal([
-      ["sent", peer],
-      ["sent", peer],
-      ["sent", peer],
-      ["responded", peer, 300, undefined],
-      ["late", peer, 0, "read"],
-      ["responded", peer, 2_300, "read"],
-    ]);
+    expect(log.at(-1)).to.deep.equal(["responded", "read", 400, 380]);
   });
 });
 

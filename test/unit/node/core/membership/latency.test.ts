@@ -1,0 +1,167 @@
+import { expect } from "chai";
+import type { NodeId } from "../../../../../node/core/node-id.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import { noOptions } from "../coordinator/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+
+const utf8 = new TextEncoder();
+const REQUEST_INTERVAL_MS = 20;
+
+/** A cluster with an open-loop client, which sends puts, gets and conditional puts to all nodes in turn. */
+class LoadedCluster {
+  readonly cluster: ClusterHarness;
+  #count = 0;
+
+  constructor(cluster: ClusterHarness) {
+    this.cluster = cluster;
+  }
+
+  /** Forgets earlier events, and returns the error codes. */
+  async load(durationMs: number, receivers = this.cluster.nodes): Promise<string[]> {
+    const { cluster } = this;
+    for (const { events } of cluster.nodes) events.length = 0;
+    const requests = [];
+    for (let ms = 0; ms < durationMs; ms += REQUEST_INTERVAL_MS) {
+      requests.push(this.#send(receivers));
+      await cluster.advance(REQUEST_INTERVAL_MS);
+    }
+    const results = await cluster.run(Promise.all(requests));
+    return results.flatMap((result) => (result.kind === "failed" ? result.code : []));
+  }
+
+  #send(receivers: readonly TestNode[]) {
+    const n = this.#count++;
+    const { core } = receivers[n % receivers.length]!;
+    const request = {
+      bucket: utf8.encode("b"),
+      key: utf8.encode(`k${n}`),
+      requestId: `r${n}`,
+      options: noOptions,
+    };
+    const put = {
+      ...request,
+      context: new Uint8Array(0),
+      value: utf8.encode("v"),
+      contentType: "",
+      attempt: 1,
+    };
+    const turn = Math.floor(n / receivers.length) % 3;
+    if (turn === 0) return core.get(request);
+    return core.put(turn === 1 ? put : { ...put, precondition: { kind: "absent" } });
+  }
+
+  /** The nodes that any node tries last. */
+  slowNodes(): NodeId[] {
+    const { nodes } = this.cluster;
+    return nodes.map(({ id }) => id).filter((id) => nodes.some(({ core }) => core.membership.isSlow(id)));
+  }
+
+  /** What each node has learned from the others about this one. */
+  verdictsOn({ id }: TestNode): unknown[] {
+    return [...new Set(this.cluster.nodes.map(({ core }) => core.membership.view(id).slowness))];
+  }
+
+  extraRequests(): number {
+    const events = this.cluster.nodes.flatMap((node) => node.events);
+    return events.filter(({ kind }) => kind === "hedge_sent" || kind === "request_failed_over").length;
+  }
+
+  delayMessages(delayMs: (from: TestNode, to: TestNode) => number): void {
+    this.cluster.drop(({ from, to, deliver }) => {
+      if (delayMs(from, to) === 0) return false;
+      this.cluster.loop.after(delayMs(from, to), deliver);
+      return true;
+    });
+  }
+}
+
+async function start(nodes = 6): Promise<LoadedCluster> {
+  const ring = makeRing({ members: makeMembers(nodes), partitions: 32 });
+  const loaded = new LoadedCluster(await startCluster({ nodes, ring, tasks: ["membership", "rebalance"] }));
+  await loaded.load(2_000);
+  return loaded;
+}
+
+/** A commit then takes up to 5 ms times `factor`. */
+function slowDown({ disk }: TestNode, factor: number): void {
+  Object.assign(disk, { slowness: factor, slowUntilMs: Infinity });
+}
+
+describe("slow nodes", () => {
+  for (const size of [3, 6])
+    it(`routes around a slow disk among ${size} nodes, also on that node, until it has recovered`, async () => {
+      const loaded = await start(size);
+      const sick = loaded.cluster.nodes[1]!;
+      slowDown(sick, 200);
+      await loaded.load(10_000);
+      expect(loaded.slowNodes()).to.deep.equal([sick.id]);
+      expect(loaded.verdictsOn(sick)).to.deep.equal(["disk"]);
+      expect(await loaded.load(3_000)).to.deep.equal([]);
+      expect(sick.eventsOf("conditional_round_finished")).to.deep.equal([]);
+      expect(sick.eventsOf("request_forwarded")).to.have.length(150 / size);
+      expect(loaded.extraRequests()).to.equal(0);
+
+      slowDown(sick, 1);
+      await loaded.load(16_000);
+      expect(loaded.slowNodes()).to.deep.equal([]);
+    });
+
+  it("serves all requests beside a stuck disk", async () => {
+    const loaded = await start();
+    const [sick, ...others] = loaded.cluster.nodes;
+    sick!.stallWriter();
+    expect(await loaded.load(9_000, others)).to.deep.equal([]);
+    expect(loaded.verdictsOn(sick!)).to.deep.equal(["stuck_disk"]);
+    expect(await loaded.load(2_000)).to.deep.equal([]);
+  });
+
+  it("finds a node that is short of CPU, which does not blame the others", async () => {
+    const loaded = await start();
+    const [sick, ...others] = loaded.cluster.nodes;
+    for (let i = 0; i < 30; i++) loaded.cluster.loop.after(500 * i, () => sick!.pause(400));
+    expect(await loaded.load(14_000, others)).to.deep.equal([]);
+    expect(loaded.slowNodes()).to.deep.equal([sick!.id]);
+    expect(loaded.verdictsOn(sick!)).to.deep.equal(["responses"]);
+  });
+
+  it("does not report a single pause", async () => {
+    const loaded = await start();
+    const [paused, ...others] = loaded.cluster.nodes;
+    paused!.pause(3_000);
+    await loaded.load(7_000, others);
+    expect(loaded.verdictsOn(paused!)).to.deep.equal([undefined]);
+  });
+
+  it("names no node if all disks are equally slow", async () => {
+    const loaded = await start();
+    for (const node of loaded.cluster.nodes) slowDown(node, 30);
+    await loaded.load(10_000);
+    expect(loaded.cluster.nodes.flatMap((node) => loaded.verdictsOn(node)).filter(Boolean)).to.deep.equal([]);
+  });
+
+  it("reports overload if all nodes are late, and adds few requests to it", async () => {
+    const loaded = await start();
+    const { nodes, loop } = loaded.cluster;
+    for (let i = 0; i < 40; i++)
+      nodes.forEach((node, n) => loop.after(500 * i + 83 * n, () => node.isUp && node.pause(300)));
+    await loaded.load(10_000);
+    await loaded.load(8_000);
+    expect(loaded.extraRequests()).to.be.below(40);
+    expect(nodes.filter(({ core }) => core.membership.own().seesOverload).length).to.be.above(3);
+  });
+
+  it("neither hedges nor fails over between zones that are 40 ms apart, and finds no node slow", async () => {
+    const ring = makeRing({ members: makeMembers(6), partitions: 32 });
+    const loaded = new LoadedCluster(
+      await startCluster({ nodes: 6, ring, tasks: ["membership", "rebalance"] }),
+    );
+    const { cluster } = loaded;
+    const zoneOf = (node: TestNode): number => cluster.nodes.indexOf(node) % 3;
+    loaded.delayMessages((from, to) => (zoneOf(from) === zoneOf(to) ? 0 : 20));
+    for (const node of cluster.nodes) await node.restart();
+    await cluster.advance(5_000);
+    expect(await loaded.load(10_000)).to.deep.equal([]);
+    expect(loaded.extraRequests()).to.equal(0);
+    expect(loaded.slowNodes()).to.deep.equal([]);
+  });
+});
