@@ -59,6 +59,7 @@ export const FAULT_KINDS = [
   "crash_in_commit",
   "pause",
   "slow_disk",
+  "sick_node",
   "disk_full",
   "failing_commit",
   "failing_read",
@@ -120,6 +121,7 @@ export const LOSSLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
   "clog",
   "pause",
   "slow_disk",
+  "sick_node",
   "wall_jump",
 ]);
 

@@ -36,6 +36,13 @@ export type FaultAction =
       readonly slowness: number;
       readonly durationMs: number;
     }
+  /** Stays up but slow, for long enough that the nodes agree on it and route around it. */
+  | {
+      readonly kind: "sick_node";
+      readonly node: NodeId;
+      readonly symptom: "disk" | "cpu" | "link";
+      readonly durationMs: number;
+    }
   | { readonly kind: "failing_commit"; readonly node: NodeId; readonly commits: number }
   | {
       readonly kind: "failing_read";
@@ -186,6 +193,13 @@ export function generateFault(scenario: Scenario, random: SeededRandom): FaultAc
       return { kind, node, durationMs: random.skewed(50, 2_000) };
     case "slow_disk":
       return { kind, node, slowness: random.between(5, 200), durationMs: random.skewed(100, 3_000) };
+    case "sick_node":
+      return {
+        kind,
+        node,
+        symptom: random.pick(["disk", "cpu", "link"]),
+        durationMs: random.between(3_000, 12_000),
+      };
     case "failing_commit":
       return { kind, node, commits: 1 + random.below(3) };
     case "failing_read":

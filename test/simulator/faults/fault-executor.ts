@@ -75,6 +75,8 @@ export class FaultExecutor {
       case "pause":
         this.#cluster.recordDisruption("process paused", [fault.node]);
         return this.#host(fault.node).pause(fault.durationMs);
+      case "sick_node":
+        return this.#sicken(fault);
       case "wall_jump":
         this.#host(fault.node).hardwareClock.wallOffsetMs += fault.byMs;
         return;
@@ -178,6 +180,19 @@ export class FaultExecutor {
     for (const survived of commitResults) {
       marks.hit(survived ? "crash in commit, commit survived" : "crash in commit, commit lost");
     }
+  }
+
+  /** A lack of CPU or a bad link holds the node up for 300 ms in every 500, which is too short to mark it down. */
+  #sicken(fault: Extract<FaultAction, { kind: "sick_node" }>): void {
+    const { node, symptom, durationMs } = fault;
+    if (this.#stopped || durationMs <= 0) return;
+    if (symptom === "disk") return this.#degradeDisk({ kind: "slow_disk", node, slowness: 200, durationMs });
+    if (symptom === "link") this.#delayMessages({ from: node, durationMs: 300 });
+    else {
+      this.#cluster.recordDisruption("process paused", [node]);
+      this.#host(node).pause(300);
+    }
+    this.#cluster.loop.after(500, () => this.#sicken({ ...fault, durationMs: durationMs - 500 }));
   }
 
   #degradeDisk(fault: Extract<FaultAction, { kind: "slow_disk" | "disk_full" | "failing_commit" }>): void {
