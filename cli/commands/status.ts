@@ -157,7 +157,8 @@ function nodeCells(node: ClusterNode): string[] {
 }
 
 /** Such as "Down (timeout, 12 s)". */
-function formatPeerStatus({ status, reason, downSince }: ClusterNode): string {
+function formatPeerStatus({ status, reason, downSince, slowness }: ClusterNode): string {
+  if (status !== "down" && slowness !== undefined) return `Slow (${slowness.replaceAll("_", " ")})`;
   if (status === "up") return "Up";
   const since = downSince === null ? "" : `, ${formatDuration(Date.now() - Date.parse(downSince))}`;
   return `${formatWord(status)} (${reason.replaceAll("_", " ")}${since})`;

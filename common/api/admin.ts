@@ -455,6 +455,23 @@ export const AdminStatus = Type.Object(
 );
 export type AdminStatus = Infer<typeof AdminStatus>;
 
+/** What the members have told each other about a node's speed. */
+export const slownessFields = {
+  slowness: Type.Optional(
+    Type.Enum(["stuck_disk", "disk", "responses"], {
+      description:
+        "Present if the members agree that the node is much slower than the others. `stuck_disk`: a write has " +
+        "waited for over 5 s. `disk`: its writes are late. `responses`: it is late for another reason, such as a " +
+        "lack of CPU or a bad network link.",
+    }),
+  ),
+  seesOverload: Type.Optional(
+    Type.Boolean({
+      description: "True if the node reports that most of its peers are very late to respond.",
+    }),
+  ),
+};
+
 export const AdminMember = Type.Object(
   {
     ...NodeAddress.properties,
@@ -495,6 +512,7 @@ export const AdminMember = Type.Object(
         "IDs of the nodes that report this member as down. Lists only nodes that are up according to " +
         "this node.",
     }),
+    ...slownessFields,
   },
   { title: "AdminMember" },
 );

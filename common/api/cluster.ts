@@ -1,5 +1,5 @@
 import { Type } from "typebox";
-import { NodeState, PeerStatus, TransferProgress } from "./admin.ts";
+import { NodeState, PeerStatus, slownessFields, TransferProgress } from "./admin.ts";
 import { ISSUE_SEVERITIES } from "./health-issues.ts";
 import { RingChangeProgress } from "./ring.ts";
 import { withDescription, dictionary, type Infer } from "./schema.ts";
@@ -132,6 +132,7 @@ export const ClusterNode = Type.Object(
       description: "ISO 8601. Null if the node is not marked down or has never been reached.",
     }),
     suspectedBy: Type.Array(Type.String(), { description: "Other nodes that have marked this node down." }),
+    ...slownessFields,
     pendingHints: Type.Integer({ description: "Number of hints that other nodes hold for this node." }),
     report: Type.Union([NodeReport, Type.Null()]),
   },

@@ -18,6 +18,8 @@ export const ISSUE_SEVERITIES = {
   certificate_rejected: "degraded",
   under_replicated: "degraded",
   replicas_out_of_sync: "degraded",
+  cluster_overloaded: "degraded",
+  node_slow: "degraded",
   overloaded: "degraded",
   disk_filling: "degraded",
   data_quarantined: "ok",

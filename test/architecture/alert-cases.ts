@@ -149,6 +149,8 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     quiet: [{ 'dynamokv_storage_free_bytes{instance="a"}': "9000-1x500" }],
   },
   data_corruption: counterIncrease('dynamokv_storage_corrupt_rows_total{instance="a",database="data"}'),
+  cluster_overloaded: persistentIssue("cluster_overloaded"),
+  node_slow: persistentIssue("node_slow"),
   storage_failing: persistentIssue("storage_failing"),
   data_quarantined: persistentIssue("data_quarantined"),
   data_recovering: persistentIssue("data_recovering"),

@@ -197,6 +197,20 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#overloaded
           summary: The nodes are overloaded and are shedding more than 1% of requests.
+      - alert: DynamoKVClusterOverloaded
+        expr: max by (namespace, cluster) (dynamokv_health_issue{code="cluster_overloaded"})
+        for: 10m
+        labels: { code: cluster_overloaded, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#cluster_overloaded
+          summary: Most nodes are very slow to respond to each other.
+      - alert: DynamoKVNodeSlow
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="node_slow"})
+        for: 10m
+        labels: { code: node_slow, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#node_slow
+          summary: "{{ $labels.node }} is much slower than the other nodes."
       - alert: DynamoKVSiblingExplosion
         expr: >-
           histogram_quantile(0.99,

@@ -232,6 +232,8 @@ function describeNode(
     reason,
     downSince,
     suspectedBy: suspectedBy.map((other) => names.of(other)),
+    ...(member.slowness && { slowness: member.slowness }),
+    ...(member.seesOverload === true && { seesOverload: true }),
     pendingHints,
     report: selfReport?.report ?? null,
   };

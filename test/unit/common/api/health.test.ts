@@ -100,6 +100,19 @@ describe("cluster health", () => {
     expect(codes(filling(25))).to.deep.equal([]);
   });
 
+  it("names a slow node and the cause, unless it is down", () => {
+    const { status, summary } = evaluateHealth(makeSnapshot({ 2: { slowness: "stuck_disk" } }));
+    expect(status).to.equal("degraded");
+    expect(summary).to.include("The disk of node-2 is stuck");
+    expect(codes(makeSnapshot({ 2: { ...down, slowness: "responses" } }))).to.deep.equal(["node_down"]);
+  });
+
+  it("reports an overloaded cluster only if most members see it", () => {
+    const sees = { seesOverload: true };
+    expect(codes(makeSnapshot({ 1: sees, 2: sees }))).to.deep.equal([]);
+    expect(codes(makeSnapshot({ 1: sees, 2: sees, 3: sees }))).to.deep.equal(["cluster_overloaded"]);
+  });
+
   it("caps the quorum at the number of members", () => {
     const alone = { nodes: [makeNode(1)], owners: [[0]], ring: { ...ring, members: 1 } };
     expect(codes(makeSnapshot({}, alone))).to.deep.equal(["under_replicated"]);
