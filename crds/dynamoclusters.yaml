@@ -138,7 +138,9 @@ spec:
                       message: replication.factor is immutable. Create a new cluster and copy the data
                 partitions:
                   type: integer
-                  description: 'Q: number of partitions in the ring, a power of two. Immutable.'
+                  description: >-
+                    Q: number of partitions in the ring, a power of two. Immutable. Choose 1024 if the cluster may grow
+                    beyond 30 nodes.
                   default: 256
                   minimum: 8
                   maximum: 4096

@@ -96,6 +96,7 @@ export function createNodeStatus(
     history,
     unsupportedCommands,
     certificateError,
+    quorums: { readQuorum: settings.readQuorum, writeQuorum: settings.writeQuorum },
     hints: () => {
       const { hintsByOwner, hintMarkers, hintBytesUsed } = storage.stats();
       const pending = Object.fromEntries(hintsByOwner);

@@ -50,7 +50,7 @@ export function addRingBootstrapCommand(ring: Command, io: CliIo, exit: (code: E
     .addOption(
       new Option(
         "--partitions <q>",
-        `Q: number of partitions, a power of two; cannot be changed later (default: ${DEFAULT_PARTITIONS})`,
+        `Q: number of partitions, a power of two; use 1024 for more than 30 nodes; cannot be changed later (default: ${DEFAULT_PARTITIONS})`,
       ).argParser((text) => parseCount(text, { min: 8, max: 4_096 })),
     )
     .addHelpText(

@@ -308,6 +308,10 @@ export const AdminStatus = Type.Object(
       { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
       { description: "If the node has no ring, the numbers are 0 and the hash is empty." },
     ),
+    quorums: Type.Object(
+      { readQuorum: Type.Integer(), writeQuorum: Type.Integer() },
+      { description: "The default R and W with which this node was started." },
+    ),
     hints: Type.Object({
       pending: dictionary(Type.Integer(), {
         description: "Number of hints stored on this node, by the ID of the owner they are for.",

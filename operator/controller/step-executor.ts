@@ -72,7 +72,7 @@ export class StepExecutor {
       case "admit_clients":
         return this.#client.apply(clientService(cluster, { areClientsBlocked: false }));
       case "restart_pod":
-        return this.#restartPod(step, observed);
+        return this.#restartPods(step, observed);
       case "replace_stateful_set":
         return this.#client.delete(RESOURCES.statefulSets, objectName(cluster, step.name), {
           preconditions: { uid: step.uid },
@@ -104,13 +104,19 @@ export class StepExecutor {
     }
   }
 
-  #restartPod(
-    { pod, uid, resourceVersion, method }: Extract<Step, { kind: "restart_pod" }>,
-    observed: ObservedState,
-  ): Promise<void> {
-    const preconditions = { uid, resourceVersion };
-    if (method === "evict") return this.#evict(pod, preconditions, observed);
-    return this.#client.delete(RESOURCES.pods, objectName(observed.cluster, pod), { preconditions });
+  /**
+   * The first eviction uses up the cluster's budget, which keeps drains out, so the rest of a zone must be deleted.
+   * Without that budget they are evicted too, in case the user has one. If this is interrupted, the remaining pods
+   * restart once the first ones are back.
+   */
+  async #restartPods(step: Extract<Step, { kind: "restart_pod" }>, observed: ObservedState): Promise<void> {
+    const { cluster } = observed;
+    for (const [index, { pod, uid, resourceVersion }] of [step, ...step.alongWith].entries()) {
+      const preconditions = { uid, resourceVersion };
+      if (step.method === "evict" && (index === 0 || !hasDisruptionBudget(cluster)))
+        await this.#evict(pod, preconditions, observed);
+      else await this.#client.delete(RESOURCES.pods, objectName(cluster, pod), { preconditions });
+    }
   }
 
   /**

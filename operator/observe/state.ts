@@ -278,6 +278,14 @@ export function describeFault(node: NodeView, { areNodesStarting = false } = {})
   return undefined;
 }
 
+/** The R and W of the spec and of each responding node. They differ until a change has restarted every pod. */
+export function quorumsInUse(
+  { cluster }: ObservedState,
+  nodes: readonly NodeView[],
+): readonly AdminStatus["quorums"][] {
+  return [cluster.spec.replication, ...nodes.flatMap(({ report }) => report?.status.quorums ?? [])];
+}
+
 /** Whether the first node has a connection to the second. */
 export function isConnected({ members }: SuccessfulReport, { status }: SuccessfulReport): boolean {
   return members.some(({ id, reachable }) => id === status.node.id && reachable);

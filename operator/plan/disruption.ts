@@ -1,4 +1,3 @@
-import type { AdminRing } from "../../common/api/admin.ts";
 import { latestRing, respondingIds } from "../observe/members.ts";
 import {
   buildNodeViews,
@@ -9,8 +8,8 @@ import {
   type ObservedState,
 } from "../observe/state.ts";
 import type { BudgetLimits } from "../resources/resources.ts";
-import { expectedPods, isOutdated } from "./pods.ts";
-import { findRestartBlocker, nodesWithData, PARTICIPATING_STATES } from "./rollout.ts";
+import { expectedPods } from "./pods.ts";
+import { explainNoSpareReplica, findRestartBlocker, nodesWithData, PARTICIPATING_STATES } from "./rollout.ts";
 import { countBudgetedNodes } from "./scale.ts";
 
 /**
@@ -52,27 +51,6 @@ function needsUnreadyPod(observed: ObservedState): boolean {
   );
 }
 
-/** Undefined if the quorums can do without one replica. */
-function explainNoSpareReplica(
-  observed: ObservedState,
-  nodes: readonly NodeView[],
-  { parameters }: AdminRing,
-): string | undefined {
-  const { spec, status } = observed.cluster;
-  const { readQuorum, writeQuorum } = spec.replication;
-  // A fallback node can complete W for a plain write, but not for a conditional one.
-  if (Math.max(readQuorum, writeQuorum) >= parameters.replicas)
-    return (
-      `with R = ${readQuorum}, W = ${writeQuorum} and N = ${parameters.replicas}, requests fail while any node is ` +
-      "down. Lower the quorums, or set disruptionBudget: false to accept that"
-    );
-  // Nodes read their quorums at startup, and do not report them.
-  const previous = status?.conditions?.find(({ type }) => type === "Drainable");
-  if (previous?.reason === "NoSpareReplica" && nodes.some((node) => isOutdated(node, observed)))
-    return "some pods still use the previous quorums, which need every replica";
-  return undefined;
-}
-
 /** Undefined if any one pod can be evicted. */
 export function findEvictionBlocker(observed: ObservedState): EvictionBlocker | undefined {
   const nodes = buildNodeViews(observed, expectedPods(observed));
@@ -80,7 +58,7 @@ export function findEvictionBlocker(observed: ObservedState): EvictionBlocker | 
   if (ring === undefined) return { reason: "NodesNotInSync", message: "no node reports a ring" };
   const noSpare = explainNoSpareReplica(observed, nodes, ring);
   if (noSpare !== undefined) return { reason: "NoSpareReplica", message: noSpare };
-  const message = findRestartBlocker(undefined, nodesWithData(nodes, ring), { keepsVolume: true });
+  const message = findRestartBlocker([], nodesWithData(nodes, ring), { keepsVolume: true });
   if (message !== undefined) return { reason: "NodesNotInSync", message };
   // A node with an empty volume is not a member yet, but its pod becomes ready as soon as it has rejoined.
   const responding = respondingIds(nodes);

@@ -1,30 +1,32 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
+import { RESTARTED_AT } from "../api/v1alpha1/annotations.ts";
 import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
   describeFault,
-  isConnected,
   isIsolated,
   isRunning,
   type NodeView,
   decommissionedNodeId,
   type ObservedState,
+  quorumsInUse,
+  statefulSetOf,
   unreadySince,
   describeUnhealthy,
 } from "../observe/state.ts";
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
-import { outdatedNodes } from "./pods.ts";
-import type { Step } from "./step.ts";
+import { isOutdated, outdatedNodes } from "./pods.ts";
+import type { ObservedPod, Step } from "./step.ts";
 import { isVolumeTerminating, needsRemount } from "./volumes.ts";
 
 /**
- * Rolling updates: replaces outdated pods one at a time.
+ * Rolling updates: replaces outdated pods a zone at a time if the ring allows it, and otherwise one at a time.
  *
  * Broken pods are replaced first and without waiting. They serve no clients, and waiting for them to become
  * healthy would block the rollout that may fix them.
  *
- * Any other pod is replaced only if the other nodes are serving clients, agree on the ring and are not missing
- * data that this one may have, so a key is never short of more than one replica. A problem with the pod itself
- * does not block its replacement, because the new template may be the fix.
+ * Other pods are replaced only if all remaining nodes are serving clients, agree on the ring and are not missing
+ * data that these pods may have, so a key is never short of more than one replica. A problem with the pods
+ * themselves does not block their replacement, because the new template may be the fix.
  */
 
 export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
@@ -39,17 +41,79 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
       "manually";
     return waitStep(message, 10_000);
   }
-  if (nodes.length === 1 && !isVolumeTerminating(first)) return restartStep(first, "delete", outdated);
+  if (nodes.length === 1 && !isVolumeTerminating(first)) return restartStep([first], "delete", outdated);
   const dataNodes = nodesWithData(nodes, ring);
+  const zone = findZoneGroups(observed, nodes, ring).find(
+    (group) => findRestartBlocker(group, dataNodes, { keepsVolume: true }) === undefined,
+  );
+  if (zone !== undefined) return restartStep(zone, "evict", outdated);
   const blocker = (node: NodeView): string | undefined => {
     const risk = isVolumeTerminating(node) ? explainReplicationRisk(node, nodes, ring) : undefined;
     return risk === undefined
-      ? findRestartBlocker(node, dataNodes, { keepsVolume: !isVolumeTerminating(node) })
+      ? findRestartBlocker([node], dataNodes, { keepsVolume: !isVolumeTerminating(node) })
       : `Its volume will be deleted with it, so ${risk}`;
   };
   const next = outdated.find((node) => blocker(node) === undefined);
-  if (next !== undefined) return restartStep(next, "evict", outdated);
+  if (next !== undefined) return restartStep([next], "evict", outdated);
   return waitStep(`waiting to restart ${first.pod}. ${blocker(first)}`, 1_000);
+}
+
+/**
+ * For each zone, the outdated members that may be down together, if any. Every partition must keep
+ * all its owners but one, and these must be enough for its quorums and for a majority.
+ */
+function findZoneGroups(observed: ObservedState, nodes: readonly NodeView[], ring: AdminRing): NodeView[][] {
+  const { members, change, departed, parameters } = ring;
+  // While data moves, a partition also depends on nodes other than its owners.
+  if (change !== null || departed.length > 0) return [];
+  if (parameters.replicas < 3 || explainNoSpareReplica(observed, nodes, ring) !== undefined) return [];
+  const zoneOf = ({ report }: NodeView) => members.find(({ id }) => id === report?.status.node.id)?.zone;
+  const upToDate = nodes.filter((node) => zoneOf(node) !== undefined && !isOutdated(node, observed));
+  // A bad template must cost only one working pod, so the first one goes alone.
+  const candidates = outdatedNodes(observed, nodes).filter(
+    (node) =>
+      !isVolumeTerminating(node) &&
+      (describeFault(node) !== undefined || upToDate.some((other) => hasTriedUpdate(other, node, observed))),
+  );
+  const zones = [...new Set(members.map(({ zone }) => zone))].filter((zone) => zone !== "").toSorted();
+  const replicaSets = readOwners(ring);
+  return zones
+    .map((zone) => candidates.filter((node) => zoneOf(node) === zone))
+    .filter((group) => {
+      const ids = new Set(group.map(idOf));
+      const sharesPartition = replicaSets.some((owners) => owners.filter((id) => ids.has(id)).length > 1);
+      return group.length > 0 && !sharesPartition && 2 * group.length < members.length;
+    });
+}
+
+/**
+ * Whether an up-to-date pod has been through the update that `outdated` is due for. After `kubectl rollout restart`
+ * of one zone, the pods of the others are up to date without having restarted.
+ */
+function hasTriedUpdate({ object }: NodeView, outdated: NodeView, { statefulSets }: ObservedState): boolean {
+  const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSetOf(outdated.object!));
+  const requested = set?.spec?.template.metadata?.annotations?.[RESTARTED_AT];
+  const restarted = object?.metadata?.annotations?.[RESTARTED_AT];
+  return requested === undefined || (restarted !== undefined && restarted >= requested);
+}
+
+/** Undefined if the quorums can do without one replica. */
+export function explainNoSpareReplica(
+  observed: ObservedState,
+  nodes: readonly NodeView[],
+  { parameters: { replicas } }: AdminRing,
+): string | undefined {
+  const { replication } = observed.cluster.spec;
+  // A fallback node can complete W for a plain write, but not for a conditional one.
+  const quorums = quorumsInUse(observed, nodes).find(
+    ({ readQuorum, writeQuorum }) => Math.max(readQuorum, writeQuorum) >= replicas,
+  );
+  if (quorums === undefined) return undefined;
+  if (quorums !== replication) return "some pods still use the previous quorums, which need every replica";
+  return (
+    `with R = ${quorums.readQuorum}, W = ${quorums.writeQuorum} and N = ${replicas}, requests fail while any ` +
+    "node is down. Lower the quorums, or set disruptionBudget: false to accept that"
+  );
 }
 
 /**
@@ -63,7 +127,7 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
   const broken = outdated.find(
     (node) => isBroken(node, observed.recentCutoff) && !(isVolumeTerminating(node) && mayHaveData(node)),
   );
-  return broken === undefined ? undefined : restartStep(broken, "delete", outdated);
+  return broken === undefined ? undefined : restartStep([broken], "delete", outdated);
 }
 
 /**
@@ -79,7 +143,7 @@ export function remountStep(observed: ObservedState, nodes: readonly NodeView[])
     if (nodes.length === 1 || isBroken(node, observed.recentCutoff)) return true;
     if (node.report?.status.state !== "read_only")
       return (
-        ring?.change === null && findRestartBlocker(node, dataNodes, { keepsVolume: true }) === undefined
+        ring?.change === null && findRestartBlocker([node], dataNodes, { keepsVolume: true }) === undefined
       );
     const others = dataNodes.filter((other) => other !== node && other.report?.status.state !== "left");
     const servesReads = ({ isReady, report }: NodeView): boolean =>
@@ -89,7 +153,7 @@ export function remountStep(observed: ObservedState, nodes: readonly NodeView[])
   const next = pending.find(mayRestart);
   if (next === undefined) return undefined;
   return {
-    ...restartStep(next, nodes.length > 1 && next.isReady ? "evict" : "delete", pending),
+    ...restartStep([next], nodes.length > 1 && next.isReady ? "evict" : "delete", pending),
     reason: "VolumeResizing",
     message: `restarting ${next.pod} because its file system is expanded only when it is mounted`,
     operation: { type: "VolumeResize", node: next.pod, message: `${pending.length} remaining` },
@@ -123,17 +187,19 @@ export function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): read
 }
 
 /**
- * Why this node cannot be restarted now, as a sentence. Undefined if it can. Without a target, this checks that
- * any one of the nodes could be restarted.
+ * Why the targets, which share no partition, cannot be restarted now, as a sentence. Undefined if they can. Without
+ * targets, this checks that any one of the nodes could be restarted.
  */
 export function findRestartBlocker(
-  target: NodeView | undefined,
+  targets: readonly NodeView[],
   dataNodes: readonly NodeView[],
   { keepsVolume }: { readonly keepsVolume: boolean },
 ): string | undefined {
-  const others = dataNodes.filter((node) => node !== target);
+  const others = dataNodes.filter((node) => !targets.includes(node));
+  const isTargetReady = targets.length === 0 || targets.some(({ isReady }) => isReady);
   const isTargetWorking =
-    target === undefined || (target.report !== undefined && describeFault(target) === undefined);
+    targets.length === 0 ||
+    targets.some((node) => node.report !== undefined && describeFault(node) === undefined);
   for (const node of others) {
     const { pod, isTerminating, isReady, report, noReportReason } = node;
     if (isTerminating || node.object === undefined)
@@ -141,39 +207,64 @@ export function findRestartBlocker(
     // A node that has left only hands off data. Its hints are checked below.
     if (report?.status.state === "left") continue;
     // Two pods that are both not ready must not wait for each other.
-    if (!isReady && (target?.isReady ?? true))
-      return `${pod} must be ready first: ${describeUnhealthy(node)}`;
+    if (!isReady && isTargetReady) return `${pod} must be ready first: ${describeUnhealthy(node)}`;
     if (report === undefined) return `${pod} must respond first: ${noReportReason}`;
     if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
     const fault = isTargetWorking ? describeFault(node) : undefined;
     if (fault !== undefined) return `${pod} must be working first: ${fault}`;
   }
-  if (
-    target !== undefined &&
-    target.report === undefined &&
-    others.some((node) => uptimeOf(node) < SETTLED_SECONDS)
-  )
-    return `${target.pod} is not responding and may hold hints for nodes that started recently`;
+  const silent = targets.find(({ report }) => report === undefined);
+  if (silent !== undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
+    return `${silent.pod} is not responding and may hold hints for nodes that started recently`;
   const members = others.filter(({ report }) => report!.status.state !== "left");
   const hashes = new Set(members.map(({ report }) => report!.status.ring.hash));
   if (hashes.size > 1) return "The other nodes do not agree on the ring yet";
   const disconnected = isTargetWorking ? findMissingConnection(members) : undefined;
   if (disconnected !== undefined) return disconnected;
   const responding = dataNodes.filter(({ report }) => report !== undefined);
-  // An isolated node cannot deliver its hints until it is replaced, for example by a compatible version.
-  const hintHolders = keepsVolume && target !== undefined && isIsolated(target) ? others : responding;
-  for (const { pod, report } of hintHolders) {
-    const { count, pending } = report!.status.hints;
-    const hintsForOthers = count - (pending[target?.report?.status.node.id ?? ""] ?? 0);
-    if (hintsForOthers > 0) return `${pod} still has ${hintsForOthers} hints to deliver to other nodes`;
+  return findMissedWrites(targets, responding, { keepsVolume }) ?? findUnsyncedNode(targets, responding);
+}
+
+/** Three of the intervals at which a node delivers its hints, and confirms that it has none. */
+const RECENT_HANDOFF_MS = 30_000;
+
+/**
+ * Describes hints that show that a node other than the targets is behind.
+ *
+ * A busy cluster is never without hints, because a hedged write leaves one for an owner that was merely slow. So
+ * hints do not count if their holder has delivered all earlier ones recently, and after their owner started. That
+ * leaves those from a restart, from an outage, and those that the owner does not accept.
+ */
+function findMissedWrites(
+  targets: readonly NodeView[],
+  responding: readonly NodeView[],
+  { keepsVolume }: { readonly keepsVolume: boolean },
+): string | undefined {
+  const byId = new Map(responding.map((node) => [idOf(node), node]));
+  for (const holder of responding) {
+    const isTarget = targets.includes(holder);
+    // An isolated node cannot deliver its hints until it is replaced, for example by a compatible version.
+    if (isTarget && keepsVolume && isIsolated(holder)) continue;
+    const losesHints = isTarget && !keepsVolume;
+    const { pending, handoffAgeMs } = holder.report!.status.hints;
+    for (const [id, count] of Object.entries(pending)) {
+      const owner = byId.get(id);
+      if (count === 0 || (owner !== undefined && targets.includes(owner))) continue;
+      const isCaughtUp =
+        owner !== undefined &&
+        (handoffAgeMs[id] ?? Infinity) < Math.min(uptimeOf(owner) * 1_000, RECENT_HANDOFF_MS);
+      if (losesHints || !isCaughtUp)
+        return `${holder.pod} still has ${count} hints to deliver to ${owner?.pod ?? `node ${id}`}`;
+    }
   }
-  return findUnsyncedNode(target, responding);
+  return undefined;
 }
 
 /** Describes two of these responding nodes that are not connected. */
 function findMissingConnection(nodes: readonly NodeView[]): string | undefined {
   for (const node of nodes) {
-    const other = nodes.find((each) => each !== node && !isConnected(node.report!, each.report!));
+    const connected = new Set(node.report!.members.filter(({ reachable }) => reachable).map(({ id }) => id));
+    const other = nodes.find((each) => each !== node && !connected.has(idOf(each)));
     if (other !== undefined) return `${node.pod} is not connected to ${other.pod}`;
   }
   return undefined;
@@ -186,15 +277,15 @@ function findMissingConnection(nodes: readonly NodeView[]): string | undefined {
 const SETTLED_SECONDS = 300;
 
 /**
- * Every node except the one to be restarted must have completed an anti-entropy exchange with each
+ * Every node except those to be restarted must have completed an anti-entropy exchange with each
  * longer-running peer replica since it started. If two nodes started in the same second, either can count as
  * the older one.
  */
-function findUnsyncedNode(target: NodeView | undefined, nodes: readonly NodeView[]): string | undefined {
+function findUnsyncedNode(targets: readonly NodeView[], nodes: readonly NodeView[]): string | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
   const replicaSets = readOwners(ring);
-  for (const node of nodes.filter((each) => each !== target)) {
+  for (const node of nodes.filter((each) => !targets.includes(each))) {
     const seconds = uptimeOf(node);
     // Anti-entropy runs only between nodes that share a partition.
     const peers = new Set(replicaSets.filter((owners) => owners.includes(idOf(node))).flat());
@@ -254,19 +345,25 @@ function waitStep(message: string, afterMs: number): Step {
 }
 
 function restartStep(
-  { pod, object }: NodeView,
+  targets: readonly NodeView[],
   method: "evict" | "delete",
   { length: outdated }: readonly NodeView[],
 ): Step {
-  const { uid, resourceVersion } = object!.metadata!;
+  const [first, ...alongWith] = targets.map(({ pod, object }): ObservedPod => {
+    const { uid, resourceVersion } = object!.metadata!;
+    return { pod, uid: uid!, resourceVersion: resourceVersion! };
+  });
+  const { pod } = first!;
   return {
     kind: "restart_pod",
-    pod,
-    uid: uid!,
-    resourceVersion: resourceVersion!,
+    ...first!,
+    alongWith,
     method,
     reason: "RollingUpdate",
-    message: `restarting ${pod} because it is outdated`,
+    message:
+      alongWith.length === 0
+        ? `restarting ${pod} because it is outdated`
+        : `restarting ${pod} and ${alongWith.length} more in its zone because they are outdated`,
     operation: { type: "Rollout", node: pod, message: `${outdated} remaining` },
     event: { type: "Normal", reason: "NodeRestarted" },
   };

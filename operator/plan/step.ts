@@ -87,13 +87,12 @@ export type StepAction =
   /** Assigns the ID of a member that lost its volume to a node that has no ring and no data. */
   | { readonly kind: "adopt_identity"; readonly pod: string; readonly id: string }
   /** Deletes a pod so that its StatefulSet recreates it. A healthy pod is evicted instead. */
-  | {
+  | (ObservedPod & {
       readonly kind: "restart_pod";
-      readonly pod: string;
-      readonly uid: string;
-      readonly resourceVersion: string;
       readonly method: "evict" | "delete";
-    }
+      /** Other pods of its zone, which restart at the same time. */
+      readonly alongWith: readonly ObservedPod[];
+    })
   /** Changes the storage request of a PVC. */
   | { readonly kind: "expand_claim"; readonly claim: string; readonly size: string }
   /** Deletes a StatefulSet and orphans its pods, because its PVC template is immutable. */
@@ -150,6 +149,13 @@ export type StepAction =
       readonly uid: string;
       readonly resourceVersion: string;
     };
+
+/** The exact version of a pod that the planner saw. */
+export interface ObservedPod {
+  readonly pod: string;
+  readonly uid: string;
+  readonly resourceVersion: string;
+}
 
 /** A join or leave that the desired size requires. */
 export interface SizeChange {

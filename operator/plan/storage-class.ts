@@ -92,5 +92,5 @@ function findBlocker(
   const risk = explainReplicationRisk(target, nodes, ring);
   if (risk !== undefined) return `First, ${risk}`;
   if (target.report!.status.misplaced.keys !== 0) return `${target.pod} may still have keys to hand off`;
-  return findRestartBlocker(target, nodes, { keepsVolume: false }) ?? findUnsyncedPeer(target, nodes, ring);
+  return findRestartBlocker([target], nodes, { keepsVolume: false }) ?? findUnsyncedPeer(target, nodes, ring);
 }

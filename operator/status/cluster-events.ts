@@ -132,7 +132,7 @@ function rolloutEvents(before: DynamoClusterStatus, after: DynamoClusterStatus):
   const previous = isRolloutSuspended(before) ? 0 : countOutdated(before);
   const current = countOutdated(after);
   if (current > 0 && previous === 0)
-    return [normal("RolloutStarted", `${current} pods are outdated and will be restarted one at a time`)];
+    return [normal("RolloutStarted", `${current} pods are outdated and will be restarted`)];
   if (current === 0 && previous > 0) return [normal("RolloutCompleted", "all pods are up to date")];
   return [];
 }

@@ -190,8 +190,8 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
   if (users !== undefined && !wasReady(summary.observed)) return { ...users, type: "Ready" };
   const { outdated, nodes } = summary;
   if (outdated.length > 0) {
-    const qualifier = summary.paused ? "but the operator is paused" : "one at a time";
-    const message = `${outdated.length} of ${nodes.length} pods must be restarted, ${qualifier}`;
+    const qualifier = summary.paused ? ", but the operator is paused" : "";
+    const message = `${outdated.length} of ${nodes.length} pods must be restarted${qualifier}`;
     return no("Ready", summary.paused ? "Paused" : "RollingUpdate", message);
   }
   const { buckets = [] } = summary.observed.cluster.spec;

@@ -15,6 +15,7 @@ import { kubectl } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
+import { listZones } from "./harness/zones.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const NAME = "retained";
@@ -292,15 +293,6 @@ describe("kubernetes: the lifecycle of a cluster", function () {
     }
   });
 
-  it("completes a rolling update even if two nodes in a zone share no keys", async () => {
-    const before = await podUids(ZONED);
-    await namespace.patchCluster(ZONED, { settings: { logLevel: "warn" } });
-    await namespace.untilSettled(ZONED, 240_000);
-    const after = await podUids(ZONED);
-    expect(after).to.have.length(4);
-    expect(after.filter((uid) => before.includes(uid))).to.deep.equal([]);
-  });
-
   function listPods(cluster: string): Promise<readonly V1Pod[]> {
     const labels = `app.kubernetes.io/component=node,dynamokv.io/cluster=${cluster}`;
     return namespace.listByLabels<V1Pod>("pods", labels);
@@ -321,16 +313,6 @@ async function drain(host: string, cluster: string): Promise<void> {
   // One of the clusters adds an emptyDir to its pods.
   const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=90s"];
   await kubectl(["drain", host, ...options, "--pod-selector", selector], { timeoutMs: 100_000 });
-}
-
-/** Returns the first three zones of the hosts. */
-async function listZones(): Promise<string[]> {
-  const path = '{range .items[*]}{.metadata.labels.topology\\.kubernetes\\.io/zone}{"\\n"}{end}';
-  const zones = await kubectl(["get", "nodes", "--output", `jsonpath=${path}`]);
-  const found = [...new Set(zones.split("\n").filter((zone) => zone !== ""))].toSorted();
-  if (found.length < 3)
-    throw new Error(`this test needs hosts in three zones, but found only: ${found.join(", ")}`);
-  return found.slice(0, 3);
 }
 
 async function getZone(host: string): Promise<string> {

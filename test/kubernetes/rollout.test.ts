@@ -1,4 +1,4 @@
-/** Changes that replace every pod, one at a time. A running application must not be affected. */
+/** Changes that replace every pod. A running application must not be affected. */
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
@@ -7,6 +7,7 @@ import { CommandFailed } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
+import { listZones } from "./harness/zones.ts";
 import { LoadPod } from "./workload/pods.ts";
 
 const NAME = "rolled";
@@ -100,6 +101,40 @@ describe("kubernetes: a rolling update", function () {
     expect(await uids(namespace)).to.deep.equal(before);
     await namespace.patchCluster(NAME, { updatePolicy: "Automatic" });
     await until("all pods run the new image", 240_000, () => allPodsRunImage(namespace, nextTestImage()));
+  });
+});
+
+describe("kubernetes: a rolling update across zones", function () {
+  this.timeout(600_000);
+  const namespace = new TestNamespace("rollout-zones");
+  const load = new LoadPod(namespace);
+
+  before(async () => {
+    const [zones] = await Promise.all([listZones(), installOperator(), namespace.create()]);
+    await namespace.applyCluster(NAME, { size: 6, zones, storage: { size: "1Gi", reclaimPolicy: "Delete" } });
+    await namespace.untilSettled(NAME, 120_000);
+  });
+
+  after(() => namespace.delete());
+
+  it("restarts one pod and then a zone at a time, and fails no request", async () => {
+    const names = (await pods(namespace)).map(({ metadata }) => metadata!.name!).toSorted();
+    const before = await uids(namespace);
+    await load.start(NAME);
+    await namespace.patchCluster(NAME, { settings: { logLevel: "warn" } });
+    const downTogether = new Set<string>();
+    await until("all pods are replaced", 300_000, async () => {
+      const ready = (await pods(namespace)).filter(isReady).map(({ metadata }) => metadata!);
+      const down = names.filter((name) => !ready.some((pod) => pod.name === name));
+      if (down.length > 1) downTogether.add(down.join(" "));
+      return down.length === 0 && ready.every(({ uid }) => !before.includes(uid!)) ? true : undefined;
+    });
+    await namespace.untilSettled(NAME, 60_000);
+    const report = await load.stop();
+    process.stdout.write(`      ${report.puts} puts, ${report.gets} gets, slowest ${report.slowestMs} ms\n`);
+    expect(report.failures).to.deep.equal([]);
+    expect(report.lost).to.deep.equal([]);
+    expect([...downTogether]).to.have.members([names.slice(2, 4).join(" "), names.slice(4).join(" ")]);
   });
 });
 

@@ -430,7 +430,9 @@ export const specSchema = {
     replication,
     partitions: {
       type: "integer",
-      description: "Q: number of partitions in the ring, a power of two. Immutable.",
+      description:
+        "Q: number of partitions in the ring, a power of two. Immutable. Choose 1024 if the cluster may grow " +
+        "beyond 30 nodes.",
       default: 256,
       minimum: 8,
       maximum: 4_096,

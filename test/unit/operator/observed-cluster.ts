@@ -61,7 +61,10 @@ export interface NodeOverrides {
   readonly hasRing?: boolean;
   readonly ringHash?: string;
   readonly clusterId?: string;
+  /** Hints for the second node, and the age of the last complete handoff to it. */
   readonly hintsPending?: number;
+  readonly handoffAgeMs?: number;
+  readonly quorums?: Partial<AdminStatus["quorums"]>;
   readonly uptimeSeconds?: number;
   readonly volume?: string;
 }
@@ -231,7 +234,12 @@ function makeReport({
     state: overrides.state ?? (hasRing ? "serving" : "no_ring"),
     clusterId: hasRing ? clusterId : "",
     ring: { generation: 0, epoch: hasRing ? 1 : 0, hash: hasRing ? hash : "" },
-    hints: { pending: { [nodeIdOf(1)]: overrides.hintsPending ?? 0 }, count: overrides.hintsPending ?? 0 },
+    quorums: { ...cluster.spec.replication, ...overrides.quorums },
+    hints: {
+      pending: { [nodeIdOf(1)]: overrides.hintsPending ?? 0 },
+      handoffAgeMs: { [nodeIdOf(1)]: overrides.handoffAgeMs },
+      count: overrides.hintsPending ?? 0,
+    },
     antiEntropy: {
       // A node knows only of exchanges since it started.
       lastExchange: Object.fromEntries(

@@ -86,6 +86,70 @@ describe("operator: reconcile", () => {
     expect(harness.pods.bootstraps).to.have.length(1);
   });
 
+  describe("a rollout across zones", () => {
+    /** The evictions and deletions of pods, such as "evict a-0". */
+    let restarts: string[];
+    let beforeRestart: (restart: string) => void;
+
+    async function start(spec: { disruptionBudget?: boolean } = {}): Promise<void> {
+      harness.create({ size: 6, zones: ["a", "b", "c"], ...spec });
+      await harness.startOperator();
+      await harness.untilReady();
+      restarts = [];
+      beforeRestart = () => undefined;
+      harness.api.beforeWrite = (request) => {
+        const [, pod, eviction] = /\/pods\/demo-(\w-\d)(\/eviction)?/.exec(request) ?? [];
+        if (pod === undefined) return;
+        const restart = `${eviction === undefined ? "delete" : "evict"} ${pod}`;
+        beforeRestart(restart);
+        restarts.push(restart);
+      };
+    }
+
+    async function roll(image: string): Promise<void> {
+      harness.change({ image });
+      await harness.until("the rollout is complete", () => harness.events.includes("RolloutCompleted"));
+    }
+
+    const countSteps = () => harness.events.filter((reason) => reason === "NodeRestarted").length;
+
+    it("takes the budget with one eviction per zone, even while every node holds recent hints", async () => {
+      await start();
+      harness.pods.hints = Object.fromEntries([...harness.pods.volumes.values()].map(({ id }) => [id, 3]));
+      await roll("example/dynamokv:2");
+      expect(restarts.join(", ")).to.equal(
+        "evict a-0, evict a-1, evict b-0, delete b-1, evict c-0, delete c-1",
+      );
+      expect(countSteps()).to.equal(4);
+    });
+
+    it("evicts every pod if the budget is the user's", async () => {
+      await start({ disruptionBudget: false });
+      await roll("example/dynamokv:2");
+      expect(restarts.filter((restart) => restart.startsWith("evict"))).to.have.length(6);
+      expect(countSteps()).to.equal(4);
+    });
+
+    it("deletes no pod while a drain has the budget, and finishes a zone that was interrupted", async () => {
+      await start();
+      const refused = new Set(["evict b-0", "delete b-1"]);
+      beforeRestart = (restart) => {
+        if (refused.delete(restart)) throw new StatusError(429, "TooManyRequests", "not now");
+      };
+      await roll("example/dynamokv:2");
+      expect(restarts.slice(2).join(", ")).to.equal("evict b-0, evict b-1, evict c-0, delete c-1");
+    });
+
+    it("loses one pod to a bad image", async () => {
+      await start();
+      harness.pods.waitingReasonFor = (image) => (image.endsWith(":typo") ? "ImagePullBackOff" : undefined);
+      harness.change({ image: "example/dynamokv:typo" });
+      await harness.untilReason("PodsHealthy", "CannotStart");
+      await harness.advance(10_000);
+      expect(restarts).to.deep.equal(["evict a-0"]);
+    });
+  });
+
   it("reports a volume whose provisioner does not respond", async () => {
     harness.pods.canProvision = () => false;
     harness.create();

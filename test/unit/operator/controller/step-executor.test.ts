@@ -45,7 +45,7 @@ describe("operator: StepExecutor", () => {
         message: `restarting demo-0: ${method}`,
         event: { type: "Normal", reason: "NodeRestarted" },
       } as const;
-      const step = { kind: "restart_pod", pod: "demo-0", method, ...description } as const;
+      const step = { kind: "restart_pod", pod: "demo-0", method, alongWith: [], ...description } as const;
       const { resourceVersion } = metadata;
       const restartWithUid = (uid: string) =>
         steps.execute({ ...step, uid, resourceVersion }, makeObservedState(makeCluster()), {

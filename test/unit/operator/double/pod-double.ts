@@ -257,7 +257,7 @@ export class PodsDouble {
         this.#advanceChange();
         return volume.ring === undefined
           ? { status: 404, body: { error: { code: "no_ring", message: "none", requestId: "1" } } }
-          : { status: 200, body: toAdminRing(volume.ring) };
+          : { status: 200, body: toAdminRing(volume.ring, (id) => this.#zoneOf(id)) };
       case "/admin/v1/ring/bootstrap": {
         const { clusterId, members, replicas } = JSON.parse(body) as RingDouble;
         this.bootstraps.push([...members]);
@@ -364,8 +364,10 @@ export class PodsDouble {
         epoch: ring?.epoch ?? 0,
         hash: ring === undefined ? "" : fakeRingHash(ring),
       },
+      quorums: { readQuorum: 2, writeQuorum: 2 },
       hints: {
         pending: this.hints,
+        handoffAgeMs: Object.fromEntries(Object.keys(this.hints).map((owner) => [owner, 0])),
         count: Object.values(this.hints).reduce((sum, count) => sum + count, 0),
         markers: 0,
         bytes: 0,
@@ -385,6 +387,12 @@ export class PodsDouble {
       recovery: { peersAhead: [] },
       uptimeSeconds: 100,
     };
+  }
+
+  /** The zone in the name of the node's pod, as in demo-a-0. */
+  #zoneOf(id: string): string {
+    const [pod = ""] = [...this.volumes].find(([, volume]) => volume.id === id) ?? [];
+    return /^demo-(.+)-\d+$/.exec(pod)?.[1] ?? "";
   }
 
   #stateOf(id: string, ring: Volume["ring"]): string {

@@ -15,7 +15,7 @@ export interface RingDouble {
   };
 }
 
-export function toAdminRing(ring: RingDouble): AdminRing {
+export function toAdminRing(ring: RingDouble, zoneOf: (id: string) => string): AdminRing {
   const { clusterId, members, epoch, replicas, change, buckets = [] } = ring;
   const states = new Map<string, string>(members.map((id) => [id, "active"]));
   for (const id of change?.joining ?? []) states.set(id, "joining");
@@ -30,7 +30,7 @@ export function toAdminRing(ring: RingDouble): AdminRing {
     hash: fakeRingHash(ring),
     parameters: { partitions: 8, replicas, hash: "md5", leafFormat: 1 },
     featureLevel: 1,
-    members: [...states].map(([id, state]) => ({ id, name: "", zone: "", state })),
+    members: [...states].map(([id, state]) => ({ id, name: "", zone: zoneOf(id), state })),
     owners: Array.from({ length: 8 }, (_, partition) => partition % members.length),
     change:
       change === undefined

@@ -64,11 +64,18 @@ describe("operator: the disruption budget", () => {
     });
 
   it("allows none until lowered quorums have reached every pod", () => {
-    const lowered = { ...makeCluster(), status: statusOf(quorums(3, 3, 2)) };
-    const rolling = makeObservedState(lowered, [{}, {}, { upToDate: false }]);
+    const rolling = makeObservedState(makeCluster(), [
+      {},
+      {},
+      { upToDate: false, quorums: { readQuorum: 3 } },
+    ]);
     expect(minAvailableOf(rolling)).to.equal(3);
     expect(nextStep(rolling).kind).to.equal("restart_pod");
-    expect(minAvailableOf(makeObservedState({ ...lowered, status: statusOf(rolling) }))).to.equal(2);
+  });
+
+  it("allows one while a busy node holds only hints that are newer than its last handoff", () => {
+    const busy = makeObservedState(makeCluster(), [{ hintsPending: 4, handoffAgeMs: 9_000 }]);
+    expect(minAvailableOf(busy)).to.equal(2);
   });
 
   it("allows one with two replicas and quorums of one, and says what that costs", () => {

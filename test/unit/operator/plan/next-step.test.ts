@@ -217,7 +217,7 @@ describe("operator: rollout", () => {
           ? { ...report, members: report.members.map((member) => ({ ...member, reachable: member.self })) }
           : report,
       );
-      const hints = { count: 2, pending: { [nodeIdOf(0)]: 2 } };
+      const hints = { count: 2, handoffAgeMs: {}, pending: { [nodeIdOf(0)]: 2 } };
       return withNodeStatus({ ...observed, reports }, "demo-1", { hints });
     };
 

@@ -46,7 +46,7 @@ describe("operator: moving to another StorageClass", () => {
     ["the previous node has not completed anti-entropy", moving([{ uptimeSeconds: 2 }])],
     ["a node does not respond", moving([UNRESPONSIVE])],
     ["a node is terminating", moving([{}, {}, { terminating: true }])],
-    ["hints are pending", both({ hints: { count: 1, pending: { [nodeIdOf(0)]: 1 } } })],
+    ["hints are pending", both({ hints: { count: 1, handoffAgeMs: {}, pending: { [nodeIdOf(0)]: 1 } } })],
     ["another replica is corrupt", withNodeStatus(moving(), "demo-0", { storage: { error: "corrupt" } })],
     ["the remaining nodes hold misplaced keys", both({ misplaced: { keys: 1 } })],
     ["the remaining nodes cannot complete anti-entropy", both(unsynced)],

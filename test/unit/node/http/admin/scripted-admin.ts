@@ -72,6 +72,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       stateReason: "",
       clusterId: "c",
       ring: { generation: 0, epoch: 1, hash: "ab" },
+      quorums: { readQuorum: 2, writeQuorum: 2 },
       hints: {
         pending: { [OTHER]: 2 },
         handoffAgeMs: {},
