@@ -63,12 +63,9 @@ export function deriveEvents(
     ...availabilityEvents(before, after),
     ...degradationEvents("RingConflict", before, after),
     ...degradationEvents("DecisionRequired", before, after),
-    ...riskEvents({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
+    ...volumeEvents(before, after),
     ...degradationEvents("NodeFailing", before, after),
     ...problems,
-    ...(findCondition(after, "VolumesResized")?.reason === "MigrationRefused"
-      ? riskEvents({ type: "VolumesResized", reason: "MigrationRefused" }, before, after)
-      : []),
     ...pauseEvents(before, after),
     ...rolloutEvents(before, after),
     ...scalingEvents(before, after),
@@ -106,6 +103,13 @@ function riskEvents(
   const current = findCondition(after, type);
   const isNew = current?.status === "False" && findCondition(before, type)?.message !== current.message;
   return isNew ? [warning(reason, current.message)] : [];
+}
+
+function volumeEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
+  const type = "VolumesReady";
+  const reason = findCondition(after, type)?.reason;
+  if (reason === "ClaimsDeleted") return riskEvents({ type, reason: "VolumesTerminating" }, before, after);
+  return reason === "MigrationRefused" ? riskEvents({ type, reason }, before, after) : [];
 }
 
 const ROTATION_REASONS = ["DistributingCA", "WaitingForApplications", "SwitchingNodes"];

@@ -139,8 +139,8 @@ function computePhase(summary: ClusterSummary, conditions: readonly ConditionRes
 }
 
 /** Whether something is still intact but would be lost by the next restart or deletion. */
-function isAtRisk({ type, status }: ConditionResult): boolean {
-  return type === "VolumesRetained" && status === "False";
+function isAtRisk({ type, reason }: ConditionResult): boolean {
+  return type === "VolumesReady" && reason === "ClaimsDeleted";
 }
 
 function selectMessage(

@@ -1,7 +1,7 @@
 import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
-import { readOwners, wasBootstrapped } from "../observe/members.ts";
+import { wasBootstrapped } from "../observe/members.ts";
 import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
-import { areSettingsEqual, deriveClusterId } from "../plan/bootstrap.ts";
+import { areSettingsEqual } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
@@ -11,6 +11,7 @@ import { nodesToMove } from "../plan/storage-class.ts";
 import { formatClass, needsRemount } from "../plan/volumes.ts";
 import { caSecretName, claimName } from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
+import { collectAdvice } from "./advice.ts";
 import {
   type ClusterSummary,
   isJustBootstrapped,
@@ -36,20 +37,16 @@ export type ConditionType =
   | "Drainable"
   | "PodsHealthy"
   | "Bootstrapped"
-  | "VolumesRetained"
-  | "VolumesResized"
+  | "VolumesReady"
   | "Scaled"
-  | "ZonesUnbalanced"
-  | "ReplicasShareHost"
-  | "QuorumsOverlap"
+  | "Advisory"
   | "RequiresUpdate"
   | "Paused"
   | "Hibernated"
   | "Reconciled"
   | "Secured"
   | "CertificatesReady"
-  | "BackedUp"
-  | "Restored";
+  | "BackedUp";
 
 export interface ConditionResult {
   readonly type: ConditionType;
@@ -67,12 +64,9 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     ...(hasDisruptionBudget(summary.observed.cluster) ? [drainable(summary)] : []),
     podsHealthy(summary),
     bootstrapped(summary),
-    volumesRetained(summary),
-    volumesResized(summary),
+    volumesReady(summary),
     scaled(summary),
-    zonesUnbalanced(summary),
-    replicasShareHost(summary),
-    quorumsOverlap(summary),
+    advisory(summary),
     requiresUpdate(summary),
     paused(summary),
     hibernated(summary),
@@ -81,7 +75,6 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     certificatesReady(summary),
     // Does not affect Ready, because a cluster serves without backups.
     ...(summary.backups === undefined ? [] : [{ type: "BackedUp" as const, ...summary.backups.condition }]),
-    ...(summary.observed.cluster.spec.restoreFrom === undefined ? [] : [restored(summary)]),
   ];
   if (summary.hibernation === "Hibernated") {
     const cause = { reason: "Hibernated", message: "the cluster is hibernated" };
@@ -106,7 +99,6 @@ const STATUS_WHILE_HIBERNATED: Partial<Record<ConditionType, ConditionResult["st
   Drainable: "True",
   PodsHealthy: "Unknown",
   Scaled: "Unknown",
-  VolumesResized: "Unknown",
   Secured: "Unknown",
 };
 
@@ -139,19 +131,12 @@ function isFailure({ type, status }: ConditionResult): boolean {
   return type === "Reconciled" && status === "False";
 }
 
-const REQUIRED_FOR_READY: readonly ConditionType[] = [
-  "Available",
-  "Scaled",
-  "Reconciled",
-  "VolumesRetained",
-  "VolumesResized",
-  "Restored",
-];
+const REQUIRED_FOR_READY: readonly ConditionType[] = ["Available", "Scaled", "Reconciled", "VolumesReady"];
 
 /** A cluster that is stopped on request matches its spec, and GitOps tools wait for nothing else. */
 function readyWhileHibernated(summary: ClusterSummary, others: readonly ConditionResult[]): ConditionResult {
   const blocking = others.find(
-    ({ type, status }) => status === "False" && (type === "Reconciled" || type === "VolumesRetained"),
+    ({ type, status }) => status === "False" && (type === "Reconciled" || type === "VolumesReady"),
   );
   if (blocking !== undefined) return no("Ready", blocking.reason, blocking.message);
   const { cluster, pods } = summary.observed;
@@ -184,6 +169,8 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
       (REQUIRED_FOR_READY.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
   );
   if (blocking !== undefined) return no("Ready", blocking.reason, blocking.message);
+  const restore = initialRestoreStep(summary.observed, summary.nodes);
+  if (restore !== undefined) return no("Ready", restore.reason, restore.message);
   // `kubectl wait` must wait for this generation's access settings, but users added later do not affect
   // readiness.
   const users = usersNotSynced(summary.observed);
@@ -285,11 +272,10 @@ function stalled(summary: ClusterSummary): ConditionResult {
   // A Secret that is applied together with the cluster, such as a CA from cert-manager, takes a while to appear.
   const isNew = (observed.cluster.metadata.creationTimestamp ?? "") > observed.recentCutoff;
   const mayPass = failure?.reason === "SecretTerminating" || (failure?.reason === "SecretMissing" && isNew);
-  const retained = volumesRetained(summary);
   const cause =
     (isPersistentFailure(failure) && !mayPass ? failure : undefined) ??
     (WAITING_FOR_ADMINISTRATOR.includes(step.reason) ? step : scaleBlocker) ??
-    (step.kind === "none" && retained.status === "False" ? retained : undefined);
+    (step.kind === "none" ? findDeletedClaims(summary) : undefined);
   if (cause !== undefined) return yes("Stalled", cause.reason, cause.message);
   return no("Stalled", "NoActionNeeded", "the operator is not waiting for an administrator");
 }
@@ -347,7 +333,22 @@ function bootstrapped({ ring, step, observed }: ClusterSummary): ConditionResult
   return no("Bootstrapped", "Waiting", step.message);
 }
 
-function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary): ConditionResult {
+function volumesReady(summary: ClusterSummary): ConditionResult {
+  const deleted = findDeletedClaims(summary);
+  if (deleted !== undefined) return deleted;
+  if (summary.hibernation === "Hibernated")
+    return unknown("VolumesReady", "Hibernated", "the cluster is hibernated");
+  return (
+    findVolumeChange(summary) ??
+    yes("VolumesReady", "AsExpected", "all volumes have the requested size and class")
+  );
+}
+
+function findDeletedClaims({
+  terminatingVolumes,
+  observed,
+  ring,
+}: ClusterSummary): ConditionResult | undefined {
   const gone = observed.statefulSets
     .flatMap((set) =>
       Array.from({ length: hibernatedPods(set) ?? 0 }, (_, i) => claimName(`${set.metadata!.name}-${i}`)),
@@ -355,10 +356,9 @@ function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary)
     .filter((claim) => !observed.claims.some(({ metadata }) => metadata?.name === claim));
   if (gone.length > 0 && wasBootstrapped(observed)) {
     const message = `PVC ${gone.join(", ")} no longer exists. Its node will resume with an empty volume`;
-    return no("VolumesRetained", "ClaimsDeleted", message);
+    return no("VolumesReady", "ClaimsDeleted", message);
   }
-  if (terminatingVolumes.length === 0)
-    return yes("VolumesRetained", "Retained", "no volume is pending deletion");
+  if (terminatingVolumes.length === 0) return undefined;
   const sets = observed.statefulSets.map(({ metadata }) => metadata!.name).join(" ");
   const isReplicated =
     ring === undefined ? observed.cluster.spec.replication.factor > 1 : !hasSingleReplica(ring);
@@ -369,40 +369,40 @@ function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary)
   const message =
     `the PVCs of ${terminatingVolumes.join(", ")} were deleted, and each volume will be deleted when its pod ` +
     `terminates. Do not restart pods manually. ${advice}`;
-  return no("VolumesRetained", "ClaimsDeleted", message);
+  return no("VolumesReady", "ClaimsDeleted", message);
 }
 
-function volumesResized({
+function findVolumeChange({
   expanding,
   recreatedSets,
   observed,
   nodes,
   step,
-}: ClusterSummary): ConditionResult {
+}: ClusterSummary): ConditionResult | undefined {
   const { size, className } = observed.cluster.spec.storage;
-  if (step.reason === "MigrationRefused") return no("VolumesResized", step.reason, step.message);
+  if (step.reason === "MigrationRefused") return no("VolumesReady", step.reason, step.message);
   const moving = nodesToMove(observed, nodes).map(({ pod }) => pod);
   if (moving.length > 0)
     return no(
-      "VolumesResized",
+      "VolumesReady",
       "Migrating",
       `not yet moved to StorageClass ${formatClass(className)}: ${moving.join(", ")}`,
     );
   const remounting = nodes.filter((node) => needsRemount(node, observed)).map(({ pod }) => pod);
   if (remounting.length > 0) {
     const message = `the file systems of ${remounting.join(", ")} are expanded by restarting one pod at a time`;
-    return no("VolumesResized", "Resizing", message);
+    return no("VolumesReady", "Resizing", message);
   }
   if (expanding.length > 0) {
     const uid = observed.claims.find(({ metadata }) => metadata?.name === expanding[0])?.metadata?.uid;
     const cause = observed.warnings?.get(uid ?? "") ?? `See \`kubectl describe pvc ${expanding[0]}\``;
-    return no("VolumesResized", "Resizing", `not yet resized to ${size}: ${expanding.join(", ")}. ${cause}`);
+    return no("VolumesReady", "Resizing", `not yet resized to ${size}: ${expanding.join(", ")}. ${cause}`);
   }
   if (recreatedSets.length > 0) {
     const message = `recreating StatefulSet ${recreatedSets.join(", ")} so that new pods also get ${size}`;
-    return no("VolumesResized", "Resizing", message);
+    return no("VolumesReady", "Resizing", message);
   }
-  return yes("VolumesResized", "AsExpected", "all volumes have the requested size");
+  return undefined;
 }
 
 function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): ConditionResult {
@@ -416,58 +416,21 @@ function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): 
   return no("Scaled", "ScalingInProgress", [...gap, step.message].join(": "));
 }
 
-/** Informational: does not affect Ready. */
-function zonesUnbalanced({ observed, ring }: ClusterSummary): ConditionResult {
-  const { zones } = observed.cluster.spec;
-  if (zones === undefined || ring === undefined)
-    return no("ZonesUnbalanced", "NoZones", "the spec has no zones, or there is no ring yet");
-  const counts = zones.map((zone) => ring.members.filter((member) => member.zone === zone).length);
-  if (Math.min(...counts) === Math.max(...counts))
-    return no("ZonesUnbalanced", "Balanced", `each zone has ${counts[0]} nodes`);
-  const shares = zones.map((zone, index) => `${zone} ${counts[index]}`).join(", ");
-  const message =
-    `the zones have different numbers of nodes: ${shares}. Nodes in smaller zones store more data. To ` +
-    `balance them, set size to a multiple of ${zones.length}`;
-  return yes("ZonesUnbalanced", "UnequalZones", message);
-}
-
-/** Informational: does not affect Ready. */
-function replicasShareHost({ ring, nodes }: ClusterSummary): ConditionResult {
-  const type = "ReplicasShareHost";
-  if (ring === undefined) return unknown(type, "NoRing", "no node reports a ring");
-  const byId = new Map(nodes.map((node) => [node.report?.status.node.id, node]));
-  const hostOf = (node: NodeView): string | undefined => node.object?.spec?.nodeName;
-  for (const owners of readOwners(ring)) {
-    const replicas = owners.flatMap((id) => byId.get(id) ?? []);
-    const hosts = replicas.flatMap((node) => hostOf(node) ?? []);
-    const host = hosts.find((each, index) => hosts.indexOf(each) !== index);
-    if (host === undefined) continue;
-    const pods = nodes.filter((node) => hostOf(node) === host).map(({ pod }) => pod);
-    const message =
-      `${pods.join(", ")} run on host ${host}, so its failure takes several replicas of some keys with it. To ` +
-      "require distinct hosts, set whenUnsatisfiable: DoNotSchedule in pod.topologySpreadConstraints";
-    return yes(type, "SharedHost", message);
-  }
-  return no(type, "DistinctHosts", "no two responding replicas of a key are on the same host");
-}
-
-/** Informational: does not affect Ready. */
-function quorumsOverlap({ observed, outdated, ring }: ClusterSummary): ConditionResult {
-  const { factor, readQuorum: r, writeQuorum: w } = observed.cluster.spec.replication;
-  const n = ring?.parameters.replicas ?? factor;
-  const previous = observed.cluster.status?.conditions?.find(({ type }) => type === "QuorumsOverlap");
-  if (r + w > n && previous?.status === "False" && outdated.length > 0)
-    return no("QuorumsOverlap", "ReadsMayBeStale", "some pods still use the previous quorums");
-  if (r + w > n)
+/** Does not affect Ready. Kubernetes allows commas in a reason, so each piece of advice keeps its own. */
+function advisory(summary: ClusterSummary): ConditionResult {
+  const advice = collectAdvice(summary);
+  if (advice.length > 0)
     return yes(
-      "QuorumsOverlap",
-      "Overlap",
-      `R + W = ${r + w} is greater than N = ${n}, so a read sees the latest write`,
+      "Advisory",
+      advice.map(({ reason }) => reason).join(","),
+      advice.map(({ message }) => message).join(". "),
     );
-  const message =
-    `R + W = ${r + w} is not greater than N = ${n}, so a read may miss the latest write. To prevent ` +
-    "this, increase readQuorum or writeQuorum";
-  return no("QuorumsOverlap", "ReadsMayBeStale", message);
+  if (summary.ring === undefined) return unknown("Advisory", "NoRing", "no node reports a ring");
+  return no(
+    "Advisory",
+    "NoAdvice",
+    "the quorums overlap, and no zone or host is known to have more than its share",
+  );
 }
 
 function requiresUpdate({ observed }: ClusterSummary): ConditionResult {
@@ -572,19 +535,6 @@ function certificatesReady({ observed: { certificates }, nodes }: ClusterSummary
   }
   if (certificates === undefined) return unknown(type, "NotChecked", "the operator is paused or blocked");
   return { type, status: certificates.reason === "UpToDate" ? "True" : "False", ...certificates };
-}
-
-function restored({ observed, nodes, ring }: ClusterSummary): ConditionResult {
-  if (
-    !observed.areClientsBlocked &&
-    ring !== undefined &&
-    ring.clusterId !== deriveClusterId(observed.cluster)
-  )
-    return yes("Restored", "VolumesAdopted", "nothing was restored, because the volumes already held data");
-  if (!observed.areClientsBlocked) return yes("Restored", "ClientsAdmitted", "clients are admitted");
-  const step = initialRestoreStep(observed, nodes);
-  if (step?.reason === "RestoreFailed") return no("Restored", step.reason, step.message);
-  return no("Restored", "Restoring", step?.message ?? "the restore will start once the ring is bootstrapped");
 }
 
 function messageOf(conditions: readonly ConditionResult[], type: ConditionType): string {

@@ -56,12 +56,12 @@ describe("kubernetes: infrastructure failures", function () {
     const before = await Promise.all(pods.map(getNodeId));
     const oldUid = await Promise.all(pods.map(getPodUid));
     await namespace.kubectl(["delete", "pvc", ...pods.map((pod) => `data-${pod}`), "--wait=false"]);
-    const { status } = await namespace.untilCondition(NAME, "VolumesRetained", "False", 30_000);
+    const { status } = await namespace.untilCondition(NAME, "VolumesReady", "False", 30_000);
     expect(status?.phase).to.equal("Degraded");
     const command = `kubectl rollout restart statefulset ${NAME}`;
     expect(status?.message).to.contain(command);
     await namespace.kubectl(command.split(" ").slice(1));
-    await namespace.untilCondition(NAME, "VolumesRetained", "True", 240_000);
+    await namespace.untilCondition(NAME, "VolumesReady", "True", 240_000);
     for (const [index, pod] of pods.entries())
       await untilMemberServes(pod, { id: before[index]!, oldUid: oldUid[index]! });
     // A node responds with 404 if it has no replica of the key.

@@ -183,7 +183,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
   it("expands its volumes in place without restarting pods", async () => {
     const before = await podUids(NAME);
     await namespace.patchCluster(NAME, { storage: { size: "2Gi" } });
-    await namespace.untilCondition(NAME, "VolumesResized", "True", 60_000);
+    await namespace.untilCondition(NAME, "VolumesReady", "True", 60_000);
     await until("the claims and the template are expanded", 60_000, async () => {
       const claims = await listClaims(NAME);
       const set = await namespace.get<V1StatefulSet>("statefulset", NAME);
@@ -200,7 +200,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
 
   it("allows an expansion that cannot be satisfied to be revised", async () => {
     await namespace.patchCluster(NAME, { storage: { size: "9Ti" } });
-    await namespace.untilCondition(NAME, "VolumesResized", "False", 30_000);
+    await namespace.untilCondition(NAME, "VolumesReady", "False", 30_000);
     await namespace.patchCluster(NAME, { storage: { size: "3Gi" } });
     await namespace.untilSettled(NAME, 60_000);
     for (const { spec } of await listClaims(NAME))

@@ -163,7 +163,7 @@ describe("kubernetes: changes to the spec", function () {
     const pods = await listPods("demo");
     // The harness does not expand a volume beyond 1Ti.
     await namespace.patchCluster("demo", { storage: { size: "2Ti" } });
-    await namespace.untilCondition("demo", "VolumesResized", "False", MAX_WAIT_MS);
+    await namespace.untilCondition("demo", "VolumesReady", "False", MAX_WAIT_MS);
     const patchClaim = (pod: string, status: object) =>
       namespace.kubectl([
         "patch",

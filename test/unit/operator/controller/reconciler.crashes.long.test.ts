@@ -38,7 +38,7 @@ const STAGES: readonly Stage[] = [
   {
     name: "cluster creation from a backup",
     isRestored: true,
-    isDone: (harness) => harness.condition("Restored")?.status === "True",
+    isDone: (harness) => harness.condition("Ready")?.status === "True",
   },
   {
     name: "a rollout",

@@ -80,7 +80,6 @@ describe("operator: restores", () => {
     await harness.untilReady();
     expect(clientSelector()).not.to.have.property("dynamokv.io/restoring");
     expect(harness.api.objects.get("CronJob", "shop", "demo-backup").spec).not.to.have.property("suspend");
-    expect(harness.condition("Restored")?.status).to.equal("True");
     expect(statusOf("demo-restore")).to.include({
       phase: "Succeeded",
       backup: "one",
@@ -106,11 +105,9 @@ describe("operator: restores", () => {
     finishJob("demo-restore", { exitCode: 2, message: "dynamokv: wrong key" });
     await harness.until(
       "the failure is reported",
-      () => harness.condition("Restored")?.reason === "RestoreFailed",
+      () => harness.condition("Ready")?.reason === "RestoreFailed",
     );
-    expect(harness.condition("Restored")?.message)
-      .to.include("wrong key")
-      .and.include("delete dynamorestore");
+    expect(harness.condition("Ready")?.message).to.include("wrong key").and.include("delete dynamorestore");
     expect(clientSelector()).to.include({ "dynamokv.io/restoring": "true" });
 
     harness.change({ restoreFrom: null });

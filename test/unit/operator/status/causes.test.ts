@@ -142,7 +142,7 @@ describe("operator: conditions that must not stay True", () => {
   it("reports replicas that share a host", () => {
     const on = (...hosts: string[]) => {
       const pods = healthy.pods.map((pod, i) => ({ ...pod, spec: { nodeName: hosts[i]!, containers: [] } }));
-      return condition({ ...healthy, pods }, "ReplicasShareHost");
+      return condition({ ...healthy, pods }, "Advisory");
     };
     expect(on("a", "b", "c").status).to.equal("False");
     expect(on("a", "b", "a").message).to.include("demo-0, demo-2 run on host a");
@@ -152,11 +152,8 @@ describe("operator: conditions that must not stay True", () => {
     const spec = { containers: [{ name: "node", ports: [{ name: "plain", containerPort: 8080 }] }] };
     const pods = healthy.pods.map((pod) => ({ ...pod, spec }));
     expect(condition({ ...healthy, pods }, "Secured").reason).to.equal("Plaintext");
-    const weak = makeCluster({ replication: { factor: 3, readQuorum: 1, writeQuorum: 1 } });
-    const rolling = makeObservedState(makeCluster(), [{ upToDate: false }]);
-    expect(
-      condition(withPrevious(rolling, statusOf(makeObservedState(weak))), "QuorumsOverlap").status,
-    ).to.equal("False");
+    const rolling = makeObservedState(makeCluster(), [{ upToDate: false, quorums: { readQuorum: 1 } }]);
+    expect(condition(rolling, "Advisory").message).to.include("pods still use the previous quorums");
     expect(condition(makeObservedState(makeCluster({ paused: true })), "Reconciled").status).to.equal(
       "Unknown",
     );

@@ -4,13 +4,7 @@ import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import {
-  makeCluster,
-  nodeIdOf,
-  makeObservedState,
-  UNRESPONSIVE,
-  type NodeOverrides,
-} from "../observed-cluster.ts";
+import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
 import { leavePlan, makeScalingState } from "../resizing-cluster.ts";
 
 function statusOf(observed: ObservedState) {
@@ -77,8 +71,8 @@ describe("operator: status", () => {
       ...observed,
       claims: [growing(name)],
     });
-    expect(condition(withClaim("data-demo-2"), "VolumesResized")).to.include({ status: "False" });
-    expect(condition(withClaim("data-demo-3"), "VolumesResized")).to.include({ status: "True" });
+    expect(condition(withClaim("data-demo-2"), "VolumesReady")).to.include({ status: "False" });
+    expect(condition(withClaim("data-demo-3"), "VolumesReady")).to.include({ status: "True" });
   });
 
   it("stays Bootstrapping instead of reverting to Pending when a node misses a response", () => {
@@ -255,36 +249,19 @@ describe("operator: status", () => {
     expect(statusOf(removedManually).message).to.include("kubectl delete pvc/data-demo-1");
   });
 
-  it("reports unbalanced zones without affecting Ready", () => {
+  it("gives all advice in one condition, without affecting Ready", () => {
     const zones = ["a", "b"];
-    const inZones = (counts: readonly string[]) => {
-      const observed = makeObservedState(makeCluster({ size: counts.length, zones }));
-      const members = counts.map((zone, index) => ({ id: nodeIdOf(index), zone, state: "active" }));
-      const reports = observed.reports.map((report) => ({ ...report, ring: { ...ringIn(report), members } }));
-      return { ...observed, reports } as never;
-    };
-    const ringIn = (report: ObservedState["reports"][number]) =>
-      report.responded ? report.ring! : undefined;
-    expect(condition(inZones(["a", "a", "b"]), "ZonesUnbalanced")).to.include({
+    const replication = { factor: 3, readQuorum: 1, writeQuorum: 2 };
+    const unwise = makeObservedState(makeCluster({ zones, replication }));
+    expect(condition(unwise, "Advisory")).to.include({
       status: "True",
-      reason: "UnequalZones",
+      reason: "ReadsMayBeStale,UnequalZones",
     });
-    expect(condition(inZones(["a", "a", "b"]), "ZonesUnbalanced").message).to.include("a 2, b 1");
-    expect(condition(inZones(["a", "a", "b"]), "Ready").status).to.equal("True");
-    expect(condition(inZones(["a", "a", "b", "b"]), "ZonesUnbalanced").reason).to.equal("Balanced");
-    expect(condition(makeObservedState(), "ZonesUnbalanced").reason).to.equal("NoZones");
-  });
-
-  it("reports non-overlapping quorums without affecting Ready", () => {
-    const weakQuorum = makeObservedState(
-      makeCluster({ replication: { factor: 3, readQuorum: 1, writeQuorum: 2 } }),
+    expect(condition(unwise, "Advisory").message).to.include("R + W = 3").and.include("a 2, b 1");
+    expect(condition(unwise, "Ready").status).to.equal("True");
+    expect(condition(makeObservedState(makeCluster({ size: 4, zones })), "Advisory").status).to.equal(
+      "False",
     );
-    expect(condition(weakQuorum, "QuorumsOverlap")).to.include({
-      status: "False",
-      reason: "ReadsMayBeStale",
-    });
-    expect(condition(weakQuorum, "Ready").status).to.equal("True");
-    expect(condition(makeObservedState(), "QuorumsOverlap").status).to.equal("True");
   });
 
   it("updates lastTransitionTime only for conditions that changed", () => {
