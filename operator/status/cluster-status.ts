@@ -16,11 +16,13 @@ import {
   isJustBootstrapped,
   isServing,
   isPersistentFailure,
+  specDigest,
 } from "./cluster-summary.ts";
 
 /**
  * Builds a cluster's status from its summary. The previous status supplies only what cannot be observed:
- * transition times, the backup history, which pods are being updated and, while no member responds, `clusterId` and `Bootstrapped`.
+ * transition times, the backup history, which pods are being updated, the last spec that was Ready and, while no
+ * member responds, `clusterId` and `Bootstrapped`.
  */
 export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
   const { cluster } = summary.observed;
@@ -30,8 +32,17 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
   const n = ring?.parameters.replicas ?? factor;
   const largestVolume = volumeSize(summary.observed);
   const versions = [...new Set(nodes.flatMap(({ report }) => report?.status.node.version ?? []))].sort();
+  const isReady = conditions.some(({ type, status }) => type === "Ready" && status === "True");
+  // Another spec that the operator has begun to apply invalidates the record, even if the change is then reverted.
+  const isKept = summary.paused || cluster.status?.readySpecDigest === specDigest(cluster);
+  const readySpecDigest = isReady
+    ? specDigest(cluster)
+    : isKept
+      ? cluster.status?.readySpecDigest
+      : undefined;
   return {
     observedGeneration: cluster.metadata.generation,
+    ...(readySpecDigest === undefined ? {} : { readySpecDigest }),
     phase: computePhase(summary, conditions),
     message: selectMessage(summary, conditions),
     clusterId: ring?.clusterId ?? cluster.status?.clusterId ?? "",

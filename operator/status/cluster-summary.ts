@@ -1,5 +1,6 @@
 import type { AdminRing } from "../../common/api/admin.ts";
 import { countUnavailablePartitions, requiredWriters } from "../../common/api/health.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import {
   bootstrapTime,
   latestRing,
@@ -23,7 +24,7 @@ import { expectedPods, isOutdated, missingStatefulSets } from "../plan/pods.ts";
 import { type ScaleBlocker, findScaleBlocker } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
 import { expandingClaims, isVolumeTerminating } from "../plan/volumes.ts";
-import { impliedReplicas } from "../resources/metadata.ts";
+import { computeDigest, impliedReplicas } from "../resources/metadata.ts";
 import { type BackupStatus, evaluateBackups } from "./backup-status.ts";
 
 /**
@@ -108,6 +109,11 @@ export function summarizeCluster({ observed, step, failure }: ClusterSummaryInpu
     !quorumState(summary).hasQuorum &&
     nodes.every((node) => isServing(node) || isNew(node, observed));
   return { ...summary, hibernation: isResuming ? "Resuming" : undefined };
+}
+
+/** Identifies a spec. Unlike the generation, it does not change with `paused`. */
+export function specDigest({ spec }: DynamoCluster): string {
+  return computeDigest({ ...spec, paused: undefined });
 }
 
 /** Whether the pod is about to be created or was just created, and has no lasting problem. */

@@ -20,6 +20,7 @@ import {
   isStarting,
   lastingProblem,
   quorumState,
+  specDigest,
 } from "./cluster-summary.ts";
 
 /**
@@ -142,7 +143,9 @@ function readyWhileHibernated(summary: ClusterSummary, others: readonly Conditio
   const { cluster, pods } = summary.observed;
   if (cluster.spec.hibernated !== true) return no("Ready", summary.step.reason, summary.step.message);
   if (pods.length > 0) return no("Ready", "Hibernating", messageOf(others, "Hibernated"));
-  return yes("Ready", "Hibernated", "the cluster is hibernated, as its spec requests");
+  return (
+    findPausedChange(summary) ?? yes("Ready", "Hibernated", "the cluster is hibernated, as its spec requests")
+  );
 }
 
 /** True when the cluster fully matches its spec. `kubectl wait --for=condition=Ready` relies on this. */
@@ -186,7 +189,23 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
     return summary.paused
       ? no("Ready", "Paused", "spec.buckets must be applied, but the operator is paused")
       : no("Ready", "ConfiguringBuckets", "spec.buckets has not been applied yet");
-  return yes("Ready", "AllNodesReady", `all ${summary.nodes.length} nodes are serving`);
+  return (
+    findPausedChange(summary) ??
+    yes("Ready", "AllNodesReady", `all ${summary.nodes.length} nodes are serving`)
+  );
+}
+
+/** A paused operator does not compare its objects with the spec, so it knows only about a spec that was Ready before. */
+function findPausedChange({
+  paused: isPaused,
+  observed: { cluster },
+}: ClusterSummary): ConditionResult | undefined {
+  if (!isPaused || cluster.status?.readySpecDigest === specDigest(cluster)) return undefined;
+  return no(
+    "Ready",
+    "Paused",
+    "the spec has changes that are not known to be applied, and the operator is paused",
+  );
 }
 
 function wasReady({ cluster: { status, metadata } }: ClusterSummary["observed"]): boolean {

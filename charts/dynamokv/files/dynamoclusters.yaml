@@ -1243,6 +1243,9 @@ spec:
                   type: integer
                   description: The spec generation that this status is based on.
                   minimum: 0
+                readySpecDigest:
+                  type: string
+                  description: Digest of the spec that was last fully applied. A paused cluster is Ready only with this spec.
                 phase:
                   type: string
                   description: One-word summary of the conditions.

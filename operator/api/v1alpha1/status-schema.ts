@@ -82,6 +82,9 @@ export const statusSchema = {
   },
   properties: {
     observedGeneration: count("The spec generation that this status is based on."),
+    readySpecDigest: text(
+      "Digest of the spec that was last fully applied. A paused cluster is Ready only with this spec.",
+    ),
     phase: text("One-word summary of the conditions."),
     message: text("Current state and any required action."),
     clusterId: text("Cluster ID, assigned at bootstrap."),

@@ -56,9 +56,23 @@ describe("operator: Ready", () => {
     const readyOf = (spec: Parameters<typeof makeCluster>[0]) =>
       condition(statusOf(makeObservedState(makeCluster(spec))), "Ready");
     const buckets = [{ name: "carts", ttlSeconds: 60 }];
-    expect(readyOf({ paused: true }).status).to.equal("True");
     expect(readyOf({ paused: true, buckets })).to.include({ status: "False", reason: "Paused" });
     expect(readyOf({ buckets })).to.include({ status: "False", reason: "ConfiguringBuckets" });
+  });
+
+  it("stays True during a pause only with the spec that was applied", () => {
+    const service = { type: "NodePort" } as const;
+    let status = statusOf(makeObservedState());
+    const next = (spec: Parameters<typeof makeCluster>[0], failure?: Failure) => {
+      status = statusOf(makeObservedState({ ...makeCluster(spec), status }), failure);
+      return condition(status, "Ready");
+    };
+    expect(next({ paused: true }).status).to.equal("True");
+    expect(next({ paused: true, service })).to.include({ status: "False", reason: "Paused" });
+    expect(next({ paused: true, network: { policy: false } }).status).to.equal("False");
+    expect(next({ paused: true }).status).to.equal("True");
+    next({ service }, { reason: "Failed", message: "applied in part" });
+    expect(next({ paused: true }).status).to.equal("False");
   });
 
   it("is False until the nodes have a new spec's access settings, but ignores users added later", () => {
