@@ -50,7 +50,7 @@ async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSigna
         (_, i) => storage.store.coordinate(buildWrite(written + i + 1, value)).durable,
       );
       for (const result of await Promise.all(writes))
-        if (!result.ok) throw new Error(`cannot preload ${dataDir}: ${result.message}`);
+        if (result.kind === "failed") throw new Error(`cannot preload ${dataDir}: ${result.message}`);
     }
   } finally {
     await storage.close();

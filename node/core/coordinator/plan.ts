@@ -9,6 +9,7 @@ import {
   text,
   varint,
 } from "../codec/codec.ts";
+import { isError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
@@ -27,7 +28,7 @@ import {
 import type { MeasuredKind, Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
-import { type ContextVerification, verifyContext } from "../version/context.ts";
+import { type VerifiedContext, verifyContext } from "../version/context.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import { type ConflictPolicy, type Expiry, keepSiblings } from "../version/record.ts";
 import type { HedgeBudget } from "./hedge-budget.ts";
@@ -127,8 +128,8 @@ export function planRequest(
   const { options, reservation } = request;
   const position = positionOf(request, deps.hash);
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const resolved = resolveQuorumFor(routes, options, deps.settings);
-  if (!resolved.ok) return requestError("invalid_quorum", resolved.message);
+  const quorum = resolveQuorumFor(routes, options, deps.settings);
+  if (isError(quorum)) return requestError(quorum.code, quorum.message);
   const timeoutMs = Math.min(
     options.timeoutMs ?? deps.settings.requestTimeoutMs,
     deps.settings.maxRequestTimeoutMs,
@@ -141,7 +142,7 @@ export function planRequest(
     ring,
     routes,
     zoneOf: createZoneLookup(ring),
-    quorum: resolved.quorum,
+    quorum,
     deadlineMs: deps.clock.monotonicMs() + timeoutMs,
     unresponsive: noNodes,
     replans: 0,
@@ -164,15 +165,15 @@ export function replan(plan: RequestPlan, deps: CoordinatorDeps): RequestPlan | 
   if (isEvicted(ring, deps.self)) return undefined;
   const { position, options, replans } = plan;
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const resolved = resolveQuorumFor(routes, options, deps.settings);
-  if (!resolved.ok) return undefined;
+  const quorum = resolveQuorumFor(routes, options, deps.settings);
+  if (isError(quorum)) return undefined;
   deps.observer.event({ kind: "stale_ring_retried" });
   return {
     ...plan,
     ring,
     routes,
     zoneOf: createZoneLookup(ring),
-    quorum: resolved.quorum,
+    quorum,
     replans: replans + 1,
   };
 }
@@ -298,11 +299,9 @@ export function verifyRequestContext(
   plan: RequestPlan,
   { hash }: CoordinatorDeps,
 ): VerifiedContext | RequestError {
-  const verification = verifyContext(context, plan, hash);
-  return verification.ok ? verification : requestError(verification.code, verification.message);
+  const verified = verifyContext(context, plan, hash);
+  return isError(verified) ? requestError(verified.code, verified.message) : verified;
 }
-
-export type VerifiedContext = Extract<ContextVerification, { ok: true }>;
 
 /**
  * Resolves the TTL of a put, where undefined means no expiry. The bucket's defaults fill in what the request

@@ -1,3 +1,4 @@
+import { type CoreError, coreError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PartitionRoutes } from "../ring/preference-list.ts";
 import type { PreferenceList } from "../ring/ring.ts";
@@ -34,8 +35,7 @@ export interface QuorumOverrides {
   readonly pw: number | undefined;
 }
 
-type ResolvedQuorum =
-  { readonly ok: true; readonly quorum: Quorum } | { readonly ok: false; readonly message: string };
+type ResolvedQuorum = Quorum | CoreError<"invalid_quorum">;
 
 /**
  * Resolves and validates a quorum. Defaults above `n` are clamped, but overrides above it are rejected.
@@ -54,16 +54,13 @@ export function resolveQuorum(
     checkRange("w", w, 1, writeN) ??
     checkRange("pr", pr, 0, n) ??
     checkRange("pw", pw, 0, writeN);
-  if (error !== undefined) return { ok: false, message: error };
+  if (error !== undefined) return coreError("invalid_quorum", error);
   return {
-    ok: true,
-    quorum: {
-      n,
-      r: Math.max(r ?? Math.min(defaults.readQuorum, n), pr ?? 0),
-      w: Math.max(w ?? Math.min(defaults.writeQuorum, writeN), pw ?? 0),
-      pr: pr ?? 0,
-      pw: pw ?? 0,
-    },
+    n,
+    r: Math.max(r ?? Math.min(defaults.readQuorum, n), pr ?? 0),
+    w: Math.max(w ?? Math.min(defaults.writeQuorum, writeN), pw ?? 0),
+    pr: pr ?? 0,
+    pw: pw ?? 0,
   };
 }
 

@@ -1,4 +1,4 @@
-import { invariant } from "../errors.ts";
+import { invariant, isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PartitionRoutes } from "../ring/preference-list.ts";
 import type { PreferenceList } from "../ring/ring.ts";
@@ -102,14 +102,14 @@ export function predictWrites(
   const result = { w: 0, failingPartitions: 0, failingConditionalPartitions: 0 };
   for (const routes of partitions) {
     const targets = writeTargets(routes.writeSets, { isHealthy: isWritable });
-    const resolved = resolveQuorumFor(routes, NO_OVERRIDES, defaults);
-    invariant(resolved.ok, "a default quorum is out of range");
-    const tracker = new WriteQuorumTracker(resolved.quorum, routes.writeSets);
+    const quorum = resolveQuorumFor(routes, NO_OVERRIDES, defaults);
+    invariant(!isError(quorum), "a default quorum is out of range");
+    const tracker = new WriteQuorumTracker(quorum, routes.writeSets);
     for (const { node, fallbackFor } of targets) tracker.recordAck(node, fallbackFor);
-    result.w = Math.max(result.w, resolved.quorum.w);
+    result.w = Math.max(result.w, quorum.w);
     if (!tracker.reached) result.failingPartitions += 1;
     const hasMajority = ({ owners }: PreferenceList): boolean =>
-      owners.filter(isWritable).length >= majorityOf(owners, resolved.quorum);
+      owners.filter(isWritable).length >= majorityOf(owners, quorum);
     if (!routes.writeSets.every(hasMajority)) result.failingConditionalPartitions += 1;
   }
   return result;

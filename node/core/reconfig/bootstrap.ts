@@ -192,9 +192,9 @@ class BootstrapRound {
       return { kind: "done" };
     }
     if (peerRing.state === "proposed" && document !== undefined)
-      return { kind: "failed", code: "proposal_conflict", message: conflictMessage(node, document.ring) };
+      return coreError("proposal_conflict", conflictMessage(node, document.ring));
     const message = `${nodeName(node)} already has ${describeRing(peerRing)}`;
-    return { kind: "failed", code: "ring_exists", message };
+    return coreError("ring_exists", message);
   }
 }
 

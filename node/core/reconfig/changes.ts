@@ -56,14 +56,22 @@ export interface DecidedRing {
   readonly hash: string;
 }
 
+/**
+ * No majority was reached in time. If `maybeApplied` is set, a later proposal may still complete this one.
+ * Otherwise no member was asked to accept it.
+ */
+export interface ConsensusTimeout extends CoreError<"consensus_timeout"> {
+  readonly maybeApplied: boolean;
+}
+
+export function consensusTimeout(message: string, maybeApplied: boolean): ConsensusTimeout {
+  return { ...coreError("consensus_timeout", message), maybeApplied };
+}
+
 export type ChangeResult =
   | { readonly kind: "decided"; readonly decided: DecidedRing }
   | CoreError<SubmissionErrorCode>
-  /**
-   * No majority was reached in time. If `maybeApplied` is set, a later proposal may still complete this one.
-   * Otherwise no member was asked to accept it.
-   */
-  | { readonly kind: "consensus_timeout"; readonly message: string; readonly maybeApplied: boolean };
+  | ConsensusTimeout;
 
 export const noRing = coreError(
   "no_ring",
@@ -95,7 +103,7 @@ export type RecoveryAttempt =
   | { readonly kind: "recovered"; readonly decided: DecidedRing }
   | CoreError<RecoveryErrorCode>
   /** Some survivors may have accepted the ring; repeat the request. */
-  | { readonly kind: "consensus_timeout"; readonly message: string };
+  | ConsensusTimeout;
 
 /** Starts and cancels membership changes and updates bucket settings, by planning a step and proposing it. */
 interface ChangeSubmissionsDeps {
@@ -228,9 +236,9 @@ function toChangeResult(decision: Decision, subject: string): ChangeResult {
     case "failed":
       return decision;
     case "ineligible":
-      return { kind: "consensus_timeout", message: decision.message, maybeApplied: false };
+      return consensusTimeout(decision.message, false);
     case "consensus_timeout":
-      return { kind: "consensus_timeout", message: decision.message, maybeApplied: decision.maybeApplied };
+      return consensusTimeout(decision.message, decision.maybeApplied);
   }
 }
 

@@ -1,5 +1,6 @@
 import * as Type from "typebox/type";
 import { integer, nodeIdSchema, randomIdSchema, taggedValidator } from "../codec/schema.ts";
+import { coreError } from "../errors.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { ringSchema, withDigest } from "../ring/document.ts";
 import type { RingWithDigest, RingVersion } from "../ring/ring.ts";
@@ -122,18 +123,16 @@ const ERROR_CODES: readonly RingErrorCode[] = [
 const MAX_TEXT_LENGTH = 4_096;
 
 export function toAck(result: RingResult, digest: string): RingAck {
-  return result.kind === "failed"
-    ? { kind: "failed", code: result.code, message: result.message }
-    : { kind: "done", digest };
+  return result.kind === "failed" ? coreError(result.code, result.message) : { kind: "done", digest };
 }
 
 /** Returns "no_response" if there was no response, or if it acknowledges a ring with a different digest. */
 export function fromAck(result: CallResult<RingAck>, digest: string): RingResult {
-  if (result.status === "invalid") return { kind: "failed", code: "invalid_request", message: result.reason };
+  if (result.status === "invalid") return coreError("invalid_request", result.reason);
   const ack = result.response;
   if (ack?.kind !== "failed") return { kind: ack?.digest === digest ? "done" : "no_response" };
   const code = ERROR_CODES.find((known) => known === ack.code) ?? "busy";
-  return { kind: "failed", code, message: ack.message.slice(0, MAX_TEXT_LENGTH) };
+  return coreError(code, ack.message.slice(0, MAX_TEXT_LENGTH));
 }
 
 export function toVoteRequest(request: PaxosRequest): VoteRequest {

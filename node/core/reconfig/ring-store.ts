@@ -1,5 +1,6 @@
 import * as Type from "typebox/type";
 import { parseDocument, randomIdSchema, taggedValidator, validator } from "../codec/schema.ts";
+import { coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { Digester, RingStore, Runtime } from "../ports/runtime.ts";
 import { RingInvalid, ringSchema, withDigest } from "../ring/document.ts";
@@ -121,7 +122,7 @@ export class StoredRing {
       const message =
         `${MAX_WAITING} ring updates are already waiting to be saved on ${nodeName(this.#deps.self)}. ` +
         "Retry in a few seconds.";
-      return { kind: "failed", code: "busy", message };
+      return coreError("busy", message);
     }
     this.#waiting++;
     const done = this.#lastUpdate.then(update);
@@ -148,7 +149,7 @@ export class StoredRing {
 
   storageError(reason: string): RingError {
     const message = `failed to save the ring on ${nodeName(this.#deps.self)}: ${reason}`;
-    return { kind: "failed", code: "storage_failed", message };
+    return coreError("storage_failed", message);
   }
 
   #publish(next: RingState): void {
@@ -190,7 +191,7 @@ export class RingVotes {
     return this.#stored.serialize(async (): Promise<T | RingError> => {
       const { ringState } = this.#stored;
       if (ringState.state !== "serving")
-        return { kind: "failed", code: "invalid_request", message: `${nodeName(this.#self)} has no ring` };
+        return coreError("invalid_request", `${nodeName(this.#self)} has no ring`);
       const { next, value } = update(ringState.acceptor);
       const failure = next === ringState.acceptor ? undefined : await this.#stored.persist(serving(next));
       return failure ?? value;

@@ -75,7 +75,7 @@ export class HintLosses {
    */
   async #acceptFirst(): Promise<void> {
     const { store, timers } = this.#deps;
-    while (!(await store.acceptHintsLoss()).ok) await sleep(RETRY_MS, timers);
+    while ((await store.acceptHintsLoss()).kind === "failed") await sleep(RETRY_MS, timers);
   }
 
   #enqueue(peers: readonly NodeId[]): void {
@@ -104,7 +104,7 @@ export class HintLosses {
     await Promise.all(reachable.map((peer) => this.#notify(peer)));
     if (this.#loss === undefined || this.#pendingPeers.size > 0) return;
     const accepted = await store.acceptHintsLoss();
-    if (accepted.ok) this.#loss = undefined;
+    if (accepted.kind === "ok") this.#loss = undefined;
   }
 
   async #notify(peer: NodeId): Promise<void> {

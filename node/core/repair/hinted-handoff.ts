@@ -243,7 +243,7 @@ export class HintedHandoff {
     for (const { position, database } of corrupt) {
       if (database === "data") this.#deps.onCorruptRow(position);
       const result = await this.#deps.store.repairHint({ position, owner });
-      if (result.ok) continue;
+      if (result.kind === "ok") continue;
       if (result.code === "hint_lost") this.#deps.onLost({ position, owner });
       if (result.code === "storage_lost") return;
     }
@@ -349,7 +349,7 @@ const PERMANENT_ERRORS: ReadonlySet<StoreErrorCode> = new Set([
 ]);
 
 export function toSendStatus(stored: StoreResult): SendStatus {
-  if (stored.ok) return "delivered";
+  if (stored.kind === "ok") return "delivered";
   return PERMANENT_ERRORS.has(stored.code) ? "rejected" : "failed";
 }
 
@@ -447,7 +447,7 @@ export class HintDelivery {
   }
 
   async #deleteHint({ position, digest }: PendingHint, owner: NodeId): Promise<boolean> {
-    return (await this.#deps.store.deleteHint({ position, digest, owner })).ok;
+    return (await this.#deps.store.deleteHint({ position, digest, owner })).kind === "ok";
   }
 
   #isUnreachable(recipient: NodeId): boolean {

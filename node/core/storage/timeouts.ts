@@ -1,3 +1,4 @@
+import { coreError } from "../errors.ts";
 import type { StoreResult } from "../ports/replica-store.ts";
 import type { Timers } from "../ports/runtime.ts";
 import { withTimeout } from "../scheduling.ts";
@@ -11,9 +12,5 @@ export const WRITE_TIMED_OUT = `disk write timed out after ${WRITE_TIMEOUT_MS / 
 
 /** The result of a write, or `storage_lost` after WRITE_TIMEOUT_MS. The write may still reach the disk. */
 export function withWriteTimeout(write: Promise<StoreResult>, timers: Timers): Promise<StoreResult> {
-  return withTimeout(write, WRITE_TIMEOUT_MS, timers, {
-    ok: false,
-    code: "storage_lost",
-    message: WRITE_TIMED_OUT,
-  } as const);
+  return withTimeout(write, WRITE_TIMEOUT_MS, timers, coreError("storage_lost", WRITE_TIMED_OUT));
 }

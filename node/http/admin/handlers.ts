@@ -100,9 +100,7 @@ function decided<Fields extends object>(
   result: ChangeResult | RecoveryAttempt,
   fields: Fields,
 ): (Fields & DecidedRing) | AdminError {
-  if (result.kind === "failed") return result;
-  if (result.kind !== "consensus_timeout") return { ...fields, ...result.decided };
-  return { maybeApplied: true, ...result, ...coreError("consensus_timeout", result.message) };
+  return result.kind === "failed" ? result : { ...fields, ...result.decided };
 }
 
 function parsePlannedChange({ type, joining = [], leaving = [] }: PlanRingChangeRequest): PlannedChange {

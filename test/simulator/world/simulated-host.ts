@@ -149,7 +149,7 @@ export class SimulatedHost {
 
   /** Simulates the read-only mode of a node whose disk is nearly full. A restart resets it. */
   setReadOnly(isReadOnly: boolean): void {
-    const error = { ok: false, code: "read_only", message: "the disk is nearly full" } as const;
+    const error = { kind: "failed", code: "read_only", message: "the disk is nearly full" } as const;
     this.#store?.rejectWrites(isReadOnly ? error : undefined);
   }
 

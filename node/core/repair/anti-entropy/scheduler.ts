@@ -333,7 +333,8 @@ export class AntiEntropy {
 
   async #rebuildRoots(leaves: readonly number[]): Promise<StoreResult> {
     const rebuilt = await this.#deps.merkle.rebuildLeaves(leaves);
-    if (rebuilt.ok) this.#deps.observer.event({ kind: "tree_roots_rebuilt", blocks: leaves.length });
+    if (rebuilt.kind === "ok")
+      this.#deps.observer.event({ kind: "tree_roots_rebuilt", blocks: leaves.length });
     return rebuilt;
   }
 

@@ -148,7 +148,8 @@ export class MisplacedCleanup {
   async #findMisplaced(partitions: number): Promise<readonly number[] | undefined> {
     const ring = this.#ring;
     // Flush the writer so that the read includes earlier writes. A stalled disk may not have stored any yet.
-    if (!(await withWriteTimeout(this.#deps.store.dropRows([]), this.#deps.timers)).ok) return undefined;
+    if ((await withWriteTimeout(this.#deps.store.dropRows([]), this.#deps.timers)).kind === "failed")
+      return undefined;
     const read = await this.#deps.merkle.partitionRoots(partitions);
     if (read.status === "failed" || ring === undefined || !this.#isCurrent(ring)) return undefined;
     const misplaced = [...read.partitions.keys()].filter(
@@ -276,7 +277,7 @@ export class MisplacedCleanup {
       const dropped = store.dropRows(step);
       this.#drops.add(dropped);
       void dropped.then(() => this.#drops.delete(dropped));
-      if (!(await withWriteTimeout(dropped, timers)).ok) return false;
+      if ((await withWriteTimeout(dropped, timers)).kind === "failed") return false;
       at += step.length;
       const durationMs = clock.monotonicMs() - startMs;
       this.#rowsPerDrop = nextDropSize(this.#rowsPerDrop, durationMs);

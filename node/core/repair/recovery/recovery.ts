@@ -89,7 +89,8 @@ export class Recovery {
     });
     deps.rpc.handle(CHECK_ACKS, (request, from) => this.#handleCheckAcks(request, from));
     deps.rpc.onResponse(REPLICATE, (stored, from) => {
-      if (!isStale(stored) && stored.ok && stored.at !== undefined) this.acknowledged(from, stored.at);
+      if (!isStale(stored) && stored.kind === "ok" && stored.at !== undefined)
+        this.acknowledged(from, stored.at);
     });
   }
 

@@ -342,8 +342,8 @@ export class StaleDataDetector {
 
   /** Resolves to true once the epochs are on stable storage. */
   async #persistEpochs(clock: GcEpoch): Promise<boolean> {
-    const { ok } = await this.#deps.store.advanceGcEpoch(clock);
-    if (!ok) return false;
+    const stored = await this.#deps.store.advanceGcEpoch(clock);
+    if (stored.kind === "failed") return false;
     const { data, hints } = this.#epochs;
     this.#epochs = { data: maxGcEpoch(data, clock), hints: maxGcEpoch(hints, clock) };
     this.#accepted = maxGcEpoch(this.#accepted, clock);

@@ -1,3 +1,4 @@
+import { coreError } from "../../errors.ts";
 import type { Database, StoredRow } from "../../ports/database.ts";
 import { type DeliveredHint, type HintRef, NO_OWNER } from "../../ports/node-store.ts";
 import type { StoreResult, StoreError } from "../../ports/replica-store.ts";
@@ -51,7 +52,7 @@ export class HintChanges {
     batch.hints.replace(before, after, true);
     if (!isLost) return STORED;
     const message = "the hint was corrupt and has been dropped for this owner";
-    return { ok: false, code: "hint_lost", message };
+    return coreError("hint_lost", message);
   }
 
   /**
@@ -155,7 +156,7 @@ export class HintBudget {
     const message =
       `hint storage is full: ${this.#usedBytes ?? 0} of ${this.#maxBytes} bytes are used for ` +
       "unreachable owners. Bring those nodes back up, or raise max-hint-bytes.";
-    this.#error ??= { ok: false, code: "hints_full", message };
+    this.#error ??= coreError("hints_full", message);
     return this.#error;
   }
 }

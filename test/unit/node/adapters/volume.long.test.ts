@@ -132,7 +132,7 @@ describe("Volume with corrupt files", () => {
     const reported: string[] = [];
     opened.onBeyondRepair((database) => reported.push(database));
     expect(await readValues(opened, KEYS.at(-1)!)).to.equal("corrupt");
-    expect((await opened.store.coordinate(writeOf(KEYS.at(-1)!, "again")).durable).ok).to.equal(false);
+    expect((await opened.store.coordinate(writeOf(KEYS.at(-1)!, "again")).durable).kind).to.equal("failed");
     await until(() => reported.includes("data"));
     expect(await readValues(opened, KEYS[0]!)).to.deep.equal([KEYS[0]]);
   });

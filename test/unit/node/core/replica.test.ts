@@ -63,7 +63,7 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   async store(incoming: unknown): Promise<StoreResult> {
     this.stored.push(incoming);
     this.onDiskAccess();
-    return { ok: true };
+    return { kind: "ok" };
   }
 
   async read(): Promise<ReplicaRead> {
@@ -85,7 +85,7 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   }
 }
 
-const SERVED = [{ ok: true }, { status: "not_found" }];
+const SERVED = [{ kind: "ok" }, { status: "not_found" }];
 
 function stale({ generation, epoch }: RingVersion): unknown[] {
   const response = { status: "stale", replicaRing: { generation, epoch } };
@@ -123,7 +123,7 @@ describe("Replica", () => {
   it("fails if it cannot fetch the sender's newer ring, in which it might not own the key", async () => {
     const harness = new ReplicaHarness(stable);
     const [writeResponse, readResponse] = await harness.writeAndRead(transfer);
-    expect(writeResponse).to.include({ ok: false, code: "storage_failed" });
+    expect(writeResponse).to.include({ kind: "failed", code: "storage_failed" });
     expect(readResponse).to.include({ status: "failed" });
     expect(harness.stored).to.deep.equal([]);
   });
@@ -178,7 +178,7 @@ describe("Replica", () => {
     const harness = new ReplicaHarness(stable);
     harness.mayAcknowledge = false;
     const [writeResponse, readResponse] = await harness.writeAndRead(stable);
-    expect(writeResponse).to.include({ ok: false, code: "storage_failed" });
+    expect(writeResponse).to.include({ kind: "failed", code: "storage_failed" });
     expect(harness.stored).to.deep.equal([]);
     expect(
       readResponse,
@@ -189,7 +189,7 @@ describe("Replica", () => {
   it("fetches its first ring before it responds", async () => {
     const harness = new ReplicaHarness(undefined);
     const [writeResponse, readResponse] = await harness.writeAndRead(stable);
-    expect(writeResponse).to.include({ ok: false, code: "storage_failed" });
+    expect(writeResponse).to.include({ kind: "failed", code: "storage_failed" });
     expect(readResponse).to.include({ status: "failed" });
     expect(harness.stored).to.deep.equal([]);
     harness.newerRing = stable;

@@ -303,13 +303,13 @@ describe("SqliteDatabase", () => {
     put(1, new Uint8Array(500_000));
     put(2, new Uint8Array(100));
     const settled = replies.flatMap((reply) => (reply.kind === "settled" ? reply.runs : []));
-    expect(settled.map(({ result }) => (result.ok ? "ok" : result.code))).to.deep.equal([
+    expect(settled.map(({ result }) => (result.kind === "ok" ? "ok" : result.code))).to.deep.equal([
       "ok",
       "read_only",
       "ok",
     ]);
     const dots = replies.flatMap((reply) => (reply.kind === "merged" ? reply.merged : []));
-    const actors = dots.flatMap(({ result }) => (result.ok ? [result.dot.actor] : []));
+    const actors = dots.flatMap(({ result }) => (result.kind === "ok" ? [result.dot.actor] : []));
     expect(actors.at(-1)).to.not.equal(actors[0]);
     expect(data.read(keyNamed("cart").position)).to.not.equal(undefined);
   });

@@ -32,7 +32,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     reopen();
     const written = harness.store.coordinate(writeOf("cart", VALUE));
     const [merged] = await harness.until(Promise.all([written.merged, written.durable]));
-    if (!merged.ok) throw new Error(merged.message);
+    if (merged.kind === "failed") throw new Error(merged.message);
     record = merged.record.slice();
     checkpoint();
   });
@@ -79,7 +79,9 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
 
   async function store(options: { rewrite?: true }): Promise<boolean> {
     const { position } = keyNamed("cart");
-    return (await harness.until(harness.store.store({ position, record, hintFor: [], ...options }))).ok;
+    return (
+      (await harness.until(harness.store.store({ position, record, hintFor: [], ...options }))).kind === "ok"
+    );
   }
 
   it("stays corrupt when the same record is stored again, because the writer already has it", async () => {
@@ -112,7 +114,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     const result = await harness.until(
       harness.store.store({ position, record: record.subarray(1), hintFor: [], rewrite: true }),
     );
-    expect(result).to.include({ ok: false, code: "invalid_record" });
+    expect(result).to.include({ kind: "failed", code: "invalid_record" });
     expect(databases[0]!.count()).to.equal(1);
   });
 
@@ -122,7 +124,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     const { position } = keyNamed("cart");
     const digest = md5Digester.md5(record);
     expect(
-      (await harness.until(harness.store.dropRows([{ position, digest, isUnreadable: true }]))).ok,
+      (await harness.until(harness.store.dropRows([{ position, digest, isUnreadable: true }]))).kind === "ok",
     ).to.equal(true);
     expect(await siblings()).to.deep.equal([VALUE]);
   });
@@ -174,7 +176,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
     if (verified.status !== "read") throw new Error(verified.message);
     const rebuilt = await harness.until(harness.store.rebuildLeaves(verified.invalidLeaves));
-    expect(rebuilt.ok).to.equal(true);
+    expect(rebuilt.kind).to.equal("ok");
     return verified.invalidLeaves.length;
   }
 
@@ -228,11 +230,11 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   it("is recovered when its index entry points to no row, which the writer's cache hides from writes", async () => {
     corruptRowid();
     expect([await readStatus(), await scrubStatus()]).to.deep.equal(["corrupt", "failed"]);
-    expect((await harness.until(harness.store.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(
-      true,
+    expect((await harness.until(harness.store.coordinate(writeOf("cart", "newer")).durable)).kind).to.equal(
+      "ok",
     );
     expect(await scrubStatus()).to.equal("failed");
-    expect((await harness.until(harness.store.rereadRows(0))).ok).to.equal(true);
+    expect((await harness.until(harness.store.rereadRows(0))).kind).to.equal("ok");
     expect([await readStatus(), await scrubStatus()]).to.deep.equal(["found", "read"]);
     expect(await siblings()).to.have.members(["newer", VALUE]);
   });
@@ -241,7 +243,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     corruptPosition("index", 0);
     const rowsBefore = harness.store.rows().data;
     const written = harness.store.coordinate(writeOf("cart", "newer"));
-    expect((await harness.until(written.durable)).ok).to.equal(true);
+    expect((await harness.until(written.durable)).kind).to.equal("ok");
     expect(await siblings()).to.deep.equal(["newer"]);
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings()).to.have.members(["newer", VALUE]);
@@ -253,8 +255,8 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   it("is dropped when its contents are corrupt too and the key was written again in the meantime", async () => {
     corruptPosition("index", 15);
     corrupt("somewhere");
-    expect((await harness.until(harness.store.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(
-      true,
+    expect((await harness.until(harness.store.coordinate(writeOf("cart", "newer")).durable)).kind).to.equal(
+      "ok",
     );
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings()).to.deep.equal(["newer"]);
@@ -272,13 +274,15 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
     if (verified.status !== "read") throw new Error(verified.message);
     expect(verified.corrupt).to.deep.equal([keyNamed("cart").position]);
-    expect((await harness.until(harness.store.rebuildLeaves(verified.invalidLeaves))).ok).to.equal(true);
+    expect((await harness.until(harness.store.rebuildLeaves(verified.invalidLeaves))).kind).to.equal("ok");
     expect(await readStatus()).to.equal("corrupt");
     expect(await scrub()).to.equal(0);
   });
 
   it("is not mistaken for another key's row when a bit flip makes their names equal", async () => {
-    expect((await harness.until(harness.store.coordinate(writeOf("caru", VALUE)).durable)).ok).to.equal(true);
+    expect((await harness.until(harness.store.coordinate(writeOf("caru", VALUE)).durable)).kind).to.equal(
+      "ok",
+    );
     closeAll();
     corrupt("\u0004cart", { offset: 4 });
     reopen();
@@ -290,7 +294,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   it("is also merged for a record cache that holds the value written in the meantime", async () => {
     corruptPosition("index", 0);
     const cache = new RecordCache(harness.store, 1 << 20);
-    expect((await harness.until(cache.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
+    expect((await harness.until(cache.coordinate(writeOf("cart", "newer")).durable)).kind).to.equal("ok");
     expect(await siblings(cache)).to.deep.equal(["newer"]);
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings(cache)).to.have.members(["newer", VALUE]);
@@ -299,7 +303,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   it("is also merged when a write to another key triggers the index rebuild", async () => {
     corruptPosition("index", 0);
     const cache = new RecordCache(harness.store, 1 << 20);
-    expect((await harness.until(cache.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
+    expect((await harness.until(cache.coordinate(writeOf("cart", "newer")).durable)).kind).to.equal("ok");
     expect(await siblings(cache)).to.deep.equal(["newer"]);
     const rebuild = databases[0]!.rebuildIndexes.bind(databases[0]!);
     const write = databases[0]!.write.bind(databases[0]!);
@@ -307,7 +311,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
       rebuild();
       write(row);
     };
-    expect((await harness.until(cache.coordinate(writeOf("other", "x")).durable)).ok).to.equal(true);
+    expect((await harness.until(cache.coordinate(writeOf("other", "x")).durable)).kind).to.equal("ok");
     expect(await siblings(cache)).to.have.members(["newer", VALUE]);
   });
 

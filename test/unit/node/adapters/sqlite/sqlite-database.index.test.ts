@@ -54,7 +54,7 @@ describe("SqliteDatabase: corrupt indexes", () => {
 
   async function put(name: string, value: string, ...hintFor: (typeof OWNER_A)[]): Promise<string> {
     const durable = await harness.until(harness.store.coordinate(writeOf(name, value, { hintFor })).durable);
-    return durable.ok ? "ok" : durable.code;
+    return durable.kind === "ok" ? "ok" : durable.code;
   }
 
   async function putThree(...owners: (typeof OWNER_A)[]): Promise<void> {
@@ -107,15 +107,15 @@ describe("SqliteDatabase: corrupt indexes", () => {
       const { hints, corruptHints } = await batchFor(owner);
       for (const { position } of corruptHints) {
         const repaired = await harness.until(harness.store.repairHint({ position, owner }));
-        if (!repaired.ok && repaired.code === "hint_lost") lost += 1;
-        else expect(repaired.ok, JSON.stringify(repaired)).to.equal(true);
+        if (repaired.kind === "failed" && repaired.code === "hint_lost") lost += 1;
+        else expect(repaired.kind === "ok", JSON.stringify(repaired)).to.equal(true);
       }
       for (const hint of hints) {
         expect(hint.position).to.deep.equal(keyNamed(nameOf(hint)).position);
         delivered.push(nameOf(hint));
         const { position, digest } = hint;
-        expect((await harness.until(harness.store.deleteHint({ position, digest, owner }))).ok).to.equal(
-          true,
+        expect((await harness.until(harness.store.deleteHint({ position, digest, owner }))).kind).to.equal(
+          "ok",
         );
       }
     }
@@ -179,7 +179,9 @@ describe("SqliteDatabase: corrupt indexes", () => {
     await putThree(OWNER_A);
     for (const name of ["not", "kept"]) {
       const { position } = keyNamed(name);
-      expect((await harness.until(harness.store.repairHint({ position, owner: OWNER_A }))).ok).to.equal(true);
+      expect((await harness.until(harness.store.repairHint({ position, owner: OWNER_A }))).kind).to.equal(
+        "ok",
+      );
     }
     expect(eventsOf("indexes_rebuilt")).to.have.length(1);
   });
@@ -230,7 +232,7 @@ describe("SqliteDatabase: corrupt indexes", () => {
       if (rewrite === undefined) expect(await put("cart", "newer")).to.equal("ok");
       else {
         const stored = await harness.until(harness.store.store({ position, record, hintFor: [], rewrite }));
-        expect(stored.ok).to.equal(true);
+        expect(stored.kind).to.equal("ok");
       }
       expect([await readStatus("cart"), await readStatus("third")]).to.deep.equal(["found", "corrupt"]);
       expect(harness.store.rows().data).to.equal(3);
@@ -242,8 +244,8 @@ describe("SqliteDatabase: corrupt indexes", () => {
     await putThree(OWNER_A);
     corrupt("hints.db", "positions", 16);
     const { position } = keyNamed("cart");
-    expect((await harness.until(harness.store.addHintMarker({ position, owners: [OWNER_B] }))).ok).to.equal(
-      true,
+    expect((await harness.until(harness.store.addHintMarker({ position, owners: [OWNER_B] }))).kind).to.equal(
+      "ok",
     );
     expect((await deliverAll(OWNER_B)).delivered).to.deep.equal(["cart"]);
     expect((await deliverAll(OWNER_A)).delivered).to.deep.equal([...NAMES].sort());

@@ -72,7 +72,7 @@ describe("startStorage under load and across restarts", () => {
       if (batch.status === "failed") throw new Error(batch.message);
       for (const { position, digest } of batch.hints) {
         expect(await restarted.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({
-          ok: true,
+          kind: "ok",
         });
       }
       after = batch.next;
@@ -145,7 +145,9 @@ describe("startStorage under load and across restarts", () => {
       });
       if (batch.status === "failed") throw new Error(batch.message);
       for (const { position, digest } of batch.hints) {
-        expect(await storage.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({ ok: true });
+        expect(await storage.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({
+          kind: "ok",
+        });
       }
       after = batch.next;
     } while (after !== undefined);
@@ -191,7 +193,7 @@ describe("startStorage under load and across restarts", () => {
     };
     const found = await pass();
     expect([found.rowsChecked, found.invalidLeaves.length]).to.deep.equal([37, 3]);
-    expect(await store.rebuildLeaves(found.invalidLeaves)).to.have.property("ok", true);
+    expect(await store.rebuildLeaves(found.invalidLeaves)).to.have.property("kind", "ok");
     expect((await pass()).invalidLeaves).to.deep.equal([]);
     const roots = await store.partitionRoots(256);
     if (roots.status === "failed") throw new Error(roots.message);

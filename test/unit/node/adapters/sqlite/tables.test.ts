@@ -92,7 +92,7 @@ describe("SqliteDatabase with a corrupt expiry index", () => {
     it(`accepts writes and repopulates the index in the next scrub: ${what}`, async () => {
       let database = open();
       let harness = new StoreHarness({ data: database });
-      expect((await harness.until(harness.store.coordinate(session("old")).durable)).ok).to.equal(true);
+      expect((await harness.until(harness.store.coordinate(session("old")).durable)).kind).to.equal("ok");
       database.begin();
       for (let i = 1; i < entries; i++)
         database.expiry.add({ minute: 9, position: new Uint8Array(16).fill(i % 251).fill(i >> 8, 0, 1) });
@@ -106,13 +106,13 @@ describe("SqliteDatabase with a corrupt expiry index", () => {
       database = open();
       const reader = open("read");
       harness = new StoreHarness({ data: database, readerData: reader });
-      expect((await harness.until(harness.store.coordinate(session("new")).durable)).ok).to.equal(true);
+      expect((await harness.until(harness.store.coordinate(session("new")).durable)).kind).to.equal("ok");
       const sweep = async () => harness.until(harness.store.sweep({ expiredBeforeMs: 60_000, maxRows: 256 }));
       expect(await sweep()).to.deep.include({ removed: [keyNamed("new").position] });
       const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 256 }));
       if (verified.status === "failed") throw new Error(verified.message);
       expect(verified.misindexed).to.deep.equal([keyNamed("old").position]);
-      expect((await harness.until(harness.store.reindexExpiry(verified.misindexed))).ok).to.equal(true);
+      expect((await harness.until(harness.store.reindexExpiry(verified.misindexed))).kind).to.equal("ok");
       expect(await sweep()).to.deep.include({ removed: [keyNamed("old").position] });
       reader.close();
       database.close();
@@ -218,7 +218,7 @@ describe("SqliteDatabase Merkle tree", () => {
       const value = new Uint8Array(i % 10 === 9 ? 90_000 : 500);
       const { durable } = harness.store.coordinate(writeOf(`key-${i}`, "", { value }));
       await harness.run();
-      results.add((await durable).ok);
+      results.add((await durable).kind === "ok");
       expectValidTree(data);
     }
     expect([...results], "some were stored and some hit a full disk").to.have.members([true, false]);

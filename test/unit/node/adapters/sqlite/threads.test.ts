@@ -43,7 +43,7 @@ describe("startStorage", () => {
     expect(await readValues(storage, "cart")).to.equal("corrupt");
     expect(events()).to.deep.include({ kind: "row_corrupt", database: "data" });
     expect(await storage.store.store({ ...keyNamed("cart"), record: valid, hintFor: [] })).to.include({
-      ok: true,
+      kind: "ok",
     });
     expect(await readValues(storage, "cart")).to.deep.equal(["precious"]);
   });
@@ -54,7 +54,7 @@ describe("startStorage", () => {
     await put(storage, "cart", "a");
     const big = storage.store.coordinate(writeOf("big", "", { value: new Uint8Array(2 * MEBIBYTE) }));
     const failed = await big.durable;
-    expect(failed).to.include({ ok: false, code: "read_only" });
+    expect(failed).to.include({ kind: "failed", code: "read_only" });
     expect(failed).to.have.property("message").that.includes("Free up space");
     expect([storage.mode(), ...modes]).to.deep.equal(["read_only", "read_only"]);
     expect(await storage.store.coordinate(writeOf("next", "x")).durable).to.include({ code: "read_only" });
@@ -83,7 +83,7 @@ describe("startStorage", () => {
       hintFor: [],
     });
     expect((await fatalError).message).to.match(/storage thread writer crashed/);
-    expect(await broken).to.include({ ok: false, code: "storage_lost" });
+    expect(await broken).to.include({ kind: "failed", code: "storage_lost" });
     expect(await storage.store.coordinate(writeOf("cart", "a")).durable).to.include({
       code: "storage_failed",
     });

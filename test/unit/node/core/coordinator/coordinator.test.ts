@@ -55,7 +55,7 @@ describe("Coordinator", () => {
   it("forwards a write to a fallback node if the only reachable owner cannot store it", async () => {
     const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     harness.unreachable.add(harness.node(1)).add(harness.node(2));
-    const error = { ok: false, code: "read_only", message: "the disk is full" } as const;
+    const error = { kind: "failed", code: "read_only", message: "the disk is full" } as const;
     harness.localWrite = () => ({ merged: Promise.resolve(error), durable: Promise.resolve(error) });
     void harness.put("v");
     const [sent] = await harness.sent();
@@ -135,7 +135,7 @@ describe("Coordinator", () => {
 
   it("fails a write over if it missed its start deadline in the disk queue, because it was definitely not applied", async () => {
     const owner = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
-    const late = { ok: false, code: "deadline_exceeded", message: "too late" } as const;
+    const late = { kind: "failed", code: "deadline_exceeded", message: "too late" } as const;
     owner.localWrite = () => ({ merged: Promise.resolve(late), durable: Promise.resolve(late) });
     const sender = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     const put = sender.put("v");
@@ -163,7 +163,7 @@ describe("Coordinator", () => {
 
   it("reports a write as possibly applied if the storage thread crashed during it", async () => {
     const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
-    const lost = { ok: false, code: "storage_lost", message: "the writer crashed" } as const;
+    const lost = { kind: "failed", code: "storage_lost", message: "the writer crashed" } as const;
     harness.localWrite = () => ({ merged: Promise.resolve(lost), durable: Promise.resolve(lost) });
     expect(await harness.put("v")).to.include({ code: "storage_failed", maybeApplied: true });
     expect(await harness.sent()).to.deep.equal([]);

@@ -8,6 +8,7 @@ import {
 } from "../../../../../node/core/coordinator/forward.ts";
 import type { AssignedVersion } from "../../../../../node/core/coordinator/put.ts";
 import type { RequestError, RequestErrorCode } from "../../../../../node/core/coordinator/types.ts";
+import { isError } from "../../../../../node/core/errors.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FIRST_RING_VERSION, positionOf } from "../../../../../node/core/ring/ring.ts";
 import {
@@ -104,7 +105,9 @@ describe("failover", () => {
       { clusterId: "test", position: positionOf(CART, hash) },
       hash,
     );
-    expect(verification.ok && covers(verification.vectorClock, assignedVersionOf(first!).dot)).to.equal(true);
+    expect(
+      !isError(verification) && covers(verification.vectorClock, assignedVersionOf(first!).dot),
+    ).to.equal(true);
   });
 
   it("accepts the first owner's late response after failing over to the second", async () => {
@@ -219,7 +222,7 @@ describe("failover", () => {
   it("fails only after all candidates have failed, and reports that a disconnected node may have applied the write", async () => {
     const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     harness.unreachable.add(harness.node(2)).add(harness.node(3));
-    const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
+    const readOnly = { kind: "failed", code: "read_only", message: "the disk is full" } as const;
     harness.localWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
     const put = harness.put("v");
     const [first] = await harness.sent();
@@ -236,7 +239,7 @@ describe("failover", () => {
       ["overloaded", 3],
     ] as const) {
       const harness = new CoordinatorHarness({ at: 0, members: makeMembers(7) });
-      const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
+      const readOnly = { kind: "failed", code: "read_only", message: "the disk is full" } as const;
       harness.localWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
       const put = harness.put("v");
       const receivers = [];

@@ -187,7 +187,7 @@ describe("a put during a ring change", () => {
     const early = await harness.sent();
     await harness.ack(sentTo(early, LEAVES));
     harness.install(transfer);
-    sync({ ok: true });
+    sync({ kind: "ok" });
     const late = await harness.sent();
     expect(await isPending(put)).to.equal(true);
     expect(late.map(epochOf)).to.deep.equal([transfer.epoch, transfer.epoch, transfer.epoch]);
@@ -225,7 +225,7 @@ describe("a put during a ring change", () => {
     await harness.ack(sentTo(early, JOINS));
     await harness.ack(sentTo(early, FIRST));
     harness.install(completed);
-    sync({ ok: true });
+    sync({ kind: "ok" });
     const late = await harness.sent();
     expect(targetsOf(late)).to.have.members([FIRST, JOINS, STAYS]);
     await harness.ack(sentTo(late, FIRST));
@@ -269,7 +269,7 @@ describe("a put during a ring change", () => {
     const early = before.put("v");
     await before.sent();
     before.install(growingRing);
-    sync({ ok: true });
+    sync({ kind: "ok" });
     const late = await before.sent();
     expect(await isPending(early), "the local write was sufficient only under the old ring").to.equal(true);
     await before.ack(late[0]!);

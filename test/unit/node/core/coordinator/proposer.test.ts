@@ -126,7 +126,7 @@ describe("conditional requests", () => {
       expect(await client.put("a", { precondition: ABSENT })).to.equal("ok");
       await client.cluster.settle();
       for (const { store } of client.owners.toSpliced(healthy, 1))
-        store.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+        store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
       expect(await client.put("b", { precondition: PRESENT })).to.equal("read_only");
       expect((await client.get(true)).text).to.equal("a");
     });

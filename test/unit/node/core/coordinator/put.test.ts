@@ -210,7 +210,7 @@ describe("in a last-write-wins bucket", () => {
     const { localWrite } = harness;
     harness.localWrite = (write) => {
       const written = localWrite(write);
-      void written.merged.then((merged) => merged.ok && stored.push(decodeRecord(merged.record)));
+      void written.merged.then((merged) => merged.kind === "ok" && stored.push(decodeRecord(merged.record)));
       return written;
     };
     const first = { tombstone: false, value: utf8.encode("w"), contentType: "text/plain", requestId: "w" };

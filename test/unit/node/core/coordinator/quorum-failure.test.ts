@@ -42,7 +42,11 @@ describe("the cause in an error", () => {
     const harness = threeNodes();
     const put = harness.put("v");
     for (const sent of await harness.sent())
-      await harness.respond(sent, REPLICATE.response, { ok: false, code: "read_only", message: "disk full" });
+      await harness.respond(sent, REPLICATE.response, {
+        kind: "failed",
+        code: "read_only",
+        message: "disk full",
+      });
     expect(await messageOf(put)).to.include('2 reported "disk full"');
   });
 

@@ -12,20 +12,17 @@ const defaults = { readQuorum: 2, writeQuorum: 2 };
 
 describe("resolveQuorum", () => {
   it("uses the node's defaults if the request specifies no quorum", () => {
-    expect(resolveQuorum(none, defaults, 3)).to.deep.equal({
-      ok: true,
-      quorum: { n: 3, r: 2, w: 2, pr: 0, pw: 0 },
-    });
+    expect(resolveQuorum(none, defaults, 3)).to.deep.equal({ n: 3, r: 2, w: 2, pr: 0, pw: 0 });
   });
 
   it("caps the defaults at the number of replicas, but rejects larger explicit values", () => {
-    expect(resolveQuorum(none, defaults, 1)).to.deep.include({ ok: true });
-    expect(resolveQuorum({ ...none, w: 2 }, defaults, 1)).to.deep.include({ ok: false });
+    expect(resolveQuorum(none, defaults, 1)).to.deep.include({ n: 1, r: 1, w: 1 });
+    expect(resolveQuorum({ ...none, w: 2 }, defaults, 1)).to.deep.include({ code: "invalid_quorum" });
   });
 
   it("raises r and w to pr and pw, because an owner's response counts toward both", () => {
     const resolved = resolveQuorum({ r: 1, w: 1, pr: 2, pw: 3 }, defaults, 3);
-    expect(resolved).to.deep.equal({ ok: true, quorum: { n: 3, r: 2, w: 3, pr: 2, pw: 3 } });
+    expect(resolved).to.deep.equal({ n: 3, r: 2, w: 3, pr: 2, pw: 3 });
   });
 
   for (const [name, value] of [
@@ -38,8 +35,7 @@ describe("resolveQuorum", () => {
   ] as const) {
     it(`rejects ${name}=${value} with N=3 and reports the valid range`, () => {
       const resolved = resolveQuorum({ ...none, [name]: value }, defaults, 3);
-      expect(resolved.ok).to.equal(false);
-      if (!resolved.ok) expect(resolved.message).to.contain(`${name}=${value}`).and.to.contain("to 3");
+      expect(resolved).to.have.property("message").that.contains(`${name}=${value}`).and.to.contain("to 3");
     });
   }
 });

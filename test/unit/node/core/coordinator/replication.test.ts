@@ -72,7 +72,7 @@ describe("replication", () => {
       harness.events.flatMap((event) =>
         event.kind === "fallback_used" ? [[event.fallbackId, event.peerId]] : [],
       );
-    let sync: (stored: { ok: true }) => void = () => undefined;
+    let sync: (stored: { kind: "ok" }) => void = () => undefined;
     const { localWrite } = harness;
     harness.localWrite = (write) => ({
       ...localWrite(write),
@@ -85,7 +85,7 @@ describe("replication", () => {
     const peerFallback = [harness.node(4), hintFor(other!)[0]];
     await harness.ack(other!);
     expect(reportedFallbacks()).to.deep.equal([peerFallback]);
-    sync({ ok: true });
+    sync({ kind: "ok" });
     expect((await put).kind).to.equal("written");
     const [, localFallback] = reportedFallbacks();
     expect(localFallback?.[0]).to.equal(harness.self);
@@ -224,7 +224,7 @@ describe("replication: owners that missed a write", () => {
     let failCommit = (): void => undefined;
     const { localWrite } = harness;
     harness.localWrite = (write) => {
-      const failed = { ok: false, code: "storage_failed", message: "disk" } as const;
+      const failed = { kind: "failed", code: "storage_failed", message: "disk" } as const;
       const durable = new Promise<typeof failed>((resolve) => (failCommit = () => resolve(failed)));
       return { merged: localWrite(write).merged, durable };
     };
@@ -244,7 +244,7 @@ describe("replication: owners that missed a write", () => {
       const harness = new CoordinatorHarness({ at, members: makeMembers(5) });
       if (at === 3) harness.unreachable.add(harness.node(0));
       const originalWrite = harness.localWrite;
-      const failed = { ok: false, code: "storage_failed", message: "EIO" } as const;
+      const failed = { kind: "failed", code: "storage_failed", message: "EIO" } as const;
       harness.localWrite = (write) => ({ ...originalWrite(write), durable: Promise.resolve(failed) });
       const put = harness.accept(harness.node(4), forwardedPut("v", { w: 3 }));
       const sent = await harness.sent();

@@ -37,7 +37,7 @@ function rowOf(name: string, value: string, overrides: Partial<CoordinatedWrite>
   };
   const write = writeOf(name, value, { requestId: value, ...overrides });
   const result = applyCoordinated({ state: "absent" }, write, deps);
-  if (!result.ok) throw new Error(result.message);
+  if (result.kind === "failed") throw new Error(result.message);
   return result.row!;
 }
 

@@ -54,7 +54,7 @@ describe("update", () => {
 
   it("fails as a put does, without writing anything, if the disks are full", async () => {
     const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
-    harness.diskError = { ok: false, code: "read_only", message: "the disk is full" };
+    harness.diskError = { kind: "failed", code: "read_only", message: "the disk is full" };
     const result = update(harness, "a");
     for (const _ of [1, 2]) {
       const [forward] = await harness.sent();

@@ -96,7 +96,7 @@ describe("forced recovery", () => {
     expect(await cluster.run(cluster.ringChanges(0).submit(leave))).to.have.property("kind", "decided");
     cluster.faults = () => undefined;
     for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
-    expect(await recover(cluster, 1)).to.have.property("kind", "consensus_timeout");
+    expect(await recover(cluster, 1)).to.have.property("code", "consensus_timeout");
     expect(versionAndSize(cluster, 1)[0]).to.equal(0);
     expect(await recover(cluster, 0, { epoch: 2 })).to.have.property("kind", "recovered");
     expect([versionAndSize(cluster, 0), versionAndSize(cluster, 1)]).to.deep.equal([
@@ -108,7 +108,7 @@ describe("forced recovery", () => {
   it("activates nothing until all survivors accept, and supersedes an abandoned attempt", async () => {
     const cluster = await loseMajority();
     cluster.faults = ({ to }) => (to === cluster.ids[1] ? "drop_request" : undefined);
-    expect(await recover(cluster, 0)).to.have.property("kind", "consensus_timeout");
+    expect(await recover(cluster, 0)).to.have.property("code", "consensus_timeout");
     expect(versionAndSize(cluster, 0)).to.deep.equal([0, 1, 5]);
     cluster.crash(cluster.ids[0]!);
     cluster.faults = () => undefined;

@@ -227,7 +227,7 @@ describe("ring changes", () => {
           cluster.ringChanges(0).submit(change(cluster, { join: [3], changeId: "great" })),
         ]),
       );
-      expect(minority, "no accept was sent").to.include({ kind: "consensus_timeout", maybeApplied: false });
+      expect(minority, "no accept was sent").to.include({ code: "consensus_timeout", maybeApplied: false });
       expect(codeOf(majority)).to.equal("decided");
       expect(cluster.ringManager(2).current()!.epoch).to.equal(1);
       cluster.faults = () => undefined;

@@ -89,7 +89,7 @@ describe("RingManager", () => {
   it("fails a bootstrap while data.db rejects writes, and completes it on retry", async () => {
     const cluster = new ReconfigHarness(3);
     for (const { store } of cluster.nodes)
-      store.rejectWrites({ ok: false, code: "storage_failed", message: "the disk fails" });
+      store.rejectWrites({ kind: "failed", code: "storage_failed", message: "the disk fails" });
     const result = await cluster.bootstrap(0, cluster.request([0, 1, 2]));
     expect(result).to.include({ kind: "failed", code: "storage_failed" });
     expect(cluster.states()).to.deep.equal(["proposed", "proposed", "proposed"]);

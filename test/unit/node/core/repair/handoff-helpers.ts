@@ -57,7 +57,7 @@ export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
       return intercepted.splice(0);
     },
 
-    async respond(hint: SentHint, response: StoreResult | StaleRing = { ok: true }): Promise<void> {
+    async respond(hint: SentHint, response: StoreResult | StaleRing = { kind: "ok" }): Promise<void> {
       hint.respond(response);
       await cluster.settle();
     },

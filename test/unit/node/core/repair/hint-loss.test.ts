@@ -46,9 +46,9 @@ class Harness {
         opened: () => opened,
         acceptHintsLoss: () => {
           if (this.isDiskFull)
-            return Promise.resolve({ ok: false, code: "read_only", message: "disk full" } as const);
+            return Promise.resolve({ kind: "failed", code: "read_only", message: "disk full" } as const);
           this.accepted += 1;
-          return Promise.resolve({ ok: true });
+          return Promise.resolve({ kind: "ok" });
         },
       },
       rpc: new DirectRpc((to) => {

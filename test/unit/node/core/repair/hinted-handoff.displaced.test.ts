@@ -158,7 +158,7 @@ describe("a hint whose partition has moved", () => {
         const isFull = gaining.includes(hint.to.id);
         await handoff.respond(
           hint,
-          isFull ? { ok: false, code: "read_only", message: "disk full" } : { ok: true },
+          isFull ? { kind: "failed", code: "read_only", message: "disk full" } : { kind: "ok" },
         );
       }
     }

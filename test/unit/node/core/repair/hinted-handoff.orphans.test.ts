@@ -72,7 +72,7 @@ describe("orphaned hints", () => {
     await handoff.storeHint(remoteKey, "a", FORMER_MEMBER);
     await connectAll();
     const [first, ...more] = await handoff.sent(INTERVAL_MS);
-    await handoff.respond(first!, { ok: false, code: "read_only", message: "the disk is full" });
+    await handoff.respond(first!, { kind: "failed", code: "read_only", message: "the disk is full" });
     for (const hint of more) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
     expect(handoff.node.eventsOf("orphaned_hints_pending")).to.deep.equal([
@@ -127,7 +127,7 @@ describe("orphaned hints", () => {
   it("are kept if this node is a current owner and cannot store them", async () => {
     await handoff.storeHint(localKey, "a", FORMER_MEMBER);
     await connectAll();
-    handoff.node.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    handoff.node.store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     for (const hint of await handoff.sent(INTERVAL_MS)) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
     expect(handoff.node.eventsOf("orphaned_hints_pending")[0]).to.deep.include({ waitingFor: [SELF] });

@@ -99,7 +99,11 @@ describe("HintedHandoff", () => {
     await handoff.storeHint("cart", "a", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
-    await handoff.respond((await handoff.sent())[0]!, { ok: false, code: "record_too_large", message: "" });
+    await handoff.respond((await handoff.sent())[0]!, {
+      kind: "failed",
+      code: "record_too_large",
+      message: "",
+    });
     expect(ageMs()).to.equal(undefined);
     const [hint] = await handoff.sent(2 * INTERVAL_MS);
     await handoff.cluster.advance(3_000);
@@ -216,7 +220,11 @@ describe("HintedHandoff", () => {
     for (const name of ["x", "y"]) await handoff.storeHint(name, "v", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
-    await handoff.respond((await handoff.sent())[0]!, { ok: false, code: "key_collision", message: "taken" });
+    await handoff.respond((await handoff.sent())[0]!, {
+      kind: "failed",
+      code: "key_collision",
+      message: "taken",
+    });
     await handoff.cluster.advance(MAX_PAUSE_MS);
     await handoff.respond((await handoff.sent())[0]!);
     expect([handoff.node.disk.hints.rows.size, handoff.node.eventsOf("handoff_interrupted")]).to.deep.equal([

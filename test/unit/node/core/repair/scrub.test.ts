@@ -50,15 +50,15 @@ class ScrubHarness {
       },
       rebuildLeaves: (leaves) => {
         this.rebuilt.push([...leaves]);
-        return Promise.resolve({ ok: true });
+        return Promise.resolve({ kind: "ok" });
       },
       reindexExpiry: (positions) => {
         this.reindexed.push(...positions);
-        return Promise.resolve({ ok: true });
+        return Promise.resolve({ kind: "ok" });
       },
       rereadRows: (leaf) => {
         this.reread.push({ atMs: this.nowMs, leaf });
-        return Promise.resolve({ ok: false, code: "storage_failed", message: "malformed" });
+        return Promise.resolve({ kind: "failed", code: "storage_failed", message: "malformed" });
       },
     };
     const scrub = new Scrub({

@@ -92,9 +92,9 @@ describe("replica responses", () => {
   it("round-trip every result of a write", () => {
     const at = { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 5_000_000_000 };
     for (const stored of [
-      { ok: true },
-      { ok: true, at },
-      { ok: false, code: "read_only", message: "disk full" },
+      { kind: "ok" },
+      { kind: "ok", at },
+      { kind: "failed", code: "read_only", message: "disk full" },
       stale,
     ] as const)
       expect(roundTrip(REPLICATE.response, stored)).to.deep.equal(stored);

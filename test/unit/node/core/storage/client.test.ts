@@ -36,7 +36,7 @@ const batch = {
   at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 7 },
 };
 
-const committed = { ok: true, at: batch.at } as const;
+const committed = { kind: "ok", at: batch.at } as const;
 
 class Harness {
   readonly writer = new PipePair();
@@ -88,7 +88,7 @@ class Harness {
     for (const { worker } of this.readers) worker.deliver();
   }
 
-  settle(firstCall: number, count: number, result: StoreResult = { ok: true }, stats = batch): void {
+  settle(firstCall: number, count: number, result: StoreResult = { kind: "ok" }, stats = batch): void {
     this.writer.worker.post(
       encode(writerResponseCodec, { kind: "settled", batch: stats, runs: [{ firstCall, count, result }] }),
     );
@@ -123,11 +123,11 @@ describe("StoreClient", () => {
     harness.writer.worker.post(
       encode(writerResponseCodec, {
         kind: "merged",
-        merged: [{ call: 1, result: { ok: true, dot, record } }],
+        merged: [{ call: 1, result: { kind: "ok", dot, record } }],
       }),
     );
     harness.writer.main.deliver();
-    expect(await second.merged).to.deep.equal({ ok: true, dot, record });
+    expect(await second.merged).to.deep.equal({ kind: "ok", dot, record });
     harness.settle(0, 2);
     expect([await first.durable, await second.durable]).to.deep.equal([committed, committed]);
   });
@@ -150,8 +150,8 @@ describe("StoreClient", () => {
   it("rejects writes beyond its limits as overloaded, without sending them", async () => {
     for (let i = 0; i < 4; i++) void harness.client.coordinate(writeOf("a", `${i}`));
     const { merged, durable } = harness.client.coordinate(writeOf("a", "one more"));
-    expect(await merged).to.include({ ok: false, code: "overloaded" });
-    expect(await durable).to.include({ ok: false, code: "overloaded" });
+    expect(await merged).to.include({ kind: "failed", code: "overloaded" });
+    expect(await durable).to.include({ kind: "failed", code: "overloaded" });
     harness.tick();
     expect(harness.writes[0]!.commands).to.have.length(4);
     harness.settle(0, 4);
@@ -168,7 +168,7 @@ describe("StoreClient", () => {
   it("fails both `merged` and `durable` if the batch fails before its records are merged", async () => {
     const { merged, durable } = harness.client.coordinate(writeOf("a", "1"));
     harness.tick();
-    const failed = { ok: false, code: "read_only", message: "no space" } as const;
+    const failed = { kind: "failed", code: "read_only", message: "no space" } as const;
     harness.settle(0, 1, failed, { ...batch, error: { code: "disk_full", message: "no space" } } as never);
     expect([await merged, await durable]).to.deep.equal([failed, failed]);
     expect(harness.events).to.deep.equal([{ kind: "commit_failed", code: "disk_full", message: "no space" }]);
@@ -187,9 +187,9 @@ describe("StoreClient", () => {
   });
 
   it("rejects writes with the given error until it is cleared, but keeps serving reads", async () => {
-    harness.client.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    harness.client.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     const result = await harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
-    expect(result).to.deep.equal({ ok: false, code: "read_only", message: "the disk is full" });
+    expect(result).to.deep.equal({ kind: "failed", code: "read_only", message: "the disk is full" });
     const read = harness.read();
     harness.tick();
     harness.respond(0, 1);
@@ -202,7 +202,7 @@ describe("StoreClient", () => {
   });
 
   it("persists the store identity while the disk is full", async () => {
-    harness.client.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    harness.client.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     const save = harness.client.saveIdentity({
       storeId: "00000000000000ff",
       lostStores: [],
@@ -219,14 +219,14 @@ describe("StoreClient", () => {
     const deleteHint = () =>
       harness.client.deleteHint({ position, digest: new Uint8Array(16), owner: OWNER_A });
     const repairHint = () => harness.client.repairHint({ position, owner: OWNER_A });
-    const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
+    const readOnly = { kind: "failed", code: "read_only", message: "the disk is full" } as const;
     harness.client.rejectWrites(readOnly);
     const hintWrites = [deleteHint(), repairHint()];
     expect(await harness.client.addHintMarker({ position, owners: [OWNER_A] })).to.deep.equal(readOnly);
     harness.tick();
     harness.settle(0, 2);
     expect(await Promise.all(hintWrites)).to.deep.equal([committed, committed]);
-    const stopping = { ok: false, code: "storage_failed", message: "shutting down" } as const;
+    const stopping = { kind: "failed", code: "storage_failed", message: "shutting down" } as const;
     harness.client.rejectWrites(stopping);
     expect(await Promise.all([deleteHint(), repairHint()])).to.deep.equal([stopping, stopping]);
   });
@@ -276,7 +276,7 @@ describe("StoreClient", () => {
   it("reports batches and counts rows", () => {
     void harness.client.coordinate(writeOf("a", "1"));
     harness.tick();
-    harness.settle(0, 1, { ok: true }, { ...batch, dataRowsCorrupt: 1 });
+    harness.settle(0, 1, { kind: "ok" }, { ...batch, dataRowsCorrupt: 1 });
     expect(harness.events).to.deep.equal([
       { kind: "row_corrupt", database: "data" },
       { kind: "batch_committed", writes: 1, bytes: 10, durationMs: 2 },

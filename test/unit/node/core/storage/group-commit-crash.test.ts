@@ -171,10 +171,10 @@ class Scenario {
       writeOf(name, entry.value, { seen: seenBytes(vectorClock) }),
     );
     void merged.then((result) => {
-      if (result.ok) entry.dot = result.dot;
+      if (result.kind === "ok") entry.dot = result.dot;
     });
     void durable.then((result) => {
-      entry.acknowledged = result.ok;
+      entry.acknowledged = result.kind === "ok";
     });
   }
 }

@@ -37,7 +37,6 @@ describe("EncodedRecord", () => {
       ["text/plain", 5],
     ]);
     expect(verifyContext(view.context, scope, hash)).to.deep.include({
-      ok: true,
       vectorClock: record.vectorClock,
     });
     hash.mac = () => expect.fail("the context was signed again");
@@ -51,8 +50,8 @@ describe("EncodedRecord", () => {
       [scope, hashWith(2)],
       [{ ...scope, clusterId: "another" }, hashWith(2)],
     ] as const)
-      expect(verifyContext(encoded.view(contextScope, hash, 0).context, contextScope, hash).ok).to.equal(
-        true,
+      expect(verifyContext(encoded.view(contextScope, hash, 0).context, contextScope, hash)).to.have.property(
+        "vectorClock",
       );
   });
 

@@ -2,6 +2,7 @@ import { createHash, createHmac } from "node:crypto";
 import { expect } from "chai";
 import fc from "fast-check";
 import { ByteWriter } from "../../../../../node/core/codec/bytes.ts";
+import { isError } from "../../../../../node/core/errors.ts";
 import type { Hash } from "../../../../../node/core/ports/runtime.ts";
 import { encodeVectorClock } from "../../../../../node/core/version/codec.ts";
 import {
@@ -59,7 +60,7 @@ function withoutExpiry(vectorClock: VectorClock): CausalContext {
 
 function verify(bytes: Uint8Array, contextScope: ContextScope, keyedHash: Hash): VectorClock {
   const result = verifyContext(bytes, contextScope, keyedHash);
-  if (!result.ok) throw new Error(`context was rejected: ${result.code}: ${result.message}`);
+  if (isError(result)) throw new Error(`context was rejected: ${result.code}: ${result.message}`);
   return result.vectorClock;
 }
 
@@ -69,7 +70,7 @@ function expectRejected(
   keyedHash = hash,
 ): { code: string; message: string } {
   const result = verifyContext(bytes, contextScope, keyedHash);
-  if (result.ok) throw new Error("expected the context to be rejected");
+  if (!isError(result)) throw new Error("expected the context to be rejected");
   return { code: result.code, message: result.message };
 }
 
@@ -131,7 +132,7 @@ describe("a context", () => {
         scope,
         hash,
       );
-      expect(result).to.deep.include({ ok: true, untilMs, newestMs: 7, originMs: 5 });
+      expect(result).to.deep.include({ untilMs, newestMs: 7, originMs: 5 });
     }
     expect(verifyContext(new Uint8Array(0), scope, hash)).to.deep.include({ untilMs: 0, newestMs: 0 });
   });

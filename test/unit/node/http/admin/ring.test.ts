@@ -2,12 +2,14 @@ import { expect } from "chai";
 import { adminToken } from "../../../../../common/api/credentials.ts";
 import type { RingChangeProgress, RingPlan } from "../../../../../common/api/ring.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
-import type {
-  ChangeResult,
-  RecoveryAttempt,
-  SubmittedChange,
-  SubmittedRecovery,
-  SubmittedSettings,
+import {
+  type ChangeResult,
+  consensusTimeout,
+  type RecoveryAttempt,
+  type SubmissionErrorCode,
+  type SubmittedChange,
+  type SubmittedRecovery,
+  type SubmittedSettings,
 } from "../../../../../node/core/reconfig/changes.ts";
 import type { Blocker } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
@@ -275,9 +277,7 @@ describe("ring change routes", () => {
 
   it("returns 400 for an invalid change, 409 with the ring for a conflict, and 503 for an unknown result", async () => {
     const body = { changeId: "c-1", epoch: 4, type: "leave", leaving: [A] };
-    const rejectWith = async (
-      code: Extract<ChangeResult, { kind: "failed" }>["code"],
-    ): Promise<RawResponse> => {
+    const rejectWith = async (code: SubmissionErrorCode): Promise<RawResponse> => {
       changes.change = { kind: "failed", code, message: "why" };
       return post("changes", body);
     };
@@ -301,9 +301,9 @@ describe("ring change routes", () => {
       expect([response.status, errorCode(response)]).to.deep.equal([409, code]);
       expect(json(response)).to.have.property("ring").that.deep.equals(RING);
     }
-    changes.change = { kind: "consensus_timeout", message: "no proposal was sent", maybeApplied: false };
+    changes.change = consensusTimeout("no proposal was sent", false);
     expect(json(await post("changes", body))).to.have.nested.property("error.maybeApplied", false);
-    changes.change = { kind: "consensus_timeout", message: "no majority", maybeApplied: true };
+    changes.change = consensusTimeout("no majority", true);
     const timedOut = await post("changes", body);
     expect([timedOut.status, errorCode(timedOut)]).to.deep.equal([503, "consensus_timeout"]);
     expect(json(timedOut)).to.have.nested.property("error.maybeApplied", true);
@@ -332,7 +332,7 @@ describe("ring change routes", () => {
     const rejected = await put(list);
     expect([rejected.status, errorCode(rejected)]).to.deep.equal([409, "change_in_progress"]);
     expect(json(rejected)).to.have.property("ring").that.deep.equals(RING);
-    changes.change = { kind: "consensus_timeout", message: "no majority", maybeApplied: true };
+    changes.change = consensusTimeout("no majority", true);
     expect((await put(list)).status).to.equal(503);
     const unauthenticated = await sendRequest(
       target,

@@ -229,7 +229,7 @@ describe("an anti-entropy exchange", () => {
     const { cluster, a, b } = await startReplicas(2);
     await b.put("x", "value");
     const { store } = a.store;
-    a.store.store = () => Promise.resolve({ ok: false, code: "invalid_record", message: "injected" });
+    a.store.store = () => Promise.resolve({ kind: "failed", code: "invalid_record", message: "injected" });
     const [report] = await compareNow(cluster, a);
     expect(report).to.include({ status: "failed", recordsPulled: 0 });
     expect(report!.partitionsSynced.length).to.equal(255);
@@ -265,7 +265,7 @@ describe("an anti-entropy exchange", () => {
   it("stops if the local disk rejects writes, and does not count the skipped partitions as synced", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await b.put(["x", "y"], "value");
-    a.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    a.store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     const [report] = await compareNow(cluster, a);
     expect(report).to.include({ status: "failed", recordsPulled: 0 });
     expect(report!.reason).to.include("the disk is full");

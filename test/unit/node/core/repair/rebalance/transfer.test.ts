@@ -205,7 +205,7 @@ describe("data transfer to a joining node", () => {
     );
     let isDropping = false;
     joining.store.dropRows = (rows) =>
-      rows.length === 0 ? Promise.resolve({ ok: true }) : new Promise(() => (isDropping = true));
+      rows.length === 0 ? Promise.resolve({ kind: "ok" }) : new Promise(() => (isDropping = true));
     setFencing(joining, []);
     await cluster.install(rings.transfer);
     expect(await cluster.until(() => isDropping, 10_000)).to.equal(true);

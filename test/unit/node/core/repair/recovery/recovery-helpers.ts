@@ -20,7 +20,7 @@ export async function startRecoveryCluster(): Promise<ClusterHarness> {
 /** `to` stores a new record, and `from` records the acknowledgment. */
 export async function replicate(cluster: ClusterHarness, from: TestNode, to: TestNode): Promise<void> {
   const stored = await cluster.run(to.store.coordinate(writeOf(`key ${cluster.nowMs}`, "v")).durable);
-  if (!stored.ok) throw new Error(stored.message);
+  if (stored.kind === "failed") throw new Error(stored.message);
   from.core.recovery.acknowledged(to.id, stored.at!);
 }
 

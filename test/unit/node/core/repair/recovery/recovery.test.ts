@@ -163,7 +163,7 @@ describe("Recovery", () => {
     await cluster.partition(x);
     x.start();
     const results: boolean[] = [];
-    x.store.rejectWrites({ ok: false, code: "storage_failed", message: "the disk fails" });
+    x.store.rejectWrites({ kind: "failed", code: "storage_failed", message: "the disk fails" });
     void x.core.recovery.beforeFirstRing(false).then((isPersisted) => results.push(isPersisted));
     await cluster.advance(1_900);
     expect(results).to.deep.equal([]);
@@ -226,7 +226,7 @@ describe("Recovery", () => {
     const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgments };
     const { durable } = x.store.coordinate(writeOf("of its own", "v"));
     await cluster.settle();
-    expect((await durable).ok).to.equal(true);
+    expect((await durable).kind).to.equal("ok");
     await cluster.advance(10_000);
     await x.restart(() => {
       x.disk.data.restore(old.data);

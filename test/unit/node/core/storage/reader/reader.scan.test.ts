@@ -29,7 +29,7 @@ function rowOf(
   const bucketKey = { bucket: utf8.encode(bucket), key: utf8.encode(name) };
   const write = { ...writeOf(name, value), ...bucketKey, position: positionOf(bucketKey, hash) };
   const result = applyCoordinated({ state: "absent" }, write, deps);
-  if (!result.ok) throw new Error(result.message);
+  if (result.kind === "failed") throw new Error(result.message);
   return result.row!;
 }
 

@@ -34,7 +34,7 @@ function rowOf(name: string, text: string, hintFor: (typeof OWNER_A)[] = []): St
     wasSuperseded: () => false,
   };
   const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { hintFor }), deps);
-  if (!result.ok) throw new Error(result.message);
+  if (result.kind === "failed") throw new Error(result.message);
   return result.row!;
 }
 

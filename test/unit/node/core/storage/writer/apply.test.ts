@@ -46,7 +46,7 @@ function coordinator(actor = DB) {
 }
 
 function unwrap(result: ReturnType<typeof applyCoordinated>) {
-  if (!result.ok) throw new Error(`${result.code}: ${result.message}`);
+  if (result.kind === "failed") throw new Error(`${result.code}: ${result.message}`);
   return result;
 }
 
@@ -60,7 +60,7 @@ function incoming(row: StoredRow | undefined, record: Uint8Array, hintFor: Coord
     { position: keyNamed("cart").position, record, hintFor },
     { hash, expiry, wasSuperseded },
   );
-  if (!result.ok) throw new Error(`${result.code}: ${result.message}`);
+  if (result.kind === "failed") throw new Error(`${result.code}: ${result.message}`);
   return result.row;
 }
 
@@ -142,7 +142,7 @@ describe("applyCoordinated", () => {
     let row: StoredRow | undefined;
     for (const text of ["a", "b", "c"]) row = unwrap(coordinate(row, writeOf("cart", text))).row;
     const result = coordinate(row, writeOf("cart", "d"));
-    expect(result).to.include({ ok: false, code: "too_many_siblings" });
+    expect(result).to.include({ kind: "failed", code: "too_many_siblings" });
     const seen = seenBytes(decodeRecord(row!.record).vectorClock);
     expect(values(unwrap(coordinate(row, writeOf("cart", "d", { seen }))).record)).to.deep.equal(["d"]);
   });
@@ -325,7 +325,7 @@ async function storeAll(
     const stored = await harness.until(
       harness.store.store({ position, record: encodeRecord(record), hintFor }),
     );
-    expect(stored.ok).to.equal(true);
+    expect(stored.kind).to.equal("ok");
   }
   return decodeRecord(database.read(position)!.record);
 }
@@ -425,7 +425,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     const { merged, durable } = harness.store.coordinate(write);
     const [mergeResult] = await harness.until(Promise.all([merged, durable]));
     const read = await harness.until(harness.store.read({ ...names, position, want: "record" }));
-    if (!mergeResult.ok || read.status !== "found") throw new Error("the write was not stored");
+    if (mergeResult.kind === "failed" || read.status !== "found") throw new Error("the write was not stored");
     expect(decodeRecord(mergeResult.record).superseded).to.equal(undefined);
     expect([...read.digest]).to.deep.equal([...md5Digester.md5(mergeResult.record)]);
     await storeAll(dataDb, [recordWith("other", 300, dotOf(3))]);
@@ -476,7 +476,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     const stored = await harness.until(
       harness.store.store({ position, record: encodeRecord(later), hintFor: [] }),
     );
-    expect(stored.ok).to.equal(false);
+    expect(stored.kind).to.equal("failed");
     expect(siblingValues(await storeAll(failing, [retry]))).to.have.members(["old", "old", "other"]);
   });
 

@@ -143,7 +143,7 @@ describe("BatchTable and the Merkle tree", () => {
     for (const position of lost) data.loseRow(position);
     expect(readStoredTree(data, 256)).to.not.deep.equal(computeTree(data, 256));
     const result = await harness.until(harness.store.rebuildLeaves(lost.map(leafOf)));
-    expect(result.ok).to.equal(true);
+    expect(result.kind).to.equal("ok");
     expect(readStoredTree(data, 256)).to.deep.equal(computeTree(data, 256));
     expect(readStoredTree(data, 1)).to.deep.equal(computeTree(data, 1));
   });
@@ -156,7 +156,7 @@ describe("BatchTable and the Merkle tree", () => {
     const { commits } = data;
     const leaves = Array.from({ length: 100 }, (_, leaf) => leaf);
     const result = await harness.until(harness.store.rebuildLeaves(leaves));
-    expect(result.ok).to.equal(true);
+    expect(result.kind).to.equal("ok");
     expect(data.commits - commits).to.equal([1, 2, 4, 8, 16, 16, 16, 16, 16, 5].length);
   });
 
@@ -168,7 +168,7 @@ describe("BatchTable and the Merkle tree", () => {
     const before = readStoredTree(data, 256);
     data.failNext = { at: "commit", error: new DatabaseError("io_error", "bad sector") };
     const result = await harness.until(harness.store.rebuildLeaves([1, 2]));
-    expect(result).to.deep.include({ ok: false, message: "bad sector" });
+    expect(result).to.deep.include({ kind: "failed", message: "bad sector" });
     expect(readStoredTree(data, 256)).to.deep.equal(before);
   });
 

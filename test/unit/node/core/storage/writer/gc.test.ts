@@ -139,7 +139,7 @@ describe("tombstone GC in the writer", () => {
     const pendingCheck = harness.store.checkCandidates({ rows: [row], since: undefined });
     hints.failNext = { at: "commit", error: new DatabaseError("io_error", "bad sector") };
     await harness.run();
-    expect((await hintWrite).ok).to.equal(false);
+    expect((await hintWrite).kind).to.equal("failed");
     expect((await pendingCheck).status).to.equal("failed");
   });
 
@@ -197,7 +197,7 @@ describe("tombstone GC in the writer", () => {
   it("runs while the disk is too full for writes, in as many commands as needed", async () => {
     const rows: GcCandidateRow[] = [];
     for (let n = 0; n < 70; n++) rows.push((await putAndDelete(`k${n}`)).row);
-    harness.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is nearly full" });
+    harness.store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is nearly full" });
     expect(await check(rows)).to.deep.equal(rows.map(() => true));
     expect(await harness.until(harness.store.purge(rows))).to.include({ dropped: 70 });
     expect(harness.store.rows().data).to.equal(0);
@@ -319,10 +319,10 @@ describe("expiry sweep", () => {
     const { record } = data.read(keyNamed("session").position)!;
     await sweep(MINUTE_MS);
     const incoming = { ...keyNamed("session"), record, hintFor: [] };
-    expect(await harness.until(harness.store.store(incoming))).to.include({ ok: true });
+    expect(await harness.until(harness.store.store(incoming))).to.include({ kind: "ok" });
     expect(data.count()).to.equal(0);
     await put("session");
-    expect(await harness.until(harness.store.store(incoming))).to.include({ ok: true });
+    expect(await harness.until(harness.store.store(incoming))).to.include({ kind: "ok" });
     expect(recordOf("session").siblings).to.have.length(2);
   });
 
@@ -432,7 +432,7 @@ describe("expiry sweep", () => {
 
   it("frees space on a full disk", async () => {
     await put("session", MINUTE_MS);
-    harness.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    harness.store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     expect((await sweep(MINUTE_MS)).removed).to.have.length(1);
   });
 });

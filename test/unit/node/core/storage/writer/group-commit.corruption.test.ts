@@ -39,7 +39,12 @@ describe("GroupCommit: a write that hits a corrupt page", () => {
     const commitErrors = harness.events.flatMap((event) =>
       event.kind === "commit_failed" ? [event.code] : [],
     );
-    return { codes: stored.map((each) => (each.ok ? "ok" : each.code)), merged, commitErrors, harness };
+    return {
+      codes: stored.map((each) => (each.kind === "ok" ? "ok" : each.code)),
+      merged,
+      commitErrors,
+      harness,
+    };
   }
 
   for (const corruptIndex of [0, 5, 16]) {
@@ -48,7 +53,7 @@ describe("GroupCommit: a write that hits a corrupt page", () => {
       data.corruptAt = keyNamed(NAMES[corruptIndex]!).position;
       const { codes, merged, commitErrors, harness } = await putAll(data, NAMES);
       expect(codes).to.deep.equal(NAMES.map((_, i) => (i === corruptIndex ? "storage_failed" : "ok")));
-      expect(merged.map(({ ok }) => ok)).to.deep.equal(NAMES.map((_, i) => i !== corruptIndex));
+      expect(merged.map(({ kind }) => kind === "ok")).to.deep.equal(NAMES.map((_, i) => i !== corruptIndex));
       expect(commitErrors).to.deep.equal(["corrupt"]);
       expect(harness.store.rows()).to.include({ data: 14, hints: 5 });
     });

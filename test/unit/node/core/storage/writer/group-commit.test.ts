@@ -74,7 +74,9 @@ function runsOf(responses: WriterResponse[]) {
 
 function dotsOf(responses: WriterResponse[]): string[] {
   const merged = responses.flatMap((response) => (response.kind === "merged" ? response.merged : []));
-  return merged.map(({ result }) => (result.ok ? `${result.dot.actor}:${result.dot.n}` : result.code));
+  return merged.map(({ result }) =>
+    result.kind === "ok" ? `${result.dot.actor}:${result.dot.n}` : result.code,
+  );
 }
 
 function rowsAdded(responses: WriterResponse[]) {
@@ -90,7 +92,12 @@ describe("GroupCommit", () => {
     const responses = writer.run();
     expect(writer.data.commits).to.equal(1);
     const [run, ...others] = runsOf(responses);
-    expect([run!.firstCall, run!.count, run!.result.ok, others.length]).to.deep.equal([0, 5, true, 0]);
+    expect([run!.firstCall, run!.count, run!.result.kind === "ok", others.length]).to.deep.equal([
+      0,
+      5,
+      true,
+      0,
+    ]);
     expect(writer.data.count()).to.equal(5);
   });
 
@@ -145,7 +152,7 @@ describe("GroupCommit", () => {
       writer.data.failNext = { at, error: diskFull() };
       const responses = writer.run();
       expect(runsOf(responses)).to.deep.equal([
-        { firstCall: 1, count: 2, result: { ok: false, code: "read_only", message: "no space left" } },
+        { firstCall: 1, count: 2, result: { kind: "failed", code: "read_only", message: "no space left" } },
       ]);
       expect(writer.data.count()).to.equal(1);
       writer.put("cart", "c");
@@ -163,7 +170,7 @@ describe("GroupCommit", () => {
     const responses = writer.run();
     expect(runsOf(responses)[0]).to.deep.include({
       count: 2,
-      result: { ok: false, code: "storage_failed", message: "bad sector" },
+      result: { kind: "failed", code: "storage_failed", message: "bad sector" },
     });
     expect([writer.data.count(), writer.hints.count()]).to.deep.equal([1, 0]);
     expect(rowsAdded(responses), "the committed row is counted").to.deep.equal([{ ...noRows, data: 1 }]);
@@ -174,11 +181,9 @@ describe("GroupCommit", () => {
     writer.put("a", "1");
     writer.send({ kind: "store", incoming: { ...keyNamed("b"), record: new Uint8Array([1]), hintFor: [] } });
     writer.put("c", "3");
-    expect(runsOf(writer.run()).map(({ result }) => (result.ok ? "ok" : result.code))).to.deep.equal([
-      "ok",
-      "invalid_record",
-      "ok",
-    ]);
+    expect(
+      runsOf(writer.run()).map(({ result }) => (result.kind === "ok" ? "ok" : result.code)),
+    ).to.deep.equal(["ok", "invalid_record", "ok"]);
     expect(writer.data.count()).to.equal(2);
   });
 
@@ -268,7 +273,7 @@ describe("GroupCommit", () => {
 
   it("rejects new hints at the size limit, drops none, and accepts hints again once there is space", () => {
     const writer = new Writer(undefined, undefined, 4_000);
-    const codes = () => runsOf(writer.run()).map(({ result }) => (result.ok ? "ok" : result.code));
+    const codes = () => runsOf(writer.run()).map(({ result }) => (result.kind === "ok" ? "ok" : result.code));
     writer.put("a", "x".repeat(1_500), { hintFor: [OWNER_A] });
     writer.put("b", "x".repeat(1_500), { hintFor: [OWNER_A] });
     expect(codes(), "both hints fit within the limit").to.deep.equal(["ok"]);
@@ -295,7 +300,7 @@ describe("GroupCommit", () => {
     writer.run();
     const { position, record } = writer.hints.read(keyNamed("a").position)!;
     writer.send({ kind: "store", incoming: { position, record, hintFor: [OWNER_A] } });
-    expect(runsOf(writer.run())[0]!.result.ok).to.equal(true);
+    expect(runsOf(writer.run())[0]!.result.kind).to.equal("ok");
   });
 
   it("reports rejected hints and the bytes in use", () => {
@@ -419,7 +424,7 @@ describe("dropping rows", () => {
     const dead = await put("dead", "", true);
     const live = await put("live");
     await put("stays", "", true);
-    expect((await harness.until(harness.store.dropRows([dead, live]))).ok).to.equal(true);
+    expect((await harness.until(harness.store.dropRows([dead, live]))).kind).to.equal("ok");
     expect([rowOf("dead"), rowOf("live")]).to.deep.equal([undefined, undefined]);
     expect(await leafHash("dead")).to.deep.equal([]);
     expect(await leafHash("live")).to.deep.equal([]);
@@ -448,7 +453,9 @@ describe("dropping rows", () => {
     const { position, record, digest } = await put("cart");
     const drop = harness.store.dropRows([{ position, digest }]);
     const write = harness.store.store({ position, record, hintFor: [] });
-    expect((await harness.until(Promise.all([drop, write]))).every(({ ok }) => ok)).to.equal(true);
+    expect((await harness.until(Promise.all([drop, write]))).every(({ kind }) => kind === "ok")).to.equal(
+      true,
+    );
     expect(rowOf("cart")!.record).to.deep.equal(record);
   });
 
@@ -489,8 +496,8 @@ describe("dropping rows", () => {
 
   it("frees space while the disk is too full for writes", async () => {
     const cart = await put("cart");
-    harness.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is nearly full" });
-    expect((await harness.until(harness.store.dropRows([cart]))).ok).to.equal(true);
+    harness.store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is nearly full" });
+    expect((await harness.until(harness.store.dropRows([cart]))).kind).to.equal("ok");
     expect(rowOf("cart")).to.equal(undefined);
   });
 

@@ -22,7 +22,10 @@ describe("HintBudget", () => {
     budget.startBatch();
     expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.equal(undefined);
     expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.equal(undefined);
-    expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.include({ ok: false, code: "hints_full" });
+    expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.include({
+      kind: "failed",
+      code: "hints_full",
+    });
     budget.startBatch();
     expect(budget.reserve(undefined, rowOf(1_000), "copy"), "nothing was written").to.equal(undefined);
   });
@@ -31,10 +34,10 @@ describe("HintBudget", () => {
     const budget = new HintBudget(new MemoryDatabase(), 1_000);
     budget.startBatch();
     expect(budget.reserve(undefined, rowOf(700), "copy")).to.equal(undefined);
-    expect(budget.reserve(undefined, rowOf(0), "copy")).to.include({ ok: false });
-    expect(budget.reserve(undefined, rowOf(0), "marker"), "1168 of 1100").to.include({ ok: false });
+    expect(budget.reserve(undefined, rowOf(0), "copy")).to.include({ kind: "failed" });
+    expect(budget.reserve(undefined, rowOf(0), "marker"), "1168 of 1100").to.include({ kind: "failed" });
     expect(budget.reserve(rowOf(700), rowOf(700), "copy")).to.equal(undefined);
-    expect(budget.reserve(rowOf(600), rowOf(700), "copy")).to.include({ ok: false });
+    expect(budget.reserve(rowOf(600), rowOf(700), "copy")).to.include({ kind: "failed" });
     expect(budget.reserve(rowOf(600), rowOf(700), "marker")).to.equal(undefined);
   });
 
