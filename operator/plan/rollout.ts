@@ -212,6 +212,9 @@ export function findRestartBlocker(
     if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
     const fault = isTargetWorking ? describeFault(node) : undefined;
     if (fault !== undefined) return `${pod} must be working first: ${fault}`;
+    // Its hints would show this too, but only once their last handoff is no longer recent.
+    if (hasStuckDisk(node) && !(targets.length > 0 && targets.every(hasStuckDisk)))
+      return `${pod} must be working first: its disk is stuck. Run \`dynamokv doctor\``;
   }
   const silent = targets.find(({ report }) => report === undefined);
   if (silent !== undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
@@ -244,7 +247,8 @@ function findMissedWrites(
   for (const holder of responding) {
     const isTarget = targets.includes(holder);
     // An isolated node cannot deliver its hints until it is replaced, for example by a compatible version.
-    if (isTarget && keepsVolume && isIsolated(holder)) continue;
+    // Neither can one whose disk is stuck.
+    if (isTarget && keepsVolume && (isIsolated(holder) || hasStuckDisk(holder))) continue;
     const losesHints = isTarget && !keepsVolume;
     const { pending, handoffAgeMs } = holder.report!.status.hints;
     for (const [id, count] of Object.entries(pending)) {
@@ -329,6 +333,11 @@ function hasSyncedSinceStart(node: NodeView, older: NodeView): boolean {
   if (node.report!.status.antiEntropy.lastExchange[idOf(older)]?.status === "in_sync") return true;
   const exchange = older.report!.status.antiEntropy.lastExchange[idOf(node)];
   return exchange !== undefined && exchange.status !== "failed" && exchange.ageMs < uptimeOf(node) * 1_000;
+}
+
+/** Such a node is ready and serving, but stores no write. */
+function hasStuckDisk({ report }: NodeView): boolean {
+  return report?.members.some(({ self, slowness }) => self && slowness === "stuck_disk") === true;
 }
 
 function uptimeOf({ report }: NodeView): number {

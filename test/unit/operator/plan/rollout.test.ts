@@ -5,6 +5,7 @@ import { RESTARTED_AT } from "../../../../operator/api/v1alpha1/annotations.ts";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
 import { latestRing, readOwners } from "../../../../operator/observe/members.ts";
 import { buildNodeViews, type ObservedState } from "../../../../operator/observe/state.ts";
+import { findEvictionBlocker } from "../../../../operator/plan/disruption.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { expectedPods } from "../../../../operator/plan/pods.ts";
 import {
@@ -102,6 +103,18 @@ describe("operator: a rollout across zones", () => {
     it(`restarts one pod at a time if ${situation}`, () => {
       expect(restarted(observed)).to.have.length(1);
     });
+
+  it("takes no replica away beside a stuck disk, but restarts that pod despite its hints", () => {
+    const withStuckDisk = (observed: ObservedState, index: number): ObservedState => {
+      const report = observed.reports[index]!;
+      if (report.responded) Object.assign(report.members[index]!, { slowness: "stuck_disk" });
+      return observed;
+    };
+    const blocked = withStuckDisk(rolling(3), 0);
+    expect(nextStep(blocked).message).to.include("demo-a-0 must be working first: its disk is stuck");
+    expect(findEvictionBlocker(blocked)?.message).to.include("its disk is stuck");
+    expect(restarted(withStuckDisk(rolling(0, { 8: { hintsPending: 1 } }), 8))).to.deep.equal(["demo-c-2"]);
+  });
 
   it("leaves out a pod whose volume would be deleted", () => {
     const observed = rolling(3);
