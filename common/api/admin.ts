@@ -471,7 +471,7 @@ export const slownessFields = {
   ),
   seesOverload: Type.Optional(
     Type.Boolean({
-      description: "True if the node reports that most of its peers are very late to respond.",
+      description: "True if the node reports that most of its peers, or its own disk, are very late.",
     }),
   ),
 };

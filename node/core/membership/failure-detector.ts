@@ -181,6 +181,10 @@ export class FailureDetector implements CallObserver {
     if (wait.elapsedMs <= this.healthyMs(id)) this.latency.recordPending(id, kind, wait);
   }
 
+  timedOut(id: NodeId, kind: MeasuredKind, wait: Wait): void {
+    if (wait.elapsedMs <= this.healthyMs(id)) this.latency.recordDelay(id, kind, wait);
+  }
+
   /** The first tick is expected `tickMs` from now, so a stall before it is detected too. */
   start(): void {
     this.#startedMs = this.#deps.nowMs();

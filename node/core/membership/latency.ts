@@ -83,11 +83,16 @@ export class PeerLatencies {
     this.#peers.delete(id);
   }
 
-  recordResponse(id: NodeId, kind: MeasuredKind | undefined, { elapsedMs, stalledMs }: Wait): void {
+  recordResponse(id: NodeId, kind: MeasuredKind | undefined, wait: Wait): void {
+    const peer = this.#peers.get(id);
+    if (peer !== undefined) peer.fastestMs = Math.min(peer.fastestMs, wait.elapsedMs);
+    if (kind !== undefined) this.recordDelay(id, kind, wait);
+  }
+
+  /** Also for a call that has timed out, or a peer that is later than every timeout would never be measured. */
+  recordDelay(id: NodeId, kind: MeasuredKind, { elapsedMs, stalledMs }: Wait): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
-    peer.fastestMs = Math.min(peer.fastestMs, elapsedMs);
-    if (kind === undefined) return;
     const delayMs = elapsedMs - roundTripOf(peer);
     const delay = peer.delays[kind];
     delay.worstMs = Math.max(delay.worstMs, delayMs);
@@ -105,6 +110,9 @@ export class PeerLatencies {
     this.#tick += 1;
     for (const kind of MEASURED_KINDS) this.#compare(kind);
     if (oldestWriteAgeMs > this.lateMs("replicate")) this.#slowDisk.confirm(this.#tick);
+    // A node with a slow disk coordinates no writes, so it would not notice that the other disks are as slow.
+    if (oldestWriteAgeMs > LATENCY.overloadMs.replicate * this.#timeoutScale)
+      this.#overload.confirm(this.#tick);
     if (this.#tick % LATENCY.roundTripTicks !== 0) return;
     for (const peer of this.#peers.values())
       [peer.previousFastestMs, peer.fastestMs] = [peer.fastestMs, Infinity];

@@ -50,7 +50,7 @@ export interface MemberEntry {
   readonly slow?: readonly NodeId[] | undefined;
   /** Present if a write has waited for its disk for seconds. */
   readonly isDiskStuck?: boolean | undefined;
-  /** Present if most of its peers have been very late to respond for some time. */
+  /** Present if most of its peers, or its own disk, have been very late for some time. */
   readonly seesOverload?: boolean | undefined;
   /** The features that its release supports. */
   readonly features: readonly string[];

@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
+import type { EndpointName } from "../../../../../node/core/rpc/endpoint.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { noOptions } from "../coordinator/coordinator-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
@@ -10,6 +11,7 @@ const REQUEST_INTERVAL_MS = 20;
 /** A cluster with an open-loop client, which sends puts, gets and conditional puts to all nodes in turn. */
 class LoadedCluster {
   readonly cluster: ClusterHarness;
+  options = noOptions;
   #count = 0;
 
   constructor(cluster: ClusterHarness) {
@@ -36,7 +38,7 @@ class LoadedCluster {
       bucket: utf8.encode("b"),
       key: utf8.encode(`k${n}`),
       requestId: `r${n}`,
-      options: noOptions,
+      options: this.options,
     };
     const put = {
       ...request,
@@ -66,11 +68,11 @@ class LoadedCluster {
     return events.filter(({ kind }) => kind === "hedge_sent" || kind === "request_failed_over").length;
   }
 
-  delayMessages(delayMs: (from: TestNode, to: TestNode) => number): void {
-    this.cluster.drop(({ from, to, deliver }) => {
-      if (delayMs(from, to) === 0) return false;
-      this.cluster.loop.after(delayMs(from, to), deliver);
-      return true;
+  delayMessages(delayMs: (from: TestNode, to: TestNode, endpoint: EndpointName) => number): void {
+    this.cluster.drop(({ from, to, endpoint, deliver }) => {
+      const ms = delayMs(from, to, endpoint);
+      if (ms > 0) this.cluster.loop.after(ms, deliver);
+      return ms > 0;
     });
   }
 }
@@ -105,6 +107,16 @@ describe("slow nodes", () => {
       await loaded.load(16_000);
       expect(loaded.slowNodes()).to.deep.equal([]);
     });
+
+  it("finds a node whose writes all outlast the requests' timeout", async () => {
+    const loaded = await start();
+    const [sick, ...others] = loaded.cluster.nodes;
+    loaded.options = { ...noOptions, timeoutMs: 800 };
+    loaded.delayMessages((from, _, endpoint) => (from === sick && endpoint === "replicate" ? 900 : 0));
+    await loaded.load(10_000, others);
+    expect(loaded.slowNodes()).to.deep.equal([sick!.id]);
+    expect(loaded.verdictsOn(sick!)).to.deep.equal(["responses"]);
+  });
 
   it("serves all requests beside a stuck disk", async () => {
     const loaded = await start();
@@ -148,6 +160,14 @@ describe("slow nodes", () => {
     await loaded.load(8_000);
     expect(loaded.extraRequests()).to.be.below(40);
     expect(nodes.filter(({ core }) => core.membership.own().seesOverload).length).to.be.above(3);
+  });
+
+  it("reports overload if half of the disks are very slow, so that none is slower than the median", async () => {
+    const loaded = await start(4);
+    const { nodes } = loaded.cluster;
+    for (const node of nodes.slice(2)) slowDown(node, 300);
+    await loaded.load(10_000);
+    expect(nodes.filter(({ core }) => core.membership.own().seesOverload).length).to.be.above(2);
   });
 
   it("neither hedges nor fails over between zones that are 40 ms apart, and finds no node slow", async () => {

@@ -149,6 +149,7 @@ describe("RPC calls", () => {
         responded: (_, kind, { elapsedMs, stalledMs }) =>
           void log.push(["responded", kind, elapsedMs, stalledMs]),
         waiting: (_, kind, { elapsedMs }) => void log.push(["waiting", kind, elapsedMs]),
+        timedOut: () => {},
       },
     });
     return { node, log };
