@@ -12,12 +12,13 @@ export const ADMIN_PREFIX = "/admin/v1/";
 export type Route = RouteFields &
   (
     | { readonly method: "GET"; readonly role: "public" | "reader" | "administrator"; readonly body?: never }
-    | {
-        readonly method: "POST" | "PUT";
-        readonly role: "administrator" | "editor";
-        readonly body?: keyof Schemas;
-      }
+    | ({ readonly method: "POST" | "PUT"; readonly role: "administrator" | "editor" } & Input)
   );
+
+/** The handler of a route with a body gets nothing else, so a query or a key would be ignored. */
+type Input =
+  | { readonly body?: never }
+  | { readonly body: keyof Schemas; readonly query?: never; readonly names?: never };
 
 interface RouteFields {
   /** Relative to ADMIN_PREFIX. */
