@@ -227,6 +227,13 @@ describe("a range read", () => {
     expect(await cluster.all()).to.deep.equal(["a"]);
   });
 
+  it("does not skip an item that lies beyond the end of one owner's list, and that another owner lacks", async () => {
+    await plant([...numbered(0, 300), "z"], "live");
+    await plant(numbered(0, 300), "deleted", [0]);
+    await plant(["y"], "live", [1, 2]);
+    expect(await cluster.all({ limit: 10 })).to.deep.equal(["y", "z"]);
+  });
+
   it("hedges instead of waiting for a silent owner, and fails without R owners", async () => {
     await plant(["a"], "live");
     for (const at of [1, 2]) {
