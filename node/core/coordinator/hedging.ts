@@ -34,7 +34,7 @@ export function failoverTimes(
 ): { delayMs: number; probeAfterMs: number } {
   const { minHedgeDelayMs, maxFailoverDelayMs } = deps.settings;
   const hedgedMs = Math.min(maxFailoverDelayMs, nearbyHedgeDelayMs("replicate", deps) + minHedgeDelayMs);
-  const lateMs = Math.min(deps.latency.lateMs("ping"), patienceMs(deps.clock.monotonicMs(), plan, deps));
+  const lateMs = Math.min(deps.latency.lateMs("ping"), patienceMs(deps.clock.monotonicMs(), plan));
   const nearbyMs = Math.max(hedgedMs, lateMs);
   const probeAfterMs = 0.6 * nearbyMs + farthestOwnerMs(plan, deps);
   return { probeAfterMs, delayMs: probeAfterMs + 0.4 * nearbyMs + deps.latency.roundTripMs(node) };
@@ -42,7 +42,7 @@ export function failoverTimes(
 
 /**
  * Whether a request that has waited for `node` since `sinceMs` may now try another node as well. If not, it asks
- * again later.
+ * again later. Each hedge restarts the wait, or one silent node would justify hedges to all the others.
  *
  * A node that keeps completing calls of this kind is merely busy, so replacing it spends from the budget. Replacing
  * one that is down, silent or stuck is free, so the budget never fails a request that needs another node.
@@ -55,7 +55,7 @@ export function mayReplace(
 ): boolean {
   const { clock, latency, rpc } = deps;
   const nowMs = clock.monotonicMs();
-  const maxWaitMs = patienceMs(sinceMs, plan, deps);
+  const maxWaitMs = patienceMs(sinceMs, plan);
   const silentSinceMs = nowMs - Math.min(latency.lateMs(kind), maxWaitMs) - latency.roundTripMs(node);
   const isSilent = sinceMs <= silentSinceMs && !rpc.hasRespondedSince(node, silentSinceMs, kind);
   const isStuck = nowMs - sinceMs >= maxWaitMs && deps.isSlow(node);
@@ -63,6 +63,6 @@ export function mayReplace(
 }
 
 /** However late the other peers are, a silent one is replaced while most of the timeout is left. */
-function patienceMs(sinceMs: number, { deadlineMs }: RequestPlan, { settings }: CoordinatorDeps): number {
-  return Math.min(2 * settings.maxHedgeDelayMs, (deadlineMs - sinceMs) / 4);
+function patienceMs(sinceMs: number, { deadlineMs }: RequestPlan): number {
+  return (deadlineMs - sinceMs) / 4;
 }

@@ -46,6 +46,18 @@ describe("hedging", () => {
     expect((await put).kind).to.equal("written");
   });
 
+  it("waits for a replacement as long as for the node that it replaces", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(7) });
+    while (harness.hedgeBudget.trySpend());
+    Object.assign(harness.typicalMs, { read: 200, replicate: 200 });
+    void harness.put("v");
+    void harness.get();
+    await harness.sent();
+    await harness.advance(900);
+    const hedges = (await harness.sent()).map(({ request }) => request.kind);
+    expect(hedges).to.have.members(["replicate", "replicate", "read"]);
+  });
+
   it("forwards to a nearby owner before a distant one", async () => {
     const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     for (const i of [0, 1]) harness.roundTripsMs.set(harness.node(i), 40);
