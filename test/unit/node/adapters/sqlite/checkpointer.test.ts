@@ -8,7 +8,7 @@ import { Checkpointer } from "../../../../../node/adapters/sqlite/checkpointer.t
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 
-const MIN_PAGES = 200;
+const RESTART_PAGES = 200;
 const PAGE_BYTES = 4_096;
 
 describe("Checkpointer", () => {
@@ -27,7 +27,7 @@ describe("Checkpointer", () => {
     checkpointer = new Checkpointer({
       path,
       descriptor,
-      minPages: MIN_PAGES,
+      restartPages: RESTART_PAGES,
       requestRestart: () => (restarts += 1),
     });
   });
@@ -79,11 +79,11 @@ describe("Checkpointer", () => {
   }
 
   it("keeps the WAL bounded under continuous writes and reads", () => {
-    expect(underLoad({ mayRestart: true })).to.be.lessThan(4 * MIN_PAGES);
+    expect(underLoad({ mayRestart: true })).to.be.lessThan(4 * RESTART_PAGES);
   });
 
   it("cannot bound the WAL if the writer never restarts it", () => {
-    expect(underLoad({ mayRestart: false })).to.be.greaterThan(10 * MIN_PAGES);
+    expect(underLoad({ mayRestart: false })).to.be.greaterThan(10 * RESTART_PAGES);
     expect(restarts).to.be.greaterThan(0);
   });
 
@@ -103,7 +103,7 @@ describe("Checkpointer", () => {
       const shrinking = new Checkpointer({
         path,
         descriptor: 1_000_000,
-        minPages: MIN_PAGES,
+        restartPages: RESTART_PAGES,
         requestRestart: () => undefined,
       });
       const storedRows = fill(hints, 4_000);

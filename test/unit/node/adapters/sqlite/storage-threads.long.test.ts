@@ -104,8 +104,8 @@ describe("startStorage under load and across restarts", () => {
   });
 
   it("keeps the WALs bounded under a steady load of writes and reads", async function () {
-    const minPages = 500;
-    const storage = await start({ minCheckpointPages: minPages });
+    const restartPages = 500;
+    const storage = await start({ walRestartPages: restartPages });
     const value = new Uint8Array(2_000).fill(7);
     let largest = 0;
     const worker = async (first: number): Promise<void> => {
@@ -126,7 +126,7 @@ describe("startStorage under load and across restarts", () => {
   it("accepts writes again once the hints that filled the disk are delivered", async () => {
     const volumeBytes = 24 * MEBIBYTE;
     const measureFreeBytes = async (): Promise<number> => volumeBytes - directoryBytes(dataDir());
-    const options = { minFreeBytes: 8 * MEBIBYTE, minCheckpointPages: 256, measureFreeBytes };
+    const options = { minFreeBytes: 8 * MEBIBYTE, walRestartPages: 256, measureFreeBytes };
     const storage = await start(options);
     await put(storage, "own", "a");
     const value = new Uint8Array(64 * 1024);
