@@ -1,24 +1,30 @@
 import { execFile } from "node:child_process";
-import { existsSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { localNode } from "../cli/local/layout.ts";
+import { runProgram } from "./generator.ts";
 import { preload } from "./preload.ts";
-import type { SystemUnderTest } from "./system.ts";
+import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
 
-/** Starts a local DynamoKV cluster from a compiled checkout. */
+/** Starts a local DynamoKV cluster from the working tree or from a commit. */
 
 /** Avoids the ports of `make up`, so that a running local cluster is not disturbed. */
 export const BENCH_PORT_OFFSET = 650;
 
 export interface Cluster extends SystemUnderTest {
-  readonly baseUrls: readonly string[];
   readonly adminUrls: readonly string[];
+}
+
+/** Compiled sources. */
+export interface Checkout {
+  readonly directory: string;
+  readonly version: string;
 }
 
 export interface ClusterOptions {
   readonly name: string;
-  readonly checkout: string;
+  readonly checkout: Checkout;
   readonly portOffset: number;
   /** From 3 to 9. Defaults to 3. */
   readonly size?: number;
@@ -43,8 +49,7 @@ export async function startCluster(
   { name, checkout, portOffset, size = 3, preloadedKeys }: ClusterOptions,
   interrupted?: AbortSignal,
 ): Promise<Cluster> {
-  const cli = join(checkout, "dist/cli/main.js");
-  if (!existsSync(cli)) throw new Error(`${cli} does not exist; run \`make build\` in ${checkout}`);
+  const cli = join(checkout.directory, "dist/cli/main.js");
   const local = async (...args: string[]): Promise<string> =>
     (await run(process.execPath, [cli, "--output", "json", "local", ...args, "--dir", directory])).stdout;
   const stop = async (): Promise<void> => {
@@ -61,13 +66,12 @@ export async function startCluster(
     const { nodes } = JSON.parse(await local("status")) as { nodes: readonly RunningNode[] };
     return {
       name,
-      version: await describeCommit(checkout),
+      version: checkout.version,
       settings: `defaults; ${size} nodes, N=3, W=2, R=2`,
       client: "dynamokv",
       endpoints: nodes.map(({ client }) => new URL(client).host),
       pids: nodes.map(({ pid }) => pid),
       preloadedKeys,
-      baseUrls: nodes.map(({ client }) => client),
       adminUrls: nodes.map(({ admin }) => admin),
       stop,
     };
@@ -77,14 +81,32 @@ export async function startCluster(
   }
 }
 
+/** Builds a commit under .local, unless that was done before. Without one, returns the working tree. */
+export async function prepareCheckout(revision?: string): Promise<Checkout> {
+  if (revision === undefined) return { directory: ROOT, version: await describeWorkingTree() };
+  const resolve = ["-C", ROOT, "rev-parse", "--verify", "--quiet", "--short", `${revision}^{commit}`];
+  const version = await runProgram("git", resolve).catch((cause: unknown) => {
+    throw new Error(`${revision} is not a commit of this repository`, { cause });
+  });
+  const directory = join(BENCH_DIRECTORY, "commits", version);
+  if (!existsSync(join(directory, "built"))) {
+    console.error(`building ${version} in ${directory}`);
+    mkdirSync(directory, { recursive: true });
+    const build =
+      'git -C "$1" archive "$2" | tar -x -C "$3" && make -s -C "$3" build >&2 && touch "$3/built"';
+    await runProgram("bash", ["-c", build, "bash", ROOT, version, directory]);
+  }
+  return { directory, version };
+}
+
 /**
  * The last commit that can affect a measurement, with "-dirty" if there are uncommitted changes. Publishing
  * one result therefore does not change the commit that the next one cites.
  */
-async function describeCommit(checkout: string): Promise<string> {
+async function describeWorkingTree(): Promise<string> {
   const paths = ["--", ":!docs", ":!test", ":!README.md", ":!bench/*results.json"];
   const git = async (...args: string[]): Promise<string> =>
-    (await run("git", ["-C", checkout, ...args, ...paths])).stdout.trim();
+    (await run("git", ["-C", ROOT, ...args, ...paths])).stdout.trim();
   const commit = await git("log", "-1", "--format=%h");
   return (await git("status", "--porcelain")) === "" ? commit : `${commit}-dirty`;
 }

@@ -1,10 +1,26 @@
-import { type Load, runGenerator, STORED_PREFIX, STORED_VALUE_BYTES } from "./generator.ts";
-import { anonymousMibOf, cpuSecondsOf, describeMachine, type SystemUnderTest } from "./system.ts";
+import {
+  countOutcomes,
+  type Load,
+  percentileMs,
+  runGenerator,
+  runLoad,
+  type SentRequest,
+  STORED_PREFIX,
+  STORED_VALUE_BYTES,
+} from "./generator.ts";
+import {
+  anonymousMibOf,
+  cpuSecondsOf,
+  describeMachine,
+  majorFaultsOf,
+  stolenMs,
+  type SystemUnderTest,
+} from "./system.ts";
 
 /**
- * Compares systems by saturating all of them at the same time, and dividing each one's CPU time by its
- * successful requests. Whatever else happens on the machine then affects them alike, which it does not if they
- * take turns. Rates and latencies are not reported, because they depend on how the kernel shares the cores.
+ * Compares the cost of systems by saturating all of them at the same time, and dividing each one's CPU time by
+ * its successful requests. Whatever else happens on the machine then affects them alike. Latency would depend on
+ * how the kernel shares the cores, so for that the systems take turns.
  */
 
 /** In the order in which they run. The gets come first, before the puts add keys. */
@@ -16,9 +32,16 @@ export const WORKLOADS = {
 } as const;
 export type Workload = keyof typeof WORKLOADS;
 
+const LATENCY_WORKLOADS: readonly Workload[] = ["uniform-get", "put"];
+/** The fixed rate, as a share of the slowest system's capacity. */
+const LATENCY_LOAD = 0.3;
+/** A full warm-up with large values would write gigabytes, and the keys were stored by the same code. */
+const LARGE_PUT_WARMUP = 0.05;
+
 /** Per system, whatever its size. */
 const REQUESTS_IN_FLIGHT = 66;
-const WARMUP_STEP_SECONDS = 2;
+/** Per node. Enough that a request at the fixed rate does not wait for a connection. */
+const OPEN_LOOP_CONNECTIONS = 1_024;
 
 export interface Plan {
   /** What is compared, such as "etcd" or "Cluster size". It identifies a stored result. */
@@ -26,13 +49,11 @@ export interface Plan {
   readonly workloads: readonly Workload[];
   /** How many keys are written to each system before the first workload, unless it was preloaded. */
   readonly keys: number;
-  /**
-   * The CPU time per node that unmeasured load uses before each workload. It is not wall time, because caches
-   * fill and compilers optimize only while a node runs, which is rarely on a busy machine or in a large cluster.
-   */
-  readonly warmupCpuSeconds: number;
+  /** Unmeasured requests per node before each workload. Caches fill and compilers optimize by requests, not time. */
+  readonly warmupRequests: number;
+  readonly hasLatency: boolean;
   readonly rounds: number;
-  /** The length of a round. */
+  /** The length of a round. Those at the fixed rate take twice as long. */
   readonly seconds: number;
 }
 
@@ -52,6 +73,24 @@ export interface WorkloadResult {
   readonly workload: Workload;
   /** Each round has a sample per system. */
   readonly rounds: readonly (readonly Sample[])[];
+  /** One per system, if it was measured. */
+  readonly latencies?: readonly Latency[] | undefined;
+}
+
+/** How quickly one system responded while the others were idle. */
+export interface Latency {
+  /** The median with one request at a time. */
+  readonly oneClientMs: number;
+  /** Successful requests per second at saturation. */
+  readonly capacity: number;
+  /** The fixed rate, per second. The remaining fields describe all rounds at that rate. */
+  readonly rate: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+  readonly p999Ms: number;
+  readonly failed: number;
+  readonly majorFaults: number;
+  readonly stolenMs: number;
 }
 
 /** What one system did in one round. */
@@ -75,48 +114,42 @@ export async function compare(
 ): Promise<Comparison> {
   const onAll = <T>(work: (system: SystemUnderTest) => Promise<T>): Promise<T[]> =>
     Promise.all(systems.map(work));
-  const generate = (system: SystemUnderTest, load: Load): Promise<string> =>
-    runGenerator(system, { ...load, connections: REQUESTS_IN_FLIGHT }, interrupted);
-
   await onAll(async (system) => {
     if (system.preloadedKeys !== undefined) return;
     console.error(`writing ${plan.keys} keys to ${system.name}`);
     const load = { prefix: STORED_PREFIX, keys: plan.keys, "value-bytes": STORED_VALUE_BYTES };
-    await generate(system, { mode: "fill", ...load });
+    await runGenerator(system, { mode: "fill", ...load, connections: REQUESTS_IN_FLIGHT }, interrupted);
   });
 
   const results: WorkloadResult[] = [];
-  let runs = 0;
   for (const workload of plan.workloads) {
     const { mode, valueBytes, maxKeys } = WORKLOADS[workload];
-    const run = (system: SystemUnderTest, seconds: number): Promise<Sample> =>
-      measure(system, () =>
-        generate(system, {
-          mode,
-          // Every put has a new key, because overwriting without a context would create siblings.
-          prefix: mode === "get" ? STORED_PREFIX : `${workload}-${++runs}`,
-          keys: Math.min(system.preloadedKeys ?? plan.keys, maxKeys),
-          "value-bytes": valueBytes,
-          seconds,
-        }),
-      );
+    const run: RunWorkload = (system, load) => {
+      const keys = Math.min(system.preloadedKeys ?? plan.keys, maxKeys);
+      const values = { prefix: mode === "get" ? STORED_PREFIX : workload, keys, "value-bytes": valueBytes };
+      return runLoad(system, { mode, ...values, connections: REQUESTS_IN_FLIGHT, ...load }, interrupted);
+    };
     console.error(`${workload}: warming up`);
-    // The first gets also fill the read caches.
-    const warmupCpuSeconds = plan.warmupCpuSeconds * (workload === "cached-get" ? 2 : 1);
-    await onAll(async (system) => {
-      const until = cpuSecondsOf(system) + warmupCpuSeconds * system.pids.length;
-      while (cpuSecondsOf(system) < until) await run(system, WARMUP_STEP_SECONDS);
-    });
+    const perNode = plan.warmupRequests * (workload === "large-put" ? LARGE_PUT_WARMUP : 1);
+    await onAll((system) =>
+      run(system, { requests: Math.ceil(perNode * system.pids.length * (system.warmupFactor ?? 1)) }),
+    );
     const rounds: Sample[][] = [];
     for (let round = 1; round <= plan.rounds; round += 1) {
-      const samples = await onAll((system) => run(system, plan.seconds));
+      const samples = await onAll((system) => measureCost(system, run, plan));
       const costs = samples.map(
         (sample, i) => `${systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`,
       );
       console.error(`${workload}: round ${round} of ${plan.rounds}: ${costs.join(", ")}`);
       rounds.push(samples);
     }
-    results.push({ workload, rounds });
+    const hasLatency = plan.hasLatency && LATENCY_WORKLOADS.includes(workload);
+    if (hasLatency) console.error(`${workload}: measuring latency`);
+    results.push({
+      workload,
+      rounds,
+      latencies: hasLatency ? await measureLatency(systems, run, plan) : undefined,
+    });
   }
   return {
     date: new Date().toISOString().slice(0, 10),
@@ -133,9 +166,11 @@ export async function compare(
   };
 }
 
-async function measure(system: SystemUnderTest, generate: () => Promise<string>): Promise<Sample> {
+type RunWorkload = (system: SystemUnderTest, load: Partial<Load>) => Promise<SentRequest[]>;
+
+async function measureCost(system: SystemUnderTest, run: RunWorkload, { seconds }: Plan): Promise<Sample> {
   const before = cpuSecondsOf(system);
-  const { succeeded, failed } = JSON.parse(await generate()) as Pick<Sample, "succeeded" | "failed">;
+  const { succeeded, failed } = countOutcomes(await run(system, { seconds }));
   if (succeeded === 0) throw new Error(`all ${failed} requests to ${system.name} failed`);
   return {
     succeeded,
@@ -143,4 +178,41 @@ async function measure(system: SystemUnderTest, generate: () => Promise<string>)
     cpuSeconds: Number((cpuSecondsOf(system) - before).toFixed(2)),
     memoryMib: Math.round(Math.max(...system.pids.map(anonymousMibOf))),
   };
+}
+
+async function measureLatency(
+  systems: readonly SystemUnderTest[],
+  run: RunWorkload,
+  plan: Plan,
+): Promise<Latency[]> {
+  const seconds = Math.ceil(plan.seconds / 2);
+  const turns = [];
+  for (const system of systems) {
+    const capacity = Math.round(countOutcomes(await run(system, { seconds })).succeeded / seconds);
+    const oneClientMs = percentileMs(await run(system, { seconds, connections: 1 }), 50);
+    turns.push({ capacity, oneClientMs, rounds: [] as SentRequest[][], majorFaults: 0, stolenMs: 0 });
+  }
+  const rate = Number((LATENCY_LOAD * Math.min(...turns.map(({ capacity }) => capacity))).toPrecision(2));
+  const openLoop = { rates: `${rate}`, seconds: 2 * plan.seconds, connections: OPEN_LOOP_CONNECTIONS };
+  // Code that runs once per batch is rarely called at saturation, so V8 compiles it only now.
+  for (const system of systems) await run(system, openLoop);
+  for (let round = 1; round <= plan.rounds; round += 1) {
+    for (const [i, turn] of turns.entries()) {
+      const system = systems[i]!;
+      const [faultsBefore, stolenBefore] = [majorFaultsOf(system), stolenMs()];
+      turn.rounds.push(await run(system, openLoop));
+      turn.majorFaults += majorFaultsOf(system) - faultsBefore;
+      turn.stolenMs += stolenMs() - stolenBefore;
+    }
+  }
+  // The rounds are pooled, because a median over them would hide a stall that only one has.
+  return turns.map(({ rounds, ...turn }) => {
+    const requests = rounds.flat();
+    const [p50Ms, p99Ms, p999Ms] = [
+      percentileMs(requests, 50),
+      percentileMs(requests, 99),
+      percentileMs(requests, 99.9),
+    ];
+    return { ...turn, rate, p50Ms, p99Ms, p999Ms, failed: countOutcomes(requests).failed };
+  });
 }

@@ -14,13 +14,40 @@ export const STORED_VALUE_BYTES = 1_024;
 
 /** The generator's flags, which generator/main.go describes. */
 export interface Load {
-  readonly mode: "ready" | "fill" | "put" | "get" | "steady";
-  readonly rate?: number;
+  readonly mode: "ready" | "fill" | "put" | "get" | "mixed";
+  readonly rates?: string;
   readonly seconds?: number;
+  readonly requests?: number;
+  readonly deadline?: string;
   readonly prefix?: string;
   readonly keys?: number;
   readonly "value-bytes"?: number;
   readonly connections?: number;
+}
+
+export interface SentRequest {
+  /** When it was due, since the start of the run. The other times count from then. */
+  readonly dueUs: number;
+  readonly sendLagUs: number;
+  readonly latencyUs: number;
+  /** "rejected" is a 503 response with Retry-After. */
+  readonly outcome: "succeeded" | "rejected" | "failed";
+}
+
+/** The smallest time that at least `percent` % of the requests did not exceed, or NaN if there are none. */
+export function percentileMs(
+  requests: readonly SentRequest[],
+  percent: number,
+  time: "latencyUs" | "sendLagUs" = "latencyUs",
+): number {
+  const sorted = Float64Array.from(requests, (request) => request[time]).sort();
+  return (sorted[Math.ceil((sorted.length * percent) / 100) - 1] ?? Number.NaN) / 1_000;
+}
+
+/** Rejected requests count as failed. */
+export function countOutcomes(requests: readonly SentRequest[]): { succeeded: number; failed: number } {
+  const succeeded = requests.filter(({ outcome }) => outcome === "succeeded").length;
+  return { succeeded, failed: requests.length - succeeded };
 }
 
 /** Does nothing if the generator is up to date. It builds without cgo, so that no C compiler is needed. */
@@ -31,10 +58,12 @@ export async function buildGenerator(): Promise<void> {
   });
 }
 
-/**
- * Returns what the generator printed. Rejects if it fails or is interrupted. A steady load runs until `until`
- * settles.
- */
+/** Sends puts or gets, and returns them all. An open loop without `seconds` runs until `until` settles. */
+export async function runLoad(...args: Parameters<typeof runGenerator>): Promise<SentRequest[]> {
+  return JSON.parse(await runGenerator(...args)) as SentRequest[];
+}
+
+/** Returns what the generator printed. Rejects if it fails or is interrupted. */
 export function runGenerator(
   { client, endpoints }: Pick<SystemUnderTest, "client" | "endpoints">,
   load: Load,

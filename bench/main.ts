@@ -1,7 +1,7 @@
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { format } from "prettier";
-import { BENCH_PORT_OFFSET, type ClusterOptions, startCluster } from "./cluster.ts";
+import { BENCH_PORT_OFFSET, type ClusterOptions, prepareCheckout, startCluster } from "./cluster.ts";
 import { compare, type Comparison, type Plan, type Workload, WORKLOADS } from "./comparison.ts";
 import { buildGenerator } from "./generator.ts";
 import { cassandra } from "./peers/cassandra.ts";
@@ -12,50 +12,52 @@ import { startPeer } from "./peers/peer.ts";
 import { redis, valkey } from "./peers/redis.ts";
 import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
 import { formatInteger, markdownReport } from "./report.ts";
-import { ROOT, type StartSystem, withSystems } from "./system.ts";
+import { type StartSystem, withSystems } from "./system.ts";
 
-/** `make bench`: compares this checkout with another database or checkout, or with itself at other sizes. */
+/** `make bench`: compares the working tree with another database or commit, or with itself at other sizes. */
 
 const PEERS = { etcd, redis, valkey, mongodb, cassandra, garage };
 const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
 
 interface Options {
   readonly peer: keyof typeof PEERS;
-  readonly checkout?: string;
+  readonly commit?: string;
   readonly nodes?: readonly number[];
   readonly preload?: readonly number[];
   readonly workloads: readonly Workload[];
   readonly keys: number;
-  readonly warmup?: number;
+  readonly warmup: number;
   readonly rounds: number;
   readonly seconds: number;
+  readonly latency: boolean;
   readonly output: "text" | "json";
   readonly publish?: true;
   readonly render?: true;
 }
 
-const WARMUP_CPU_SECONDS = 4;
+/** V8 compiles during the first 15,000 requests of each kind on each node. */
+const WARMUP_REQUESTS_PER_NODE = 17_000;
 
 const program = new Command("npm run bench --")
   .description(
-    "Saturates a DynamoKV cluster and another system at the same time, and reports the CPU time " +
-      `that each needs per successful request. ${PAGE} describes the method.`,
+    "Runs a DynamoKV cluster beside another system, and reports the CPU time that each needs per request, " +
+      `and its latency. ${PAGE} describes the method.`,
   )
   .addOption(
     new Option("--peer <name>", "the database to compare with").choices(Object.keys(PEERS)).default("etcd"),
   )
   .addOption(
-    new Option("--checkout <directory>", "compare with another compiled checkout instead").conflicts("peer"),
+    new Option("--commit <revision>", "compare with this commit of DynamoKV instead").conflicts("peer"),
   )
   .addOption(
     new Option("--nodes <n...>", "compare DynamoKV clusters of these sizes instead, each from 3 to 9")
       .argParser(collectCounts)
-      .conflicts(["peer", "checkout"]),
+      .conflicts(["peer", "commit"]),
   )
   .addOption(
     new Option("--preload <keys...>", "compare DynamoKV clusters that store these numbers of keys instead")
       .argParser(collectCounts)
-      .conflicts(["peer", "checkout", "nodes", "keys"]),
+      .conflicts(["peer", "commit", "nodes", "keys"]),
   )
   .addOption(
     new Option("--workloads <name...>", "the workloads to run")
@@ -64,18 +66,20 @@ const program = new Command("npm run bench --")
   )
   .option("--keys <n>", "keys to store before the first workload", parseCount, 100_000)
   .option(
-    "--warmup <seconds>",
-    `CPU time per node to warm up for each workload, doubled for cached gets (default: ${WARMUP_CPU_SECONDS}, or ${cassandra.warmupCpuSeconds} with Cassandra)`,
+    "--warmup <n>",
+    "unmeasured requests per node before each workload",
     parseCount,
+    WARMUP_REQUESTS_PER_NODE,
   )
   .option("--rounds <n>", "measurements per workload", parseCount, 3)
-  .option("--seconds <n>", "length of a round", parseCount, 5)
+  .option("--seconds <n>", "length of a round, which is doubled for latency", parseCount, 5)
+  .option("--no-latency", "measure only CPU time")
   .addOption(
     new Option("--output <format>", "a table, or every round").choices(["text", "json"]).default("text"),
   )
   .addOption(
     new Option("--publish", `store the result in ${RESULTS}, and update the charts and tables`).conflicts(
-      "checkout",
+      "commit",
     ),
   )
   .option("--render", "only regenerate the charts and tables from the stored results")
@@ -98,12 +102,13 @@ async function main(options: Options): Promise<void> {
 
 async function startAndCompare(options: Options): Promise<Comparison> {
   const { keys, rounds, seconds } = options;
-  const { title, starts } = chooseSystems(options);
+  const { title, starts } = await chooseSystems(options);
   const plan: Plan = {
     title,
     workloads: WORKLOAD_NAMES.filter((name) => options.workloads.includes(name)),
     keys,
-    warmupCpuSeconds: options.warmup ?? PEERS[options.peer].warmupCpuSeconds ?? WARMUP_CPU_SECONDS,
+    warmupRequests: options.warmup,
+    hasLatency: options.latency,
     rounds,
     seconds,
   };
@@ -114,39 +119,37 @@ async function startAndCompare(options: Options): Promise<Comparison> {
 }
 
 /** The baseline comes first. It also starts first, because installing a peer can take minutes or fail. */
-function chooseSystems({ peer, checkout, nodes, preload }: Options): {
+async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise<{
   title: string;
   starts: StartSystem[];
-} {
+}> {
+  const checkout = await prepareCheckout();
   if (nodes !== undefined)
     return {
       title: "Cluster size",
-      starts: nodes.map((size, i) => cluster(i, { name: `${size} nodes`, size })),
+      starts: nodes.map((size, i) => cluster(i, { name: `${size} nodes`, checkout, size })),
     };
   if (preload !== undefined) {
     const starts = preload.map((keys, i) =>
-      cluster(i, { name: `${formatInteger(keys)} keys`, preloadedKeys: keys }),
+      cluster(i, { name: `${formatInteger(keys)} keys`, checkout, preloadedKeys: keys }),
     );
     return { title: "Data size", starts };
   }
-  const own = cluster(0, { name: "DynamoKV" });
-  if (checkout !== undefined)
+  const own = cluster(0, { name: "DynamoKV", checkout });
+  if (commit !== undefined)
     return {
-      title: checkout,
-      starts: [cluster(1, { name: "Other checkout", checkout: resolve(checkout) }), own],
+      title: commit,
+      starts: [cluster(1, { name: commit, checkout: await prepareCheckout(commit) }), own],
     };
   const other: StartSystem = (directory, interrupted) => startPeer(PEERS[peer], directory, interrupted);
   return { title: PEERS[peer].name, starts: [other, own] };
 }
 
 /** `index` gives the cluster a directory and ports of its own. */
-function cluster(
-  index: number,
-  options: Pick<ClusterOptions, "name"> & Partial<ClusterOptions>,
-): StartSystem {
-  const defaults = { checkout: ROOT, portOffset: BENCH_PORT_OFFSET + 10 * index };
+function cluster(index: number, options: Omit<ClusterOptions, "portOffset">): StartSystem {
+  const portOffset = BENCH_PORT_OFFSET + 10 * index;
   return (directory, interrupted) =>
-    startCluster(join(directory, `cluster-${index}`), { ...defaults, ...options }, interrupted);
+    startCluster(join(directory, `cluster-${index}`), { ...options, portOffset }, interrupted);
 }
 
 function collectCounts(text: string, previous: readonly number[] = []): number[] {

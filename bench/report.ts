@@ -27,7 +27,7 @@ function summarize({ rounds }: WorkloadResult, systems: Comparison["systems"]): 
   });
 }
 
-/** A table with a row per workload and system, followed by the conditions of the measurement. */
+/** Tables of cost and latency with a row per workload and system, followed by the conditions of the measurement. */
 export function markdownReport({ date, machine, nodeVersion, systems, plan, results }: Comparison): string {
   const rows = results.flatMap((result) =>
     summarize(result, systems).map(({ name, cpuUs, ratios, memoryMib, failed }, i) => {
@@ -37,25 +37,60 @@ export function markdownReport({ date, machine, nodeVersion, systems, plan, resu
       return [title, name, formatInteger(cpuUs), ratio, formatInteger(memoryMib), formatInteger(failed)];
     }),
   );
+  const headings = [
+    "Workload",
+    "System",
+    "CPU µs per request",
+    "Ratio (range)",
+    "MiB per node",
+    "Failed requests",
+  ];
+  const latencyRows = results.flatMap((result) => formatLatencies(result, systems));
+  const latencies = results.flatMap((result) => result.latencies ?? []);
+  const total = (field: "stolenMs" | "majorFaults"): string =>
+    formatInteger(latencies.reduce((sum, latency) => sum + latency[field], 0));
+  const latencyConditions =
+    `- ${plan.rounds} rounds of ${2 * plan.seconds} s per system at each fixed rate, with ` +
+    `${total("stolenMs")} ms of stolen time and ${total("majorFaults")} major page faults in all.`;
   return [
-    markdownRow([
-      "Workload",
-      "System",
-      "CPU µs per request",
-      "Ratio (range)",
-      "MiB per node",
-      "Failed requests",
-    ]),
-    markdownRow(["---", "---", "---:", "---:", "---:", "---:"]),
-    ...rows.map(markdownRow),
+    markdownTable(headings, rows, 2),
     "",
+    ...(latencies.length === 0 ? [] : [markdownTable(LATENCY_HEADINGS, latencyRows, 2), ""]),
     `- Measured on ${date} with Node.js ${nodeVersion} on ${machine}.`,
     `- ${plan.rounds} rounds of ${plan.seconds} s per workload.`,
+    ...(latencies.length === 0 ? [] : [latencyConditions]),
     ...systems.map(
       ({ name, version, settings, preloadedKeys = plan.keys }) =>
         `- ${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} stored keys.`,
     ),
   ].join("\n");
+}
+
+const LATENCY_HEADINGS = [
+  "Workload",
+  "System",
+  "One client, ms",
+  "Capacity/s",
+  "Fixed rate/s",
+  "p50, ms",
+  "p99, ms",
+  "p99.9, ms",
+  "Failed",
+];
+
+function formatLatencies(
+  { workload, latencies = [] }: WorkloadResult,
+  systems: Comparison["systems"],
+): string[][] {
+  const formatMs = (ms: number): string => ms.toFixed(ms < 1 ? 2 : 1);
+  return latencies.map(({ oneClientMs, capacity, rate, p50Ms, p99Ms, p999Ms, failed }, i) => [
+    i === 0 ? WORKLOADS[workload].title : "",
+    systems[i]!.name,
+    formatMs(oneClientMs),
+    ...[capacity, rate].map(formatInteger),
+    ...[p50Ms, p99Ms, p999Ms].map(formatMs),
+    formatInteger(failed),
+  ]);
 }
 
 /** In pixels. */
@@ -112,6 +147,16 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
 export const formatInteger = (value: number): string => Math.round(value).toLocaleString("en-US");
 
 export const markdownRow = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
+
+/** The columns after the first `textColumns` are aligned to the right. */
+export function markdownTable(
+  headings: readonly string[],
+  rows: readonly (readonly string[])[],
+  textColumns: number,
+): string {
+  const alignments = headings.map((_, column) => (column < textColumns ? "---" : "---:"));
+  return [headings, alignments, ...rows].map(markdownRow).join("\n");
+}
 
 /**
  * Replaces the generated section of a hand-written page: the text between `<!-- generated: NAME -->` and the

@@ -20,18 +20,30 @@ export interface SystemUnderTest {
   readonly pids: readonly number[];
   /** How many keys it stored before it started, if any. The benchmark then writes none before its gets. */
   readonly preloadedKeys?: number | undefined;
+  /** Scales its warm-up, if it needs more or fewer requests than DynamoKV to reach its full speed. */
+  readonly warmupFactor?: number | undefined;
   stop(): Promise<void>;
 }
 
 /** The user and system time of all nodes so far, including their threads and their exited children. */
-export function cpuSecondsOf({ pids }: SystemUnderTest): number {
-  const hundredths = pids.flatMap((pid) => {
+export const cpuSecondsOf = (system: SystemUnderTest): number =>
+  sumStatFields(system, [14, 15, 16, 17]) / 100;
+
+/** How often the nodes have waited for the disk to read a page of their code or of a mapped file. */
+export const majorFaultsOf = (system: SystemUnderTest): number => sumStatFields(system, [12]);
+
+/** Fields are numbered as in proc_pid_stat(5). The second is the command, which may contain spaces. */
+function sumStatFields({ pids }: SystemUnderTest, fields: readonly number[]): number {
+  const values = pids.flatMap((pid) => {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    return fields.slice(11, 15).map(Number);
+    const fromThird = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    return fields.map((field) => Number(fromThird[field - 3]));
   });
-  return hundredths.reduce((sum, time) => sum + time, 0) / 100;
+  return values.reduce((sum, value) => sum + value, 0);
 }
+
+/** The time so far in which the hypervisor did not let a core of this machine run, summed over the cores. */
+export const stolenMs = (): number => 10 * Number(readFileSync("/proc/stat", "utf8").split(/\s+/)[8]);
 
 /** The resident memory of a process without file-backed pages, which the kernel can reclaim at any time. */
 export function anonymousMibOf(pid: number): number {
@@ -56,15 +68,18 @@ export const BENCH_DIRECTORY = join(ROOT, ".local");
  * Starts a system with all its data under `directory`. Cleans up after itself if it fails or is
  * interrupted.
  */
-export type StartSystem = (directory: string, interrupted: AbortSignal) => Promise<SystemUnderTest>;
+export type StartSystem<System = SystemUnderTest> = (
+  directory: string,
+  interrupted: AbortSignal,
+) => Promise<System>;
 
 /**
  * Starts the systems, runs `work`, then stops them and deletes their data. It also cleans up on Ctrl-C or
  * when the terminal is closed, and then re-raises the signal.
  */
-export async function withSystems<T>(
-  starts: readonly StartSystem[],
-  work: (systems: readonly SystemUnderTest[], interrupted: AbortSignal) => Promise<T>,
+export async function withSystems<System extends SystemUnderTest, T>(
+  starts: readonly StartSystem<System>[],
+  work: (systems: readonly System[], interrupted: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const interruption = new AbortController();
   let received: NodeJS.Signals | undefined;
@@ -75,7 +90,7 @@ export async function withSystems<T>(
   for (const signal of SIGNALS) process.on(signal, interrupt);
   mkdirSync(BENCH_DIRECTORY, { recursive: true });
   const directory = mkdtempSync(join(BENCH_DIRECTORY, "bench-"));
-  const running: SystemUnderTest[] = [];
+  const running: System[] = [];
   try {
     for (const start of starts) {
       running.push(await start(directory, interruption.signal));

@@ -1,10 +1,10 @@
 import { writeFileSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { Command, Option } from "commander";
 import { format } from "prettier";
 import { parseCount } from "../../cli/global-options.ts";
-import { BENCH_PORT_OFFSET, startCluster } from "../cluster.ts";
-import { buildGenerator, runGenerator } from "../generator.ts";
+import { BENCH_PORT_OFFSET, prepareCheckout, startCluster } from "../cluster.ts";
+import { buildGenerator, countOutcomes, percentileMs, runGenerator, runLoad } from "../generator.ts";
 import { assertImageNodeVersion, formatFile, PAGE, writeGeneratedFiles } from "../publish.ts";
 import { describeMachine, ROOT, type SystemUnderTest, withSystems } from "../system.ts";
 import { type BulkCluster, bulkOperations, fill, type Operation } from "./operations.ts";
@@ -13,31 +13,30 @@ import { BULK_RESULTS, bulkReport, type BulkResult, type OperationResult } from 
 /** `make bench-bulk`: measures bulk operations, and what they cost the clients of the same cluster. */
 
 interface Options {
-  readonly checkout?: string;
+  readonly commit?: string;
   readonly keys: number;
   readonly output: "text" | "json";
   readonly publish?: true;
 }
 
-const CLIENT_LOAD = { rate: 500, prefix: "client", keys: 1_000, connections: 64 };
+const CLIENT_LOAD = { prefix: "client", keys: 1_000, connections: 64 };
+const CLIENT_RATE = 500;
 
 const program = new Command("npm run bench:bulk --")
   .description(
-    `Runs each bulk operation on a three-node cluster that also serves ${CLIENT_LOAD.rate} requests per ` +
+    `Runs each bulk operation on a three-node cluster that also serves ${CLIENT_RATE} requests per ` +
       `second. Requires Linux and Go, and exits with 1 if a request fails. ${PAGE} describes the method.`,
   )
-  .option("--checkout <directory>", "measure another compiled checkout instead of this one")
+  .option("--commit <revision>", "measure this commit instead of the working tree")
   .option("--keys <n>", "keys to store", (text) => parseCount(text, { min: 1, max: 10_000_000 }), 30_000)
   .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"))
   .addOption(
-    new Option("--publish", `store the result in ${BULK_RESULTS}, and update the table`).conflicts(
-      "checkout",
-    ),
+    new Option("--publish", `store the result in ${BULK_RESULTS}, and update the table`).conflicts("commit"),
   );
 
-async function main({ checkout: other, keys, output, publish }: Options): Promise<void> {
+async function main({ commit, keys, output, publish }: Options): Promise<void> {
   if (publish) assertImageNodeVersion();
-  const checkout = resolve(other ?? ROOT);
+  const checkout = await prepareCheckout(commit);
   console.error("building the load generator and starting the cluster");
   await buildGenerator();
   let directory = "";
@@ -50,7 +49,7 @@ async function main({ checkout: other, keys, output, publish }: Options): Promis
     });
   };
   const result = await withSystems([start], ([system], interrupted) =>
-    measureAll(system!, { directory, checkout, keys, interrupted }),
+    measureAll(system!, { directory, checkout: checkout.directory, keys, interrupted }),
   );
   if (output === "json") console.log(JSON.stringify(result));
   else process.stdout.write(await format(bulkReport(result), { parser: "markdown" }));
@@ -71,10 +70,16 @@ async function measureAll(system: SystemUnderTest, cluster: BulkCluster): Promis
       keys: count,
       seconds: Math.round(performance.now() - startMs) / 1e3,
     }));
-    const load = runGenerator(target, { mode: "steady", ...CLIENT_LOAD }, interrupted, work);
-    const [done, clients] = await Promise.all([work, load]);
+    const load = runLoad(
+      target,
+      { mode: "mixed", rates: `${CLIENT_RATE}`, ...CLIENT_LOAD },
+      interrupted,
+      work,
+    );
+    const [done, requests] = await Promise.all([work, load]);
     console.error(`${title}: ${done.keys} keys in ${done.seconds} s`);
-    return { title, ...done, clients: JSON.parse(clients) as OperationResult["clients"] };
+    const latency = { p50Ms: percentileMs(requests, 50), p99Ms: percentileMs(requests, 99) };
+    return { title, ...done, clients: { ...countOutcomes(requests), ...latency } };
   };
 
   console.error(`writing ${keys} keys`);
@@ -88,7 +93,7 @@ async function measureAll(system: SystemUnderTest, cluster: BulkCluster): Promis
     nodeVersion: process.versions.node,
     version: system.version,
     keys,
-    requestsPerSecond: CLIENT_LOAD.rate,
+    requestsPerSecond: CLIENT_RATE,
     operations,
   };
 }

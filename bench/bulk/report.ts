@@ -1,4 +1,4 @@
-import { formatInteger, markdownRow } from "../report.ts";
+import { formatInteger, markdownTable } from "../report.ts";
 
 /** The result of the bulk benchmark, and its table. */
 
@@ -35,9 +35,11 @@ export function bulkReport(result: BulkResult): string {
     ...[clients.p50Ms, clients.p99Ms, clients.failed].map(formatInteger),
   ]);
   return [
-    markdownRow(["Operation", "Keys per second", "Client p50, ms", "Client p99, ms", "Failed requests"]),
-    markdownRow(["---", "---:", "---:", "---:", "---:"]),
-    ...rows.map(markdownRow),
+    markdownTable(
+      ["Operation", "Keys per second", "Client p50, ms", "Client p99, ms", "Failed requests"],
+      rows,
+      1,
+    ),
     "",
     `- Measured on ${result.date} with Node.js ${result.nodeVersion} on ${result.machine}.`,
     `- DynamoKV \`${result.version}\` with ${formatInteger(result.keys)} keys of 1 KiB, beside ` +

@@ -2,10 +2,16 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 )
 
-const bucketPath = "/v1/kv/bench/"
+func target(key string) string {
+	if *deadline == 0 {
+		return "/v1/kv/bench/" + key
+	}
+	return fmt.Sprintf("/v1/kv/bench/%s?timeout_ms=%d", key, deadline.Milliseconds())
+}
 
 // There is no client library for Go, so programs use plain HTTP.
 type dynamokv struct{ httpNode }
@@ -15,7 +21,7 @@ func openDynamoKV(endpoint string, connections int) (store, error) {
 }
 
 func (s dynamokv) put(ctx context.Context, key string, value []byte) error {
-	request, err := s.request(ctx, http.MethodPut, bucketPath+key, value)
+	request, err := s.request(ctx, http.MethodPut, target(key), value)
 	if err != nil {
 		return err
 	}
@@ -26,7 +32,7 @@ func (s dynamokv) put(ctx context.Context, key string, value []byte) error {
 }
 
 func (s dynamokv) get(ctx context.Context, key string) ([]byte, error) {
-	request, err := s.request(ctx, http.MethodGet, bucketPath+key, nil)
+	request, err := s.request(ctx, http.MethodGet, target(key), nil)
 	if err != nil {
 		return nil, err
 	}

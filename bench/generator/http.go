@@ -15,7 +15,7 @@ type httpNode struct {
 }
 
 func newHTTPNode(endpoint string, connections int) httpNode {
-	transport := &http.Transport{MaxIdleConnsPerHost: connections, DisableCompression: true}
+	transport := &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, DisableCompression: true}
 	return httpNode{&http.Client{Transport: transport}, endpoint}
 }
 
@@ -31,7 +31,9 @@ func (n httpNode) send(request *http.Request) ([]byte, error) {
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	if err == nil && response.StatusCode >= 300 {
+	if response.StatusCode == http.StatusServiceUnavailable && response.Header.Get("Retry-After") != "" {
+		err = fmt.Errorf("%w: %.300s", errRejected, body)
+	} else if err == nil && response.StatusCode >= 300 {
 		err = fmt.Errorf("%s: %.300s", response.Status, body)
 	}
 	return body, err

@@ -1,17 +1,22 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	cryptorand "crypto/rand"
+	"errors"
 	"fmt"
+	"io"
 	"log"
 	"math/rand/v2"
+	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
-// A load is a closed loop: each connection sends its next request when the previous one completes.
 type load struct {
 	stores      []store
 	connections int
@@ -19,12 +24,23 @@ type load struct {
 	keys        int64
 	value       []byte
 	lastKey     atomic.Int64
+	start       time.Time
+	logFailure  sync.Once
+	mutex       sync.Mutex
+	requests    []request
 }
 
-type result struct {
-	Succeeded int64 `json:"succeeded"`
-	Failed    int64 `json:"failed"`
+// A request as bench/generator.ts reads it.
+type request struct {
+	// When it was due, since the start of the run. The other times count from then.
+	DueUs     int64 `json:"dueUs"`
+	SendLagUs int64 `json:"sendLagUs"`
+	LatencyUs int64 `json:"latencyUs"`
+	// "succeeded", "rejected" or "failed".
+	Outcome string `json:"outcome"`
 }
+
+type operation func(context.Context, store) error
 
 const (
 	// Bounds the wait for a request that never completes.
@@ -67,21 +83,82 @@ func (l *load) putWithRetries(s store, key string) error {
 	}
 }
 
-func (l *load) run(duration time.Duration, request func(context.Context, store) error) result {
-	ctx, cancel := context.WithTimeout(context.Background(), duration+requestTimeout)
-	defer cancel()
-	var succeeded, failed atomic.Int64
-	end := time.Now().Add(duration)
+func (l *load) begin() {
+	// Some clients connect on their first request, which should not count as latency. The key need not exist.
+	for _, s := range l.stores {
+		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+		s.get(ctx, l.key(1))
+		cancel()
+	}
+	l.requests = []request{}
+	l.start = time.Now()
+	// Every put has a new key, also across runs, because overwriting without a context would create siblings.
+	l.lastKey.Store(l.start.UnixMicro())
+}
+
+// In a closed loop, each connection sends its next request when the previous one completes. That finds the capacity.
+func (l *load) closedLoop(send operation, duration time.Duration, requests int64) {
+	var sent atomic.Int64
 	l.onEachConnection(func(s store) {
-		for time.Now().Before(end) {
-			if err := request(ctx, s); err == nil {
-				succeeded.Add(1)
-			} else if failed.Add(1) == 1 {
-				log.Printf("request failed: %v", err)
-			}
+		for sent.Add(1) <= requests || time.Since(l.start) < duration {
+			l.record(send, s, time.Now())
 		}
 	})
-	return result{succeeded.Load(), failed.Load()}
+}
+
+// In an open loop, requests arrive as a Poisson process, whatever became of earlier ones. Latency counts from the
+// time at which a request was due, so a stall cannot hide by delaying the requests after it.
+func (l *load) openLoop(send operation, step time.Duration, rates []float64) {
+	var isStopped atomic.Bool
+	if step == 0 {
+		step = 24 * time.Hour
+		go func() {
+			io.Copy(io.Discard, os.Stdin)
+			isStopped.Store(true)
+		}()
+	}
+	var inFlight sync.WaitGroup
+	for n, elapsed := 0, time.Duration(0); int(elapsed/step) < len(rates) && !isStopped.Load(); n++ {
+		due := l.start.Add(elapsed)
+		sleepUntil(due)
+		inFlight.Go(func() { l.record(send, l.stores[n%len(l.stores)], due) })
+		elapsed += time.Duration(rand.ExpFloat64() / rates[elapsed/step] * float64(time.Second))
+	}
+	inFlight.Wait()
+}
+
+// time.Sleep can be a millisecond late, which is more than a get takes.
+func sleepUntil(due time.Time) {
+	for wait := time.Until(due); wait > 0; wait = time.Until(due) {
+		// The new goroutine must not wait for this thread, which keeps its processor during a short system call.
+		runtime.Gosched()
+		timespec := syscall.NsecToTimespec(int64(time.Until(due)))
+		syscall.Nanosleep(&timespec, nil)
+	}
+}
+
+func (l *load) record(send operation, s store, due time.Time) {
+	ctx, cancel := context.WithDeadline(context.Background(), due.Add(cmp.Or(*deadline, requestTimeout)))
+	defer cancel()
+	lag := time.Since(due)
+	err := send(ctx, s)
+	done := request{due.Sub(l.start).Microseconds(), lag.Microseconds(), time.Since(due).Microseconds(), "succeeded"}
+	if errors.Is(err, errRejected) {
+		done.Outcome = "rejected"
+	} else if err != nil {
+		done.Outcome = "failed"
+		l.logFailure.Do(func() { log.Printf("request failed: %v", err) })
+	}
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.requests = append(l.requests, done)
+}
+
+func (l *load) putOrGet(ctx context.Context, s store) error {
+	if rand.IntN(2) == 0 {
+		return l.putNewKey(ctx, s)
+	}
+	return l.getRandomKey(ctx, s)
 }
 
 func (l *load) putNewKey(ctx context.Context, s store) error {

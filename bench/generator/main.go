@@ -1,30 +1,38 @@
 // Command generator loads DynamoKV and the systems that it is compared with, through each system's usual client
-// library. bench/comparison.ts runs it. The modes are:
+// library. bench/generator.ts runs it. The modes are:
 //
 //	ready  waits until every endpoint accepts a put
 //	fill   writes the keys PREFIX-1 to PREFIX-KEYS, and fails if it cannot write one of them
-//	put    writes new keys PREFIX-1, PREFIX-2, and so on
+//	put    writes new keys
 //	get    reads keys from PREFIX-1 to PREFIX-KEYS, uniformly at random
-//	steady mixes puts and gets at a fixed rate, until standard input is closed
+//	mixed  does either, at random
 //
-// put, get and steady print a result as JSON.
+// put, get and mixed run in a closed loop, or in an open loop if -rates is given. They print every request as JSON.
 package main
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"log"
 	"os"
+	"runtime/debug"
+	"strconv"
 	"strings"
 	"time"
 )
 
-// A store is a client for one node of a system. Every error counts as a failed request.
+// A store is a client for one node of a system. Every error but errRejected counts as a failed request.
 type store interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) ([]byte, error)
 }
+
+// errRejected means that an overloaded node has refused a request and asked for a retry.
+var errRejected = errors.New("rejected")
+
+var deadline = flag.Duration("deadline", 0, "the timeout of a request, which DynamoKV is also told; 10s if not set")
 
 type openStore func(endpoint string, connections int) (store, error)
 
@@ -41,13 +49,14 @@ func main() {
 	var l load
 	client := flag.String("client", "", "the client library")
 	endpoints := flag.String("endpoints", "", "the nodes to send requests to, separated by spaces")
-	mode := flag.String("mode", "", "ready, fill, put, get or steady")
-	rate := flag.Int("rate", 1, "requests per second (steady)")
-	seconds := flag.Int("seconds", 1, "how long to run (put, get) or to wait (ready)")
+	mode := flag.String("mode", "", "ready, fill, put, get or mixed")
+	rates := flag.String("rates", "", "requests per second for each step of an open loop, separated by spaces")
+	seconds := flag.Int("seconds", 0, "how long to wait (ready) or to run each step; 0 is until standard input is closed")
+	requests := flag.Int64("requests", 0, "ends a closed loop after this many requests instead")
 	valueBytes := flag.Int("value-bytes", 1024, "the size of values")
 	flag.StringVar(&l.prefix, "prefix", "key", "the prefix of keys")
-	flag.Int64Var(&l.keys, "keys", 1, "the number of keys (fill, get, steady)")
-	flag.IntVar(&l.connections, "connections", 1, "the number of requests in flight, over all endpoints")
+	flag.Int64Var(&l.keys, "keys", 1, "the number of keys (fill, get, mixed)")
+	flag.IntVar(&l.connections, "connections", 1, "requests in flight in a closed loop, and the limit on HTTP connections per endpoint")
 	flag.Parse()
 	log.SetFlags(0)
 	log.SetPrefix("  " + *client + ": ")
@@ -72,22 +81,36 @@ func main() {
 		}
 		l.stores = append(l.stores, s)
 	}
-	var err error
-	switch *mode {
-	case "fill":
+	if *mode == "fill" {
 		l.fill()
-	case "put":
-		err = json.NewEncoder(os.Stdout).Encode(l.run(duration, l.putNewKey))
-	case "get":
-		err = json.NewEncoder(os.Stdout).Encode(l.run(duration, l.getRandomKey))
-	case "steady":
-		err = json.NewEncoder(os.Stdout).Encode(l.steady(*rate))
-	default:
+		return
+	}
+	send, known := map[string]operation{"put": l.putNewKey, "get": l.getRandomKey, "mixed": l.putOrGet}[*mode]
+	if !known {
 		log.Fatalf("unknown mode %q", *mode)
 	}
-	if err != nil {
+	// The generator's own garbage collections would count as latency.
+	debug.SetGCPercent(800)
+	l.begin()
+	if *rates == "" {
+		l.closedLoop(send, duration, *requests)
+	} else {
+		l.openLoop(send, duration, parseRates(*rates))
+	}
+	if err := json.NewEncoder(os.Stdout).Encode(l.requests); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func parseRates(text string) (rates []float64) {
+	for _, field := range strings.Fields(text) {
+		rate, err := strconv.ParseFloat(field, 64)
+		if err != nil || rate <= 0 {
+			log.Fatalf("a rate must be a positive number, not %q", field)
+		}
+		rates = append(rates, rate)
+	}
+	return rates
 }
 
 func waitUntilReady(open openStore, endpoint string, limit time.Duration) error {

@@ -19,7 +19,7 @@ export const cassandra: Peer = {
   settings: "commitlog_sync batch; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps",
   endpoints: ADDRESSES,
   // The JVM compiles for much longer than V8.
-  warmupCpuSeconds: 20,
+  warmupFactor: 4,
   servers: (installDir, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);

@@ -16,6 +16,8 @@ export const garage: Peer = {
   name: "Garage",
   client: "garage",
   settings: "metadata_fsync; K2V on LMDB, 3 nodes, 3 replicas",
+  // It is compiled ahead of time, and a full warm-up would take minutes.
+  warmupFactor: 0.05,
   endpoints: NODES.map((node) => `127.0.0.1:39${node}4`),
   servers: (installDir, directory) =>
     NODES.map((node) => {

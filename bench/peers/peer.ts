@@ -7,9 +7,10 @@ import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "../system.ts";
  * A database to compare DynamoKV with. Like DynamoKV, it runs as three nodes, and has a write on the disks of
  * two before acknowledging it. `install.sh` knows it by its name in lower case.
  */
-export interface Peer extends Pick<SystemUnderTest, "name" | "settings" | "client" | "endpoints"> {
-  /** See `Plan`. Set it if the default is not enough. */
-  readonly warmupCpuSeconds?: number;
+export interface Peer extends Pick<
+  SystemUnderTest,
+  "name" | "settings" | "client" | "endpoints" | "warmupFactor"
+> {
   /** The commands that start its servers. */
   servers(installDir: string, directory: string): readonly ServerCommand[];
   /** Joins the servers into a cluster, if they do not do so on their own. */
@@ -25,12 +26,12 @@ export async function startPeer(
   directory: string,
   interrupted: AbortSignal,
 ): Promise<SystemUnderTest> {
-  const { name, settings, client, endpoints } = peer;
+  const { name, settings, client, endpoints, warmupFactor } = peer;
   const version = await runProgram(join(ROOT, "bench/peers/install.sh"), [name.toLowerCase()], interrupted);
   const installDir = join(BENCH_DIRECTORY, "peers", `${name.toLowerCase()}-${version}`);
   const servers = await startServers(peer.servers(installDir, directory), async () => {
     await peer.join?.(installDir, directory);
     await runGenerator(peer, { mode: "ready", seconds: READY_SECONDS }, interrupted);
   });
-  return { name, version, settings, client, endpoints, ...servers };
+  return { name, version, settings, client, endpoints, warmupFactor, ...servers };
 }

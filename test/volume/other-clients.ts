@@ -1,6 +1,6 @@
 import { randomInt, randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import { parentPort } from "node:worker_threads";
-import { runOpenLoop } from "../../bench/overload/generator.ts";
 
 /**
  * A worker thread that generates an open-loop load of half gets and half puts. For each job it posts the p99
@@ -15,18 +15,27 @@ export interface LoadJob {
 }
 
 const PER_SECOND = 400;
+const TIMEOUT_MS = 5_000;
 
 async function measureP99({ baseUrls, seconds, keys }: LoadJob): Promise<number> {
-  const nextRequest = (): string =>
-    randomInt(2) === 0
-      ? `GET /v1/kv/all/${randomInt(keys)} HTTP/1.1\r\nHost: localhost\r\n\r\n`
-      : `PUT /v1/kv/others/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv`;
-  const { steps } = await runOpenLoop(
-    { baseUrls, maxConnections: 256, deadlineMs: 5_000, nextRequest },
-    { steps: [{ ratePerSecond: PER_SECOND, seconds }], arrivals: "poisson", random: Math.random },
-  );
-  const { scheduled, good, goodMs } = steps[0]!;
-  return good === scheduled ? goodMs!.p99 : Infinity;
+  const send = async (n: number, dueMs: number): Promise<number> => {
+    const [url, signal] = [`${baseUrls[n % baseUrls.length]}/v1/kv`, AbortSignal.timeout(TIMEOUT_MS)];
+    const response = await (n % 2 === 0
+      ? fetch(`${url}/all/${randomInt(keys)}`, { signal })
+      : fetch(`${url}/others/${randomUUID()}`, { signal, method: "PUT", body: "v" }));
+    await response.arrayBuffer();
+    return response.ok ? performance.now() - dueMs : Infinity;
+  };
+  const requests: Promise<number>[] = [];
+  const startMs = performance.now();
+  for (let n = 0; n < seconds * PER_SECOND; n++) {
+    const dueMs = startMs + (1_000 * n) / PER_SECOND;
+    const waitMs = dueMs - performance.now();
+    if (waitMs > 0) await sleep(waitMs);
+    requests.push(send(n, dueMs).catch(() => Infinity));
+  }
+  const latencies = (await Promise.all(requests)).sort((a, b) => a - b);
+  return latencies.includes(Infinity) ? Infinity : latencies[Math.floor(0.99 * latencies.length)]!;
 }
 
 parentPort!.on(

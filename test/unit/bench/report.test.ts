@@ -17,7 +17,15 @@ const COMPARISON: Comparison = {
     { name: "etcd", version: "3", settings: "defaults" },
     { name: "DynamoKV", version: "abc", settings: "defaults" },
   ],
-  plan: { title: "etcd", workloads: ["put"], keys: 10, warmupCpuSeconds: 1, rounds: 3, seconds: 1 },
+  plan: {
+    title: "etcd",
+    workloads: ["put"],
+    keys: 10,
+    warmupRequests: 1,
+    hasLatency: false,
+    rounds: 3,
+    seconds: 1,
+  },
   results: [
     {
       workload: "put",
