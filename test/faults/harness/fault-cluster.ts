@@ -261,7 +261,7 @@ export class FaultCluster {
     const library = compileShim("slow-disk", this.directory);
     for (const node of this.nodes) {
       if (this.#disks === "small") makeDiskSmall(node);
-      node.env = slowDiskEnvironment(node, library);
+      node.env = { ...node.env, ...slowDiskEnvironment(node, library) };
     }
   }
 }

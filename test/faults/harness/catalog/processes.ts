@@ -2,7 +2,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { FaultCluster } from "../fault-cluster.ts";
 import type { Side } from "../fault-load.ts";
 import type { FaultNode } from "../fault-node.ts";
-import type { Fault } from "../fault.ts";
+import type { Fault, Heal } from "../fault.ts";
 
 /** Process faults: kills, pauses and graceful restarts. Clients use the nodes that are still running. */
 const ALL_W = [1, 2, 3] as const;
@@ -70,6 +70,36 @@ function pauseNodes(count: number, countWord: string): Fault {
   };
 }
 
+const starved: Fault = {
+  name: "too little CPU",
+  description: "one of five nodes runs for only 100 ms in every 500, which is too often to be marked down",
+  disks: "plain",
+  writeQuorums: [2],
+  // The nodes need a few seconds to agree that it is slow.
+  durationMs: [10_000, 20_000],
+  sides: allNodes,
+  inject: ({ cluster }) => Promise.resolve(throttle(cluster.nodes[0]!, 400)),
+};
+
+/** Stops the node for `stoppedMs` in every 500 ms, as an exhausted CPU quota does, until it is healed. */
+export function throttle(node: FaultNode, stoppedMs: number): Heal {
+  let isHealed = false;
+  const signal = (name: NodeJS.Signals): void => void (node.isRunning && node.signal(name));
+  const run = async (): Promise<void> => {
+    if (isHealed) return;
+    signal("SIGSTOP");
+    await pause(stoppedMs);
+    signal("SIGCONT");
+    await pause(500 - stoppedMs);
+    return run();
+  };
+  const running = run();
+  return () => {
+    isHealed = true;
+    return running;
+  };
+}
+
 const rollingRestart: Fault = {
   name: "rolling restart",
   description: "each node in turn is stopped (SIGTERM) and restarted, as in an upgrade",
@@ -101,5 +131,6 @@ export const processFaults: readonly Fault[] = [
   killAll,
   pauseNodes(1, "one"),
   pauseNodes(2, "two"),
+  starved,
   rollingRestart,
 ];

@@ -2,6 +2,7 @@ import { randomInt } from "node:crypto";
 import type { Redis } from "ioredis";
 import type { DynamoClient } from "../../../../client/client.ts";
 import type { Entry } from "../../../../client/entry.ts";
+import { DynamoError } from "../../../../client/errors.ts";
 
 /**
  * The data types of the mixed run. Each is presented as a set of elements, so that one checker (elements.ts)
@@ -108,6 +109,15 @@ async function readItems({ http }: Connection, key: string): Promise<string[]> {
   return (options.reverse ? entries.toReversed() : entries).flatMap(decodeItem);
 }
 
+async function deleteIfPresent(http: DynamoClient, key: string): Promise<void> {
+  const { etag, siblings } = await http.get(BUCKET, key, { consistent: true });
+  if (siblings.length === 0) return;
+  await http.delete(BUCKET, key, { ifMatch: etag }).catch((error: unknown) => {
+    // The key is written once, so only an earlier delete whose client gave up can have changed it.
+    if (!(error instanceof DynamoError && error.code === "precondition_failed")) throw error;
+  });
+}
+
 const redisString = {
   bucket: REDIS_BUCKET,
   size: 1,
@@ -160,6 +170,15 @@ export const features: readonly Feature[] = [
     expiresAfter: "add",
     add: ({ http }, { key, name, ttlSeconds }) => http.putBlind(BUCKET, key, name, { ...WRITE, ttlSeconds }),
     ...readOverHttp(decodeText),
+  },
+  {
+    name: "conditional value",
+    bucket: BUCKET,
+    size: 1,
+    add: ({ http }, { key, name }) => http.putBlind(BUCKET, key, name, { ifAbsent: true }),
+    remove: ({ http }, { key }) => deleteIfPresent(http, key),
+    read: async ({ http }, key) => decodeText(await http.get(BUCKET, key, { consistent: true })),
+    decode: decodeText,
   },
   { name: "Redis string", ...redisString, remove: ({ redis }, { key }) => redis.del(key) },
   {
