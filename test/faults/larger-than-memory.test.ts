@@ -22,7 +22,11 @@ const CLUSTER_KEYS = 10_000_000;
 const PARTITIONS = [0, 65, 130, 195];
 const VALUE_BYTES = 100;
 const REQUEST_INTERVAL_MS = 20;
-const MAX_READS_PER_KEY = 0.1;
+/**
+ * Reading by position would cost at least 0.75. The bound leaves room for the client's reads, of which a slower machine
+ * has more per key.
+ */
+const MAX_READS_PER_KEY = 0.5;
 /** More writes than the smallest hint limit allows for. */
 const MISSED_WRITES = 20_000;
 const LONG_WAIT = { timeoutMs: 1_200_000 };
