@@ -442,6 +442,12 @@ export class Cluster {
       this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports);
       return store(incoming);
     };
+    // A node that is the only owner of a key purges it without sending a request.
+    const purge = ports.store.purge.bind(ports.store);
+    ports.store.purge = (rows) => {
+      this.tombstoneGc.onPurge(rows);
+      return purge(rows);
+    };
     const quarantineData: NodePorts["quarantineData"] = (parts, reason) => {
       if (reason === "corrupt")
         this.#onCorruptDatabaseReplaced(this.host(ports.self), parts.includes("data"));
