@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=c85e56959a6834cc9813e7147a8668830e12e31a
+pinned=74374914221c76fdbc9d6f4b8f1193df873295d5
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
