@@ -423,6 +423,7 @@ export class Cluster {
     });
     host.disk.data.onSynced = (changes) => {
       if (this.hasTombstoneGc) this.tombstoneGc.onDataCommit(host, changes);
+      this.expiry.onDataCommit(host, changes);
       this.#droppedRows.onDataCommit(host, changes);
       this.hints.onDataCommit(host, changes, loop.nowMs);
       this.#antiEntropy.onDataCommit(host, changes, loop.nowMs);

@@ -11,6 +11,7 @@ import {
 import { formatDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
 import type { DatabaseFile } from "../world/simulated-disk.ts";
+import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";
 import { WALL_ORIGIN_MS } from "../world/skewed-clock.ts";
@@ -120,6 +121,18 @@ export class ExpiryChecker {
           const record = decodeValidRecord(row);
           if (record !== undefined && this.isPurgeable(record)) this.#markPurgeable(rowKey, record);
         }
+  }
+
+  /**
+   * Must be called before the changes are applied to the file. After a clock has jumped, a sweep can delete a record
+   * before `poll` has seen it.
+   */
+  onDataCommit({ disk }: SimulatedHost, changes: Changes): void {
+    for (const [rowKey, row] of changes) {
+      const deleted = row === undefined ? disk.data.rows.get(rowKey) : undefined;
+      const record = deleted && decodeValidRecord(deleted);
+      if (record !== undefined && this.isPurgeable(record)) this.#markPurgeable(rowKey, record);
+    }
   }
 
   #markPurgeable(rowKey: string, record: KeyRecord): void {
