@@ -124,14 +124,24 @@ export class ClusterClock {
     this.#history = [...recent, { atMs: monotonicMs, differenceMs: this.#differenceMs }];
   }
 
-  /** Whether a majority of the members have recent samples. In a large cluster, 50 are enough. */
+  /**
+   * Whether recent samples show that the clocks of a majority of the members have about reached cluster time. The median
+   * of only some clocks can be one of a wrong minority. In a large cluster, 50 clocks are enough.
+   */
   #hasEnoughSamples(nowMs: number): boolean {
     const others = this.#others();
-    const recent = others.filter(
-      (id) => nowMs - (this.#samples.get(id)?.receivedAtMs ?? -Infinity) <= MAX_SAMPLE_AGE_MS,
+    const recent = others.flatMap((id) => {
+      const sample = this.#samples.get(id);
+      return sample !== undefined && nowMs - sample.receivedAtMs <= MAX_SAMPLE_AGE_MS
+        ? sample.differenceMs
+        : [];
+    });
+    const own = this.#deps.clock.wallMs() - nowMs;
+    const reached = [own, ...recent].filter(
+      (differenceMs) => differenceMs >= this.#differenceMs - MAX_JUMP_MS,
     );
     const majority = Math.floor((others.length + 1) / 2) + 1;
-    return 1 + recent.length >= Math.min(majority, MAX_REQUIRED_CLOCKS);
+    return reached.length >= Math.min(majority, MAX_REQUIRED_CLOCKS);
   }
 
   #others(): NodeId[] {

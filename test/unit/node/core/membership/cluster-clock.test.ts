@@ -99,6 +99,15 @@ describe("cluster clock", () => {
     expect(createClock(1).clock.isReliable(), "only member of its ring").to.equal(true);
   });
 
+  it("is unreliable while a wrong minority of the clocks decides the median of those that it knows", () => {
+    const { clock, sample } = createClock(5);
+    sample(2, DAY_MS);
+    sample(3, DAY_MS);
+    expect([clock.nowMs(), clock.isReliable()]).to.deep.equal([START_MS + DAY_MS, false]);
+    sample(4);
+    expect([clock.nowMs(), clock.isReliable()]).to.deep.equal([START_MS, true]);
+  });
+
   it("needs at most 50 clocks in a large cluster", () => {
     const { clock, sample } = createClock(300);
     for (let n = 2; n <= 49; n++) sample(n);
