@@ -235,9 +235,11 @@ describe("POST /v1/batch", () => {
       });
       return ((await response.json()) as { results: readonly Result[] }).results;
     };
-    const [first, second] = await get("one", "two");
-    expect([first!.status, first!.siblings![0]!.value === value]).to.deep.equal([200, true]);
-    expect(second!.error!.code).to.equal("response_too_large");
-    expect((await get("two"))[0]!.siblings![0]!.value === value).to.equal(true);
+    // The gets run concurrently, so either may be omitted.
+    const results = await get("one", "two");
+    const omitted = results.findIndex(({ error }) => error?.code === "response_too_large");
+    expect(omitted).to.be.oneOf([0, 1]);
+    expect(results[1 - omitted]!.siblings![0]!.value === value).to.equal(true);
+    expect((await get(omitted === 0 ? "one" : "two"))[0]!.siblings![0]!.value === value).to.equal(true);
   });
 });

@@ -20,6 +20,7 @@ describe("gauges", () => {
         membership: { own: () => ({ id: "self" }), view: () => ({ status: "up" }) },
         recovery: { isRecovering: true, partitionsRemaining: () => 5 },
         transfers: { blockerCount: 4, misplaced: () => ({ keys: 3 }) },
+        tombstoneGc: { blockedMs: () => 0 },
         antiEntropy: { lastExchanges: () => [{ peer: PEER, lastSyncAgeMs: 2_500 }] },
         cache: { counts: () => ({ hits: 3, misses: 2, bytes: 1 }) },
         watches: { counts: () => ({ waiting: 0, reads: 0 }) },
