@@ -128,7 +128,9 @@ function formatReport(
   const repairs = statuses.flatMap((status) => repairRows(status, names));
   const visibleRows =
     repairs.length <= MAX_REPAIR_ROWS ? repairs : repairs.filter((row) => row[3] !== "InSync");
-  if (repairs.length > 0) {
+  if (repairs.length > 0 && visibleRows.length === 0)
+    sections.push(`${ANTI_ENTROPY_TITLE}: all ${repairs.length} pairs were in sync.\n`);
+  if (visibleRows.length > 0) {
     const omitted = repairs.length - visibleRows.length;
     const title =
       omitted === 0 ? ANTI_ENTROPY_TITLE : `${ANTI_ENTROPY_TITLE} (${omitted} in-sync pairs omitted)`;
