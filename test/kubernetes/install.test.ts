@@ -75,21 +75,14 @@ describe("kubernetes: a new user", function () {
   });
 
   it("lists all nodes from inside a node's pod without connection options", async () => {
-    const view = await namespace.kubectl([
-      "exec",
-      `${NAME}-0`,
-      "--",
-      "dynamokv",
-      "status",
-      "--output",
-      "json",
-    ]);
+    const command = ["exec", `${NAME}-0`, "--", "dynamokv", "status", "--output", "json"];
+    const view = await untilHealthy(() => namespace.kubectl(command));
     for (const ordinal of [0, 1, 2]) expect(view).to.contain(`${NAME}-${ordinal}.${NAME}-nodes`);
   });
 
   it("checks the cluster's health and opens its console with kubectl dynamokv", async () => {
     const plugin = projectFile("deploy/kubectl-dynamokv");
-    const status = await run(plugin, ["-n", namespace.name, NAME, "status"]);
+    const status = await untilHealthy(() => run(plugin, ["-n", namespace.name, NAME, "status"]));
     expect(status).to.contain("All keys are available on all replicas.");
     // Uses its own process group, so that kubectl is killed with it.
     const forward = spawn(plugin, ["-n", namespace.name, NAME, "console"], { detached: true });
@@ -167,6 +160,11 @@ describe("kubernetes: a new user", function () {
     await namespace.untilSettled(NAME, 60_000);
   });
 });
+
+/** `status` fails while it reports slow nodes, which they are when other tests start pods on the same machine. */
+function untilHealthy(status: () => Promise<string>): Promise<string> {
+  return until("the cluster is healthy", 120_000, status);
+}
 
 /**
  * Returns the versions of the cluster and of all objects that the operator creates for it, by kind and name.
