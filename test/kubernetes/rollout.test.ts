@@ -123,9 +123,11 @@ describe("kubernetes: a rolling update across zones", function () {
     await load.start(NAME);
     await namespace.patchCluster(NAME, { settings: { logLevel: "warn" } });
     const downTogether = new Set<string>();
+    let first: string[] = [];
     await until("all pods are replaced", 300_000, async () => {
       const ready = (await pods(namespace)).filter(isReady).map(({ metadata }) => metadata!);
       const down = names.filter((name) => !ready.some((pod) => pod.name === name));
+      if (first.length === 0) first = down;
       if (down.length > 1) downTogether.add(down.join(" "));
       return down.length === 0 && ready.every(({ uid }) => !before.includes(uid!)) ? true : undefined;
     });
@@ -134,7 +136,11 @@ describe("kubernetes: a rolling update across zones", function () {
     process.stdout.write(`      ${report.puts} puts, ${report.gets} gets, slowest ${report.slowestMs} ms\n`);
     expect(report.failures).to.deep.equal([]);
     expect(report.lost).to.deep.equal([]);
-    expect([...downTogether]).to.have.members([names.slice(2, 4).join(" "), names.slice(4).join(" ")]);
+    // Any pod can be the first: one that is still catching up blocks the restart of all others, but not its own.
+    expect(first).to.have.length(1);
+    const zones = [0, 2, 4].map((start) => names.slice(start, start + 2));
+    const otherZones = zones.filter((zone) => !zone.includes(first[0]!));
+    expect([...downTogether]).to.have.members(otherZones.map((zone) => zone.join(" ")));
   });
 });
 
