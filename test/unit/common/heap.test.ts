@@ -16,6 +16,11 @@ describe("heap flags", () => {
     expect(effectiveFlags("--max_old_space_size=4096")).to.deep.equal(["--max-semi-space-size"]);
   });
 
+  it("do not conflict with a size for the entire heap", () => {
+    const args = ["--max-heap-size=500", ...heapFlags(["--max-heap-size=500"]), "--print", "'started'"];
+    expect(execFileSync(process.execPath, args, { encoding: "utf8" })).to.equal("started\n");
+  });
+
   it("leave the storage threads with a smaller young generation than the main thread's", () => {
     const limit = `process.getBuiltinModule("node:v8").getHeapStatistics().heap_size_limit / 2 ** 20`;
     const module = JSON.stringify(new URL("../../../node/adapters/sqlite/worker.ts", import.meta.url).href);
