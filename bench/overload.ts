@@ -40,7 +40,8 @@ const program = new Command("npm run bench:overload --")
   .description(
     "Measures the capacity of a three-node cluster in a closed loop, then offers percentages of it in an open " +
       "loop. Requires Linux and Go. The load generator gets the last core and the nodes the others. A step with " +
-      "a large send lag shows the limit of the generator.",
+      "a large send lag shows the limit of the generator. A wait for one of its 1,024 connections to a node " +
+      "counts as latency instead.",
   )
   .addOption(
     new Option("--workload <name>", "puts of new keys, gets, or half of each")
