@@ -113,9 +113,12 @@ export class DocumentHandle<T = Untyped> {
   /** Applies 1 to 100 operations together or not at all. No path may be a prefix of another. */
   async apply(operations: readonly DocumentOperation[], options?: ApplyOptions): Promise<T | undefined> {
     const body = {
-      operations: operations.map((each) =>
-        typeof each.path === "string" ? { ...each, path: [each.path] } : each,
-      ),
+      operations: operations.map((each) => ({
+        ...each,
+        path: typeof each.path === "string" ? [each.path] : each.path,
+        // A node rejects missing members, but takes null for an empty list, as Go encodes one.
+        members: ("members" in each ? each.members : undefined) ?? undefined,
+      })),
     };
     const { entry, requestId } = await this.#requests.post(
       body,

@@ -688,6 +688,9 @@ def _document_operation(operation: Mapping[str, Any]) -> dict[str, Any]:
         fields["path"] = [fields["path"]]
     if isinstance(fields.get("members"), Collection) and not isinstance(fields["members"], str):
         fields["members"] = list(fields["members"])
+    # A node rejects missing members, but takes null for an empty list, as Go encodes one.
+    if fields.get("members") is None:
+        fields.pop("members", None)
     return fields
 
 
