@@ -34,7 +34,7 @@ const PAGES = {
   "docs/how-to/inbox.md": /^2026-12-20T17:45:00Z_90c1$/,
   "docs/how-to/quotas.md": /^uploads .*10(\.0)? GiB/,
   "docs/how-to/rate-limits.md": /^1$/,
-  "docs/how-to/redis-clients.md": /^DYNAMOKV_PASSWORD=\S+$/,
+  "docs/how-to/redis-clients.md": /^1$/,
   "docs/how-to/run-locally.md": /^hello$/,
   "docs/how-to/sessions.md": /^404$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
