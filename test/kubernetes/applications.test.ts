@@ -166,8 +166,13 @@ describe("kubernetes: applications in another namespace", function () {
   /** Returns each node's status code for an anonymous put. */
   async function putAnonymously(): Promise<string> {
     const program = `
-      const url = (i) => "https://demo-" + i + ".demo-nodes.${data.name}.svc:8443/v1/kv/open/" + i;
-      const responses = await Promise.all([0, 1, 2].map((i) => fetch(url(i), { method: "PUT", body: "x" })));
+      import { lookup } from "node:dns/promises";
+      import { setTimeout as pause } from "node:timers/promises";
+      const hosts = [0, 1, 2].map((i) => "demo-" + i + ".demo-nodes.${data.name}.svc");
+      // The nodes look up their seeds before these exist, and DNS remembers that answer for half a minute.
+      for (const host of hosts) while (!(await lookup(host).catch(() => false))) await pause(500);
+      const put = (host, i) => fetch("https://" + host + ":8443/v1/kv/open/" + i, { method: "PUT", body: "x" });
+      const responses = await Promise.all(hosts.map(put));
       console.log(responses.map(({ status }) => status).join(" "));`;
     const trustCa = "NODE_EXTRA_CA_CERTS=/bindings/dynamokv/ca.crt";
     return (await pod.run("env", trustCa, "node", "--input-type=module", "--eval", program)).trim();
