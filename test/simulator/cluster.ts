@@ -97,9 +97,7 @@ export class Cluster {
   readonly tombstoneGc = new TombstoneGcChecker({
     timeMs: () => this.expiry.timeMs,
     hosts: () => this.hosts,
-    isPurgeable: (record) => this.expiry.isPurgeable(record),
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
-    changesRing: () => this.changesRing,
     msSinceDataLoss: ({ id }) => this.loop.nowMs - (this.#lastDataLossMs.get(id) ?? -Infinity),
     onWriteAfterPurge: () => this.marks.hit("key written after a purge"),
   });
@@ -422,7 +420,7 @@ export class Cluster {
       },
     });
     host.disk.data.onSynced = (changes) => {
-      if (this.hasTombstoneGc) this.tombstoneGc.onDataCommit(host, changes);
+      if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
       this.expiry.onDataCommit(host, changes);
       this.#droppedRows.onDataCommit(host, changes);
       this.hints.onDataCommit(host, changes, loop.nowMs);
@@ -430,7 +428,7 @@ export class Cluster {
     };
     host.disk.hints.onSynced = (changes) => {
       markHintMarkers(host, changes, marks);
-      if (this.hasTombstoneGc) this.tombstoneGc.onHintsCommit(host, changes);
+      if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
       this.hints.onHintsCommit(host, changes, loop.nowMs);
     };
     return host;
