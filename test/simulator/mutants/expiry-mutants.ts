@@ -16,6 +16,18 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "sweep_trusts_median_of_some_clocks",
+    breaks: "a node sweeps once it has heard from a majority, even if most of those clocks are ahead",
+    needs: ["expiry", "fallback_nodes", "wall_jump"],
+    edits: [
+      {
+        file: "node/core/membership/cluster-clock.ts",
+        search: "return reached.length >= Math.min(",
+        replace: "return 1 + recent.length >= Math.min(",
+      },
+    ],
+  },
+  {
     name: "merge_keeps_one_expiry",
     breaks: "merging two replicas of a value keeps the left one's expiry time although the other was renewed",
     edits: [
