@@ -206,7 +206,7 @@ export const ErrorBody = Type.Object(
       maybeApplied: Type.Optional(
         Type.Boolean({
           description:
-            "Present on 500, 503, `outcome_unknown` and `stamp_refused`. False if the write was definitely not applied.",
+            "True if the write may have been applied. Always present on 500, 503, `outcome_unknown` and `stamp_refused`.",
         }),
       ),
     }),

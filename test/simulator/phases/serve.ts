@@ -57,9 +57,9 @@ async function checkWrite(
     const result = response.kind === "response" ? response.result : undefined;
     if (result?.kind === "written" || result?.code === "too_many_siblings") return;
     reason = result?.message ?? response.kind;
-    // A message can be delayed even without faults, and a late request is rejected as overloaded. Retry, as a
-    // client would.
-    if (result?.code !== "overloaded") break;
+    // A message can be delayed even without faults, and a late request is rejected as overloaded, or leaves it
+    // unknown whether the key has too many siblings. Retry, as a client would.
+    if (result?.code !== "overloaded" && result?.code !== "coordinator_lost") break;
   }
   const nodeName = host.id.slice(-2);
   cluster.reportViolation("wrongly_rejected", `a healed cluster rejected a write on ${nodeName}: ${reason}`);

@@ -254,17 +254,17 @@ describe("failover", () => {
     }
   });
 
-  it("reports a rejected write as possibly applied if an unresponsive owner may be executing it", async () => {
+  it("does not report a rejection while an unresponsive owner may be executing the write", async () => {
     const harness = startNonOwner();
     const put = harness.put("v");
     await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
     await harness.respondToForward(second!, failed("too_many_siblings"));
-    expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
+    expect(await put).to.include({ code: "coordinator_lost", maybeApplied: true });
   });
 
-  it("reports a rejected write as possibly applied if another owner started it and failed earlier", async () => {
+  it("does not report a rejection if another owner started the write and failed earlier", async () => {
     const harness = startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
@@ -272,7 +272,7 @@ describe("failover", () => {
     const [second] = await harness.sent();
     await harness.respondToForward(second!, failed("quorum_unreachable", true));
     await harness.respondToForward(first!, failed("too_many_siblings"));
-    expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
+    expect(await put).to.include({ code: "coordinator_lost", maybeApplied: true });
   });
 
   it("lets a get fail over like a put, and reads the replicas itself after two unresponsive owners", async () => {
