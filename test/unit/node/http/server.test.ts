@@ -246,7 +246,7 @@ describe("client port", () => {
     expect((await send(request("GET", "/v1/kv/b/longest"))).body.length).to.equal(longest.length);
   });
 
-  it("maps each error to its status, and includes maybeApplied in every 503", async () => {
+  it("maps each error to its status, and includes maybeApplied in every 503 and whenever it is true", async () => {
     const statuses: Record<RequestErrorCode, number> = {
       invalid_context: 400,
       context_mismatch: 400,
@@ -278,12 +278,12 @@ describe("client port", () => {
       expect([put.status, errorCode(put)]).to.deep.equal([status, code]);
       expect(put.headers.get("x-dynamo-context")).to.equal("AQID");
       const { error } = JSON.parse(put.body.toString()) as { error: { maybeApplied?: boolean } };
-      const isUncertain = status === 503 || code === "outcome_unknown" || code === "stamp_refused";
-      expect(error.maybeApplied).to.equal(isUncertain ? true : undefined);
+      expect(error.maybeApplied).to.equal(true);
       expect(put.headers.has("retry-after")).to.equal(status === 503);
       const get = await send(request("GET", "/v1/kv/b/k"));
       const read = JSON.parse(get.body.toString()) as { error: { maybeApplied?: boolean } };
-      expect(read.error.maybeApplied, "a read applies nothing").to.equal(isUncertain ? false : undefined);
+      const isStated = status === 503 || code === "outcome_unknown" || code === "stamp_refused";
+      expect(read.error.maybeApplied, "a read applies nothing").to.equal(isStated ? false : undefined);
     }
   });
 

@@ -69,8 +69,8 @@ describe("Coordinator", () => {
     const [sent] = await harness.sent();
     expect(forwarded(sent!).request.options.timeoutMs).to.equal(950);
     await harness.advance(951);
-    await harness.respondToForward(sent!, failed("too_many_siblings"));
-    expect(await put).to.include({ code: "too_many_siblings" });
+    await harness.respondToForward(sent!, { kind: "written", context: new Uint8Array(0) });
+    expect(await put).to.include({ kind: "written" });
   });
 
   it("rejects a forwarded write that arrives after the sender has failed over", async () => {
