@@ -131,9 +131,6 @@ interface QueueLimits {
  * drains, so its requests may wait long. Under overload the queue never drains, so they are rejected early,
  * while the client still has time to try another node.
  *
- * An overload ends when half of the slots are free. An empty queue is no sign of that, because one slow event
- * loop iteration expires every short wait.
- *
  * Two rules keep one user from locking out the others: no user may fill more than half of the queue, and a
  * user below the guaranteed share bypasses it. Bypassing requests can at most double `maxRunning`.
  */
@@ -144,7 +141,6 @@ class RequestQueue {
   readonly #runningByUser = new UserCounts();
   readonly #queuedByUser = new UserCounts();
   #lastEmptyMs = 0;
-  #isOverloaded = false;
   running = 0;
 
   constructor(limits: QueueLimits) {
@@ -168,8 +164,8 @@ class RequestQueue {
 
     const enqueuedMs = performance.now();
     if (this.queued === 0) this.#lastEmptyMs = enqueuedMs;
-    this.#isOverloaded ||= enqueuedMs - this.#lastEmptyMs > this.#limits.maxBurstMs;
-    const maxWaitMs = Math.min(timeoutMs / 2, this.#isOverloaded ? this.#limits.overloadWaitMs : Infinity);
+    const isOverloaded = enqueuedMs - this.#lastEmptyMs > this.#limits.maxBurstMs;
+    const maxWaitMs = Math.min(timeoutMs / 2, isOverloaded ? this.#limits.overloadWaitMs : Infinity);
 
     return new Promise((resolve, reject) => {
       const dequeue = (): void => {
@@ -206,7 +202,6 @@ class RequestQueue {
   #release(user: string): void {
     this.running -= 1;
     this.#runningByUser.add(user, -1);
-    if (this.running <= this.#limits.maxRunning / 2) this.#isOverloaded = false;
     for (const [start, waitingUser] of this.#waiters) if (this.#canStart(waitingUser)) return start();
   }
 }

@@ -62,8 +62,8 @@ describe("admission control", () => {
     expect(admission.load()).to.include({ requests: 16, queued: 0 });
   });
 
-  it("rejects after 100 ms once the queue has not been empty for a second, until half of the slots are free", async () => {
-    const running = await send(16);
+  it("rejects after 100 ms once the queue has not been empty for a second, until it drains", async () => {
+    await send(16);
     await send(1);
     await clock.advance(1_001);
     const duringOverload = await send(1);
@@ -71,13 +71,6 @@ describe("admission control", () => {
     expect(states(duringOverload)).to.deep.equal(["queue_timeout"]);
 
     await clock.advance(1_000);
-    expect(admission.load().queued, "emptied by timeouts").to.equal(0);
-    const stillOverloaded = await send(1);
-    await clock.advance(100);
-    expect(states(stillOverloaded)).to.deep.equal(["queue_timeout"]);
-
-    for (const { slot } of running.slice(8)) slot!.release();
-    await send(8);
     const afterwards = await send(1);
     await clock.advance(500);
     expect(states(afterwards)).to.deep.equal(["queued"]);
