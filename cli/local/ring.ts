@@ -15,7 +15,7 @@ import { scaled } from "../timeout-scale.ts";
  * 2. If no node has a ring, one is bootstrapped. That is idempotent, so the next start completes an
  *    interrupted one.
  * 3. Nodes that are not members join, and nodes beyond the desired size leave.
- * 4. Every node is ready and can reach every other.
+ * 4. Every node is ready, can reach every other, and has heard from it that it has the ring.
  * 5. Every key has enough readable replicas for a read quorum.
  */
 
@@ -69,10 +69,15 @@ async function assertServing(admin: AdminClient, { name }: LocalNode): Promise<v
   const { ready, reason } = await admin.readiness();
   if (!ready) throw new NotReadyError(`${name} is not ready: ${reason}`);
   const { members } = await admin.members();
-  const missing = members.filter((member) => member.state !== "none" && !member.reachable);
+  const inRing = members.filter(({ state }) => state !== "none");
+  const missing = inRing.filter(({ reachable }) => !reachable);
   const names = new NodeNames(members);
   if (missing.length > 0)
     throw new NotReadyError(`${name} cannot reach ${missing.map(({ id }) => names.of(id)).join(", ")}`);
+  // Ring changes and status reports go by the last gossip, which may be from before the bootstrap.
+  const unheard = inRing.find(({ reportedState }) => reportedState === "" || reportedState === "no_ring");
+  if (unheard !== undefined)
+    throw new NotReadyError(`${name} has not heard yet that ${names.of(unheard.id)} has the ring`);
 }
 
 /**

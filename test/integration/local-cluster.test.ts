@@ -7,6 +7,8 @@ import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
+import type { AdminMembers } from "../../common/api/admin.ts";
+import { fetchAdmin } from "./fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 import { sendRequest, hasExited, pidOf } from "./local-nodes.ts";
 
@@ -21,6 +23,13 @@ describe("local cluster of three nodes", () => {
     expect(up.out).to.match(/Try:\n {2}\.\/dynamokv put .*\n {2}\.\/dynamokv get .*\n {2}curl /);
   });
   after(() => harness.remove());
+
+  it("`up` returns only when every node knows that every other one is serving", async () => {
+    for (const node of nodes) {
+      const { members } = await fetchAdmin<AdminMembers>(node, "members");
+      expect(members.map(({ reportedState }) => reportedState)).to.deep.equal(nodes.map(() => "serving"));
+    }
+  });
 
   it("stores each node's files under node-i, with the secret and the data readable only by their owner", () => {
     const secret = path.join(harness.directory, "cluster-secret");
