@@ -89,10 +89,10 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
   },
   corrupt_rows_repaired: {
     count: ({ corruptRows }, { rows: repaired }) => corruptRows.inc({ result: "repaired" }, repaired),
-    log: ({ peerId, rows }) => ({
+    log: ({ rows }) => ({
       level: "warn",
-      message: `repaired ${pluralize(rows, "corrupt row")} from ${nodeName(peerId)}`,
-      throttleBy: peerId,
+      message: `repaired ${pluralize(rows, "corrupt row")} from the other owners`,
+      throttleBy: "",
     }),
   },
   corrupt_rows_repair_failed: {

@@ -119,6 +119,7 @@ export class Cluster {
     dotsOf: (key) => this.registry.all(key),
     preferenceList: (key) => this.preferenceList(key),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
+    changesRing: () => this.changesRing,
     currentRingHash: () => this.hostsByActiveRing()[0]?.node?.ring.hash() ?? "",
     isStableFor: (durationMs) => this.isStableFor(durationMs),
     isTreeCorrupt: (node) => this.corruptTrees.has(node),
@@ -422,6 +423,7 @@ export class Cluster {
     host.disk.data.onSynced = (changes) => {
       if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
       this.expiry.onDataCommit(host, changes);
+      this.losses.onDataCommit(host);
       this.#droppedRows.onDataCommit(host, changes);
       this.hints.onDataCommit(host, changes, loop.nowMs);
       this.#antiEntropy.onDataCommit(host, changes, loop.nowMs);

@@ -130,7 +130,7 @@ export type ViolationKind =
   | "gossip_not_propagated"
   /** I13: a replica that had lost data counted toward R. */
   | "recovering_replica_counted"
-  /** I13: a node counts a partition as recovered but lacks a lost write that a peer replica had throughout. */
+  /** I13: a node counts a partition or row as recovered but lacks a lost write that a peer replica had throughout. */
   | "recovered_too_early"
   /**
    * I4: an anti-entropy exchange reported no remaining differences, but the initiator lacks data that the

@@ -246,7 +246,7 @@ export class SqliteDatabase implements Database {
   write({ position, digest, localActor, hintFor, record }: StoredRow): void {
     const tombstone = Number(isTombstoneRecord(record));
     const [actor, owners] = [encodeLocalActor(localActor), encodeHintOwners(hintFor, record)];
-    const item = itemIndexKey(record) ?? null;
+    const item = itemIndexKey({ record, digest }) ?? null;
     this.#mutate(() => {
       const kind = this.#rowKind.get(position);
       this.#write.run(position, digest, actor, owners, record, tombstone, item);

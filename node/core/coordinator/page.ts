@@ -320,7 +320,7 @@ export function mergeLists(
     if (first === undefined || compare(first[cursor], end) > 0) return merged;
     for (const [i, { rows }] of lists.entries()) if (same.includes(rows[next[i]!]!)) next[i]! += 1;
     const { position, bucket, key, digest } = first;
-    const isAgreed = same.length === r && same.every((row) => compareBytes(row.digest, digest) === 0);
+    const isAgreed = same.length >= r && same.every((row) => compareBytes(row.digest, digest) === 0);
     const record = isAgreed ? same.find((row) => row.record !== undefined)?.record : undefined;
     merged.push({ position, bucket, key, record });
   }

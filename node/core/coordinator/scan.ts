@@ -49,8 +49,10 @@ interface PageSpan extends Pick<PageQuery, "bucket" | "prefix" | "withItems"> {
 interface PartitionSpan extends Pick<PageSpan, "after" | "through"> {
   /** The owners that have not been queried yet, best first. */
   readonly candidates: NodeId[];
-  /** The number of owners that have responded. */
+  /** The number of owners that have responded, and that must: R, and one more for each with a corrupt row. */
   responded: number;
+  needed: number;
+  readonly owners: number;
   /** Whether any of them sent more than digests. */
   hasContent: boolean;
 }
@@ -75,13 +77,13 @@ async function queryOwners(
   let complete = pending.at(-1)?.through ?? span.through;
   for (;;) {
     const unavailableIndex = pending.findIndex(
-      ({ responded, candidates }) => responded + candidates.length < r,
+      ({ responded, needed, candidates }) => responded + candidates.length < needed,
     );
     if (unavailableIndex >= 0) {
       complete = pending[unavailableIndex]!.after;
       pending.length = unavailableIndex;
     }
-    const assignments = assignOwners(pending, span, r);
+    const assignments = assignOwners(pending, span);
     if (assignments.size === 0) return { lists, complete };
     // Each node may return twice its even share of the rows, because keys are not distributed exactly evenly.
     const share = Math.min(1, (2 * r) / assignments.size);
@@ -97,11 +99,18 @@ async function queryOwners(
       lists.push(read);
       for (const { partition, content } of assignment) {
         partition.responded += 1;
+        // The key of a corrupt row is unknown, so only another owner can list it.
+        const isDamaged = read.corrupt.some((position) => isWithin(position, partition));
+        if (isDamaged && partition.needed < partition.owners) partition.needed += 1;
         partition.hasContent ||= content !== "digests";
       }
     });
     await Promise.all(calls);
   }
+}
+
+function isWithin(position: Uint8Array, { after, through }: PartitionSpan): boolean {
+  return compareBytes(after, position) < 0 && compareBytes(position, through) <= 0;
 }
 
 function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps: PageDeps): PartitionSpan[] {
@@ -119,7 +128,8 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
     for (const node of candidates) nodes.add(node);
     if (spans.length > 0 && (nodes.size > MAX_NODES || spans.length >= MAX_PARTITIONS)) break;
     const until = compareBytes(end, through) < 0 ? end : through;
-    spans.push({ after: from, through: until, candidates, responded: 0, hasContent: false });
+    const counts = { responded: 0, needed: plan.quorum.r, owners: owners.length };
+    spans.push({ after: from, through: until, candidates, ...counts, hasContent: false });
     from = until;
   }
   return spans;
@@ -128,14 +138,10 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
 type Assignment = { readonly partition: PartitionSpan; readonly content: PageContent }[];
 
 /** One owner of each partition is asked for records, and the others for digests. */
-function assignOwners(
-  pending: readonly PartitionSpan[],
-  { content }: PageSpan,
-  r: number,
-): Map<NodeId, Assignment> {
+function assignOwners(pending: readonly PartitionSpan[], { content }: PageSpan): Map<NodeId, Assignment> {
   const assignments = new Map<NodeId, Assignment>();
   for (const partition of pending) {
-    const nodes = partition.candidates.splice(0, r - partition.responded);
+    const nodes = partition.candidates.splice(0, partition.needed - partition.responded);
     for (const [i, node] of nodes.entries()) {
       const item = { partition, content: i === 0 && !partition.hasContent ? content : "digests" } as const;
       const assignment = assignments.get(node);

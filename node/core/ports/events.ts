@@ -152,7 +152,7 @@ export type AntiEntropyEvent =
   /** An exchange found Merkle tree blocks whose root did not match their leaves, and they were rewritten. */
   | { readonly kind: "tree_roots_rebuilt"; readonly blocks: number }
   | { readonly kind: "scrub_failed"; readonly message: string }
-  | { readonly kind: "corrupt_rows_repaired"; readonly peerId: string; readonly rows: number }
+  | { readonly kind: "corrupt_rows_repaired"; readonly rows: number }
   | { readonly kind: "corrupt_rows_repair_failed"; readonly peerId: string; readonly reason: string }
   /** A corrupt row could not be repaired because no peer replica has it. */
   | { readonly kind: "corrupt_row_lost"; readonly partition: number; readonly isOwner: boolean };

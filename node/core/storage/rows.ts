@@ -1,4 +1,4 @@
-import { ByteReader, MalformedBytes, tryDecode } from "../codec/bytes.ts";
+import { ByteReader, encodeUtf8, MalformedBytes, tryDecode } from "../codec/bytes.ts";
 import { type HintCounts, type StoredRow, UNREADABLE_RECORD } from "../ports/database.ts";
 import type { HintMarker } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
@@ -21,23 +21,50 @@ export type CheckedRow =
   | { readonly state: "corrupt"; readonly owners: readonly string[] }
   /** A hint without a record. See `isMarker`. */
   | { readonly state: "marker"; readonly row: StoredRow }
-  | { readonly state: "valid"; readonly row: StoredRow; readonly record: KeyRecord };
+  /** A "partial" row is intact, but may lack writes that this node has acknowledged. See `isPartial`. */
+  | { readonly state: "valid" | "partial"; readonly row: StoredRow; readonly record: KeyRecord };
 
 export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow {
   if (row === undefined) return { state: "absent" };
-  if (!hasValidDigest(row, hash)) return { state: "corrupt", owners: row.hintFor };
+  if (verifiedDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
   if (isMarker(row)) return { state: "marker", row };
   try {
-    return { state: "valid", row, record: decodeRecord(row.record) };
+    return { state: isPartial(row) ? "partial" : "valid", row, record: decodeRecord(row.record) };
   } catch (error) {
     if (error instanceof MalformedBytes) return { state: "corrupt", owners: row.hintFor };
     throw error;
   }
 }
 
+/** False for a corrupt row, and for a partial one. */
 export function hasValidDigest(row: StoredRow, hash: Digester): boolean {
   return compareBytes(hash.md5(row.record), row.digest) === 0;
 }
+
+/** The MD5 of the record of a valid or partial row. Undefined for a corrupt one. */
+export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
+  const digest = hash.md5(row.record);
+  const expected = isPartial(row) ? toPartialDigest(digest) : digest;
+  return compareBytes(expected, row.digest) === 0 ? digest : undefined;
+}
+
+/**
+ * Whether the row has replaced a corrupt row of data.db, and has not yet been merged with the copy of every other
+ * owner (`CorruptRows` in repair/scrub.ts). It accepts writes, and gets merge its record.
+ *
+ * Invariant: a partial row counts toward no read quorum, majority or transfer, and is never collected. Its digest
+ * marks it, so that it differs from all other replicas, and code that does not know the mark takes it for corrupt.
+ */
+export function isPartial({ digest }: Pick<StoredRow, "digest">): boolean {
+  return PARTIAL_MARK.every((byte, i) => digest[i] === byte);
+}
+
+/** Replaces the first half of an MD5 with the mark. */
+export function toPartialDigest(digest: Uint8Array): Uint8Array {
+  return Uint8Array.from(digest, (byte, i) => PARTIAL_MARK[i] ?? byte);
+}
+
+const PARTIAL_MARK = encodeUtf8("partial:");
 
 /** Whether an encoded record has only tombstones. False for a hint marker and for undecodable bytes. */
 export function isTombstoneRecord(record: Uint8Array): boolean {
@@ -45,15 +72,17 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
 }
 
 /**
- * The key under which the item index lists an encoded record. Undefined for a plain key, a deleted item, an
- * emptied document, a hint marker and undecodable bytes.
+ * The key under which the item index lists a row. Undefined for a plain key, a deleted item, an
+ * emptied document, a hint marker and undecodable bytes. A partial item is always listed, because it may not be deleted.
  */
-export function itemIndexKey(record: Uint8Array): Uint8Array | undefined {
+export function itemIndexKey(row: Pick<StoredRow, "record" | "digest">): Uint8Array | undefined {
+  const { record } = row;
   if (record.length === 0) return undefined;
   return tryDecode(() => {
     const { bucket, key } = decodeRecordKey(record);
     const isLiveItem =
-      bucket.length === 0 && visibleVersions(decodeRecord(record), 0, keepSiblings).length > 0;
+      bucket.length === 0 &&
+      (isPartial(row) || visibleVersions(decodeRecord(record), 0, keepSiblings).length > 0);
     return isLiveItem ? key : undefined;
   });
 }
@@ -152,12 +181,14 @@ type HintPayload =
 
 export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: Digester): HintPayload {
   if (!hasValidDigest(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
-  const isOwnValid = own !== undefined && hasValidDigest(own, hash) && !isMisplaced(own, hash);
+  const ownDigest = own === undefined || isMisplaced(own, hash) ? undefined : verifiedDigest(own, hash);
   if (isMarker(hint)) {
     if (own === undefined) return { state: "lost", digest: hint.digest };
-    return isOwnValid ? toPayload(own) : { state: "corrupt", database: "data" };
+    if (ownDigest === undefined) return { state: "corrupt", database: "data" };
+    return { state: "record", record: own.record, digest: ownDigest };
   }
-  if (!isOwnValid || compareBytes(own.digest, hint.digest) === 0) return toPayload(hint);
+  if (own === undefined || ownDigest === undefined || compareBytes(ownDigest, hint.digest) === 0)
+    return { state: "record", record: hint.record, digest: hint.digest };
   try {
     const hintRecord = decodeRecord(hint.record);
     const record = encodeRecord(
@@ -168,10 +199,6 @@ export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: D
     if (error instanceof MalformedBytes) return { state: "corrupt", database: "hints" };
     throw error;
   }
-}
-
-function toPayload({ record, digest }: StoredRow): HintPayload {
-  return { state: "record", record, digest };
 }
 
 /**

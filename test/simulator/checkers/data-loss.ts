@@ -1,9 +1,11 @@
 import { covers } from "../../../node/core/version/vector-clock.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { PreferenceList } from "../../../node/core/ring/ring.ts";
+import { hasValidDigest } from "../../../node/core/storage/rows.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
-import { readDurableRecords } from "./durable-records.ts";
+import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 
 export interface DataLossCheckerDeps {
   hosts(): readonly SimulatedHost[];
@@ -12,6 +14,7 @@ export interface DataLossCheckerDeps {
   dotsOf(key: string): readonly KnownDot[];
   preferenceList(key: string): PreferenceList;
   hasLostData(node: NodeId): boolean;
+  changesRing(): boolean;
   /** The hash of the latest active ring. Under a different ring, the lost keys have different owners. */
   currentRingHash(): string;
   /** Whether all nodes have been up, connected and free of disruptions for this long. */
@@ -33,6 +36,8 @@ export interface DataLossCheckerDeps {
  *
  * A node must detect an emptied database by itself. A rollback to an older database can be detected only if
  * another node remembers what is missing, so that case is checked only if no other node has restarted.
+ *
+ * The same holds for a single corrupt row, until it is valid again.
  */
 export class DataLossChecker {
   readonly #deps: DataLossCheckerDeps;
@@ -42,6 +47,8 @@ export class DataLossChecker {
   readonly #lostDots = new Map<string, LostDot[]>();
   /** Nodes that lost individual rows. Only the scrub detects that, after some delay. */
   readonly #nodesWithLostRows = new Set<NodeId>();
+  /** By key: the dots of a row that is corrupt or partial. */
+  readonly #corruptDots = new Map<string, LostDot[]>();
 
   constructor(deps: DataLossCheckerDeps) {
     this.#deps = deps;
@@ -49,23 +56,28 @@ export class DataLossChecker {
 
   /** Must be called just before a host loses its data.db. */
   onDatabaseLoss(affectedNode: NodeId, how: LostDot["how"]): void {
-    const { host, keys, dotsOf: fetchDots, preferenceList } = this.#deps;
     if (how === "rolled back") this.#markLossesRolledBack(affectedNode);
-    for (const key of keys()) {
-      const { owners } = preferenceList(key);
-      if (!owners.includes(affectedNode)) continue;
-      const replicas = owners.map((owner) => ({ owner, record: readDurableRecords(host(owner), key).data }));
-      for (const knownDot of fetchDots(key)) {
-        const holders = replicas
-          .filter(({ record }) => record !== undefined && covers(record.vectorClock, knownDot.dot))
-          .map(({ owner }) => owner);
-        if (!holders.includes(affectedNode) || holders.length < 2) continue;
-        const lostDots = this.#lostDots.get(key);
-        const lostDot = { knownDot, how, affectedNode, holders, ring: this.#deps.currentRingHash() };
-        if (lostDots === undefined) this.#lostDots.set(key, [lostDot]);
-        else lostDots.push(lostDot);
-      }
-    }
+    this.#corruptDots.clear();
+    for (const key of this.#deps.keys())
+      this.#lostDots.set(key, [
+        ...(this.#lostDots.get(key) ?? []),
+        ...this.#dotsHeld(key, affectedNode, how),
+      ]);
+  }
+
+  /** The dots that this owner and at least one other have. */
+  #dotsHeld(key: string, affectedNode: NodeId, how: LostDot["how"]): LostDot[] {
+    const { host, dotsOf, preferenceList, currentRingHash } = this.#deps;
+    const { owners } = preferenceList(key);
+    if (!owners.includes(affectedNode)) return [];
+    const replicas = owners.map((owner) => ({ owner, record: readDurableRecords(host(owner), key).data }));
+    return dotsOf(key).flatMap((knownDot) => {
+      const holders = replicas
+        .filter(({ record }) => record !== undefined && covers(record.vectorClock, knownDot.dot))
+        .map(({ owner }) => owner);
+      if (!holders.includes(affectedNode) || holders.length < 2) return [];
+      return { knownDot, how, affectedNode, holders, ring: currentRingHash() };
+    });
   }
 
   /** A restored older database does not contain the node's record of its earlier data losses. */
@@ -78,9 +90,44 @@ export class DataLossChecker {
     }
   }
 
-  /** Called when a host loses a row or one of its rows is corrupted. */
-  onRowLoss(host: NodeId): void {
-    this.#nodesWithLostRows.add(host);
+  /** Must be called just before a host loses a row or one of its rows is corrupted. */
+  onRowLoss(node: NodeId, rowKey: string, isCorruptReplica: boolean): void {
+    this.#nodesWithLostRows.add(node);
+    const key = this.#deps.keys().find((each) => rowKeyFor(each) === rowKey);
+    if (key === undefined) return;
+    // The repair of a row does not wait for an owner that is being removed.
+    if (!isCorruptReplica || this.#deps.changesRing()) this.#corruptDots.delete(key);
+    else this.#corruptDots.set(key, this.#dotsHeld(key, node, "corrupted"));
+  }
+
+  /** A row that was corrupt and is valid again must have every lost write that an intact peer replica still has. */
+  onDataCommit(host: SimulatedHost): void {
+    for (const [key, lostDots] of this.#corruptDots) {
+      if (lostDots[0]?.affectedNode !== host.id) continue;
+      const row = host.disk.data.rows.get(rowKeyFor(key));
+      if (row !== undefined && !hasValidDigest(row, simulatedHash)) continue;
+      const missing = this.#survivingDots(key).find((lostDot) => !this.#has(host.id, key, lostDot));
+      this.#corruptDots.delete(key);
+      if (row === undefined || missing === undefined) continue;
+      const detail = `the row of ${key} on ${host.id.slice(-2)} counts as repaired but lacks ${missing.knownDot.writeId}`;
+      this.#deps.reportViolation("recovered_too_early", detail);
+    }
+  }
+
+  /** The dots of the key's corrupt row that all of their other holders still have. */
+  #survivingDots(key: string): LostDot[] {
+    return (this.#corruptDots.get(key) ?? []).filter((lostDot) =>
+      lostDot.holders.every(
+        (holder) =>
+          holder === lostDot.affectedNode ||
+          (!this.#deps.hasLostData(holder) && this.#has(holder, key, lostDot)),
+      ),
+    );
+  }
+
+  #has(node: NodeId, key: string, { knownDot }: LostDot): boolean {
+    const record = readDurableRecords(this.#deps.host(node), key).data;
+    return record !== undefined && covers(record.vectorClock, knownDot.dot);
   }
 
   /**
@@ -110,13 +157,14 @@ export class DataLossChecker {
   /** Returns the dots that a read of this key starting now must cover, even though an owner has lost them. */
   guaranteedDots(key: string, minHolders: number): KnownDot[] {
     const { hosts, hasLostData, isStableFor, preferenceList } = this.#deps;
-    const lostDots = this.#lostDots.get(key);
-    if (lostDots === undefined) return [];
     const affectedOwners = preferenceList(key).owners.filter(hasLostData);
     // If two owners lost data, one of them may have recovered from the other.
-    if (affectedOwners.length > 1 || affectedOwners.some((owner) => this.#nodesWithLostRows.has(owner)))
-      return [];
-    return lostDots
+    if (affectedOwners.length > 1) return [];
+    if (affectedOwners.some((owner) => this.#nodesWithLostRows.has(owner)))
+      return this.#survivingDots(key).flatMap(({ holders, knownDot }) =>
+        holders.length >= minHolders ? knownDot : [],
+      );
+    return (this.#lostDots.get(key) ?? [])
       .filter(({ holders, how, affectedNode, ring, knownDot }) => {
         if (ring !== this.#deps.currentRingHash()) return false;
         // Tombstone GC prunes superseded writes from the vector clocks of the intact owners too.
@@ -142,7 +190,7 @@ const STABLE_MS = 3_000;
 interface LostDot {
   readonly knownDot: KnownDot;
   readonly affectedNode: NodeId;
-  readonly how: "emptied" | "rolled back";
+  readonly how: "emptied" | "rolled back" | "corrupted";
   /** The owners that had the dot, including the one that lost it. */
   readonly holders: readonly NodeId[];
   readonly ring: string;

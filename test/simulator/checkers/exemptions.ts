@@ -20,11 +20,19 @@ interface Loss {
   recoveredMs: number;
 }
 
+interface RowLoss {
+  readonly node: NodeId;
+  readonly rowKey: string;
+  readonly atMs: number;
+  /** Otherwise it has vanished, which its node cannot notice. */
+  readonly isCorrupt: boolean;
+}
+
 /** Records those events. Each exempts only the keys that it can affect, and only from its time on. */
 export class Exemptions {
   readonly #cluster: ExemptionsDeps;
   readonly #losses: Loss[] = [];
-  readonly #rowLosses: { readonly rowKey: string; readonly atMs: number }[] = [];
+  readonly #rowLosses: RowLoss[] = [];
   #ringRecoveredMs = Infinity;
 
   constructor(cluster: ExemptionsDeps) {
@@ -41,9 +49,8 @@ export class Exemptions {
     this.#losses.push({ node: id, atMs, rowKeys, detectedMs: Infinity, recoveredMs: Infinity });
   }
 
-  /** A row that is missing or corrupt never starts a recovery. */
-  onRowLoss(rowKey: string): void {
-    this.#rowLosses.push({ rowKey, atMs: this.#cluster.loop.nowMs });
+  onRowLoss({ id }: SimulatedHost, rowKey: string, isCorrupt: boolean): void {
+    this.#rowLosses.push({ node: id, rowKey, atMs: this.#cluster.loop.nowMs, isCorrupt });
   }
 
   onRecoveryStarted(node: NodeId): void {
@@ -72,7 +79,12 @@ export class Exemptions {
         rowKeys.includes(rowKeyFor(key)) &&
         requests.some(({ startMs, endMs }) => startMs < detectedMs && endMs > atMs),
     );
-    const damaged = this.#rowLosses.find(({ rowKey }) => rowKey === rowKeyFor(key));
+    // A corrupt row is covered, unless another owner loses its copy too or may be removed while it is down.
+    const rowLosses = this.#rowLosses.filter(({ rowKey }) => rowKey === rowKeyFor(key));
+    const damaged = rowLosses.find(
+      ({ node, isCorrupt }) =>
+        !isCorrupt || changesRing || [...losses, ...rowLosses].some((other) => other.node !== node),
+    );
     const found: { reason: Exemption; sinceMs: number }[] = [
       { reason: "ring recovery", sinceMs: this.#ringRecoveredMs },
       { reason: "two lost disks", sinceMs: second?.atMs ?? Infinity },

@@ -1,7 +1,7 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { isMarker } from "../../../node/core/storage/rows.ts";
+import { isMarker, verifiedDigest } from "../../../node/core/storage/rows.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
-import { compareBytes, type KeyRecord } from "../../../node/core/version/record.ts";
+import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 
 /** Caches decoded records by row. This is safe because a file replaces rows and never mutates them. */
@@ -13,7 +13,7 @@ const decodeCache = new WeakMap<StoredRow, { readonly record: KeyRecord | undefi
 export function decodeValidRecord(row: StoredRow): KeyRecord | undefined {
   let cached = decodeCache.get(row);
   if (cached === undefined) {
-    const isValid = compareBytes(simulatedHash.md5(row.record), row.digest) === 0;
+    const isValid = verifiedDigest(row, simulatedHash) !== undefined;
     cached = { record: isValid && !isMarker(row) ? decodeRecord(row.record) : undefined };
     decodeCache.set(row, cached);
   }

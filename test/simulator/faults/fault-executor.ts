@@ -213,11 +213,12 @@ export class FaultExecutor {
     const rowKeys = [...file.rows.keys()].sort();
     if (rowKeys.length === 0) return;
     this.#cluster.recordDataLoss(host);
-    this.#cluster.losses.onRowLoss(host.id);
     this.#cluster.marks.hit(fault.kind === "corrupt_row" ? "row corrupted" : "row lost");
     const rowKey = random.pick(rowKeys);
-    if (fault.database === "data") this.#cluster.exemptions.onRowLoss(rowKey);
-    if (fault.kind === "corrupt_row") return file.flipBit(rowKey, random);
+    const isCorrupt = fault.kind === "corrupt_row";
+    this.#cluster.losses.onRowLoss(host.id, rowKey, isCorrupt && fault.database === "data");
+    if (fault.database === "data") this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
+    if (isCorrupt) return file.flipBit(rowKey, random);
     file.loseRow(rowKey);
     this.#cluster.corruptTrees.add(host.id);
   }

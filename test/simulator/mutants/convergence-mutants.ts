@@ -103,6 +103,42 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "corrupt_row_replaced_as_valid",
+    breaks: "the first write or copy that reaches a corrupt row makes it valid",
+    needs: ["registers", "corrupt_row"],
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "wasLost && table.holdsReplicas",
+        replace: "false",
+      },
+    ],
+  },
+  {
+    name: "partial_row_completed_early",
+    breaks: "a partial row becomes valid without the copy of an owner that is down",
+    needs: ["registers", "corrupt_row", "three_replicas"],
+    edits: [
+      {
+        file: "node/core/repair/scrub.ts",
+        search: "this.#peersRemaining(row).length > 0",
+        replace: "this.#peersRemaining(row).some(isReachable)",
+      },
+    ],
+  },
+  {
+    name: "partial_row_counted",
+    breaks: "a partial row counts toward R",
+    needs: ["registers", "corrupt_row"],
+    edits: [
+      {
+        file: "node/core/storage/reader/reader.ts",
+        search: "{ ...read, digest, recovering: true }",
+        replace: "{ ...read, digest }",
+      },
+    ],
+  },
+  {
     name: "corrupt_leaf_not_rebuilt",
     breaks: "the scrub finds a corrupt Merkle leaf but does not rebuild it",
     edits: [
@@ -132,12 +168,12 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
       {
         file: "node/core/storage/writer/group-commit.ts",
         search:
-          "    table.replace(row, applied.row, rewrite);\n" +
+          "    table.replace(row, after, rewrite);\n" +
           '    const before = checked.state === "valid" ? checked.record : undefined;\n' +
           "    table.recordChanged(position, before, applied.after);\n",
         replace:
           "    const isDead = applied.after.siblings.every(({ tombstone }) => tombstone);\n" +
-          "    table.replace(row, isDead ? undefined : applied.row, rewrite);\n" +
+          "    table.replace(row, isDead ? undefined : after, rewrite);\n" +
           '    const before = checked.state === "valid" ? checked.record : undefined;\n' +
           "    table.recordChanged(position, before, isDead ? undefined : applied.after);\n",
       },

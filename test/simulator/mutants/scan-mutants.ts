@@ -21,7 +21,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/page.ts",
-        search: "const isAgreed = same.length === r && same.every(",
+        search: "const isAgreed = same.length >= r && same.every(",
         replace: "const isAgreed = same.length > r || same.some(",
       },
     ],
@@ -61,8 +61,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/page.ts",
-        search: "same.length === r &&",
-        replace: '(same.length === r || cursor === "key") &&',
+        search: "same.length >= r &&",
+        replace: '(same.length >= r || cursor === "key") &&',
       },
     ],
   },

@@ -30,7 +30,7 @@ export function itemKeysIn(
   limit: number,
 ): Uint8Array[] {
   const keys = [...rows]
-    .flatMap(({ record }) => itemIndexKey(record) ?? [])
+    .flatMap((row) => itemIndexKey(row) ?? [])
     .filter((key) => compareBytes(from, key) <= 0 && compareBytes(key, to) < 0)
     .sort(compareBytes);
   return (isReverse ? keys.reverse() : keys).slice(0, limit);

@@ -26,7 +26,7 @@ import {
   readerRequestCodec,
   type ReaderRequest,
 } from "../messages.ts";
-import { hasValidDigest, isMarker, decodeRecordKey, resolveHint, sameKey } from "../rows.ts";
+import { isMarker, isPartial, decodeRecordKey, resolveHint, sameKey, verifiedDigest } from "../rows.ts";
 import { handleMerkleRequest } from "./merkle.ts";
 
 /**
@@ -141,8 +141,9 @@ export class ReplicaReader {
       const position = positionOf(name, hash);
       const read = this.#read({ ...name, position, want: "record" }, anyHints);
       if (read.status === "corrupt") corrupt.push(position);
-      // An unreadable item is still listed, so that the coordinator reads it from other replicas.
-      const { digest, record } = read.status === "found" ? read : { digest: NO_DIGEST, record: undefined };
+      // An unreadable or partial item is still listed, so that the coordinator reads it from other replicas.
+      const isValid = read.status === "found" && !read.recovering;
+      const { digest, record } = isValid ? read : { digest: NO_DIGEST, record: undefined };
       if (record !== undefined && hasNoValue(record, query)) continue;
       bytes += record?.length ?? 0;
       rows.push({ ...name, position, digest, record: record && projectRecord(record, query.content) });
@@ -161,15 +162,17 @@ export class ReplicaReader {
     if (own === "corrupt" || (own === "absent" && hint === "corrupt")) return { status: "corrupt" };
     if (own === "absent" && hint === "absent") return { status: "not_found" };
     if (own === "absent") return this.#foundInHints(hint as StoredRow, query);
-    if (hint === "absent" || hint === "corrupt") return toReplicaRead(own, query);
-    return this.#foundInBoth(own, hint, query);
+    const read = typeof hint === "string" ? toReplicaRead(own, query) : this.#foundInBoth(own, hint, query);
+    if (read.status !== "found" || !isPartial(own)) return read;
+    const digest = isPartial(read) ? this.#deps.hash.md5(own.record) : read.digest;
+    return { ...read, digest, recovering: true };
   }
 
   #find(database: Database, query: ReplicaQuery): FoundRow {
     const row = database.read(query.position);
     if (row === undefined || isMarker(row)) return "absent";
     this.#bytesRead += row.record.length;
-    if (!hasValidDigest(row, this.#deps.hash)) return "corrupt";
+    if (verifiedDigest(row, this.#deps.hash) === undefined) return "corrupt";
     return tryDecode(() => (sameKey(decodeRecordKey(row.record), query) ? row : "collision")) ?? "corrupt";
   }
 
@@ -369,7 +372,10 @@ function readPageRow(
     if (copy === undefined) return pending === undefined ? undefined : "corrupt";
     const { bucket, key } = decodeRecordKey(copy.record);
     if (!matchesQuery(toClientName({ bucket, key }), query)) return undefined;
-    if (copy === own && !hasValidDigest(own, hash)) return "corrupt";
+    if (own !== undefined && verifiedDigest(own, hash) === undefined) return "corrupt";
+    // Without a record, the coordinator reads the key with a get.
+    if (own !== undefined && isPartial(own))
+      return { position, digest: NO_DIGEST, bucket, key, record: undefined };
     return { position, digest: copy.digest, bucket, key, record: projectRecord(copy.record, content) };
   } catch (error) {
     if (error instanceof MalformedBytes) return "corrupt";

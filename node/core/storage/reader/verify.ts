@@ -178,14 +178,15 @@ class IndexCheck {
   }
 
   /** Checks a row that has passed verification. */
-  checkRow({ position, record: bytes }: StoredRow): void {
-    const record = tryDecode(() => decodeRecord(bytes));
+  checkRow(row: StoredRow): void {
+    const { position } = row;
+    const record = tryDecode(() => decodeRecord(row.record));
     if (record === undefined) return;
     if (isCollectable(record, Infinity)) this.#collectable.add(position.join());
     const minutes = expiryMinutes(record);
     const lacksExpiry =
       minutes.length > 0 && !minutes.some((minute) => this.#data.expiry.has({ minute, position }));
-    if (lacksExpiry || this.#lacksItem(itemIndexKey(bytes))) this.misindexed.push(position);
+    if (lacksExpiry || this.#lacksItem(itemIndexKey(row))) this.misindexed.push(position);
   }
 
   #lacksItem(key: Uint8Array | undefined): boolean {

@@ -79,8 +79,8 @@ export function purgeRows(rows: readonly GcCandidateRow[], deps: GcDeps): Uint8A
 }
 
 /**
- * Whether the candidate subsumes everything that this node has for the key. False for a corrupt row, whose
- * content is unknown.
+ * Whether the candidate subsumes everything that this node has for the key. False for a corrupt or partial row,
+ * whose content is unknown.
  */
 function subsumesLocalCopies(candidate: GcCandidateRow, deps: GcDeps): boolean {
   return [deps.data, deps.hints].every((table) => {
@@ -224,13 +224,13 @@ export class ExpiryIndex {
       if (checked.state !== "valid") continue;
       data.reindexExpiry(position, checked.record);
       // Writing an item again restores its entry in the item index, or reveals that the index is corrupt.
-      if (itemIndexKey(checked.row.record) !== undefined) data.replace(checked.row, checked.row);
+      if (itemIndexKey(checked.row) !== undefined) data.replace(checked.row, checked.row);
     }
   }
 
   /**
-   * Deletes or reindexes a due row, and returns true if deleted. A corrupt row is reindexed when it is
-   * repaired.
+   * Deletes or reindexes a due row, and returns true if deleted. A corrupt or partial row is reindexed
+   * when it is repaired.
    */
   #sweepRow(
     { position }: ExpiryEntry,

@@ -261,6 +261,10 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings()).to.deep.equal(["newer"]);
     expect(databases[0]!.count()).to.equal(1);
+    // The new row lacks what the dropped one had, so it is partial until the repair.
+    const query = { ...keyNamed("cart"), want: "digest" } as const;
+    expect(await harness.until(harness.store.read(query))).to.include({ recovering: true });
+    expect((await harness.until(harness.store.completeRow(query.position))).kind).to.equal("ok");
     expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).to.deep.include({
       rowsChecked: 1,
       corrupt: [],

@@ -177,9 +177,7 @@ describe("anti-entropy scheduler", () => {
     await cluster.advance(2 * SCRUB_INTERVAL_MS);
     expect(Buffer.from(a.record("x")!).toString("hex")).to.equal(original);
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-    expect(a.eventsOf("corrupt_rows_repaired")).to.deep.equal([
-      { kind: "corrupt_rows_repaired", peerId: b.id, rows: 1 },
-    ]);
+    expect(a.eventsOf("corrupt_rows_repaired")).to.deep.equal([{ kind: "corrupt_rows_repaired", rows: 1 }]);
   });
 
   it("repairs a corrupt row within a second after a peer's read finds it", async () => {
@@ -237,9 +235,7 @@ describe("anti-entropy scheduler", () => {
     await cluster.advance(2_000);
     a.core.antiEntropy.corruptRowFound(keyNamed(other).position);
     await cluster.advance(1_000);
-    expect(a.eventsOf("corrupt_rows_repaired")).to.deep.equal([
-      { kind: "corrupt_rows_repaired", peerId: peerReplica(other).id, rows: 1 },
-    ]);
+    expect(a.eventsOf("corrupt_rows_repaired")).to.deep.equal([{ kind: "corrupt_rows_repaired", rows: 1 }]);
     await cluster.heal();
     await cluster.advance(20_000);
     expect(a.eventsOf("corrupt_rows_repaired").length).to.equal(2);

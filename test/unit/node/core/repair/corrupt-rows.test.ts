@@ -1,0 +1,213 @@
+import { expect } from "chai";
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import type { PutRequest, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
+import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
+import { isPartial } from "../../../../../node/core/storage/rows.ts";
+import { entityTag } from "../../../../../node/core/version/context.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import { noOptions } from "../coordinator/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+
+const EMPTY = new Uint8Array(0);
+const CART = { bucket: encodeUtf8("carts"), key: encodeUtf8("k") };
+const STRICT = { ...noOptions, pr: 2 };
+const REFUSED = "quorum_unreachable";
+
+/** One key and its three owners. Requests go through the one whose row is corrupted. */
+class Key {
+  readonly cluster: ClusterHarness;
+  readonly damaged: TestNode;
+  readonly current: TestNode;
+  readonly outdated: TestNode;
+  readonly #name;
+  readonly #rowKey: string;
+  #requests = 0;
+
+  static async start({ nodes = 3, sort }: { nodes?: number; sort?: string } = {}): Promise<Key> {
+    const ring = makeRing({ members: makeMembers(nodes), partitions: 8 });
+    const cluster = await startCluster({ nodes, ring, tasks: ["membership", "rebalance"] });
+    await cluster.advance(10_000);
+    return new Key(cluster, sort);
+  }
+
+  constructor(cluster: ClusterHarness, sort: string | undefined) {
+    this.cluster = cluster;
+    this.#name = toStoredName({ ...CART, ...(sort !== undefined && { sort: encodeUtf8(sort) }) });
+    const { core, ports } = cluster.nodes[0]!;
+    const position = positionOf(this.#name, ports.hash);
+    this.#rowKey = toRowKey(position);
+    const owners = core.ring.preferenceList(partitionOf(position, 8)).owners.map((id) => cluster.node(id));
+    [this.damaged, this.current, this.outdated] = owners as [TestNode, TestNode, TestNode];
+  }
+
+  get isPartial(): boolean {
+    return isPartial(this.damaged.disk.data.rows.get(this.#rowKey)!);
+  }
+
+  /** Writes while `outdated` is down. Then `current` goes down instead, and the row of `damaged` is corrupted. */
+  async loseWrite(text: string, fields: Partial<PutRequest> = {}): Promise<void> {
+    await this.cluster.settle();
+    this.outdated.crash();
+    await this.cluster.settle();
+    expect(await this.put(text, fields)).to.equal("written");
+    await this.cluster.settle();
+    this.current.crash();
+    await this.damaged.restart(() => {
+      const row = this.damaged.disk.data.rows.get(this.#rowKey)!;
+      const record = row.record.with(-1, row.record.at(-1)! ^ 1);
+      this.damaged.disk.data.putRow({ ...row, record });
+    });
+    await this.bringBack(this.outdated);
+  }
+
+  async bringBack(node: TestNode): Promise<void> {
+    node.start();
+    await this.cluster.connected();
+    await this.cluster.advance(10_000);
+  }
+
+  #request(options: RequestOptions = noOptions) {
+    return { ...this.#name, requestId: `r${++this.#requests}`, attempt: 1, options };
+  }
+
+  async put(text: string, fields: Partial<PutRequest> = {}): Promise<string> {
+    const content = { value: encodeUtf8(text), contentType: "", context: EMPTY };
+    const result = await this.cluster.run(
+      this.damaged.core.put({ ...this.#request(), ...content, ...fields }),
+    );
+    return result.kind === "failed" ? result.code : result.kind;
+  }
+
+  async delete(): Promise<void> {
+    await this.cluster.run(this.damaged.core.delete({ ...this.#request(), context: undefined }));
+  }
+
+  async read() {
+    const result = await this.cluster.run(this.damaged.core.get(this.#request()));
+    if (result.kind === "failed") throw new Error(result.message);
+    return result;
+  }
+
+  /** Returns the values or the error code, and then leaves time for repairs. */
+  async get(options: RequestOptions = STRICT): Promise<string> {
+    const result = await this.cluster.run(this.damaged.core.get(this.#request(options)));
+    await this.cluster.advance(1_000);
+    if (result.kind === "failed") return result.code;
+    const values = result.siblings.map(({ value }) => decodeUtf8(value));
+    return values.sort().join(" ");
+  }
+
+  /** The number of keys in a complete scan, or the error code. */
+  async scan(): Promise<number | string> {
+    const request = {
+      bucket: undefined,
+      prefix: EMPTY,
+      limit: 10,
+      projection: "records",
+      options: noOptions,
+    } as const;
+    for (let after: Uint8Array | undefined, count = 0; ;) {
+      const page = await this.cluster.run(this.damaged.core.scanPage({ ...request, after }));
+      if (page.kind === "failed") return page.code;
+      count += page.records.length;
+      if (page.next === undefined) return count;
+      after = page.next;
+    }
+  }
+}
+
+describe("a corrupt row whose latest write is on one other owner, which is down", () => {
+  async function startWithLostUpdate(nodes = 3): Promise<Key> {
+    const key = await Key.start({ nodes });
+    await key.put("old");
+    await key.loseWrite("new", { context: (await key.read()).context });
+    return key;
+  }
+
+  it("does not count toward R with an outdated copy, even after a restart, and does once it has the write", async () => {
+    const key = await startWithLostUpdate();
+    expect([await key.get(), key.isPartial, await key.get()]).to.deep.equal([REFUSED, true, REFUSED]);
+    await key.damaged.restart();
+    await key.cluster.advance(10_000);
+    expect(await key.get()).to.equal(REFUSED);
+
+    await key.bringBack(key.current);
+    key.current.crash();
+    expect(await key.get()).to.equal("new");
+  });
+
+  it("accepts writes, and keeps them when it is repaired", async () => {
+    const key = await startWithLostUpdate();
+    expect([await key.put("other"), await key.get()]).to.deep.equal(["written", REFUSED]);
+    await key.bringBack(key.current);
+    expect([key.isPartial, await key.get()]).to.deep.equal([false, "new other"]);
+  });
+
+  it("leaves the key readable with a sloppy quorum", async () => {
+    const key = await startWithLostUpdate(5);
+    expect([await key.get(), await key.get()]).to.deep.equal([REFUSED, REFUSED]);
+    expect(await key.get(noOptions)).to.be.oneOf(["old", "new"]);
+  });
+
+  it("does not let a second conditional write succeed with the same ETag", async () => {
+    const key = await Key.start();
+    await key.put("free", { precondition: { kind: "absent" } });
+    const precondition = { kind: "matches", etags: [entityTag((await key.read()).siblings)] } as const;
+    await key.loseWrite("ada", { precondition });
+    await key.get();
+    expect(await key.put("bob", { precondition })).to.equal(REFUSED);
+    await key.bringBack(key.current);
+    expect(await key.put("bob", { precondition })).to.equal("precondition_failed");
+  });
+
+  it("is not omitted from a scan if the remaining owner lacks the key", async () => {
+    const key = await Key.start();
+    await key.loseWrite("new");
+    expect(await key.scan()).to.equal(REFUSED);
+    await key.bringBack(key.current);
+    expect(await key.scan()).to.equal(1);
+  });
+
+  it("is not omitted from a scan or range read if the outdated copy is a tombstone", async () => {
+    const key = await Key.start({ sort: "1" });
+    await key.put("old");
+    await key.delete();
+    await key.loseWrite("new");
+    await key.get();
+    const range = await key.cluster.run(
+      key.damaged.core.readRange({
+        ...CART,
+        limit: 10,
+        isReverse: false,
+        projection: "records",
+        options: noOptions,
+      }),
+    );
+    expect(range).to.include({ code: REFUSED });
+    expect(await key.scan()).to.equal(REFUSED);
+  });
+
+  it("is not swept if the outdated copy has expired", async () => {
+    const key = await Key.start();
+    await key.put("old", { timeToLive: { ttlMs: 5_000 } });
+    await key.loseWrite("new", { context: (await key.read()).context });
+    await key.get();
+    await key.cluster.run(key.damaged.store.sweep({ expiredBeforeMs: 2 ** 45, maxRows: 10 }));
+    expect([key.isPartial, await key.get()]).to.deep.equal([true, REFUSED]);
+  });
+
+  it("stops waiting for that owner when it is being removed from the ring", async () => {
+    const key = await startWithLostUpdate(4);
+    await key.get();
+    expect(key.isPartial).to.equal(true);
+    const { ringChanges, ring } = key.damaged.core;
+    const { epoch } = ring.current()!;
+    await key.cluster.run(
+      ringChanges.submit({ changeId: "c", type: "leave", epoch, leaving: [key.current.id], joining: [] }),
+    );
+    const hasLeft = (): boolean => ring.current()!.members.length === 3;
+    expect([await key.cluster.until(hasLeft, 600_000), key.isPartial]).to.deep.equal([true, false]);
+  });
+});
