@@ -223,7 +223,7 @@ function pageQuorumError({ quorum: { r }, ring }: RequestPlan, deps: Coordinator
   const isExplained = causes.some((cause) => cause !== undefined);
   return requestError(
     "quorum_unreachable",
-    `read quorum not reached: fewer than r=${r} owners of the next keys listed them` +
+    `read quorum not reached: fewer than r=${r} owners of the next keys could list them all` +
       `${isExplained ? "" : ", because they were too slow or overloaded"}. ` +
       explainFailures(causes, "cluster", "nodes"),
   );

@@ -53,7 +53,7 @@ export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | und
  * owner (`CorruptRows` in repair/scrub.ts). It accepts writes, and gets merge its record.
  *
  * Invariant: a partial row counts toward no read quorum, majority or transfer, and is never collected. Its digest
- * marks it, so that it differs from all other replicas, and code that does not know the mark takes it for corrupt.
+ * marks it, so that it differs from every valid replica, and code that does not know the mark takes it for corrupt.
  */
 export function isPartial({ digest }: Pick<StoredRow, "digest">): boolean {
   return PARTIAL_MARK.every((byte, i) => digest[i] === byte);

@@ -100,7 +100,7 @@ export class FaultExecutor {
         return this.#loseRing(fault);
       case "corrupt_row":
       case "lost_row":
-        return this.#damageRow(fault);
+        return this.#damageAnyRow(fault);
       case "corrupt_leaf":
       case "corrupt_root":
         return this.#corruptTree(fault);
@@ -206,18 +206,25 @@ export class FaultExecutor {
     }
   }
 
-  #damageRow(fault: Extract<FaultAction, { kind: "corrupt_row" | "lost_row" }>): void {
+  #damageAnyRow(fault: RowDamage): void {
     const host = this.#host(fault.node);
-    const file = host.disk[fault.database];
     const random = SeededRandom.fromSeed(fault.choice);
-    const rowKeys = [...file.rows.keys()].sort();
-    if (rowKeys.length === 0) return;
+    const rowKeys = [...host.disk[fault.database].rows.keys()].sort();
+    if (rowKeys.length > 0) this.damageRow(host, random.pick(rowKeys), fault, random);
+  }
+
+  damageRow(
+    host: SimulatedHost,
+    rowKey: string,
+    { kind, database }: Pick<RowDamage, "kind" | "database">,
+    random: SeededRandom,
+  ): void {
+    const file = host.disk[database];
+    const isCorrupt = kind === "corrupt_row";
     this.#cluster.recordDataLoss(host);
-    this.#cluster.marks.hit(fault.kind === "corrupt_row" ? "row corrupted" : "row lost");
-    const rowKey = random.pick(rowKeys);
-    const isCorrupt = fault.kind === "corrupt_row";
-    this.#cluster.losses.onRowLoss(host.id, rowKey, isCorrupt && fault.database === "data");
-    if (fault.database === "data") this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
+    this.#cluster.marks.hit(isCorrupt ? "row corrupted" : "row lost");
+    this.#cluster.losses.onRowLoss(host.id, rowKey, isCorrupt && database === "data");
+    if (database === "data") this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
     if (isCorrupt) return file.flipBit(rowKey, random);
     file.loseRow(rowKey);
     this.#cluster.corruptTrees.add(host.id);
@@ -407,3 +414,5 @@ function hasPeerReplicas(id: NodeId, ring: RingView): boolean {
     (owners) => owners.length > 1 && owners.includes(id),
   );
 }
+
+type RowDamage = Extract<FaultAction, { kind: "corrupt_row" | "lost_row" }>;

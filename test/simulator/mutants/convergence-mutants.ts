@@ -121,15 +121,15 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/scrub.ts",
-        search: "this.#peersRemaining(row).length > 0",
-        replace: "this.#peersRemaining(row).some(isReachable)",
+        search: "!reachable.includes(id) && !isLeaving(id)",
+        replace: "false",
       },
     ],
   },
   {
     name: "partial_row_counted",
-    breaks: "a partial row counts toward R",
-    needs: ["registers", "corrupt_row"],
+    breaks: "a partial row counts toward R and toward a majority",
+    needs: ["spare_owner", "owner_races"],
     edits: [
       {
         file: "node/core/storage/reader/reader.ts",

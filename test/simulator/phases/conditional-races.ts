@@ -31,6 +31,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
     voteAfterWipe,
     repeatAfterWipe,
     ...(cluster.changesRing && { newOwners, acceptBeforeCutover }),
+    voteAfterCorruption,
   });
 }
 
@@ -112,6 +113,22 @@ const voteAfterWipe: Script = async (race, a, b, c) => {
   race.isolate(c, b);
   await race.restart(c, "wipe");
   await race.create(b);
+};
+
+/** `b` has missed a write, and reaches only `c`, whose row is corrupt and is replaced with that of `b`. */
+const voteAfterCorruption: Script = async (race, a, b, c) => {
+  await race.create(a);
+  await race.send(a, remove("present"));
+  await race.sleep(STEP_MS);
+  race.isolate(b);
+  await race.create(a);
+  await race.sleep(STEP_MS);
+  race.isolate(c);
+  const fault = { kind: "corrupt_row", database: "data" } as const;
+  race.faults.damageRow(c, rowKeyFor(race.history.key), fault, race.cluster.random.fork("flip"));
+  await race.restart(c, "restart");
+  race.cluster.network.unblock(b.id, c.id);
+  for (let i = 0; i < 3; i++) await Promise.all([race.create(b), race.sleep(RESTART_MS)]);
 };
 
 /** `b` has missed a write, and gets its repeat when `c` has recovered from `a`, which is gone. */

@@ -198,7 +198,8 @@ function orRejection<T>(
 
 /**
  * The response to a lookup by position. The first `positionsRead` positions were read, and those that are
- * neither in `found` nor in `corrupt` have no row. `corrupt` lists those whose row failed its checksum.
+ * neither in `found` nor in `corrupt` have no row. `corrupt` lists those whose row failed its checksum,
+ * and those in `found` whose row is partial.
  */
 function lookupResponse<T extends object>(found: Codec<T>) {
   return checked(

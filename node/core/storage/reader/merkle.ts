@@ -23,7 +23,7 @@ import { compareBytes } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import type { BulkResponses, ReaderRequest } from "../messages.ts";
-import { hasValidDigest } from "../rows.ts";
+import { hasValidDigest, isPartial, verifiedDigest } from "../rows.ts";
 import { listByPosition, listInFileOrder, type ReadDeps } from "./listing.ts";
 import { verifyFileRows, verifyRows } from "./verify.ts";
 
@@ -120,12 +120,11 @@ function readRecords({ positions, maxBytes }: RecordsQuery, { data, hash, clock 
     if (row !== undefined && rows.length > 0 && bytes + row.record.length > maxBytes) break;
     positionsRead += 1;
     if (row === undefined) continue;
-    if (!hasValidDigest(row, hash)) {
-      corrupt.push(position);
-      continue;
-    }
+    const digest = verifiedDigest(row, hash);
+    if (digest === undefined || isPartial(row)) corrupt.push(position);
+    if (digest === undefined) continue;
     bytes += row.record.length;
-    rows.push({ position, digest: row.digest, record: row.record });
+    rows.push({ position, digest, record: row.record });
   }
   return { status: "read", rows, positionsRead, corrupt };
 }

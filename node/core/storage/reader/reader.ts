@@ -364,6 +364,8 @@ function readPageRow(
   { data, hints, hash, content }: Tables & { readonly hash: Digester; readonly content: PageContent },
 ): PageRow | "corrupt" | undefined {
   const own = data.read(position);
+  // Checked before the filter, because the damage may be in the bucket or key.
+  if (own !== undefined && verifiedDigest(own, hash) === undefined) return "corrupt";
   const hint = isInHints ? hints.read(position) : undefined;
   try {
     const pending = hint === undefined || isMarker(hint) ? undefined : resolveHint(hint, own, hash);
@@ -372,7 +374,6 @@ function readPageRow(
     if (copy === undefined) return pending === undefined ? undefined : "corrupt";
     const { bucket, key } = decodeRecordKey(copy.record);
     if (!matchesQuery(toClientName({ bucket, key }), query)) return undefined;
-    if (own !== undefined && verifiedDigest(own, hash) === undefined) return "corrupt";
     // Without a record, the coordinator reads the key with a get.
     if (own !== undefined && isPartial(own))
       return { position, digest: NO_DIGEST, bucket, key, record: undefined };

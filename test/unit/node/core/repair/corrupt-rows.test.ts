@@ -22,7 +22,7 @@ class Key {
   readonly current: TestNode;
   readonly outdated: TestNode;
   readonly #name;
-  readonly #rowKey: string;
+  readonly rowKey: string;
   #requests = 0;
 
   static async start({ nodes = 3, sort }: { nodes?: number; sort?: string } = {}): Promise<Key> {
@@ -37,13 +37,13 @@ class Key {
     this.#name = toStoredName({ ...CART, ...(sort !== undefined && { sort: encodeUtf8(sort) }) });
     const { core, ports } = cluster.nodes[0]!;
     const position = positionOf(this.#name, ports.hash);
-    this.#rowKey = toRowKey(position);
+    this.rowKey = toRowKey(position);
     const owners = core.ring.preferenceList(partitionOf(position, 8)).owners.map((id) => cluster.node(id));
     [this.damaged, this.current, this.outdated] = owners as [TestNode, TestNode, TestNode];
   }
 
   get isPartial(): boolean {
-    return isPartial(this.damaged.disk.data.rows.get(this.#rowKey)!);
+    return isPartial(this.damaged.disk.data.rows.get(this.rowKey)!);
   }
 
   /** Writes while `outdated` is down. Then `current` goes down instead, and the row of `damaged` is corrupted. */
@@ -54,12 +54,16 @@ class Key {
     expect(await this.put(text, fields)).to.equal("written");
     await this.cluster.settle();
     this.current.crash();
-    await this.damaged.restart(() => {
-      const row = this.damaged.disk.data.rows.get(this.#rowKey)!;
-      const record = row.record.with(-1, row.record.at(-1)! ^ 1);
-      this.damaged.disk.data.putRow({ ...row, record });
-    });
+    await this.corrupt(this.damaged);
     await this.bringBack(this.outdated);
+  }
+
+  /** Flips a bit in the name of the bucket, which a filter must not take for another bucket. */
+  async corrupt(node: TestNode): Promise<void> {
+    await node.restart(() => {
+      const row = node.disk.data.rows.get(this.rowKey)!;
+      node.disk.data.putRow({ ...row, record: row.record.with(3, row.record[3]! ^ 1) });
+    });
   }
 
   async bringBack(node: TestNode): Promise<void> {
@@ -102,7 +106,7 @@ class Key {
   /** The number of keys in a complete scan, or the error code. */
   async scan(): Promise<number | string> {
     const request = {
-      bucket: undefined,
+      bucket: CART.bucket,
       prefix: EMPTY,
       limit: 10,
       projection: "records",
@@ -187,6 +191,34 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
     );
     expect(range).to.include({ code: REFUSED });
     expect(await key.scan()).to.equal(REFUSED);
+  });
+
+  it("is deleted if no other owner has the key, so that scans do not depend on all owners for good", async () => {
+    const key = await Key.start();
+    await key.put("value");
+    await key.cluster.settle();
+    for (const node of [key.current, key.outdated])
+      await node.restart(() => node.disk.data.loseRow(key.rowKey));
+    await key.corrupt(key.damaged);
+    await key.get();
+    expect(key.damaged.eventsOf("corrupt_row_lost")).to.have.length(1);
+    key.current.crash();
+    expect(await key.scan()).to.equal(0);
+  });
+
+  it("gets the write from that owner's row even if that is partial too", async () => {
+    const key = await Key.start();
+    await key.put("old");
+    await key.cluster.settle();
+    key.outdated.crash();
+    await key.corrupt(key.current);
+    await key.put("new");
+    await key.cluster.settle();
+    await key.corrupt(key.damaged);
+    await key.get();
+    key.current.crash();
+    await key.bringBack(key.outdated);
+    expect(await key.get({ ...noOptions, r: 1 })).to.include("new");
   });
 
   it("is not swept if the outdated copy has expired", async () => {
