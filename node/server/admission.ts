@@ -1,7 +1,7 @@
 import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
 
 /**
- * Admission control for the HTTP and Redis listeners. Each request class has a fixed concurrency limit and
+ * Admission control for the HTTP and Redis listeners. Each request class has a concurrency limit and
  * one bounded FIFO queue, and all classes share one memory budget. The classes are separate so that a slow
  * disk does not delay reads. A rejected request has not been applied.
  *
@@ -45,6 +45,13 @@ const QUEUE_FACTOR = 4;
 /** A queue that has not been empty for this long indicates overload rather than a burst. */
 const MAX_BURST_MS = 1_000;
 const OVERLOAD_WAIT_MS = 100;
+/**
+ * The share of a request's timeout that the running requests may keep the event loop busy, and the queued ones
+ * again. The other half is for the waits that the node cannot see, in the accept queue and in socket buffers.
+ */
+const TIMEOUT_SHARE = 1 / 4;
+/** With fewer running requests, their duration is latency rather than load, so it is not measured or limited. */
+const MIN_CONCURRENCY = 64;
 /** The share of the concurrency limit that a user gets even while other users hold every slot. */
 const GUARANTEED_SHARE = 1 / 16;
 /** Above this share of the memory budget, the node is under memory pressure and disconnects slow clients. */
@@ -131,16 +138,22 @@ interface QueueLimits {
  * drains, so its requests may wait long. Under overload the queue never drains, so they are rejected early,
  * while the client still has time to try another node.
  *
+ * A node that is short of CPU runs and queues only as many requests as it can finish well within the timeout of
+ * the next one. Otherwise clients time out and reconnect, and their requests then wait in the kernel's accept
+ * queue, where they cannot be rejected, until the node works only for clients that have gone.
+ *
  * Two rules keep one user from locking out the others: no user may fill more than half of the queue, and a
  * user below the guaranteed share bypasses it. Bypassing requests can at most double `maxRunning`.
  */
 class RequestQueue {
   readonly #limits: QueueLimits;
-  /** The function that starts each queued request, with its user, in order of arrival. */
-  readonly #waiters = new Map<() => void, string>();
+  /** The function that starts each queued request, in order of arrival. */
+  readonly #waiters = new Map<() => void, { readonly user: string; readonly timeoutMs: number }>();
   readonly #runningByUser = new UserCounts();
   readonly #queuedByUser = new UserCounts();
   #lastEmptyMs = 0;
+  /** The event loop's time per request, by Little's law from the last one that finished. 0 under light load. */
+  #costMs = 0;
   running = 0;
 
   constructor(limits: QueueLimits) {
@@ -151,16 +164,15 @@ class RequestQueue {
     return this.#waiters.size;
   }
 
-  isFullFor(user: string): boolean {
-    const { maxQueued } = this.#limits;
-    return (
-      !this.#canStart(user) && (this.queued >= maxQueued || this.#queuedByUser.get(user) >= maxQueued / 2)
-    );
+  isFullFor(user: string, timeoutMs = Infinity): boolean {
+    if (this.#canStart(user, timeoutMs)) return false;
+    const maxQueued = Math.min(this.#limits.maxQueued, this.#capacityWithin(timeoutMs));
+    return this.queued >= maxQueued || this.#queuedByUser.get(user) >= maxQueued / 2;
   }
 
   acquire(user: string, timeoutMs: number): Promise<Slot> {
-    if (this.#canStart(user)) return Promise.resolve(this.#start(user, timeoutMs));
-    if (this.isFullFor(user)) return Promise.reject(new OverloadedError("queue_full"));
+    if (this.#canStart(user, timeoutMs)) return Promise.resolve(this.#start(user, timeoutMs));
+    if (this.isFullFor(user, timeoutMs)) return Promise.reject(new OverloadedError("queue_full"));
 
     const enqueuedMs = performance.now();
     if (this.queued === 0) this.#lastEmptyMs = enqueuedMs;
@@ -182,28 +194,52 @@ class RequestQueue {
         dequeue();
         reject(new OverloadedError("queue_timeout"));
       }, Math.ceil(maxWaitMs));
-      this.#waiters.set(start, user);
+      this.#waiters.set(start, { user, timeoutMs });
       this.#queuedByUser.add(user, 1);
     });
   }
 
-  #canStart(user: string): boolean {
+  /** How many requests the event loop can finish in TIMEOUT_SHARE of `timeoutMs`. */
+  #capacityWithin(timeoutMs: number): number {
+    return this.#costMs > 0
+      ? Math.max(MIN_CONCURRENCY, (TIMEOUT_SHARE * timeoutMs) / this.#costMs)
+      : Infinity;
+  }
+
+  #canStart(user: string, timeoutMs: number): boolean {
     const { maxRunning } = this.#limits;
-    if (this.running < maxRunning) return true;
+    if (this.running < Math.min(maxRunning, this.#capacityWithin(timeoutMs))) return true;
     return this.running < 2 * maxRunning && this.#runningByUser.get(user) < GUARANTEED_SHARE * maxRunning;
   }
 
   #start(user: string, timeoutMs: number): Slot {
     this.running += 1;
     this.#runningByUser.add(user, 1);
-    return { timeoutMs: Math.max(1, Math.round(timeoutMs)), release: () => this.#release(user) };
+    const concurrency = this.running;
+    const startMs = concurrency < MIN_CONCURRENCY ? undefined : busyMs();
+    const release = (): void => {
+      if (startMs !== undefined) this.#costMs = (busyMs() - startMs) / Math.max(concurrency, this.running);
+      else if (this.running < MIN_CONCURRENCY) this.#costMs = 0;
+      this.#release(user);
+    };
+    return { timeoutMs: Math.max(1, Math.round(timeoutMs)), release };
   }
 
   #release(user: string): void {
     this.running -= 1;
     this.#runningByUser.add(user, -1);
-    for (const [start, waitingUser] of this.#waiters) if (this.#canStart(waitingUser)) return start();
+    const { running } = this;
+    // Several may start if the cost has dropped. Stopping after them avoids a scan of the queue per request.
+    for (const [start, waiter] of this.#waiters) {
+      if (this.#canStart(waiter.user, waiter.timeoutMs)) start();
+      else if (this.running > running) return;
+    }
   }
+}
+
+/** A clock that stops while the event loop is idle, because fewer requests would not speed up a slow disk or peer. */
+function busyMs(): number {
+  return performance.eventLoopUtilization().active;
 }
 
 /** Holds only users with a nonzero count. */

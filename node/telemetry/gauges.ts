@@ -143,7 +143,7 @@ const CLIENT_GAUGES: MetricTable<ReturnType<Admission["load"]>> = {
     ({ requests }) => requests,
   ],
   dynamokv_http_requests_queued: [
-    "requests queued because DYNAMOKV_MAX_REQUESTS are already running",
+    "requests queued because the concurrency limit is reached",
     ({ queued }) => queued,
   ],
   dynamokv_http_inflight_bytes: [

@@ -1,3 +1,4 @@
+import { mock } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { expect } from "chai";
 import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
@@ -12,9 +13,15 @@ import { FakeClock } from "../../fake-clock.ts";
 describe("admission control", () => {
   const clock = new FakeClock();
   let admission: Admission;
+  /** How long the event loop has been busy. */
+  let busyMs: number;
+
+  afterEach(() => mock.restoreAll());
 
   beforeEach(() => {
     clock.freeze();
+    busyMs = 0;
+    mock.method(performance, "eventLoopUtilization", () => ({ active: busyMs }));
     admission = new Admission(16, new MemoryBudget(1_000_000));
   });
 
@@ -26,11 +33,15 @@ describe("admission control", () => {
 
   async function send(
     count: number,
-    { user = "a", kind = "read" }: { user?: string; kind?: RequestClass } = {},
+    {
+      user = "a",
+      kind = "read",
+      timeoutMs = 4_000,
+    }: { user?: string; kind?: RequestClass; timeoutMs?: number } = {},
   ) {
     const requests = Array.from({ length: count }, () => {
       const request: Request = { state: "queued" };
-      admission.acquire(kind, user, 4_000).then(
+      admission.acquire(kind, user, timeoutMs).then(
         (slot) => Object.assign(request, { state: "running", slot }),
         (error: OverloadedError) => (request.state = error.reason),
       );
@@ -104,5 +115,47 @@ describe("admission control", () => {
   it("runs at most twice the limit, however many users claim their guaranteed share", async () => {
     for (let i = 0; i < 40; i++) await send(1, { user: `user-${i}` });
     expect(admission.load()).to.include({ requests: 40, queued: 8 });
+  });
+
+  describe("on a node that is short of CPU", () => {
+    beforeEach(() => (admission = new Admission(256, new MemoryBudget(1_000_000))));
+
+    /** Runs `count` requests together, which keeps the event loop busy for `costMs` each. */
+    async function serve(count: number, costMs: number): Promise<void> {
+      const requests = await send(count);
+      busyMs += count * costMs;
+      for (const { slot } of requests) slot!.release();
+    }
+
+    it("runs what fits into a quarter of the timeout, queues half as much, and rejects the rest at once", async () => {
+      await serve(200, 10);
+      expect(states(await send(200)).slice(150)).to.deep.equal(Array(50).fill("queue_full"));
+      expect(admission.load()).to.include({ requests: 100 + 50, queued: 50 });
+      expect(states(await send(1, { timeoutMs: 8_000 }))).to.deep.equal(["running"]);
+      expect(states(await send(17, { user: "b" })).slice(15)).to.deep.equal(["running", "queued"]);
+    });
+
+    it("starts the queued requests as soon as requests are fast again", async () => {
+      await serve(200, 10);
+      const requests = await send(150);
+      busyMs += 100;
+      requests[99]!.slot!.release();
+      expect(admission.load()).to.include({ requests: 149, queued: 0 });
+    });
+
+    it("admits a burst after a request that ran alone, however slow it was", async () => {
+      await serve(200, 10);
+      await serve(1, 1_000);
+      await send(300);
+      expect(admission.load()).to.include({ requests: 300, queued: 300 - 256 });
+    });
+
+    it("does not mistake a wait for the disk for a lack of CPU", async () => {
+      const requests = await send(200);
+      await clock.advance(2_000);
+      for (const { slot } of requests) slot!.release();
+      await send(300);
+      expect(admission.load()).to.include({ requests: 300, queued: 300 - 256 });
+    });
   });
 });
