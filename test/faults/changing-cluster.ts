@@ -30,10 +30,10 @@ const STAGE_POLL_MS = 20;
 /** Less than the duration of a transfer. */
 const MAX_MOVING_MS = 500;
 /**
- * Transient rejections. `not_joinable`: the joining node has not yet reported its ring store. `stale_epoch`:
- * the ring has just advanced its epoch to drop a departed node.
+ * Transient rejections. `not_joinable`: the joining node has not yet reported its ring store. `stale_epoch` and
+ * `concurrent_change`: the ring has just advanced its epoch to drop a departed node.
  */
-const TRANSIENT_ERRORS = ["not_joinable", "stale_epoch"];
+const TRANSIENT_ERRORS = ["not_joinable", "stale_epoch", "concurrent_change"];
 
 /**
  * The stages of a ring change:
