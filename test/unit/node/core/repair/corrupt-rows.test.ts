@@ -221,6 +221,24 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
     expect(await key.get({ ...noOptions, r: 1 })).to.include("new");
   });
 
+  it("needs that owner again if the row is corrupted a second time during its repair", async () => {
+    const key = await Key.start();
+    await key.put("old");
+    await key.cluster.settle();
+    key.outdated.crash();
+    await key.corrupt(key.damaged);
+    await key.get();
+    expect(await key.put("new")).to.equal("written");
+    await key.cluster.settle();
+    key.current.crash();
+    key.damaged.disk.data.putRow({
+      ...key.damaged.disk.data.rows.get(key.rowKey)!,
+      record: encodeUtf8("junk"),
+    });
+    await key.bringBack(key.outdated);
+    expect([await key.get(), await key.get()]).to.deep.equal([REFUSED, REFUSED]);
+  });
+
   it("is not swept if the outdated copy has expired", async () => {
     const key = await Key.start();
     await key.put("old", { timeToLive: { ttlMs: 5_000 } });
@@ -241,5 +259,18 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
     );
     const hasLeft = (): boolean => ring.current()!.members.length === 3;
     expect([await key.cluster.until(hasLeft, 600_000), key.isPartial]).to.deep.equal([true, false]);
+  });
+});
+
+describe("a key whose copies are all corrupt", () => {
+  it("is reported as lost even if a put replaces it before the repair", async () => {
+    const key = await Key.start();
+    await key.put("old");
+    await key.cluster.settle();
+    for (const node of key.cluster.nodes) await key.corrupt(node);
+    await key.put("new");
+    await key.cluster.advance(10_000);
+    expect(key.cluster.nodes.flatMap((node) => node.eventsOf("corrupt_row_lost"))).to.not.deep.equal([]);
+    expect(await key.get()).to.equal("new");
   });
 });
