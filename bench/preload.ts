@@ -1,4 +1,4 @@
-import { randomBytes, randomUUID } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { copyFile } from "node:fs/promises";
 import { md5Digester, nodeTimers, wallClock } from "../node/adapters/runtime.ts";
 import { storageFiles } from "../node/adapters/sqlite/data-dir.ts";
@@ -68,7 +68,8 @@ function buildWrite(n: number, value: Uint8Array): CoordinatedWrite {
     value,
     contentType: "application/octet-stream",
     modifiedMs: Date.now(),
-    requestId: randomUUID(),
+    requestHash: randomBytes(8).toString("hex"),
+    replacedMs: 0,
     hintFor: [],
   };
 }

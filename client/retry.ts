@@ -1,11 +1,4 @@
-import {
-  ATTEMPT_HEADER,
-  CONTEXT_HEADER,
-  MAX_CONTEXT_HEADER_LENGTH,
-  FAILED_CONTEXT_HEADER,
-  FIRST_SENT_HEADER,
-  TIME_HEADER,
-} from "../common/api/http.ts";
+import { ATTEMPT_HEADER, CONTEXT_HEADER, FIRST_SENT_HEADER, TIME_HEADER } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import {
   buildQuery,
@@ -125,9 +118,7 @@ export class RetryingCaller {
     for (let retry = 0, restamps = 0; ;) {
       const endpoint = this.#deps.pool.pick(call.preferred, tried, performance.now());
       if (choosesStamp && attempt === 1) firstSentMs = Date.now() + this.#clockOffsetMs;
-      const headers = call.writes
-        ? buildWriteHeaders(call.headers, { attempt, firstSentMs, context })
-        : call.headers;
+      const headers = call.writes ? buildWriteHeaders(call.headers, { attempt, firstSentMs }) : call.headers;
       const result = await this.#attempt(
         { ...call, headers },
         {
@@ -229,22 +220,13 @@ export class RetryingCaller {
   }
 }
 
-/** `context` comes from a failed attempt that may have been applied. */
 function buildWriteHeaders(
   headers: Call["headers"],
-  { attempt, firstSentMs, context }: Pick<FailedCall, "firstSentMs" | "context"> & { attempt: number },
+  { attempt, firstSentMs }: Pick<FailedCall, "firstSentMs"> & { attempt: number },
 ): Call["headers"] {
   const stamped =
     firstSentMs === undefined ? headers : { ...headers, [FIRST_SENT_HEADER]: String(firstSentMs) };
-  if (attempt === 1) return stamped;
-  const retryHeaders = { ...stamped, [ATTEMPT_HEADER]: String(attempt) };
-  if (context === undefined) return retryHeaders;
-  // Both contexts must fit within the header size limit. Without this one, the nodes look up the first
-  // attempt themselves.
-  const combinedLength = context.length + (headers[CONTEXT_HEADER]?.length ?? 0);
-  return combinedLength > MAX_CONTEXT_HEADER_LENGTH
-    ? retryHeaders
-    : { ...retryHeaders, [FAILED_CONTEXT_HEADER]: context };
+  return attempt === 1 ? stamped : { ...stamped, [ATTEMPT_HEADER]: String(attempt) };
 }
 
 /**

@@ -47,13 +47,6 @@ export const BucketSettings = Type.Object(
           "the original expiry time.",
       }),
     ),
-    conflicts: Type.Optional(
-      Type.Literal("last-write-wins", {
-        description:
-          "With `last-write-wins`, reads return only the most recent value, so an acknowledged write " +
-          "can be lost. If omitted, reads return all concurrently written values.",
-      }),
-    ),
     ...quotas,
   },
   { title: "BucketSettings", ...closed },

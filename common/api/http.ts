@@ -3,8 +3,17 @@
 /** The causal context, as unpadded base64url. Used in both requests and responses. */
 export const CONTEXT_HEADER = "X-Dynamo-Context";
 
-/** The context of a key that does not exist. A write with this context supersedes nothing. */
+/** The context of a key without versions. In a bucket that keeps siblings, a write with it replaces nothing. */
 export const EMPTY_CONTEXT_TOKEN = "none";
+
+/** What a bucket stores, and how it treats concurrent writes (docs/concepts/data-model.md). */
+export type BucketKind = "values" | "last-write-wins" | "documents";
+
+/** A bucket's name fixes its kind. The nodes have the same rule, as `kindOf` in node/core/version/kind.ts. */
+export function bucketKind(name: string): BucketKind {
+  if (name.endsWith(".doc")) return "documents";
+  return name.endsWith(".lww") || /^redis\.\d+$/.test(name) ? "last-write-wins" : "values";
+}
 
 /**
  * A client that accepts this media type gets zero, one or many values in a single format
@@ -17,25 +26,18 @@ export const REQUEST_ID_HEADER = "X-Dynamo-Request-Id";
 
 /**
  * The attempt number of a write, starting at 1. A client that does not know the result of a write retries it
- * with the next number. Without it, a delayed first attempt could reappear as a sibling of the value that
- * superseded the write.
+ * with the next number. Without it, the retry could bring back a value that another client has replaced.
  */
 export const ATTEMPT_HEADER = "X-Dynamo-Attempt";
 
 /**
  * When the first attempt of a write was sent, as cluster time in Unix milliseconds. Every attempt has the same
- * value, by which a document knows whether it would still remember an earlier one.
+ * value, by which the nodes know how far back to look for an earlier one.
  */
 export const FIRST_SENT_HEADER = "X-Dynamo-First-Sent-Ms";
 
 /** Cluster time in Unix milliseconds, with which a client corrects its clock for FIRST_SENT_HEADER. */
 export const TIME_HEADER = "X-Dynamo-Time-Ms";
-
-/**
- * Sent with a retry, in addition to the original context: the context from the response to a failed attempt.
- * It identifies the failed write, so that the retry reuses the same dot.
- */
-export const FAILED_CONTEXT_HEADER = "X-Dynamo-Failed-Context";
 
 /** `responded/total`: how many of the key's owners responded to a read. */
 export const OWNERS_HEADER = "X-Dynamo-Owners";

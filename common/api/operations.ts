@@ -10,7 +10,11 @@ const keyFields = {
     Type.String({ description: "Selects an item of the key. Percent-encoded like the key." }),
   ),
 };
-const context = Type.Optional(Type.String({ description: "Without a context, a put supersedes nothing." }));
+const context = Type.Optional(
+  Type.String({
+    description: "From a get, like `X-Dynamo-Context`. Without it, a write replaces what it finds.",
+  }),
+);
 const seconds = (description: string) =>
   Type.Optional(Type.Integer({ format: "int64", minimum: 0, maximum: MAX_TTL_SECONDS, description }));
 const ttlSeconds = seconds("Time to live in seconds, or 0 for no expiry, like `ttl_s`.");
@@ -30,10 +34,13 @@ export const BatchOperation = Type.Union([
       expires: Type.Optional(
         time("To copy a value from a scan: its expiry time, instead of `ttlSeconds` and `maxAgeSeconds`."),
       ),
-      renewableUntil: Type.Optional(time("The limit for renewals. Default: `expires`.")),
+      renewableUntil: Type.Optional(
+        time("The limit for renewals. Default: `expires` for a value, and none for a document."),
+      ),
       modified: Type.Optional(
         time("For last-write-wins buckets only, like `modified_ms`. Requires a context."),
       ),
+      ifNew: Type.Optional(Type.Boolean({ description: "For documents only, like `if_new`." })),
       requestId: Type.Optional(
         Type.String({
           pattern: `^[!-~]{1,${MAX_REQUEST_ID_LENGTH}}$`,
@@ -93,6 +100,15 @@ export const UpdateOperation = Type.Union([
         minimum: Number.MIN_SAFE_INTEGER,
         maximum: Number.MAX_SAFE_INTEGER,
         description: "At most ±(2^53−1). Defaults to 1.",
+      }),
+    ),
+  }),
+  operation("take", "TakeOperation", "Subtracts from an integer, and unsets it if that leaves 0 or less.", {
+    by: Type.Optional(
+      Type.Integer({
+        minimum: 1,
+        maximum: Number.MAX_SAFE_INTEGER,
+        description: "From 1 to 2^53−1. Defaults to 1.",
       }),
     ),
   }),

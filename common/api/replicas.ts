@@ -39,7 +39,9 @@ export const AdminDot = Type.Object(
     valueBytes: Type.Number(),
     contentType: Type.String(),
     modified: Type.String({ description: "ISO 8601." }),
-    requestId: Type.String(),
+    requestHash: Type.String({
+      description: "What all attempts of the write share. Empty in a document and after a conditional write.",
+    }),
   },
   { title: "AdminDot" },
 );

@@ -31,6 +31,10 @@ export class KeyedHash implements Hash {
     return md5(bytes);
   }
 
+  sha256(bytes: Uint8Array): Uint8Array {
+    return first16Bytes(hash("sha256", bytes, "binary"));
+  }
+
   mac(keyId: number, bytes: Uint8Array): Uint8Array | undefined {
     const rawKey = this.#secret.verificationKey(keyId)?.bytes;
     if (rawKey === undefined) return undefined;

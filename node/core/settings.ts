@@ -34,8 +34,6 @@ const DEFAULTS = {
   maxPromises: 8_192,
   /** How many ballots an acceptor can promise before it writes to its disk again (coordinator/acceptor.ts). */
   ballotBoundStep: 1_000_000,
-  /** After this many increments, a counter's increments share cells (version/document-update.ts). */
-  busyCounterIncrements: 16,
   /**
    * The age at which a document forgets a request and compacts a counter cell. It must be the same on all nodes,
    * so only tests change it.

@@ -25,7 +25,6 @@ import {
   isKvTarget,
   isPageRequest,
   isRangeTarget,
-  NO_CONTEXT,
   type PageTarget,
   parseKvQuery,
   parseKvTarget,
@@ -126,7 +125,8 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     const { bucket } = operation.type === "scan" ? operation.params : toClientName(operation.params);
     authorize(principal, requestClass === "write" ? "write" : "read", bucket);
     // Their responses reveal sort keys, values or ETags.
-    const isConditional = "precondition" in operation.params;
+    const isConditional =
+      "precondition" in operation.params || (operation.type === "put" && operation.params.ifNew === true);
     if (isConditional || operation.type === "deleteRange" || operation.type === "update")
       authorize(principal, "read", bucket);
 
@@ -175,15 +175,13 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
   if (isRange) return parseRangeOperation(request, maxRequestTimeoutMs, watchHandler);
   const { bucket, key, query } = parseKvTarget(url);
   const parameters = parseKvQuery(query, maxRequestTimeoutMs);
-  const { options, timeToLive, modifiedMs, waitMs, isConsistent, updateFlags } = parameters;
+  const { options, timeToLive, modifiedMs, waitMs, isConsistent, ifExists, ifNew } = parameters;
   const precondition = parsePrecondition(request, parameters);
   const condition = precondition && { precondition };
-  if (updateFlags !== undefined && method !== "POST")
-    throw new HttpError(
-      400,
-      "invalid_query",
-      "if_exists and keep_ttl apply only to POST, which updates a document",
-    );
+  if (ifExists !== undefined && method !== "POST")
+    throw new HttpError(400, "invalid_query", "if_exists applies only to POST, which updates a document");
+  if (ifNew !== undefined && method !== "PUT")
+    throw new HttpError(400, "invalid_query", "if_new applies only to the PUT of a document");
   if (waitMs !== undefined) checkWatch(request, watchHandler);
   // Ignoring them would make `DELETE ?ttl_s=60` look like a delayed delete, and `GET ?ttl_s=60` like a renewal.
   if (Object.keys(timeToLive).length > 0 && (method === "GET" || method === "HEAD" || method === "DELETE"))
@@ -193,10 +191,10 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
     case "HEAD":
       return { type: "get", options, waitMs, params: { bucket, key, ...(isConsistent && { isConsistent }) } };
     case "PUT": {
-      const context = parseContext(headers) ?? NO_CONTEXT;
-      const { attempt, firstSentMs, previousAttemptContext } = parseAttempt(headers);
+      const context = parseContext(headers);
+      const { attempt, firstSentMs } = parseAttempt(headers);
       const contentType = parseContentType(request);
-      if (modifiedMs !== undefined && context.length === 0) {
+      if (modifiedMs !== undefined && !context?.length) {
         const message =
           "modified_ms requires a context, or the old value could replace a newer one: get the key first";
         throw new HttpError(400, "invalid_context", message);
@@ -212,7 +210,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
         timestampMs: stampMs,
         attempt,
         firstSentMs,
-        previousAttemptContext,
+        ifNew,
         ...condition,
       };
       return { type: "put", options, params };
@@ -221,17 +219,14 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       checkNotCrossSite(request);
       if (modifiedMs !== undefined)
         throw new HttpError(400, "invalid_query", "an update does not accept modified_ms");
-      const { attempt, firstSentMs } = parseAttempt(headers);
-      const params = {
-        bucket,
-        key,
-        attempt,
-        firstSentMs,
-        context: parseContext(headers),
-        timeToLive: toRequestedTimeToLive(timeToLive, nowMs),
-        ...updateFlags,
-        ...condition,
-      };
+      if (precondition !== undefined || headers["x-dynamo-context"] !== undefined) {
+        const message =
+          "an update accepts no context and no condition, because concurrent updates merge: omit it, and send " +
+          "if_exists=true if the update must not create the document";
+        throw new HttpError(400, "wrong_bucket_kind", message);
+      }
+      const ttl = toRequestedTimeToLive(timeToLive, nowMs);
+      const params = { bucket, key, ifExists, timeToLive: ttl, ...parseAttempt(headers) };
       return { type: "update", options, params };
     }
     case "DELETE":

@@ -7,7 +7,6 @@ import {
   MAX_CONTENT_TYPE_LENGTH,
   CONTEXT_HEADER,
   MAX_CONTEXT_HEADER_LENGTH,
-  FAILED_CONTEXT_HEADER,
   FIRST_SENT_HEADER,
   MAX_KEY_BYTES,
   EMPTY_CONTEXT_TOKEN,
@@ -22,7 +21,6 @@ import type {
   PutRequest,
   RangeRequest,
   RequestOptions,
-  UpdateRequest,
 } from "../core/coordinator/types.ts";
 import { endOfShard } from "../core/ring/ring.ts";
 import { toStoredName } from "../core/version/item-name.ts";
@@ -152,7 +150,7 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
 
 /**
  * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, wait_ms, modified_ms, consistent, the TTL
- * parameters, and the flags of an update. Each may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
+ * parameters, if_exists and if_new. Each may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
  * would silently weaken durability. The coordinator validates quorums against N and the TTL against the
  * bucket settings, since both are stored in the ring.
  */
@@ -164,8 +162,8 @@ export interface KvQuery {
   /** For a watch, how long to wait for a change. */
   readonly waitMs?: number | undefined;
   readonly isConsistent?: boolean | undefined;
-  /** Undefined if the query has none of them. */
-  readonly updateFlags?: Pick<UpdateRequest, "ifExists" | "keepsTtl"> | undefined;
+  readonly ifExists?: boolean | undefined;
+  readonly ifNew?: boolean | undefined;
 }
 
 /** Durations and points in cluster time, in milliseconds. */
@@ -210,7 +208,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
   let modifiedMs: number | undefined;
   let waitMs: number | undefined;
   let isConsistent: boolean | undefined;
-  let updateFlags: KvQuery["updateFlags"];
+  const flags: { ifExists?: boolean; ifNew?: boolean } = {};
   for (const [name, text] of parameters) {
     const ttlParameter = TTL_PARAMETERS.get(name);
     if (ttlParameter !== undefined) {
@@ -222,10 +220,10 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
       timeToLive[field] = unitMs * value;
       continue;
     }
-    if (name === "if_exists" || name === "keep_ttl") {
-      const flag = name === "if_exists" ? "ifExists" : "keepsTtl";
-      if (updateFlags?.[flag] !== undefined) throw invalid(`${name} is specified more than once`);
-      updateFlags = { ...updateFlags, [flag]: toBoolean(name, text) };
+    if (name === "if_exists" || name === "if_new") {
+      const flag = name === "if_exists" ? "ifExists" : "ifNew";
+      if (flags[flag] !== undefined) throw invalid(`${name} is specified more than once`);
+      flags[flag] = toBoolean(name, text);
       continue;
     }
     if (name === "consistent") {
@@ -250,7 +248,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
     if (field === undefined) {
       const known =
         "r, w, pr, pw, timeout_ms, wait_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms, " +
-        "consistent, if_exists, keep_ttl";
+        "consistent, if_exists, if_new";
       throw new HttpError(
         400,
         "invalid_query",
@@ -275,7 +273,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
     modifiedMs,
     waitMs,
     ...(isConsistent && { isConsistent }),
-    ...(updateFlags && { updateFlags }),
+    ...flags,
   };
 }
 
@@ -296,8 +294,8 @@ export function toRequestedTimeToLive(query: QueryTimeToLive, writtenMs: () => n
     return { ttlMs, maxAgeMs: Math.max(ttlMs, renewableUntilMs - writtenMs()) };
   }
   if (maxAgeMs === 0) throw invalidTtl("max_age_s must be positive");
-  const untilMs =
-    maxAgeMs === undefined ? Math.max(expiresAtMs, renewableUntilMs ?? 0) : writtenMs() + maxAgeMs;
+  if (maxAgeMs === undefined) return { expiry: { expiresAtMs, renewableUntilMs } };
+  const untilMs = writtenMs() + maxAgeMs;
   return { expiry: { expiresAtMs: Math.min(expiresAtMs, untilMs), renewableUntilMs: untilMs } };
 }
 
@@ -366,8 +364,8 @@ const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${MAX_CONTENT_TYPE_LENGTH}}$`)
 const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
-/** The attempt number and stamp of a write, and the context that an earlier, failed attempt returned. */
-export type Attempt = Pick<PutRequest, "attempt" | "firstSentMs" | "previousAttemptContext">;
+/** The attempt number and stamp of a write. */
+export type Attempt = Pick<PutRequest, "attempt" | "firstSentMs">;
 
 export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
   const stamp = headers["x-dynamo-first-sent-ms"] as string | undefined;
@@ -380,37 +378,34 @@ export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
 
 function parseAttemptNumber(headers: IncomingHttpHeaders): Attempt {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
-  const previousAttemptContext = parseContext(headers, FAILED_CONTEXT_HEADER);
-  if (attempt === undefined || attempt === "1") {
-    if (previousAttemptContext === undefined) return { attempt: 1 };
-    const message = `${FAILED_CONTEXT_HEADER} requires an ${ATTEMPT_HEADER} of 2 or more`;
-    throw new HttpError(400, "invalid_attempt", message);
-  }
+  if (attempt === undefined || attempt === "1") return { attempt: 1 };
   if (!ATTEMPT.test(attempt)) {
     const message = `${ATTEMPT_HEADER} must be an integer from 1 to 999, where 1 is the first attempt of a write`;
     throw new HttpError(400, "invalid_attempt", message);
   }
-  if (headers["x-dynamo-request-id"] !== undefined)
-    return { attempt: Number(attempt), previousAttemptContext };
+  if (headers["x-dynamo-request-id"] !== undefined) return { attempt: Number(attempt) };
   const message = `${ATTEMPT_HEADER} requires ${REQUEST_ID_HEADER}: reuse the ID of the first attempt`;
   throw new HttpError(400, "invalid_attempt", message);
 }
 
 /** The empty context, which covers no versions. */
-export const NO_CONTEXT = new Uint8Array(0);
+const NO_CONTEXT = new Uint8Array(0);
 
 /** Returns the signed context, or undefined if the client sent none. Only the encoding is validated here. */
-export function parseContext(
-  headers: IncomingHttpHeaders,
-  name: typeof CONTEXT_HEADER | typeof FAILED_CONTEXT_HEADER = CONTEXT_HEADER,
-): Uint8Array | undefined {
-  const text = headers[name.toLowerCase()] as string | undefined;
-  return text === undefined ? undefined : decodeContext(text, name);
+export function parseContext(headers: IncomingHttpHeaders): Uint8Array | undefined {
+  const text = headers["x-dynamo-context"] as string | undefined;
+  return text === undefined ? undefined : decodeContext(text, CONTEXT_HEADER);
 }
 
 /** `name` is the header or field, for errors. */
 export function decodeContext(text: string, name: string): Uint8Array {
   if (text === EMPTY_CONTEXT_TOKEN) return NO_CONTEXT;
+  // It is more likely an unset variable than a wish to overwrite what other clients have written.
+  if (text === "")
+    throw invalidContext(
+      name,
+      "is empty; send what a get returned, even with a 404, or omit it to overwrite",
+    );
   if (text.length > MAX_CONTEXT_HEADER_LENGTH) {
     throw invalidContext(name, `exceeds the limit of ${MAX_CONTEXT_HEADER_LENGTH} characters`);
   }

@@ -25,13 +25,13 @@ import type {
   RangeResult,
   ReadResult,
   RenewResult,
-  VisibleSibling,
   WriteResult,
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
 import { entityTag } from "../core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { toClientName } from "../core/version/item-name.ts";
+import type { VisibleSibling } from "../core/version/kind.ts";
 import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
 import { encodeRangeCursor } from "./params.ts";
 import type { RequestContext } from "./request-context.ts";
@@ -43,8 +43,8 @@ import type { RequestContext } from "./request-context.ts";
  */
 
 /**
- * Responds with 200 for one value, 300 for several and 404 for none. The 404 for a deleted key carries a
- * context. A client that prefers SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
+ * Responds with 200 for one value, 300 for several and 404 for none. All three carry a context, except in
+ * a bucket of documents. A client that prefers SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
  * client whose If-None-Match matches gets 304. An update has the same response, but 204 in place of 404, and
  * it passes `nowMs` to tell its client the cluster time.
  */
@@ -56,11 +56,11 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult, nowMs?: 
   }
   const { siblings, ownersResponded, ownersTotal } = result;
   const withText = prefersSiblings(ctx.request.headers);
-  const context = result.context.length > 0 ? base64url(result.context) : withText ? EMPTY_CONTEXT_TOKEN : "";
+  const context = encodeContext(result.context);
   const etag = computeEtag(siblings);
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   headers.push("Vary", "Accept", "ETag", etag, OWNERS_HEADER, `${ownersResponded}/${ownersTotal}`);
-  if (context !== "") headers.push(CONTEXT_HEADER, context);
+  if (context !== undefined) headers.push(CONTEXT_HEADER, context);
   if (nowMs !== undefined) headers.push(TIME_HEADER, String(nowMs()));
   const expiresAtMs = siblings.reduce(
     (earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs),
@@ -133,11 +133,20 @@ export function toSnapshot(result: ReadResult): Snapshot<ReadResult> {
 
 const MAX_READABLE_VALUE_BYTES = 1_024;
 const SIBLINGS_MESSAGE =
-  "This key has several values (siblings), because it was written concurrently or without a context. " +
+  "This key has several values (siblings), because it was written concurrently. " +
   `Choose or merge them, then PUT the result with the context below in the ${CONTEXT_HEADER} header.`;
 
 function computeEtag(siblings: readonly VisibleSibling[]): string {
-  return `W/"${entityTag(siblings)}"`;
+  return `W/"${entityTag(siblings, etagHash)}"`;
+}
+
+const etagHash = {
+  sha256: (bytes: Uint8Array): Uint8Array => hash("sha256", bytes, "buffer").subarray(0, 16),
+};
+
+/** The context of a read, as a client sends it back. A document has none. */
+export function encodeContext(context: Uint8Array | undefined): string | undefined {
+  return context && (base64url(context) || EMPTY_CONTEXT_TOKEN);
 }
 
 function formatEtag(tag: string): string {
@@ -235,7 +244,7 @@ export function toRangeSnapshot(result: RangeResult): Snapshot<RangeResult> {
 /** An entity tag that changes with the page's items, their visible versions, and the presence of `next`. */
 function rangeEtag({ items, next }: Extract<RangeResult, { kind: "range" }>): string {
   const tags = items.map(({ sort, siblings }) => `${base64url(sort)} ${computeEtag(siblings)}`);
-  return `W/"${hash("md5", [...tags, next === undefined].join(), "base64url")}"`;
+  return `W/"${hash("sha256", [...tags, next === undefined].join(), "base64url").slice(0, 22)}"`;
 }
 
 export function sendRangeDeleteResult(ctx: RequestContext, result: RangeDeleteResult): void {
@@ -283,7 +292,7 @@ function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean,
 export interface SiblingsBody {
   readonly siblings: readonly VisibleSibling[];
   /** Encoded as in the context header. */
-  readonly context: string;
+  readonly context: string | undefined;
   readonly ownersResponded: number;
   readonly ownersTotal: number;
   /** Whether values that are valid UTF-8 are also included as text. */
@@ -316,7 +325,8 @@ export function* serializeSiblings(
       text += '",';
     }
     const expires = lifetime.expiresAtMs < Infinity ? isoTime(lifetime.expiresAtMs) : undefined;
-    const renewableUntil = expires && isoTime(lifetime.renewableUntilMs);
+    const renewableUntil =
+      lifetime.renewableUntilMs < Infinity ? isoTime(lifetime.renewableUntilMs) : undefined;
     const metadata = JSON.stringify({ contentType, modified: isoTime(modifiedMs), expires, renewableUntil });
     yield text + metadata.slice(1);
     text = "";
@@ -387,7 +397,7 @@ function recordToJson(record: ScannedRecord, withValues: boolean): object {
 
 function versionsToJson({ context, siblings }: ScannedRecord | RangeItem, withValues: boolean): object {
   return {
-    context: base64url(context),
+    context: encodeContext(context),
     siblings: siblings.map(
       ({ value, contentType, modifiedMs, lifetime: { expiresAtMs, renewableUntilMs } }) => ({
         value: withValues ? base64(value) : undefined,

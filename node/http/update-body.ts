@@ -56,11 +56,12 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
   const { op, path } = operation;
   switch (op) {
     case "set":
-      // A deeper document could not be converted again after a restore.
+      // A deeper document could not be put again by a restore.
       if (path.length + depthOf(operation.value) > MAX_JSON_DEPTH)
         throw invalid(`${name} would nest the document more than ${MAX_JSON_DEPTH} levels deep`);
       return { op, path, value: JSON.stringify(operation.value) };
     case "increment":
+    case "take":
       return { op, path, by: BigInt(operation.by ?? 1) };
     case "unset":
       return { op: "remove", path, members: undefined };
@@ -78,7 +79,8 @@ function normalize(fields: JsonObject): JsonObject {
   // Go encodes an empty slice as null, unless it was allocated.
   if ((op === "add" || op === "remove") && members === null) return { ...given, members: [] };
   // A null amount is not taken for the default, because JavaScript encodes NaN as null.
-  if (op === "increment" && by !== undefined) return { ...given, by: toInteger(JSON.stringify(by)) };
+  if ((op === "increment" || op === "take") && by !== undefined)
+    return { ...given, by: toInteger(JSON.stringify(by)) };
   return given;
 }
 

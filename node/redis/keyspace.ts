@@ -14,8 +14,8 @@ import type {
   RequestErrorCode,
   ScannedRecord,
   RequestOptions,
-  VisibleSibling,
 } from "../core/coordinator/types.ts";
+import type { VisibleSibling } from "../core/version/kind.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
 import { toClientName } from "../core/version/item-name.ts";
@@ -167,7 +167,7 @@ export class Keyspace {
         contentType: DEFAULT_CONTENT_TYPE,
         timeToLive,
         attempt: 1,
-        context: EMPTY,
+        context: undefined,
         ...request,
       }),
     );
@@ -186,7 +186,7 @@ export class Keyspace {
     const { service } = this.node;
     const { kind } = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
       this.#call<{ kind: "written" | "rejected" }>("write", { key, deadlineMs }, async (request) => {
-        const write = { precondition, attempt: 1, context: EMPTY, ...request };
+        const write = { precondition, attempt: 1, context: undefined, ...request };
         const result = await (content ? service.put({ ...content, ...write }) : service.delete(write));
         return result.kind === "failed" && result.code === "precondition_failed"
           ? { kind: "rejected" }

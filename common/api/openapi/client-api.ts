@@ -3,7 +3,6 @@ import {
   ATTEMPT_HEADER,
   CONTEXT_HEADER,
   EXPIRES_HEADER,
-  FAILED_CONTEXT_HEADER,
   FIRST_SENT_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
@@ -182,13 +181,7 @@ export const CONSISTENT = booleanQuery(
   "consistent",
   `Set to \`true\` for a linearizable read. ${CONDITIONAL}`,
 );
-const WRITE_HEADERS = [
-  CONTEXT,
-  REQUEST_ID,
-  ATTEMPT,
-  FIRST_SENT,
-  header(FAILED_CONTEXT_HEADER, "The context from the response to a failed attempt."),
-];
+const WRITE_HEADERS = [CONTEXT, REQUEST_ID, ATTEMPT, FIRST_SENT];
 
 const responseHeader = (name: string, description: string): Required<OperationResponse>["headers"] => ({
   [name]: { description, schema: Type.String() },

@@ -11,7 +11,7 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  */
 
 /** Increment this with any change to the SQL below, because a file whose schema differs counts as corrupt. */
-export const SCHEMA_VERSION = 3;
+export const SCHEMA_VERSION = 4;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
 export const APPLICATION_ID = 0x444b5631;
@@ -88,7 +88,7 @@ const SIDE_TABLES = {
       PRIMARY KEY (minute, position)
     ) STRICT, WITHOUT ROWID;`,
   /**
-   * See node/core/storage/writer/superseded-log.ts. The constraint is an anonymous index, so it follows the
+   * See node/core/storage/superseded-log.ts. The constraint is an anonymous index, so it follows the
    * table when that is dropped or renamed.
    */
   superseded: `

@@ -1,4 +1,3 @@
-import { toLatin1 } from "../codec/bytes.ts";
 import {
   bool,
   byteString,
@@ -13,10 +12,10 @@ import {
   text,
   varint,
 } from "../codec/codec.ts";
-import { isError } from "../errors.ts";
 import type { Hash } from "../ports/runtime.ts";
-import { entityTag, viewRecord } from "../version/context.ts";
-import { visibleValues } from "../version/document.ts";
+import { requestHashCodec } from "../version/codec.ts";
+import { entityTag, NO_ENTITY_TAG, viewRecord } from "../version/context.ts";
+import { policyOf } from "../version/kind.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   type ConflictPolicy,
@@ -27,6 +26,7 @@ import {
   timeCodec,
 } from "../version/record.ts";
 import {
+  hashRequest,
   isPlausibleStamp,
   type Stamp,
   trimLog,
@@ -54,6 +54,7 @@ import {
   toExpiry,
 } from "./plan.ts";
 import { quorumsOverlap } from "./prepare-write.ts";
+import type { WriteDeps } from "./put.ts";
 import { checkStamp, outcomeUnknown } from "./retry.ts";
 import type {
   BucketKey,
@@ -64,13 +65,6 @@ import type {
   TimeToLive,
   WriteResult,
 } from "./types.ts";
-import {
-  type DocumentChange,
-  documentChangeFields,
-  requestHash,
-  type UpdateDeps,
-  writeUpdate,
-} from "./update.ts";
 
 /**
  * What conditional requests do to a record, without I/O. proposer.ts has the owners agree on the result.
@@ -90,7 +84,6 @@ export type Command =
       readonly timeToLive: TimeToLive | Expiry | undefined;
     }
   | { readonly kind: "delete"; readonly precondition: Precondition }
-  | ({ readonly kind: "update"; readonly precondition: Precondition | undefined } & DocumentChange)
   /** At least one. They are applied in order, and either all take effect or none. */
   | { readonly kind: "operations"; readonly operations: readonly KeyOperation[] };
 
@@ -98,7 +91,6 @@ export type Command =
 export interface ConditionalRequest extends BucketKey, Stamp {
   readonly requestId: string;
   readonly options: RequestOptions;
-  readonly policy: ConflictPolicy;
   readonly command: Command;
 }
 
@@ -145,8 +137,6 @@ interface Round {
   /** The cluster time at which all of them are applied. */
   readonly nowMs: number;
   readonly ownersResponded: number;
-  /** See `readForUpdate` in update.ts. */
-  readonly canCompact: boolean;
 }
 
 interface KeyAndLog {
@@ -164,9 +154,9 @@ export function applyRequests(
   before: KeyAndLog,
   batch: readonly PendingRequest[],
   round: Round,
-  deps: UpdateDeps,
+  deps: WriteDeps,
 ): KeyAndLog & { readonly responses: readonly (Decision | RequestError)[] } {
-  const key = new KeyVersions(before.record, batch[0]!.policy, round, deps);
+  const key = new KeyVersions(before.record, round, deps);
   const log = before.log?.length ? decode(logCodec, before.log) : EMPTY_LOG;
   const requests = [...log.requests];
   // The round may have been paused since `round.nowMs`, and the log swept.
@@ -178,16 +168,16 @@ export function applyRequests(
     if (request.isAbandoned) return timedOut;
     key.removeIfExpired();
     if (!canWrite(command)) return { kind: "decided", isFinal: true, result: key.apply(command, plan) };
-    const id = identify(request, deps.hash);
-    const logged = requests.find((each) => each.id === id);
-    if (logged !== undefined) return key.repeat(logged.result, plan);
+    const requestHash = identify(request, deps.hash);
+    const logged = requests.find((each) => each.requestHash === requestHash);
+    if (logged !== undefined) return key.repeat(logged.result);
     if (remainingMs(plan, deps) <= 0) return timedOut;
     const isRetry = request.isRetry || request.wasProposed;
     const refusal = checkStamp(log, { ...request, isRetry }, nowMs);
     const stampMs = request.firstSentMs ?? request.receivedMs;
     // The client will read the key to learn the outcome, after which a delayed first attempt must not change it.
     if (refusal === outcomeUnknown && isPlausibleStamp(stampMs, nowMs))
-      requests.push({ id, stampMs, isRetry, result: EMPTY });
+      requests.push({ requestHash, stampMs, isRetry, result: EMPTY });
     if (refusal !== undefined) return refusal;
 
     const { record } = key;
@@ -195,7 +185,7 @@ export function applyRequests(
     // A repeat is logged even if it changed nothing, or its delayed first attempt could still succeed.
     const isFinal = key.record !== record || isRetry;
     if (isFinal) {
-      requests.push({ id, stampMs, isRetry, result: toLogged(result) });
+      requests.push({ requestHash, stampMs, isRetry, result: toLogged(result) });
       request.wasProposed = true;
     }
     return { kind: "decided", isFinal, result };
@@ -224,16 +214,16 @@ class KeyVersions {
   record: KeyRecord;
   readonly #policy: ConflictPolicy;
   readonly #round: Round;
-  readonly #deps: UpdateDeps;
-  /** The timestamp of the round's writes. */
+  readonly #deps: WriteDeps;
+  /** If the last write wins, the timestamp of the round's writes. */
   readonly #modifiedMs: number;
 
-  constructor(record: KeyRecord, policy: ConflictPolicy, round: Round, deps: UpdateDeps) {
+  constructor(record: KeyRecord, round: Round, deps: WriteDeps) {
     this.record = record;
-    this.#policy = policy;
+    this.#policy = policyOf(record);
     this.#round = round;
     this.#deps = deps;
-    this.#modifiedMs = Math.max(round.nowMs, policy.timestamps(record).newestMs + 1);
+    this.#modifiedMs = Math.max(round.nowMs, this.#policy.timestamps(record).newestMs + 1);
   }
 
   /**
@@ -246,50 +236,37 @@ class KeyVersions {
     const mayBeExpired = record.siblings.some(
       ({ lifetime: { expiresAtMs } }) => expiresAtMs > LONG_AGO_MS && expiresAtMs <= nowMs,
     );
-    if (!mayBeExpired || visibleValues(record, nowMs, this.#policy).length > 0) return;
-    if (visibleValues(record, LONG_AGO_MS, this.#policy).length > 0) this.#write(LONG_EXPIRED, "derived");
+    if (!mayBeExpired || this.#policy.visible(record, nowMs).length > 0) return;
+    if (this.#policy.visible(record, LONG_AGO_MS).length > 0) this.#write(LONG_EXPIRED, "derived");
   }
 
   /** `plan` is that of the request, whose reservation is charged for the result. */
   apply(command: Command, plan: RequestPlan): Decision["result"] {
     if (command.kind === "get") return this.#read(plan);
-    const values = visibleValues(this.record, this.#round.nowMs, this.#policy);
+    const values = this.#policy.visible(this.record, this.#round.nowMs);
     if (command.kind === "operations") return this.#applyOperations(command.operations, values[0]);
-    const etag = entityTag(values);
+    const etag = entityTag(values, this.#deps.hash);
     if (!holds(command.precondition, etag)) return { ...preconditionFailed, etag };
-    if (command.kind === "update") {
-      const { nowMs, canCompact } = this.#round;
-      const read = { nowMs, canCompact, modifiedMs: this.#modifiedMs, policy: this.#policy };
-      const updated = writeUpdate(this.record, command, read, this.#deps);
-      if (isError(updated)) return updated;
-      this.record = updated;
-      return this.#read(plan);
-    }
     if (command.kind === "put") {
       const expiry = toExpiry(command.timeToLive, this.#round.nowMs);
       this.#write({ ...command, expiry }, values.length === 0 ? "new" : "continued");
-      return this.#written(entityTag(this.record.siblings), expiry?.expiresAtMs);
+      return this.#written(entityTag(this.record.siblings, this.#deps.hash), expiry?.expiresAtMs);
     }
     if (values.length > 0) this.#write(undefined, "derived");
-    return this.#written(entityTag([]), undefined);
+    return this.#written(NO_ENTITY_TAG, undefined);
   }
 
-  /** The response to a request that is in the log. An update gets the document as it is now. */
-  repeat(logged: Uint8Array, plan: RequestPlan): Decision | RequestError {
+  /** The response to a request that is in the log. */
+  repeat(logged: Uint8Array): Decision | RequestError {
     if (logged.length === 0) return outcomeUnknown;
     const first = decode(loggedResultCodec, logged);
-    const result =
-      first.kind === "read"
-        ? this.#read(plan)
-        : first.kind === "written"
-          ? this.#written(first.etag, first.expiresAtMs)
-          : first;
+    const result = first.kind === "written" ? this.#written(first.etag, first.expiresAtMs) : first;
     return { kind: "decided", isFinal: true, result };
   }
 
   #read({ reservation }: RequestPlan): ReadResult {
     const { plan, nowMs, ownersResponded } = this.#round;
-    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs, this.#policy);
+    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs);
     reservation?.grow(siblings[0]?.value.length ?? 0);
     return { kind: "read", siblings, context, ownersResponded, ownersTotal: plan.routes.read.owners.length };
   }
@@ -297,8 +274,13 @@ class KeyVersions {
   /** The context is empty if the write has been superseded, because it would cover versions that the client has not seen. */
   #written(etag: string, expiresAtMs: number | undefined): WriteResult {
     const { plan, nowMs } = this.#round;
-    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs, this.#policy);
-    return { kind: "written", etag, expiresAtMs, context: entityTag(siblings) === etag ? context : EMPTY };
+    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs);
+    return {
+      kind: "written",
+      etag,
+      expiresAtMs,
+      context: entityTag(siblings, this.#deps.hash) === etag ? context! : EMPTY,
+    };
   }
 
   #applyOperations(
@@ -324,15 +306,17 @@ class KeyVersions {
     const [record, policy] = [this.record, this.#policy];
     const { newestMs, originMs } = policy.timestamps(record);
     const tombstone = content === undefined;
+    const timestampMs =
+      history === "derived" && newestMs > 0 ? newestMs : Math.max(this.#modifiedMs, newestMs);
     const value = {
       tombstone,
       value: content?.value ?? EMPTY,
       contentType: content?.contentType ?? "",
       expiry: content?.expiry,
-      requestId: "",
-      modifiedMs: history === "derived" && newestMs > 0 ? newestMs : Math.max(this.#modifiedMs, newestMs),
+      requestHash: "",
+      replacedMs: newestMs,
+      modifiedMs: policy === lastWriteWins ? timestampMs : this.#round.nowMs,
       originMs: history === "new" || tombstone ? undefined : originMs || undefined,
-      sparesUpdates: tombstone && history === "derived",
     };
     const seenUntilMs = tombstone && this.#mayDefeatUnseen() ? Infinity : recordVisibleUntil(record);
     const dot = this.#deps.dots.next(record.vectorClock);
@@ -348,9 +332,7 @@ class KeyVersions {
     const { n, pw: majority } = plan.quorum;
     const w = Math.min(n, this.#deps.settings.writeQuorum);
     const quorum = { n, r: majority, pr: majority, w, pw: w };
-    return (
-      this.#policy === lastWriteWins && !quorumsOverlap({ ...plan, quorum }, toLatin1(this.record.bucket))
-    );
+    return this.#policy === lastWriteWins && !quorumsOverlap({ ...plan, quorum }, this.record);
   }
 }
 
@@ -366,10 +348,9 @@ const LONG_EXPIRED: Content = {
   expiry: { expiresAtMs: LONG_AGO_MS, renewableUntilMs: LONG_AGO_MS },
 };
 
-function holds(precondition: Precondition | undefined, etag: string): boolean {
-  if (precondition === undefined) return true;
+function holds(precondition: Precondition, etag: string): boolean {
   if (precondition.kind === "matches") return precondition.etags.includes(etag);
-  return (etag === entityTag([])) === (precondition.kind === "absent");
+  return (etag === NO_ENTITY_TAG) === (precondition.kind === "absent");
 }
 
 /** Whatever required the old value continues its history. Only a "delete" also removes what it has not read. */
@@ -398,7 +379,7 @@ const preconditionFailed = requestError(
 );
 
 interface LoggedRequest {
-  readonly id: number;
+  readonly requestHash: string;
   readonly stampMs: number;
   readonly isRetry: boolean;
   /** Empty if the result was too large, or is unknown. */
@@ -423,7 +404,7 @@ function fitsInLog(result: AppliedOperations): boolean {
 }
 
 function toLogged(result: Decision["result"]): Uint8Array {
-  if (result.kind === "found") return EMPTY;
+  if (result.kind === "found" || result.kind === "read") return EMPTY;
   if (result.kind !== "written") return encode(loggedResultCodec, result);
   return encode(loggedResultCodec, { kind: "written", etag: result.etag!, expiresAtMs: result.expiresAtMs });
 }
@@ -432,15 +413,16 @@ function toLogged(result: Decision["result"]): Uint8Array {
  * A request ID that is reused for something else is a different request, which must not be lost. TTLs are left out,
  * because each node that receives an attempt resolves them itself. Only nodes choose the IDs of operations.
  */
-function identify({ requestId, command }: ConditionalRequest, hash: Hash): number {
+function identify({ requestId, command }: ConditionalRequest, hash: Hash): string {
   const {
     precondition,
     value = EMPTY,
     contentType = "",
   } = { ...("precondition" in command && command) } as Partial<PutCommand>;
-  const content = encode(identityCodec, { kind: command.kind, precondition, value, contentType });
-  const operations = command.kind === "update" ? command.operations : [];
-  return requestHash({ requestId: requestId + toLatin1(hash.md5(content)), operations }, hash);
+  return hashRequest(
+    encode(identityCodec, { requestId, kind: command.kind, precondition, value, contentType }),
+    hash,
+  );
 }
 
 type PutCommand = Extract<Command, { kind: "put" }>;
@@ -457,6 +439,7 @@ const preconditionCodec: Codec<Precondition> = oneOf(
 );
 
 const identityCodec = struct({
+  requestId: text(MAX_TEXT_BYTES),
   kind: text(MAX_TEXT_BYTES),
   precondition: optional(preconditionCodec),
   value: valueCodec,
@@ -474,11 +457,6 @@ export const commandCodec: Codec<Command> = oneOf(
       timeToLive: timeToLiveCodec,
     }),
     delete: struct({ kind: literal("delete"), precondition: preconditionCodec }),
-    update: struct({
-      kind: literal("update"),
-      precondition: optional(preconditionCodec),
-      ...documentChangeFields,
-    }),
     operations: struct({ kind: literal("operations"), operations: list(keyOperationCodec, Infinity) }),
   },
   ({ kind }) => kind,
@@ -505,7 +483,6 @@ const loggedResultCodec = oneOf(
       etag: text(MAX_TEXT_BYTES),
       expiresAtMs: optional(timeCodec),
     }),
-    read: struct({ kind: literal("read") }),
     applied: appliedCodec,
   },
   ({ kind }) => kind,
@@ -515,7 +492,12 @@ const logCodec: Codec<RequestLog> = struct({
   trimmedMs: varint,
   trimmedRetryMs: varint,
   requests: list(
-    struct({ id: varint, stampMs: varint, isRetry: bool, result: byteString(MAX_TEXT_BYTES) }),
+    struct({
+      requestHash: requestHashCodec,
+      stampMs: varint,
+      isRetry: bool,
+      result: byteString(MAX_TEXT_BYTES),
+    }),
     Infinity,
   ),
 });

@@ -1,12 +1,12 @@
 import type { NodeId } from "../node-id.ts";
-import { type EncodedRecord, emptyContext, signMiss } from "../version/context.ts";
-import { compareBytes, keepSiblings } from "../version/record.ts";
+import { type EncodedRecord, viewRecord } from "../version/context.ts";
+import { compareBytes, emptyRecord } from "../version/record.ts";
 import { type CoordinatorDeps, requestError, memoryBudgetExceeded, type RequestPlan } from "./plan.ts";
 import { explainFailures } from "./quorum-failure.ts";
-import { readReplicas, type ReadRoundResult } from "./quorum-read.ts";
+import { type KeyQuery, readReplicas, type ReadRoundResult } from "./quorum-read.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
 import type { ReadRepair } from "./read-repair.ts";
-import type { RequestError, GetRequest, BucketKey, ReadResult } from "./types.ts";
+import type { RequestError, GetRequest, ReadResult } from "./types.ts";
 
 export type ReadDeps = CoordinatorDeps & { readonly readRepair: ReadRepair };
 
@@ -23,14 +23,13 @@ export async function coordinateGet(
 ): Promise<ReadResult> {
   const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
-  const { policy = keepSiblings } = request;
   const nowMs = deps.clusterTimeMs();
-  const view = read.found?.view(plan, deps.hash, nowMs, policy);
+  const { siblings, context } =
+    read.found?.view(plan, deps.hash, nowMs) ?? viewRecord(emptyRecord(request), plan, deps.hash, nowMs);
   return {
     kind: "read",
-    siblings: view?.siblings ?? [],
-    // If the last write wins, the context of a miss keeps a cache from refilling a key that is deleted afterwards.
-    context: view?.context ?? signMiss(emptyContext, plan, deps.hash, nowMs, policy),
+    siblings,
+    context,
     ownersResponded: read.ownersResponded,
     ownersTotal: read.plan.routes.read.owners.length,
   };
@@ -59,7 +58,7 @@ export type MergedRead =
 
 /** Performs a quorum read with read repair. Used by gets, renewals and writes that must read first. */
 export async function readMerged(
-  request: BucketKey,
+  request: KeyQuery,
   initialPlan: RequestPlan,
   deps: ReadDeps,
 ): Promise<MergedRead> {

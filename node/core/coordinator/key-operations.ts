@@ -19,7 +19,7 @@ import {
   MAX_DOCUMENT_ELEMENTS,
   MAX_JSON_ELEMENTS,
 } from "../version/document.ts";
-import { compareBytes, type Expiry, NO_EXPIRY, timeCodec } from "../version/record.ts";
+import { compareBytes, type Expiry, expiryCodec, NO_EXPIRY } from "../version/record.ts";
 import { timeToLiveCodec, toExpiry } from "./plan.ts";
 import type { GetRequest, RequestedTimeToLive, TimeToLive } from "./types.ts";
 
@@ -442,8 +442,6 @@ const namesCodec = list(elementText, Infinity);
 const typeCodec = optional(text<KeyType>(16));
 const collectionTypeCodec = text<CollectionType>(16);
 const amountCodec = checked(text(MAX_INTEGER_BYTES), (amount) => /^-?\d+$/.test(amount), "invalid increment");
-
-const expiryCodec = struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec });
 
 export const storedValueCodec: Codec<StoredValue> = struct({
   value: valueCodec,

@@ -1,11 +1,9 @@
 import { toLatin1 } from "../codec/bytes.ts";
-import type { ConflictPolicy } from "../version/record.ts";
 import { beforeDeadline, type CoordinatorDeps, type RequestPlan } from "./plan.ts";
 import type { BucketKey } from "./types.ts";
 
 export interface QueuedRequest extends BucketKey {
   readonly plan: RequestPlan;
-  readonly policy: ConflictPolicy;
 }
 
 /**
@@ -78,15 +76,10 @@ export class KeyQueue<Request extends QueuedRequest, Result> {
   }
 }
 
-function canJoin(batch: readonly QueuedRequest[], { plan, policy }: QueuedRequest): boolean {
+function canJoin(batch: readonly QueuedRequest[], { plan }: QueuedRequest): boolean {
   const first = batch[0]!;
   const hasSameQuorum = (["r", "w", "pr", "pw"] as const).every(
     (name) => plan.quorum[name] === first.plan.quorum[name],
   );
-  return (
-    batch.length < MAX_BATCH_REQUESTS &&
-    hasSameQuorum &&
-    plan.ring === first.plan.ring &&
-    policy === first.policy
-  );
+  return batch.length < MAX_BATCH_REQUESTS && hasSameQuorum && plan.ring === first.plan.ring;
 }

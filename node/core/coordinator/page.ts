@@ -2,11 +2,10 @@ import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PageStore } from "../ports/node-store.ts";
 import { type PageQuery, type PageRead, type PageRow, type RangeQuery, partitionsIn } from "../ports/scan.ts";
-import { BucketTable } from "../ring/ring.ts";
 import type { Endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, isStale, type StaleRing } from "../rpc/replica-endpoints.ts";
 import { EncodedRecord } from "../version/context.ts";
-import { visibleValues } from "../version/document.ts";
+import { visibleLifetimes } from "../version/kind.ts";
 import { compareBytes } from "../version/record.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import {
@@ -16,7 +15,6 @@ import {
   isFencedLocally,
   memoryBudgetExceeded,
   planRequest,
-  policyOf,
   type RequestPlan,
 } from "./plan.ts";
 import { explainFailures, FAILURE_CAUSES } from "./quorum-failure.ts";
@@ -80,7 +78,6 @@ class PageScan {
   readonly #source: PageSource;
   readonly #request: PageOptions;
   readonly #deps: ReadDeps;
-  readonly #buckets = new BucketTable();
   readonly #records: ScannedRecord[] = [];
   /** The page is complete up to this cursor. */
   #after: Uint8Array;
@@ -182,18 +179,17 @@ class PageScan {
   #appendRecord(
     { bucket, key, position }: MergedRow,
     record: EncodedRecord,
-    { clusterId, ring }: RequestPlan,
+    { clusterId }: RequestPlan,
   ): void {
     const { hash } = this.#deps;
     const nowMs = this.#deps.clusterTimeMs();
-    const policy = policyOf(this.#buckets.find({ bucket, key }, ring.buckets));
     if (this.#request.projection === "keys") {
-      if (visibleValues(record.decode(), nowMs, policy).length === 0) return;
-      this.#records.push({ bucket, key, siblings: [], context: EMPTY });
+      if (visibleLifetimes(record.decode(), nowMs).length === 0) return;
+      this.#records.push({ bucket, key, siblings: [], context: undefined });
       this.#bytes += bucket.length + key.length;
       return;
     }
-    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs, policy);
+    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs);
     if (siblings.length === 0) return;
     this.#records.push({ bucket, key, siblings, context });
     this.#bytes += record.bytes.length;
@@ -211,8 +207,6 @@ class PageScan {
     this.#sliceStartMs = clock.monotonicMs();
   }
 }
-
-const EMPTY = new Uint8Array(0);
 
 /** A page may span partitions, so the error describes all members instead of the owners of one key. */
 function pageQuorumError({ quorum: { r }, ring }: RequestPlan, deps: CoordinatorDeps): RequestError {

@@ -28,9 +28,8 @@ import {
 import type { MeasuredKind, Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
-import { type VerifiedContext, verifyContext } from "../version/context.ts";
-import { lastWriteWins } from "../version/last-write-wins.ts";
-import { type ConflictPolicy, type Expiry, keepSiblings } from "../version/record.ts";
+import { type CausalContext, verifyContext } from "../version/context.ts";
+import { type Expiry, expiryCodec, timeCodec } from "../version/record.ts";
 import type { HedgeBudget } from "./hedge-budget.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
@@ -289,16 +288,12 @@ export const errorCodec = struct({
   etag: optional(text(MAX_ERROR_BYTES)),
 }) satisfies Pick<Codec<RequestError>, "read"> as Codec<RequestError>;
 
-export function policyOf(settings: BucketSettings | undefined): ConflictPolicy {
-  return settings?.conflicts === "last-write-wins" ? lastWriteWins : keepSiblings;
-}
-
 /** Verifies a client's context for the key of this plan. */
 export function verifyRequestContext(
   context: Uint8Array,
   plan: RequestPlan,
   { hash }: CoordinatorDeps,
-): VerifiedContext | RequestError {
+): CausalContext | RequestError {
   const verified = verifyContext(context, plan, hash);
   return isError(verified) ? requestError(verified.code, verified.message) : verified;
 }
@@ -306,18 +301,26 @@ export function verifyRequestContext(
 /**
  * Resolves the TTL of a put, where undefined means no expiry. The bucket's defaults fill in what the request
  * omits, and are adjusted so that they never contradict it. For `marginMs`, see `ClusterClock.ttlMarginMs`.
+ *
+ * If neither has a maximum age, that of a value is its TTL, and a document has none.
  */
 export function resolveTimeToLive(
   requested: RequestedTimeToLive | undefined,
   settings: BucketSettings | undefined,
   marginMs = 0,
+  isDocument = false,
 ): TimeToLive | Expiry | undefined | RequestError {
-  if (requested?.expiry !== undefined) return requested.expiry;
+  const defaultLimitMs = isDocument ? Infinity : 0;
+  if (requested?.expiry !== undefined) {
+    const { expiresAtMs, renewableUntilMs = defaultLimitMs } = requested.expiry;
+    return { expiresAtMs, renewableUntilMs: Math.max(expiresAtMs, renewableUntilMs) };
+  }
   const defaultMs = 1_000 * (settings?.ttlSeconds ?? 0);
   const ttlMs = requested?.ttlMs ?? Math.min(defaultMs, requested?.maxAgeMs ?? Infinity);
   if (requested?.maxAgeMs !== undefined && (ttlMs === 0 || requested.maxAgeMs < ttlMs)) return invalidMaxAge;
   if (ttlMs === 0) return undefined;
-  const maxAgeMs = requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? 0));
+  const maxAgeMs =
+    requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? defaultLimitMs));
   return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
 }
 
@@ -330,8 +333,8 @@ export function toExpiry(timeToLive: TimeToLive | Expiry | undefined, writtenMs:
 export const timeToLiveCodec: Codec<TimeToLive | Expiry | undefined> = oneOf(
   {
     none: literal(undefined),
-    relative: struct({ ttlMs: varint, maxAgeMs: varint }),
-    absolute: struct({ expiresAtMs: varint, renewableUntilMs: varint }),
+    relative: struct({ ttlMs: varint, maxAgeMs: timeCodec }),
+    absolute: expiryCodec,
   },
   (value) => (value === undefined ? "none" : "ttlMs" in value ? "relative" : "absolute"),
 );

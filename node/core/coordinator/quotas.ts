@@ -16,7 +16,6 @@ import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import { requestError } from "./plan.ts";
 import type { BucketKey, RequestError } from "./types.ts";
-import { policyOf } from "./plan.ts";
 
 interface QuotasDeps extends Pick<Runtime, "self" | "clock" | "timers" | "timeoutScale"> {
   readonly rpc: Rpc;
@@ -117,17 +116,15 @@ export class Quotas {
     return buckets.filter(({ quotaBytes, quotaKeys }) => (quotaBytes ?? quotaKeys) !== undefined);
   }
 
-  /** Counts when a bucket gets a quota or changes its policy, and from time to time. Ends with the last quota. */
+  /** Counts when a bucket gets a quota, and from time to time. Ends with the last quota. */
   async #keepCounting(): Promise<void> {
     const { clock, timers } = this.#deps;
     this.#isCounting = true;
     let counted: UsageCount["buckets"] = [];
     let recountAtMs = 0;
     do {
-      const buckets = this.#limited().map((each) => ({ name: each.name, policy: policyOf(each) }));
-      const isCounted = buckets.every(({ name, policy }) =>
-        counted.some((each) => each.name === name && each.policy === policy),
-      );
+      const buckets = this.#limited().map(({ name }) => name);
+      const isCounted = buckets.every((name) => counted.includes(name));
       const startMs = clock.monotonicMs();
       if (buckets.length === 0 || startMs >= recountAtMs || !isCounted) {
         await this.#count(buckets);

@@ -1,11 +1,13 @@
 import { encodeRecord } from "../version/codec.ts";
-import { visibleVersions } from "../version/document.ts";
-import { keepSiblings, renewRecord } from "../version/record.ts";
+import { writeDocument } from "../version/document-update.ts";
+import { readDocument } from "../version/document.ts";
+import { visibleLifetimes } from "../version/kind.ts";
+import { type Expiry, type KeyRecord, newestTimestamp, renewRecord } from "../version/record.ts";
 import { isOnWriteQuorum, readMerged } from "./get.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
 import { explainFailures } from "./quorum-failure.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
-import type { RenewResult, RequestError, RenewRequest, VisibleSibling } from "./types.ts";
+import type { RenewResult, RequestError, RenewRequest } from "./types.ts";
 
 /** A renewal request whose TTL has been resolved. */
 export type Renewal = RenewRequest & { readonly ttlMs: number };
@@ -15,8 +17,9 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
  * its maximum age. It reads with R, extends the expiry in the merged record, and replicates that record like
  * a put.
  *
- * A renewal is not a write and gets no dot, so it never resurrects a value that a delete or put has
- * superseded. A concurrent update inherits it when the two merge (version/record.ts). It can be repeated, and several nodes may execute it.
+ * The renewal of a value is not a write and gets no dot, so it never resurrects a value that a delete or put has
+ * superseded. That of a document writes a head in the same history, which a delete or put ends. Either can be
+ * repeated, and several nodes may execute it.
  *
  * It fails with "not_renewable", and extends nothing, if a value needs more time and can get none. The limit must
  * be fixed by the put, because a delete keeps its tombstone only until then (version/record.ts).
@@ -34,19 +37,25 @@ export async function coordinateRenewal(
   const { found, holders, plan } = read;
   const record = found?.decode();
   const nowMs = deps.clusterTimeMs();
-  const { policy = keepSiblings } = request;
-  const siblings = record === undefined ? [] : visibleVersions(record, nowMs, policy);
-  if (record === undefined || siblings.length === 0) return notFound;
-  const isLongEnough = earliestExpiry(siblings) >= nowMs + request.ttlMs;
-  if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(siblings);
-  const renewedRecord = renewRecord(record, nowMs, nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK)));
-  const renewedSiblings = visibleVersions(renewedRecord, nowMs, policy);
-  // Hidden values may have been extended too, but that alone does not justify a write.
-  const isExtended = renewedSiblings.some((sibling, i) => sibling !== siblings[i]);
-  const isAtLimit = !isLongEnough && earliestExpiry(renewedSiblings) === earliestExpiry(siblings);
-  const result = isAtLimit ? notRenewable(earliestExpiry(siblings) - nowMs) : toRenewResult(renewedSiblings);
-  if ((isAtLimit || !isExtended) && isOnWriteQuorum(holders, plan)) return result;
-  const tracker = await storeAndReplicate(encodeRecord(isAtLimit ? record : renewedRecord), plan, deps);
+  const lifetimes = record === undefined ? [] : visibleLifetimes(record, nowMs);
+  if (record === undefined || lifetimes.length === 0) return notFound;
+  const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.ttlMs;
+  if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(lifetimes);
+  const untilMs = nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK));
+  const extended = lifetimes.map(({ expiresAtMs, renewableUntilMs }) => ({
+    expiresAtMs: Math.max(expiresAtMs, Math.min(untilMs, renewableUntilMs)),
+    renewableUntilMs,
+  }));
+  const isAtLimit = !isLongEnough && earliestExpiry(extended) === earliestExpiry(lifetimes);
+  const isExtended = !isAtLimit && extended.some((each, i) => each.expiresAtMs > lifetimes[i]!.expiresAtMs);
+  const result = isAtLimit ? notRenewable(earliestExpiry(lifetimes) - nowMs) : toRenewResult(extended);
+  if (!isExtended && isOnWriteQuorum(holders, plan)) return result;
+  const renewed = !isExtended
+    ? record
+    : record.document === undefined
+      ? renewRecord(record, nowMs, untilMs)
+      : renewDocument(record, nowMs, extended[0]!, deps);
+  const tracker = await storeAndReplicate(encodeRecord(renewed), plan, deps);
   if (tracker.reached) return result;
   const { w, pw } = plan.quorum;
   return {
@@ -63,12 +72,30 @@ export async function coordinateRenewal(
 /** The extra share of the TTL that a renewal adds, so that the next renewals need not write. */
 const TTL_SLACK = 1 / 16;
 
-function earliestExpiry(siblings: readonly Pick<VisibleSibling, "lifetime">[]): number {
-  return siblings.reduce((earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs), Infinity);
+/** The document must exist at `nowMs`. */
+function renewDocument(
+  record: KeyRecord,
+  nowMs: number,
+  expiry: Expiry,
+  { dots, settings }: WriteDeps,
+): KeyRecord {
+  const view = readDocument(record, nowMs);
+  // A renewal is no modification, so it keeps the timestamp.
+  const execution = {
+    dot: dots.next(record.vectorClock),
+    nowMs,
+    modifiedMs: newestTimestamp(record),
+    settings,
+  };
+  return writeDocument(record, { ...view, history: { ...view.history!, ...expiry } }, execution);
 }
 
-function toRenewResult(siblings: readonly VisibleSibling[]): RenewResult {
-  const expiresAtMs = earliestExpiry(siblings);
+function earliestExpiry(lifetimes: readonly Expiry[]): number {
+  return lifetimes.reduce((earliest, { expiresAtMs }) => Math.min(earliest, expiresAtMs), Infinity);
+}
+
+function toRenewResult(lifetimes: readonly Expiry[]): RenewResult {
+  const expiresAtMs = earliestExpiry(lifetimes);
   return { kind: "renewed", expiresAtMs: expiresAtMs === Infinity ? undefined : expiresAtMs };
 }
 

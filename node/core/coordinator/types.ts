@@ -1,8 +1,7 @@
 import type { CoreError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
 import type { DocumentOperation } from "../version/document-update.ts";
-import type { ConflictPolicy, Expiry, Lifetime } from "../version/record.ts";
-import type { Dot } from "../version/vector-clock.ts";
+import type { VisibleSibling } from "../version/kind.ts";
 
 /**
  * The requests that a coordinator accepts, and their results. HTTP and the peer protocol encode them
@@ -37,15 +36,17 @@ export interface RequestedTimeToLive {
   /** 0 means no expiry. */
   readonly ttlMs?: number | undefined;
   readonly maxAgeMs?: number | undefined;
-  /** Points in cluster time, which are stored exactly. If set, the other fields are ignored. */
-  readonly expiry?: Expiry | undefined;
+  /**
+   * Points in cluster time, which are stored exactly. If set, the other fields are ignored. Without the second, a value
+   * cannot be renewed, and a document can without limit.
+   */
+  readonly expiry?:
+    { readonly expiresAtMs: number; readonly renewableUntilMs?: number | undefined } | undefined;
 }
 
 interface ClientRequest extends BucketKey {
   readonly requestId: string;
   readonly options: RequestOptions;
-  /** That of the bucket. Set by the node that received the request. */
-  readonly policy?: ConflictPolicy;
   /** The memory reservation to which the records read for this request are charged. */
   readonly reservation?: Reservation | undefined;
 }
@@ -62,8 +63,16 @@ export type Precondition =
 
 export interface PutRequest extends ClientRequest {
   readonly precondition?: Precondition | undefined;
-  /** The signed context (version/context.ts), or empty if the client sent none. */
-  readonly context: Uint8Array;
+  /**
+   * The signed context of a read (version/context.ts), whose versions the put replaces. An empty one has none. If it is
+   * undefined, the node first reads the key, and the put replaces what that finds.
+   */
+  readonly context: Uint8Array | undefined;
+  /**
+   * Documents only: fails with "precondition_failed" if the key has any record, even that of a deleted document.
+   * Such a put ends no history, so a concurrent update merges with it.
+   */
+  readonly ifNew?: boolean | undefined;
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly timeToLive?: RequestedTimeToLive | undefined;
@@ -79,8 +88,6 @@ export interface PutRequest extends ClientRequest {
   readonly attempt: number;
   /** The request's stamp: the cluster time at which its first attempt was sent (version/request-log.ts). */
   readonly firstSentMs?: number | undefined;
-  /** The context returned by a failed attempt, which covers what the client had seen and the write itself. */
-  readonly previousAttemptContext?: Uint8Array | undefined;
 }
 
 export interface GetRequest extends ClientRequest {
@@ -90,20 +97,15 @@ export interface GetRequest extends ClientRequest {
 
 /** Changes the document at a key. Its result is that of a get directly afterwards. */
 export interface UpdateRequest extends ClientRequest {
-  readonly precondition?: Precondition | undefined;
   /**
    * At least one. No path may be a prefix of another, with a member as the last name of its path, because
    * duplicates are recognized by the cells that each execution leaves (version/cells.ts).
    */
   readonly operations: readonly DocumentOperation[];
-  /** An existing document keeps the limits that this does not name. A new one gets the bucket's defaults. */
+  /** A new document gets this, or the bucket's defaults. In an existing one, only a TTL that is set here extends the expiry. */
   readonly timeToLive?: RequestedTimeToLive | undefined;
-  /** Whether `timeToLive` applies only if the update creates the document. */
-  readonly keepsTtl?: boolean | undefined;
   /** Whether the update fails with "key_not_found" instead of creating the document. */
   readonly ifExists?: boolean | undefined;
-  /** A context that has seen a value implies `ifExists`. */
-  readonly context?: Uint8Array | undefined;
   /** See `PutRequest`. */
   readonly attempt: number;
   readonly firstSentMs?: number | undefined;
@@ -176,22 +178,12 @@ export interface DeleteRequest extends ClientRequest {
   /** See `PutRequest`. */
   readonly attempt: number;
   readonly firstSentMs?: number | undefined;
-  readonly previousAttemptContext?: Uint8Array | undefined;
-}
-
-export interface VisibleSibling {
-  /** Identifies this version, so that a reader can tell whether it already has it. */
-  readonly dot: Dot;
-  readonly value: Uint8Array;
-  readonly contentType: string;
-  readonly modifiedMs: number;
-  readonly lifetime: Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 }
 
 export type WriteResult =
   | {
       readonly kind: "written";
-      /** The client's context plus exactly this write's dot. Empty if a delete found nothing to delete. */
+      /** Covers what the write has replaced, and its own dot. Empty for a document. */
       readonly context: Uint8Array;
       /** When the written value expires. Undefined for a delete or a value without a TTL. */
       readonly expiresAtMs?: number | undefined;
@@ -205,8 +197,8 @@ export type ReadResult =
       /** No sibling means not found. Several are concurrent versions that the client must reconcile. */
       readonly kind: "read";
       readonly siblings: readonly VisibleSibling[];
-      /** Empty if the key is unknown. A deleted key has a context but no siblings. */
-      readonly context: Uint8Array;
+      /** Empty if the key has no versions, and undefined in a bucket of documents. */
+      readonly context: Uint8Array | undefined;
       /** How many of the key's N owners responded. */
       readonly ownersResponded: number;
       readonly ownersTotal: number;
@@ -215,9 +207,9 @@ export type ReadResult =
 
 /** A key or item that has at least one visible value, under its stored name (version/item-name.ts). */
 export interface ScannedRecord extends BucketKey {
-  /** As returned by a get. The siblings and the context are empty in a key listing. */
+  /** As returned by a get. A key listing has no siblings and no context. */
   readonly siblings: readonly VisibleSibling[];
-  readonly context: Uint8Array;
+  readonly context: Uint8Array | undefined;
 }
 
 export type PageResult =
@@ -269,15 +261,14 @@ export type RequestErrorCode =
   | "too_many_siblings"
   | "record_too_large"
   | "key_collision"
-  | "duplicate_request"
+  | "wrong_bucket_kind"
   | "quota_exceeded"
   | "key_not_found"
   | "not_renewable"
   | "precondition_failed"
   | "outcome_unknown"
   | "stamp_refused"
-  /** These three concern only documents. */
-  | "context_outdated"
+  /** These two concern only documents. */
   | "wrong_type"
   | "out_of_range"
   | "no_ring"

@@ -1,94 +1,146 @@
-import { bool, encode, list, struct, text } from "../codec/codec.ts";
+import { MalformedBytes } from "../codec/bytes.ts";
+import { bool, checked, encode, list, struct, text } from "../codec/codec.ts";
+import { parseBoundedJson, parseExactJson } from "../codec/json.ts";
 import { isError } from "../errors.ts";
-import type { Hash } from "../ports/runtime.ts";
 import type { BucketSettings } from "../ring/ring.ts";
-import { emptyDocument, type LoggedRequest, toPath } from "../version/cells.ts";
-import { encodeRecord } from "../version/codec.ts";
-import { viewRecord } from "../version/context.ts";
+import { emptyDocument, type Instant, laterInstant, NEVER } from "../version/cells.ts";
+import { encodeRecord, requestHashCodec } from "../version/codec.ts";
 import {
   applyDocumentOperations,
   compactCounters,
   type DocumentOperation,
   documentOperationCodec,
+  type DocumentVersion,
+  type Execution,
   writeDocument,
 } from "../version/document-update.ts";
-import { readDocument } from "../version/document.ts";
+import { type DocumentView, type History, MAX_JSON_ELEMENTS, readDocument } from "../version/document.ts";
+import { visibleLifetimes, visibleValues } from "../version/kind.ts";
 import {
-  type ConflictPolicy,
   emptyRecord,
   type Expiry,
   type KeyRecord,
+  latest,
   MAX_CLOCK_SKEW_MS,
-  mergeLifetimes,
-  type Sibling,
+  newestTimestamp,
+  NO_EXPIRY,
+  recordVisibleUntil,
 } from "../version/record.ts";
-import { type Stamp, toStamp } from "../version/request-log.ts";
-import { stripSuperseded } from "../version/superseded.ts";
+import { hashRequest, type Stamp, toStamp } from "../version/request-log.ts";
 import { readMerged } from "./get.ts";
 import { KeyQueue } from "./key-queue.ts";
 import {
   formatOwnerCount,
-  policyOf,
   remainingMs,
   requestError,
   type RequestPlan,
   resolveTimeToLive,
   timeToLiveCodec,
   toExpiry,
-  verifyRequestContext,
 } from "./plan.ts";
-import { checkDiskQueue, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
-import { checkStamp, type DotAllocator } from "./retry.ts";
-import type { BucketKey, ReadResult, RequestError, TimeToLive, UpdateRequest } from "./types.ts";
+import type { WriteRequest } from "./prepare-write.ts";
+import { checkDisk, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
+import { checkStamp, requestedTtlCodec } from "./retry.ts";
+import type {
+  BucketKey,
+  ReadResult,
+  RequestError,
+  RequestOptions,
+  TimeToLive,
+  UpdateRequest,
+  WriteResult,
+} from "./types.ts";
 
-/** What an update does, once its bucket's settings have been resolved. */
-export interface DocumentChange extends Pick<UpdateRequest, "operations"> {
-  readonly ifExists: boolean;
-  /** The TTL of a new document. Undefined means no expiry. */
+/** The write path for documents. A put and a delete run as updates, which also end the earlier history. */
+
+const MODES = ["update", "update_if_exists", "put", "put_if_new", "delete"] as const;
+type Mode = (typeof MODES)[number];
+
+/** A write of a document, once its bucket's settings have been resolved. */
+export interface Update extends BucketKey, Stamp {
+  readonly options: RequestOptions;
+  readonly requestHash: string;
+  readonly mode: Mode;
+  /** A put sets the root, and a delete has none. */
+  readonly operations: readonly DocumentOperation[];
+  /** The lifetime of a new document. Undefined means no expiry. */
   readonly timeToLive: TimeToLive | Expiry | undefined;
-  /** Which of the two limits of `timeToLive` also apply to an existing document. */
-  readonly restartsExpiry: boolean;
-  readonly restartsMaxAge: boolean;
+  /** Whether the request itself has a TTL, and so extends the expiry of an existing document. */
+  readonly renews: boolean;
 }
 
-export const documentChangeFields = {
-  operations: list(documentOperationCodec, Infinity),
-  ifExists: bool,
+const modeCodec = checked(text<Mode>(32), (mode) => MODES.includes(mode), "unknown mode of an update");
+const operationsCodec = list(documentOperationCodec, Infinity);
+
+export const updateFields = {
+  requestHash: requestHashCodec,
+  mode: modeCodec,
+  operations: operationsCodec,
   timeToLive: timeToLiveCodec,
-  restartsExpiry: bool,
-  restartsMaxAge: bool,
+  renews: bool,
 };
-
-export interface Update
-  extends DocumentChange, Stamp, Pick<UpdateRequest, keyof BucketKey | "requestId" | "options"> {
-  readonly policy: ConflictPolicy;
-}
 
 /** Runs on the node that received the request, so that all nodes that execute the update agree on these. */
 export function prepareUpdate(
-  request: UpdateRequest,
+  request: UpdateRequest | WriteRequest,
   settings: BucketSettings | undefined,
-  plan: RequestPlan,
   deps: WriteDeps,
 ): Update | RequestError {
-  const timeToLive = resolveTimeToLive(request.timeToLive, settings, deps.ttlMarginMs());
+  const { bucket, key, options, requestId, timeToLive: requested } = request;
+  const timeToLive = resolveTimeToLive(requested, settings, deps.ttlMarginMs(), true);
   if (isError(timeToLive)) return timeToLive;
-  const context = verifyRequestContext(request.context ?? new Uint8Array(0), plan, deps);
-  if (isError(context)) return context;
-  const { ttlMs, maxAgeMs, expiry } = (request.keepsTtl === true ? undefined : request.timeToLive) ?? {};
+  const change = toChange(request);
+  if (isError(change)) return change;
   return {
-    ...request,
+    bucket,
+    key,
+    options,
+    ...change,
     ...toStamp(request, deps.clusterTimeMs()),
-    policy: policyOf(settings),
-    ifExists: request.ifExists === true || context.hasValue === true,
+    requestHash: hashRequest(encode(identityCodec, { requestId, ...change, requested }), deps.hash),
     timeToLive,
-    restartsExpiry: expiry !== undefined || ttlMs !== undefined,
-    restartsMaxAge:
-      expiry === undefined ? maxAgeMs !== undefined : expiry.renewableUntilMs > expiry.expiresAtMs,
+    renews: (requested?.expiry ?? requested?.ttlMs) !== undefined,
   };
 }
 
-export type UpdateDeps = WriteDeps & { readonly dots: DotAllocator };
+const identityCodec = struct({
+  requestId: text(Infinity),
+  mode: modeCodec,
+  operations: operationsCodec,
+  requested: requestedTtlCodec,
+});
+
+function toChange(request: UpdateRequest | WriteRequest): Pick<Update, "mode" | "operations"> | RequestError {
+  if ("operations" in request)
+    return {
+      mode: request.ifExists === true ? "update_if_exists" : "update",
+      operations: request.operations,
+    };
+  if (request.tombstone) return { mode: "delete", operations: [] };
+  if (!JSON_TYPE.test(request.contentType)) return notJson("its content type is not application/json");
+  try {
+    const value = JSON.stringify(parseBoundedJson(request.value, MAX_JSON_ELEMENTS, parseExactJson));
+    return {
+      mode: request.ifNew === true ? "put_if_new" : "put",
+      operations: [{ op: "set", path: [], value }],
+    };
+  } catch (error) {
+    if (error instanceof MalformedBytes) return notJson(error.message);
+    throw error;
+  }
+}
+
+const JSON_TYPE = /^application\/(?:[^;]+\+)?json\s*(?:;|$)/i;
+
+function notJson(reason: string): RequestError {
+  return requestError(
+    "wrong_bucket_kind",
+    `a bucket whose name ends in .doc stores JSON documents, and this value is not one: ${reason}. Send JSON ` +
+      "with the content type application/json, or use a bucket with another name",
+  );
+}
+
+type UpdateResult = ReadResult | WriteResult;
 
 interface QueuedUpdate extends Update {
   readonly plan: RequestPlan;
@@ -102,53 +154,56 @@ interface QueuedUpdate extends Update {
  * waiting for the same key share one read and one write, and continue one actor.
  */
 export class Updates {
-  readonly #deps: UpdateDeps;
-  readonly #queue: KeyQueue<QueuedUpdate, ReadResult>;
+  readonly #deps: WriteDeps;
+  readonly #queue: KeyQueue<QueuedUpdate, UpdateResult>;
 
-  constructor(deps: UpdateDeps) {
+  constructor(deps: WriteDeps) {
     this.#deps = deps;
-    this.#queue = new KeyQueue((batch, latest) => this.#execute(batch, latest), deps);
+    this.#queue = new KeyQueue((batch, last) => this.#execute(batch, last), deps);
   }
 
-  /** Returns what a get would return directly after the update. */
-  async coordinate(update: Update, plan: RequestPlan): Promise<ReadResult> {
+  /** The result of a put or delete is "written". That of an update is what a get would return directly after it. */
+  async coordinate(update: Update, plan: RequestPlan): Promise<UpdateResult> {
     return checkDisk(plan, this.#deps) ?? (await this.#queue.enqueue({ ...update, plan })) ?? resultUnknown;
   }
 
-  async #execute(batch: readonly QueuedUpdate[], latest: QueuedUpdate): Promise<ReadResult[]> {
+  async #execute(batch: readonly QueuedUpdate[], last: QueuedUpdate): Promise<UpdateResult[]> {
     const deps = this.#deps;
-    if (remainingMs(latest.plan, deps) <= 0) return batch.map(() => timedOut);
-    // The time is taken before the read, so that a put after the read gets a later timestamp.
+    if (remainingMs(last.plan, deps) <= 0) return batch.map(() => timedOut);
+    // The time is taken before the read, so that a put after the read ends what this batch creates.
     const nowMs = deps.clusterTimeMs();
-    const read = await readForUpdate(latest, latest.plan, deps);
+    const read = await readForUpdate(last, last.plan, deps);
     if (isError(read)) return batch.map(() => read);
     const { plan, ownersResponded } = read;
-    let record = read.record ?? emptyRecord(latest);
-    const modifiedMs = Math.max(nowMs, latest.policy.timestamps(record).newestMs + 1);
-    const results = batch.map((update): ReadResult => {
+    let record = read.record ?? emptyRecord(last);
+    const modifiedMs = Math.max(nowMs, newestTimestamp(record) + 1);
+    const results = batch.map((update): UpdateResult => {
       if (remainingMs(update.plan, deps) <= 0) return timedOut;
       const updated = applyUpdate(record, update, { ...read, nowMs, modifiedMs }, deps);
       if (isError(updated)) return updated;
       record = updated;
-      const { siblings, context } = viewRecord(record, plan, deps.hash, nowMs, update.policy);
+      if (update.mode !== "update" && update.mode !== "update_if_exists") {
+        const [{ expiresAtMs } = NO_EXPIRY] = update.mode === "delete" ? [] : visibleLifetimes(record, nowMs);
+        return {
+          kind: "written",
+          context: EMPTY,
+          expiresAtMs: expiresAtMs < Infinity ? expiresAtMs : undefined,
+        };
+      }
+      const siblings = visibleValues(record, nowMs, deps.hash);
       update.plan.reservation?.grow(siblings[0]?.value.length ?? 0);
-      return {
-        kind: "read",
-        siblings,
-        context,
-        ownersResponded,
-        ownersTotal: plan.routes.read.owners.length,
-      };
+      const ownersTotal = plan.routes.read.owners.length;
+      return { kind: "read", siblings, context: undefined, ownersResponded, ownersTotal };
     });
+    if (results.every(isError)) return results;
     // A record that a retry has left unchanged is written too, because it may not have reached W replicas.
-    if (record.siblings.length === 0 || results.every(isError)) return results;
-    const tracker = await storeAndReplicate(encodeRecord(stripSuperseded(record)), plan, deps);
+    const tracker = await storeAndReplicate(encodeRecord(record), plan, deps);
     if (tracker.reached) return results;
-    return results.map((result) =>
-      isError(result) ? result : writeQuorumError(tracker, plan, new Uint8Array(0)),
-    );
+    return results.map((result) => (isError(result) ? result : writeQuorumError(tracker, plan, EMPTY)));
   }
 }
+
+const EMPTY = new Uint8Array(0);
 
 interface UpdateRead {
   /** Undefined if no replica that responded has the key. */
@@ -187,144 +242,103 @@ async function readForUpdate(
 }
 
 /** Whether the record has counters to compact, provided that all owners have identical copies (`readForUpdate`). */
-export function shouldCompact({ document }: KeyRecord, plan: RequestPlan, deps: WriteDeps): boolean {
+function shouldCompact(record: KeyRecord, plan: RequestPlan, deps: WriteDeps): boolean {
   const { settings } = deps;
-  return (
-    document !== undefined &&
-    compactCounters(document.cells, deps.clusterTimeMs(), settings) !== document.cells &&
-    plan.routes.writeSets.length === 1 &&
-    deps.allHealthyMs() >= settings.documentIdleMs / 24
-  );
+  if (plan.routes.writeSets.length > 1 || deps.allHealthyMs() < settings.documentIdleMs / 24) return false;
+  const nowMs = deps.clusterTimeMs();
+  const { cells } = readDocument(record, nowMs);
+  return compactCounters(cells, nowMs, settings) !== cells;
 }
 
-/**
- * Returns an error if this node should not store a merged record now. That is sent to all replicas at once,
- * after which a full disk could no longer be reported as a definite failure.
- */
-export function checkDisk(plan: RequestPlan, deps: WriteDeps): RequestError | undefined {
-  const error = deps.store.writeError();
-  return error?.code === "read_only" ? requestError(error.code, error.message) : checkDiskQueue(plan, deps);
-}
-
-/** Returns `record` itself if it already has the request. */
+/** Returns the record after the update, which is `record` itself if it already has the request. */
 function applyUpdate(
   record: KeyRecord,
   update: Update,
-  batch: Omit<UpdateRead, "record"> & { readonly nowMs: number; readonly modifiedMs: number },
-  deps: UpdateDeps,
+  batch: Omit<UpdateRead, "record"> & Pick<Execution, "nowMs" | "modifiedMs">,
+  { dots, settings }: WriteDeps,
 ): KeyRecord | RequestError {
-  const id = requestHash(update, deps.hash);
+  const { requestHash, mode, isRetry } = update;
+  const { nowMs, modifiedMs, ownersResponded, plan } = batch;
   const log = record.document ?? emptyDocument;
-  if (log.requests.some((request) => request.id === id)) return record;
-  const request = { id, stampMs: update.firstSentMs ?? update.receivedMs, isRetry: update.isRetry };
-  const { ownersResponded, plan } = batch;
-  const shortfall = ownersResponded < plan.quorum.r ? { ownersResponded, r: plan.quorum.r } : undefined;
+  if (log.requests.some((each) => each.requestHash === requestHash)) return record;
   // A node with a wrong clock must not make the document unwritable.
-  const isAhead = log.trimmedRetryMs > batch.nowMs + 2 * MAX_CLOCK_SKEW_MS;
-  return (
-    checkStamp(isAhead ? { ...log, trimmedRetryMs: 0 } : log, update, batch.nowMs) ??
-    writeUpdate(record, update, { ...batch, policy: update.policy, request, shortfall }, deps)
-  );
+  const isAhead = log.trimmedRetryMs > nowMs + 2 * MAX_CLOCK_SKEW_MS;
+  const refusal = checkStamp(isAhead ? { ...log, trimmedRetryMs: 0 } : log, update, nowMs);
+  if (refusal !== undefined) return refusal;
+
+  // What this read has not found may be on an owner that did not respond.
+  const shortfall = ownersResponded < plan.quorum.r ? { ownersResponded, r: plan.quorum.r } : undefined;
+  const startsOver = mode === "put" || mode === "delete";
+  const found = startsOver ? endHistory(record, update) : readDocument(record, nowMs);
+  if (mode === "update_if_exists" && found.cells.length === 0)
+    return shortfall ? tooFewOwners("the document", shortfall) : notFound;
+  if (mode === "put_if_new" && record.siblings.length > 0) return notNew;
+  if (mode === "put_if_new" && shortfall) return tooFewOwners("the document", shortfall);
+
+  const cells = batch.canCompact ? compactCounters(found.cells, nowMs, settings) : found.cells;
+  const execution = { dot: dots.peek(record.vectorClock), nowMs, modifiedMs, settings };
+  // A merge can grow a document beyond the limits, and it must be possible to put or restore that.
+  const limitFactor = mode === "put" || mode === "put_if_new" ? 2 : 1;
+  const changed = applyDocumentOperations({ ...found, cells }, update.operations, execution, limitFactor);
+  if (isError(changed)) return requestError(changed.code, changed.message);
+  if (shortfall && changed.isIncomplete) return tooFewOwners("what the update removes", shortfall);
+
+  dots.take(execution.dot);
+  const stampMs = update.firstSentMs ?? update.receivedMs;
+  const version: DocumentVersion = {
+    ...changed,
+    history: historyAfter(found, changed.cells.length > 0, update, nowMs),
+    ended: found.ended,
+    request: { requestHash, stampMs, isRetry, increments: changed.increments },
+  };
+  if (!startsOver) return writeDocument(record, version, execution);
+  // Another node may have renewed the history, or have one that the read has missed. No time is safe for a delete,
+  // because an update may still be creating a document, so its head is left to tombstone GC.
+  const endedUntilMs = mode === "delete" || shortfall ? Infinity : recordVisibleUntil(record);
+  return writeDocument(record, { ...version, endedUntilMs }, execution);
 }
 
-interface UpdateContext extends Pick<UpdateRead, "canCompact"> {
-  /** The cluster time before the record was read, and the timestamp of the write. */
-  readonly nowMs: number;
-  readonly modifiedMs: number;
-  readonly policy: ConflictPolicy;
-  /** The entry for the document's log. A conditional update gets one that no retry matches, as it has its own log. */
-  readonly request?: Pick<LoggedRequest, "id" | "stampMs" | "isRetry">;
-  /** Set if fewer than R owners have responded. */
-  readonly shortfall?: OwnerShortfall | undefined;
+/**
+ * What a put or delete builds on. It ends all histories that it has read, and those that began before it arrived. Both
+ * executions of a request that has failed over thus normally get the same time, and two concurrent puts never do.
+ */
+function endHistory({ siblings }: KeyRecord, { receivedMs, requestHash }: Update): DocumentView {
+  const readMs = latest(siblings, ({ head }) => head && Math.max(head.origin.ms, head.ended.ms));
+  const tieBreak = Number.parseInt(requestHash.slice(0, 8), 16);
+  return {
+    cells: [],
+    markers: [],
+    history: undefined,
+    ended: { ms: Math.max(receivedMs, readMs + 1), tieBreak },
+  };
+}
+
+/**
+ * A write that creates a document sets its lifetime, and any other can only extend its expiry. One that finds and leaves
+ * nothing is only logged, so that its TTL does not reach a concurrent creation.
+ */
+function historyAfter(
+  { cells, history, ended }: DocumentView,
+  leavesCells: boolean,
+  { mode, timeToLive, renews }: Update,
+  nowMs: number,
+): History | undefined {
+  const { expiresAtMs, renewableUntilMs } = toExpiry(timeToLive, nowMs) ?? NO_EXPIRY;
+  if (cells.length === 0 && leavesCells) {
+    const now: Instant = mode === "put" ? ended : { ms: nowMs, tieBreak: 0 };
+    const origin = [ended, history?.origin ?? NEVER].reduce(laterInstant, now);
+    return { origin, expiresAtMs, renewableUntilMs };
+  }
+  if (history === undefined || !renews || !leavesCells) return history;
+  return {
+    ...history,
+    expiresAtMs: Math.max(history.expiresAtMs, Math.min(expiresAtMs, history.renewableUntilMs)),
+  };
 }
 
 interface OwnerShortfall {
   readonly ownersResponded: number;
   readonly r: number;
-}
-
-/** Returns the record after the change, which is `record` itself if the key is unknown and nothing is added. */
-export function writeUpdate(
-  record: KeyRecord,
-  update: DocumentChange,
-  batch: UpdateContext,
-  { dots, hash, settings }: UpdateDeps,
-): KeyRecord | RequestError {
-  const { operations } = update;
-  const { nowMs, modifiedMs, policy, shortfall } = batch;
-  const log = record.document ?? emptyDocument;
-  const { cells: found, sources, others } = readDocument(record, nowMs, policy);
-  if (sources.length === 0 && others.length > 0) return notConvertible;
-  if (sources.length === 0 && update.ifExists)
-    return shortfall ? tooFewOwners("the document", shortfall) : notFound;
-  const before = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
-  // An actor continues only if this log has had its latest request.
-  const dot = dots.peek(log.requestClock);
-  const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
-  if (isError(applied)) return requestError(applied.code, applied.message);
-  if (shortfall && operations.some((each, i) => isIncompleteRemove(each, applied.results[i]!)))
-    return tooFewOwners("what the update removes", shortfall);
-  if (record.siblings.length === 0 && applied.cells.length === 0) return record;
-
-  dots.take(dot);
-  const increments = operations.flatMap((each) =>
-    each.op === "increment" ? { path: toPath(each.path), by: each.by } : [],
-  );
-  const request = batch.request ?? {
-    id: requestHash({ requestId: `${dot.actor}.${dot.n}`, operations: [] }, hash),
-    stampMs: nowMs,
-    isRetry: false,
-  };
-  return writeDocument(record, {
-    cells: applied.cells,
-    request: { ...request, increments },
-    sources,
-    others,
-    dot,
-    nowMs,
-    modifiedMs,
-    // The update continues the document's history, and so loses against a concurrent logout.
-    originMs: (sources.length > 0 && policy.timestamps(record).originMs) || undefined,
-    expiry: expiryAfter(update, sources, nowMs),
-    policy,
-    settings,
-  });
-}
-
-/** A request ID that is reused with other operations is a different request, which must not be lost. */
-export function requestHash(update: Pick<Update, "requestId" | "operations">, hash: Hash): number {
-  const digest = hash.md5(encode(identityCodec, update));
-  return digest.subarray(0, 6).reduce((number, byte) => number * 256 + byte, 0);
-}
-
-const identityCodec = struct({
-  requestId: text(Infinity),
-  operations: list(documentOperationCodec, Infinity),
-});
-
-/** What a remove did not find may be on an owner that did not respond, and would come back. */
-function isIncompleteRemove(operation: DocumentOperation, removed: bigint): boolean {
-  return operation.op === "remove" && removed < (operation.members ? new Set(operation.members).size : 1);
-}
-
-/** An existing document keeps each limit that the update does not name, as far as the other one allows. */
-function expiryAfter(
-  { timeToLive, restartsExpiry, restartsMaxAge }: DocumentChange,
-  sources: readonly Sibling[],
-  nowMs: number,
-): Expiry | undefined {
-  const requested = toExpiry(timeToLive, nowMs);
-  if (sources.length === 0) return requested;
-  const kept = sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes);
-  if (!restartsExpiry && !restartsMaxAge) return kept.expiresAtMs === Infinity ? undefined : kept;
-  if (requested === undefined || kept.expiresAtMs === Infinity) return requested;
-  const expiresAtMs = restartsExpiry
-    ? requested.expiresAtMs
-    : Math.min(kept.expiresAtMs, requested.renewableUntilMs);
-  const renewableUntilMs = restartsMaxAge
-    ? requested.renewableUntilMs
-    : Math.max(kept.renewableUntilMs, expiresAtMs);
-  return { expiresAtMs, renewableUntilMs };
 }
 
 function tooFewOwners(missing: string, { ownersResponded, r }: OwnerShortfall): RequestError {
@@ -337,10 +351,9 @@ function tooFewOwners(missing: string, { ownersResponded, r }: OwnerShortfall): 
 
 const notFound = requestError("key_not_found", "no value is stored under this key, so nothing was changed");
 
-const notConvertible = requestError(
-  "wrong_type",
-  "the key's value cannot become a document, because it is not JSON with the content type application/json, " +
-    "or is too large: put it again with that content type, delete it, or use another key",
+const notNew = requestError(
+  "precondition_failed",
+  "nothing was changed, because the key is not new: it has a document, or has recently had one",
 );
 
 const timedOut = requestError(

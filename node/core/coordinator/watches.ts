@@ -11,7 +11,8 @@ import { decodeRecordKey } from "../storage/rows.ts";
 import { toClientName } from "../version/item-name.ts";
 import type { CoordinatorDeps } from "./plan.ts";
 import { writeTargets } from "./sloppy-quorum.ts";
-import type { BucketKey, VisibleSibling } from "./types.ts";
+import type { VisibleSibling } from "../version/kind.ts";
+import type { BucketKey } from "./types.ts";
 
 /**
  * Watches: reads that wait for a change (long polling). The node that receives a watch request repeats three

@@ -104,7 +104,7 @@ export interface ItemRange {
 }
 
 /**
- * The log of superseded writes (storage/writer/superseded-log.ts), updated in the same transactions as the
+ * The log of superseded writes (storage/superseded-log.ts), updated in the same transactions as the
  * rows. Empty in hints.db.
  */
 export interface SupersededTable {

@@ -39,6 +39,8 @@ export interface Digester {
 }
 
 export interface Hash extends Digester {
+  /** Returns the first 16 bytes of the SHA-256. Used where a client may try to cause a collision. */
+  sha256(bytes: Uint8Array): Uint8Array;
   /**
    * Returns the first 16 bytes of the HMAC-SHA-256 under the key `keyId`, or undefined if that key is unknown
    * or was retired more than 30 days ago.

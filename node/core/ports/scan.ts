@@ -13,7 +13,6 @@ import {
 } from "../codec/codec.ts";
 import { endOfShard, partitionOf, positionOf } from "../ring/ring.ts";
 import { ITEM_BUCKET } from "../version/item-name.ts";
-import { policyCodec } from "../version/last-write-wins.ts";
 import { compareBytes } from "../version/record.ts";
 import type { Digester } from "./runtime.ts";
 
@@ -58,9 +57,8 @@ export const rangeQueryCodec = struct({
   from: name,
   to: name,
   isReverse: bool,
-  // The coordinator's cluster time and the bucket's policy. Items that a get would not return are omitted.
+  // The coordinator's cluster time. Items that a get would not return are omitted.
   nowMs: varint,
-  policy: policyCodec,
   content,
   maxRows: varint,
 });

@@ -1,6 +1,5 @@
 import { list, optional, struct, text, type TypeOf, varint } from "../codec/codec.ts";
 import { MAX_BUCKET_BYTES, MAX_BUCKETS, MAX_PARTITIONS } from "../ring/ring.ts";
-import { policyCodec } from "../version/last-write-wins.ts";
 import type { ReadError } from "./replica-store.ts";
 
 /**
@@ -11,7 +10,7 @@ import type { ReadError } from "./replica-store.ts";
 const bucketName = text(MAX_BUCKET_BYTES);
 
 export const usageCountCodec = struct({
-  buckets: list(struct({ name: bucketName, policy: policyCodec }), MAX_BUCKETS),
+  buckets: list(bucketName, MAX_BUCKETS),
   // The number of partitions of the ring.
   partitions: varint,
   // The cluster time. Values that have expired by then are not counted.

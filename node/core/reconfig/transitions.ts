@@ -3,7 +3,6 @@ import { type NodeId, nodeName } from "../node-id.ts";
 import { checkRing, encodeRing, RingInvalid } from "../ring/document.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
 import {
-  effectiveSettings,
   type BucketSettings,
   departedOf,
   withDeparted,
@@ -184,8 +183,7 @@ function release(ring: Ring, node: NodeId): StepResult {
 }
 
 /** Requests from earlier epochs remain valid, and write with the settings in force when they started. */
-function configure(ring: Ring, requested: readonly BucketSettings[]): StepResult {
-  const buckets = requested.map(effectiveSettings);
+function configure(ring: Ring, buckets: readonly BucketSettings[]): StepResult {
   const { buckets: _, ...rest } = ring;
   if (ring.change !== null)
     return coreError(

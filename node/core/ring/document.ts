@@ -62,7 +62,6 @@ const BUCKET = [
   "name",
   "ttlSeconds",
   "maxAgeSeconds",
-  "conflicts",
   "quotaBytes",
   "quotaKeys",
 ] as const satisfies readonly (keyof BucketSettings)[];
@@ -192,7 +191,6 @@ const changeSchema = Type.Object({
 const bucketsSchema = Type.Array(
   Type.Object({
     name: stringWhere(isBucketName, `1 to ${MAX_BUCKET_BYTES} bytes of UTF-8`),
-    conflicts: Type.Optional(Type.Literal("last-write-wins")),
     ttlSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
     maxAgeSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
     quotaBytes: Type.Optional(integer(1)),

@@ -296,8 +296,6 @@ export interface BucketSettings {
    * The default `max_age_s`, at least `ttlSeconds`. Without it, renewals cannot extend the original expiry.
    */
   readonly maxAgeSeconds?: number;
-  /** If set, reads return only the latest value (version/record.ts); otherwise they return all siblings. */
-  readonly conflicts?: "last-write-wins";
   /** Writes that add data are rejected while the bucket has this many bytes (coordinator/quotas.ts). */
   readonly quotaBytes?: number;
   /** Like `quotaBytes`, for the number of keys and items. */
@@ -310,7 +308,7 @@ export const MAX_BUCKET_BYTES = 255;
 
 /**
  * The number of Redis databases. Redis clients cannot merge siblings, so their buckets are always
- * last-write-wins. Bucket settings can still give them a TTL.
+ * last-write-wins (version/kind.ts).
  */
 export const REDIS_DATABASES = 16;
 
@@ -318,24 +316,16 @@ export function redisBucket(database: number): string {
   return `redis.${database}`;
 }
 
-const redisBuckets: readonly BucketSettings[] = Array.from({ length: REDIS_DATABASES }, (_, database) => ({
-  name: redisBucket(database),
-  conflicts: "last-write-wins",
-}));
+const redisBuckets = Array.from({ length: REDIS_DATABASES }, (_, database) => redisBucket(database));
 
 export function isRedisBucket(name: string): boolean {
-  return redisBuckets.some((bucket) => bucket.name === name);
-}
-
-/** Returns the settings that actually apply: Redis buckets are always last-write-wins. */
-export function effectiveSettings(requested: BucketSettings): BucketSettings {
-  return isRedisBucket(requested.name) ? { ...requested, conflicts: "last-write-wins" } : requested;
+  return redisBuckets.includes(name);
 }
 
 /** Looks up the bucket settings of a key or item by its stored name. Caches the index of the most recently used list. */
 export class BucketTable {
   #buckets: readonly BucketSettings[] | undefined;
-  #byName: ReadonlyMap<string, BucketSettings> = indexByName([]);
+  #byName: ReadonlyMap<string, BucketSettings> = new Map();
 
   find(
     name: { bucket: Uint8Array; key: Uint8Array },
@@ -343,16 +333,10 @@ export class BucketTable {
   ): BucketSettings | undefined {
     if (buckets !== this.#buckets) {
       this.#buckets = buckets;
-      this.#byName = indexByName(buckets ?? []);
+      this.#byName = new Map(buckets?.map((each) => [toLatin1(utf8.encode(each.name)), each]));
     }
     return this.#byName.get(toLatin1(toClientName(name).bucket));
   }
-}
-
-function indexByName(buckets: readonly BucketSettings[]): ReadonlyMap<string, BucketSettings> {
-  const table = new Map(redisBuckets.map((settings) => [toLatin1(utf8.encode(settings.name)), settings]));
-  for (const settings of buckets) table.set(toLatin1(utf8.encode(settings.name)), settings);
-  return table;
 }
 
 const utf8 = new TextEncoder();

@@ -53,7 +53,7 @@ export interface Hello {
 
 export type LinkChannel = "foreground" | "bulk";
 
-const PROTOCOL_VERSION = 2;
+const PROTOCOL_VERSION = 3;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";
 const MAX_HELLO_BYTES = 4096;
 const MIN_NONCE_BYTES = 16;

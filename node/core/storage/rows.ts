@@ -4,8 +4,8 @@ import type { HintMarker } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
-import { visibleVersions } from "../version/document.ts";
-import { keepSiblings, compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
+import { visibleLifetimes } from "../version/kind.ts";
+import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { attachSuperseded } from "../version/superseded.ts";
 
 /** Row-level logic that readers and the writer share: verification, hint markers and row counts. */
@@ -81,8 +81,7 @@ export function itemIndexKey(row: Pick<StoredRow, "record" | "digest">): Uint8Ar
   return tryDecode(() => {
     const { bucket, key } = decodeRecordKey(record);
     const isLiveItem =
-      bucket.length === 0 &&
-      (isPartial(row) || visibleVersions(decodeRecord(record), 0, keepSiblings).length > 0);
+      bucket.length === 0 && (isPartial(row) || visibleLifetimes(decodeRecord(record), 0).length > 0);
     return isLiveItem ? key : undefined;
   });
 }

@@ -1,13 +1,4 @@
-import {
-  compareDots,
-  covers,
-  type Dot,
-  emptyVectorClock,
-  isRetryDot,
-  join,
-  sameDot,
-  type VectorClock,
-} from "./vector-clock.ts";
+import { compareDots, covers, type Dot, type VectorClock } from "./vector-clock.ts";
 
 /**
  * The stored form of a document, and how two copies of it merge
@@ -15,22 +6,46 @@ import {
  *
  * A document is a JSON value that is split into cells: one for each register, set member and contribution to a
  * counter. Like a sibling, a cell has a dot that the record's vector clock covers, so a copy that covers the
- * dot but lacks the cell has removed it. Removals therefore leave nothing behind.
+ * dot but lacks the cell has removed it. Only a removed counter leaves something behind (`Counter.removed`).
  */
 export interface StoredDocument extends RequestLog {
   /** Sorted by `compareCells`, without duplicates. */
   readonly cells: readonly Cell[];
 }
 
+/**
+ * What a sibling says about its document. Every write replaces the heads that it has read by one new head, which
+ * never changes. The sibling's lifetime is that of the document. If the sibling is a tombstone, it only has `ended`.
+ */
+export interface Head {
+  /** Covers the cells that the write has left. */
+  readonly cells: VectorClock;
+  /** When this history began: at a put, or at an update that found nothing. Other updates copy it. */
+  readonly origin: Instant;
+  /** A put or delete has ended the histories that began before this. */
+  readonly ended: Instant;
+}
+
+/** A cluster time, with 32 bits of the request's hash to order puts and deletes within one millisecond. */
+export interface Instant {
+  readonly ms: number;
+  readonly tieBreak: number;
+}
+
+export const NEVER: Instant = { ms: 0, tieBreak: 0 };
+
+export function compareInstants(left: Instant, right: Instant): number {
+  return left.ms - right.ms || left.tieBreak - right.tieBreak;
+}
+
+export function laterInstant(left: Instant, right: Instant): Instant {
+  return compareInstants(left, right) >= 0 ? left : right;
+}
+
 /** The most recent requests, by which retries are recognized (request-log.ts). */
 export interface RequestLog {
   /** Sorted by dot. */
   readonly requests: readonly LoggedRequest[];
-  /**
-   * The updates that `requests` has or has dropped. The record's clock cannot tell: a put or delete adds its
-   * context to that clock even on a node that never had those requests, and a merge would then drop them.
-   */
-  readonly requestClock: VectorClock;
   /** The latest stamp of a request that the log has dropped, or 0. */
   readonly trimmedMs: number;
   /** The same for retries alone. */
@@ -41,22 +56,27 @@ export type Cell = Register | Member | Counter;
 
 interface CellBase {
   readonly path: Path;
-  /** The update that created the cell, or the plain value from which it was converted. */
+  /** The write that created the cell. */
   readonly dot: Dot;
 }
 
-/** A last-write-wins register. If it is an integer, the counter cells at the same path add to it. */
-export interface Register extends CellBase {
-  readonly kind: "register";
-  /** JSON text. */
+/** What a register and a member have in common. */
+export interface Element extends CellBase {
   readonly value: string;
+  /** The timestamp of the write, which is never before that of a cell that it replaced. */
   readonly modifiedMs: number;
+  /** The latest `modifiedMs` among the cells that its operation replaced, or 0. */
+  readonly replacedMs: number;
+}
+
+/** A last-write-wins register of JSON text. If it is an integer, the counter cells at the same path add to it. */
+export interface Register extends Element {
+  readonly kind: "register";
 }
 
 /** A member of the set at `path`. */
-export interface Member extends CellBase {
+export interface Member extends Element {
   readonly kind: "member";
-  readonly value: string;
 }
 
 /**
@@ -70,32 +90,36 @@ export interface Counter extends CellBase {
   readonly count: number;
   /** The dot counter of the latest increment. */
   readonly last: number;
+  /** The cluster time of the latest increment. */
   readonly modifiedMs: number;
   /** The increments in `total` that must not count (`withoutDuplicates`), as amounts by dot counter. */
   readonly canceled: ReadonlyMap<number, bigint>;
-  /** The increments in `total`, up to the dot counter `last`, that a put or delete has removed (`unseenCells`). */
+  /**
+   * The increments in `total`, up to the dot counter `last`, that an update has removed. If that is all of them, the
+   * cell is a *marker*: it shows nothing, but stays in case its actor has concurrently added more.
+   */
   readonly removed?: Pick<Counter, "total" | "count" | "last">;
 }
 
 /** One execution of a client's request. */
 export interface LoggedRequest {
   readonly dot: Dot;
-  /** A 48-bit hash of the request ID and the operations, which all executions of the request share. */
-  readonly id: number;
+  /** See `hashRequest` in request-log.ts. */
+  readonly requestHash: string;
   /** When the first attempt was sent, in cluster time. */
   readonly stampMs: number;
+  /** The timestamp of its registers and members. */
   readonly executedMs: number;
   readonly isRetry: boolean;
-  readonly increments: readonly { readonly path: Path; readonly by: bigint }[];
-  /** The puts and deletes that its head superseded, whose retries could no longer find them among the siblings. */
-  readonly absorbed: readonly AbsorbedWrite[];
+  /** The times in its head. */
+  readonly originMs: number;
+  readonly endedMs: number;
+  readonly increments: readonly Increment[];
 }
 
-export interface AbsorbedWrite {
-  readonly dot: Dot;
-  /** The dot that all retries of the write share. */
-  readonly retry: Dot;
-  readonly modifiedMs: number;
+export interface Increment {
+  readonly path: Path;
+  readonly by: bigint;
 }
 
 /**
@@ -148,61 +172,13 @@ export function effectOf(cell: Counter): Pick<Counter, "total" | "count"> {
   return { total, count };
 }
 
-/**
- * What remains of a document after a put or delete with the context `seen`. A counter cell that has grown since
- * keeps the increments that the context does not cover, if the log still has them (`canSplitCounters`).
- */
-export function unseenCells({ cells, requests }: StoredDocument, seen: VectorClock): Cell[] {
-  return cells.flatMap((cell) => {
-    if (!covers(seen, cell.dot)) return cell;
-    return (isPartlySeen(cell, seen) && withoutSeenIncrements(cell, seen, requests)) || [];
-  });
-}
-
-/** Whether `unseenCells` keeps every increment that `seen` does not cover. */
-export function canSplitCounters({ cells, requests }: StoredDocument, seen: VectorClock): boolean {
-  return cells.every((cell) => !isPartlySeen(cell, seen) || withoutSeenIncrements(cell, seen, requests));
-}
-
-export function isPartlySeen(cell: Cell, seen: VectorClock): cell is Counter {
-  return cell.kind === "counter" && covers(seen, cell.dot) && !covers(seen, { ...cell.dot, n: cell.last });
-}
-
-/** Undefined if the log lacks one of the actor's updates since `seen`. */
-function withoutSeenIncrements(
-  cell: Counter,
-  seen: VectorClock,
-  requests: readonly LoggedRequest[],
-): Counter | undefined {
-  const { actor } = cell.dot;
-  // An earlier write has removed all that this one has seen, perhaps as another attempt of it.
-  if (cell.removed !== undefined && !covers(seen, { actor, n: cell.removed.last + 1 })) return cell;
-  let { total, count, last } = cell;
-  for (; last > (cell.removed?.last ?? 0); last--) {
-    const dot = { actor, n: last };
-    if (covers(seen, dot)) return { ...cell, removed: { total, count, last } };
-    const request = requests.find((each) => sameDot(each.dot, dot));
-    if (request === undefined) return undefined;
-    const increment = request.increments.find(({ path }) => path === cell.path);
-    if (increment !== undefined) [total, count] = [total - increment.by, count - 1];
-  }
-  return cell;
-}
-
 /** The parts of a record that determine the merge of its document. */
 interface Copy {
   readonly vectorClock: VectorClock;
-  readonly siblings: readonly { readonly dot: Dot; readonly head?: VectorClock }[];
   readonly document?: StoredDocument;
 }
 
-export const emptyDocument: StoredDocument = {
-  cells: [],
-  requests: [],
-  requestClock: emptyVectorClock,
-  trimmedMs: 0,
-  trimmedRetryMs: 0,
-};
+export const emptyDocument: StoredDocument = { cells: [], requests: [], trimmedMs: 0, trimmedRetryMs: 0 };
 
 /** A cell or request survives if both copies have it, or if the other copy has not seen it yet. */
 export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
@@ -211,31 +187,23 @@ export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
     cells: mergeSorted(ours.cells, theirs.cells, {
       compare: compareCells,
       combine: mergeSameCell,
-      survives: (cell, isLeft) => {
-        const [own, other] = isLeft ? [left, right] : [right, left];
-        return !hasRemoved(other, cell) || replacesEqualCells(cell, own, other);
-      },
+      survives: (cell, isLeft) => !hasRemoved(isLeft ? right : left, cell),
     }),
     requests: mergeSorted(ours.requests, theirs.requests, {
       compare: (a, b) => compareDots(a.dot, b.dot),
       combine: (request) => request,
-      survives: ({ dot }, isLeft) => !covers((isLeft ? theirs : ours).requestClock, dot),
+      survives: ({ dot }, isLeft) => !covers((isLeft ? right : left).vectorClock, dot),
     }),
-    requestClock: join(ours.requestClock, theirs.requestClock),
     trimmedMs: Math.max(ours.trimmedMs, theirs.trimmedMs),
     trimmedRetryMs: Math.max(ours.trimmedRetryMs, theirs.trimmedRetryMs),
   };
 }
 
-/**
- * Whether a copy that lacks the cell has removed it. It has not if it still has the plain value or the array from
- * which the cell was converted.
- */
-function hasRemoved({ vectorClock, siblings, document = emptyDocument }: Copy, cell: Cell): boolean {
+/** Whether a copy that lacks the cell has removed it. It has not if it still has the array that a member came from. */
+function hasRemoved({ vectorClock, document = emptyDocument }: Copy, cell: Cell): boolean {
   if (!covers(vectorClock, cell.dot)) return false;
-  if (siblings.some(({ dot, head }) => head === undefined && sameDot(dot, cell.dot))) return false;
   if (cell.kind !== "member") return true;
-  const array: Cell = { ...cell, kind: "register", modifiedMs: 0 };
+  const array: Cell = { ...cell, kind: "register" };
   const found = document.cells[findFirst(document.cells, (each) => compareCells(each, array) >= 0)];
   return found === undefined || compareCells(found, array) !== 0;
 }
@@ -249,27 +217,6 @@ export function findFirst(cells: readonly Cell[], isReached: (cell: Cell) => boo
     else low = middle + 1;
   }
   return low;
-}
-
-/**
- * Whether a cell of `own` survives although `other` seems to have removed it.
- *
- * A retried put has two dots, and a copy that has converted one attempt discards the other as superseded
- * (superseded.ts). Two copies that converted different attempts would thus remove all of each other's cells.
- * The cell of a retry therefore takes the place of the equal cells that `other` loses, unless one of them can
- * take its place instead.
- */
-function replacesEqualCells(cell: Cell, own: Copy, other: Copy): boolean {
-  if (!isRetryDot(cell.dot) || cell.kind === "counter") return false;
-  const equalCells = ({ document = emptyDocument }: Copy): Cell[] =>
-    document.cells.filter(
-      (each) => each.kind !== "counter" && compareElements(each, cell) === 0 && each.value === cell.value,
-    );
-  const [ours, theirs] = [equalCells(own), equalCells(other)];
-  const isLost = (each: Cell): boolean =>
-    hasRemoved(own, each) && !ours.some(({ dot }) => sameDot(dot, each.dot));
-  const takesPrecedence = ({ dot }: Cell): boolean => isRetryDot(dot) && compareDots(dot, cell.dot) > 0;
-  return theirs.length > 0 && theirs.every((each) => isLost(each) && !takesPrecedence(each));
 }
 
 function mergeSorted<T>(
@@ -294,13 +241,8 @@ function mergeSorted<T>(
   return merged;
 }
 
-/**
- * An increment raises `last`, and compaction raises `count`. The times of a converted register differ if two
- * nodes executed the put of its plain value.
- */
+/** Only counter cells change: an increment raises `last`, and compaction raises `count`. */
 function mergeSameCell(left: Cell, right: Cell): Cell {
-  if (left.kind === "register" && right.kind === "register")
-    return left.modifiedMs >= right.modifiedMs ? left : right;
   if (left.kind !== "counter" || right.kind !== "counter") return left;
   const later = (left.last - right.last || left.count - right.count) >= 0 ? left : right;
   const [ours, theirs] = [left.removed, right.removed];
@@ -314,29 +256,18 @@ function mergeSameCell(left: Cell, right: Cell): Cell {
   return { ...later, canceled: new Map([...left.canceled, ...right.canceled]), ...(removed && { removed }) };
 }
 
-/**
- * The cells that one of these siblings covers as a head. Every update writes a head, which has the document's
- * expiry, so the cells of an expired document never appear in its successor.
- */
-export function coveredCells(cells: readonly Cell[], siblings: Copy["siblings"]): Cell[] {
-  return cells.filter(({ dot }) => siblings.some(({ head }) => head !== undefined && covers(head, dot)));
-}
-
-export function hasLiveCell(head: VectorClock, cells: readonly Cell[]): boolean {
-  return cells.some((cell) => isLive(cell) && covers(head, cell.dot));
-}
-
 /** The cells under these heads as readers and updates see them, with the effects of concurrent writes resolved. */
-export function currentCells(
-  { cells, requests }: StoredDocument,
-  siblings: Copy["siblings"],
-): readonly Cell[] {
-  const covered = coveredCells(cells, siblings);
-  return withoutDuplicatePuts(withoutDuplicates(joinArraysToSets(covered) ?? covered, requests), requests);
+export function currentCells({ cells, requests }: StoredDocument, heads: readonly Head[]): readonly Cell[] {
+  const covered = cells.filter(({ dot }) => heads.some((head) => covers(head.cells, dot)));
+  const retried = findRetried(requests);
+  const joined = joinArraysToSets(covered) ?? covered;
+  return retried.length === 0
+    ? joined
+    : cancelDuplicateIncrements(withoutDuplicates(joined, retried), retried);
 }
 
 /** An array that meets a concurrent set at its path adds its strings to that set. See `arraysToSets`. */
-export function joinArraysToSets(cells: readonly Cell[]): readonly Cell[] | undefined {
+function joinArraysToSets(cells: readonly Cell[]): readonly Cell[] | undefined {
   const paths = new Set<Path>();
   for (const [i, { kind, path }] of cells.entries())
     if (kind === "register" && cells[i - 1]?.kind === "member" && cells[i - 1]!.path === path)
@@ -360,13 +291,13 @@ export function arraysToSets(
     count += strings?.size ?? 0;
     pathLength += (strings?.size ?? 0) * cell.path.length;
     if (count > MAX_CONVERTED_CELLS || pathLength > MAX_CONVERTED_PATH_LENGTH) return undefined;
-    if (strings === undefined) result.push(cell);
-    else for (const value of strings) result.push({ kind: "member", path: cell.path, dot: cell.dot, value });
+    if (strings === undefined || cell.kind !== "register") result.push(cell);
+    else for (const value of strings) result.push({ ...cell, kind: "member", value });
   }
   return sortCells(result);
 }
 
-/** Twice what an update can grow a document to, which allows for restoring one that a merge has grown. */
+/** Twice what an update can grow a document to, which allows for putting back one that a merge has grown. */
 export const MAX_CONVERTED_CELLS = 4_000;
 const MAX_CONVERTED_PATH_LENGTH = 8 * 1024 * 1024;
 
@@ -378,81 +309,75 @@ export function stringsOf({ value }: Register): Set<string> | undefined {
 }
 
 /** Also removes duplicates, which the record's encoding does not allow. */
-export function sortCells(cells: Cell[]): Cell[] {
+function sortCells(cells: Cell[]): Cell[] {
   return cells.sort(compareCells).filter((cell, i) => i === 0 || compareCells(cells[i - 1]!, cell) !== 0);
 }
 
 /**
- * Makes a put take effect once if different nodes have converted different attempts of it. The cells of all
- * attempts have the time of the first, and a removal from one applies to the others. An attempt without any cell
- * says nothing, because it may have been discarded as a duplicate.
+ * The executions of each request that was executed more than once. One is omitted if another knew that its history
+ * had ended: its cells are then gone because of a put or delete that precedes the other.
  */
-function withoutDuplicatePuts(cells: readonly Cell[], requests: readonly LoggedRequest[]): readonly Cell[] {
-  const writes = requests.flatMap(({ absorbed }) => absorbed);
-  let result = cells;
-  for (const retry of writes.filter(({ dot }) => isRetryDot(dot))) {
-    const others = writes.filter((each) => sameDot(each.retry, retry.dot) && !sameDot(each.dot, retry.dot));
-    const [first] = others.sort((a, b) => a.modifiedMs - b.modifiedMs);
-    if (first === undefined) continue;
-    result = result.map((cell) =>
-      cell.kind === "register" && sameDot(cell.dot, retry.dot) && cell.modifiedMs > first.modifiedMs
-        ? { ...cell, modifiedMs: first.modifiedMs }
-        : cell,
-    );
-    const dots = [first.dot, retry.dot];
-    if (dots.every((dot) => result.some((cell) => sameDot(cell.dot, dot))))
-      result = withoutRemovedCopies(result, dots);
-  }
-  return result;
+function findRetried(requests: readonly LoggedRequest[]): LoggedRequest[][] {
+  const byHash = new Map<string, LoggedRequest[]>();
+  for (const each of requests) byHash.set(each.requestHash, [...(byHash.get(each.requestHash) ?? []), each]);
+  if (byHash.size === requests.length) return [];
+  return [...byHash.values()]
+    .map((all) => all.filter(({ originMs }) => all.every(({ endedMs }) => endedMs <= originMs)))
+    .filter((executions) => executions.length > 1);
 }
 
 /**
- * Makes a request that several nodes have executed take effect once. If one execution's cell is gone, a client
- * has removed it, and the other executions are removed too. Otherwise only the increment with the smallest dot
- * counts. Equal registers and members need no such choice.
+ * Drops a register or member if the copy that another execution wrote is gone, and that execution is later than
+ * everything that this copy has replaced. With `#1` and `#2` as attempts on two sides of a network partition:
+ *
+ * - A client removes the member that add#1 wrote. The copy of add#2 has replaced nothing, so it is dropped too.
+ * - One side runs set a#1 and set b#1, and then the other set b#2 and set a#2. Each request has overwritten the other.
+ *   a#2 stays, because it has replaced b#2, which is later than a#1.
+ *
+ * `replacedMs` grows along every chain of overwrites and drops, so the last copy stays, whatever the clocks say.
  */
-function withoutDuplicates(cells: readonly Cell[], requests: readonly LoggedRequest[]): readonly Cell[] {
-  if (new Set(requests.map(({ id }) => id)).size === requests.length) return cells;
-  const byId = new Map<number, LoggedRequest[]>();
-  for (const request of requests) byId.set(request.id, [...(byId.get(request.id) ?? []), request]);
-  let result = cells;
-  for (const executions of byId.values()) {
-    if (executions.length < 2) continue;
-    const dots = executions.map(({ dot }) => dot);
-    result = withoutRemovedCopies(result, dots);
-    for (const increment of executions[0]!.increments) result = cancelCopies(result, dots, increment);
+function withoutDuplicates(cells: readonly Cell[], retried: readonly LoggedRequest[][]): readonly Cell[] {
+  const nameOf = ({ dot }: { readonly dot: Dot }): string => `${dot.actor}.${dot.n}`;
+  const executionsOf = new Map(retried.flatMap((all) => all.map((each) => [nameOf(each), all] as const)));
+  const kept: Cell[] = [];
+  for (let start = 0, end = 0; start < cells.length; start = end) {
+    while (end < cells.length && compareElements(cells[start]!, cells[end]!) === 0) end++;
+    const copies = cells.slice(start, end);
+    const present = new Set(copies.map(nameOf));
+    const isDuplicate = (cell: Element): boolean =>
+      (executionsOf.get(nameOf(cell)) ?? []).some(
+        (other) => other.executedMs > cell.replacedMs && !present.has(nameOf(other)),
+      );
+    for (const cell of copies) if (cell.kind === "counter" || !isDuplicate(cell)) kept.push(cell);
+  }
+  return kept;
+}
+
+/** Of the executions of an increment, only the one with the smallest dot counts, and none if one has been removed. */
+function cancelDuplicateIncrements(cells: readonly Cell[], retried: readonly LoggedRequest[][]): Cell[] {
+  const result = [...cells];
+  const indexOfHolder = (path: Path, { actor, n }: Dot): number => {
+    for (let i = findFirst(cells, (cell) => cell.path >= path); cells[i]?.path === path; i++) {
+      const cell = cells[i]!;
+      if (cell.kind !== "counter" || cell.dot.actor !== actor) continue;
+      if (cell.dot.n <= n && n <= cell.last && n > (cell.removed?.last ?? 0)) return i;
+    }
+    return -1;
+  };
+  for (const executions of retried) {
+    // An execution of `take` that found nothing has no increment.
+    const copies = executions.flatMap(({ dot, increments }) =>
+      increments.map(({ path, by }) => ({ path, by, n: dot.n, index: indexOfHolder(path, dot) })),
+    );
+    const removed = new Set(copies.flatMap(({ path, index }) => (index < 0 ? path : [])));
+    const counted = new Set<Path>();
+    for (const { path, by, n, index } of copies) {
+      if (!removed.has(path) && !counted.has(path)) counted.add(path);
+      else if (index >= 0) {
+        const cell = result[index] as Counter;
+        result[index] = { ...cell, canceled: new Map(cell.canceled).set(n, by) };
+      }
+    }
   }
   return result;
-}
-
-/** Drops the registers and members that only some of the executions `dots` still have. */
-function withoutRemovedCopies(cells: readonly Cell[], dots: readonly Dot[]): readonly Cell[] {
-  const written = cells.filter(({ kind, dot }) => kind !== "counter" && dots.some((d) => sameDot(d, dot)));
-  const removed = new Set<Cell>();
-  for (let start = 0, end = 0; start < written.length; start = end) {
-    while (end < written.length && compareElements(written[start]!, written[end]!) === 0) end++;
-    if (end - start < dots.length) for (const cell of written.slice(start, end)) removed.add(cell);
-  }
-  return removed.size === 0 ? cells : cells.filter((cell) => !removed.has(cell));
-}
-
-function cancelCopies(
-  cells: readonly Cell[],
-  dots: readonly Dot[],
-  { path, by }: LoggedRequest["increments"][number],
-): readonly Cell[] {
-  const holds = (cell: Cell, { actor, n }: Dot): boolean =>
-    cell.kind === "counter" &&
-    cell.path === path &&
-    cell.dot.actor === actor &&
-    cell.dot.n <= n &&
-    n <= cell.last &&
-    n > (cell.removed?.last ?? 0);
-  const isRemoved = dots.some((dot) => !cells.some((cell) => holds(cell, dot)));
-  const losers = isRemoved ? dots : dots.slice(1);
-  return cells.map((cell) => {
-    if (cell.kind !== "counter") return cell;
-    const amounts = losers.filter((dot) => holds(cell, dot)).map(({ n }) => [n, by] as const);
-    return amounts.length === 0 ? cell : { ...cell, canceled: new Map([...cell.canceled, ...amounts]) };
-  });
 }

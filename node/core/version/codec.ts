@@ -1,34 +1,42 @@
-import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "../codec/bytes.ts";
-import { bool, byteString, type Codec, decode, encode, optional, struct, varint } from "../codec/codec.ts";
-import { type Cell, compareCells, type LoggedRequest, type StoredDocument } from "./cells.ts";
-import { ballotCodec, type Consensus } from "./consensus.ts";
+import { ByteReader, ByteWriter, MalformedBytes } from "../codec/bytes.ts";
 import {
+  bool,
+  byteString,
+  type Codec,
+  decode,
+  encode,
+  list,
+  optional,
+  struct,
+  varint,
+} from "../codec/codec.ts";
+import { type Cell, compareCells, type Head, type LoggedRequest, type StoredDocument } from "./cells.ts";
+import { ballotCodec, type Consensus } from "./consensus.ts";
+import { DOCUMENT_CONTENT_TYPE } from "./document.ts";
+import {
+  type Attempt,
+  compareAttempts,
   NO_EXPIRY,
   type KeyRecord,
   type Lifetime,
-  type SupersededAttempt,
+  MAX_ATTEMPTS,
   type Sibling,
   timeCodec,
   type UnknownField,
 } from "./record.ts";
-import {
-  type ActorId,
-  compareDots,
-  type VectorClock,
-  covers,
-  type Dot,
-  isRetryDot,
-  MAX_EPOCH,
-} from "./vector-clock.ts";
+import type { Retry } from "./superseded.ts";
+import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOCH } from "./vector-clock.ts";
 
 /**
  * The binary format of a record, used on disk, between nodes and as the input of Merkle digests.
  *
  * The encoding is canonical: equal records have equal bytes, and decoding and re-encoding yields the same
- * bytes. It is also extensible: fields are tagged, sorted by tag, and preserved if unknown. Version 1:
+ * bytes. It is also extensible: a record and a sibling can have tagged fields, which are sorted by tag, and preserved
+ * if unknown. Version 1:
  *
- *   u8 version · bucket · key · vector clock · sibling count · siblings · record fields
- *   sibling = dot · fields;  fields = count · (tag, length, bytes)…
+ *   record  = u8 version · bucket · key · vector clock · sibling count · siblings · fields
+ *   sibling = dot · u8 flags · value · content type · timestamp · the parts that the flags announce, in their order
+ *   fields  = count · (tag, length, bytes)…
  *
  * The decoder limits the lengths that the input claims, but never the number of actors or siblings, so every
  * record that a merge can produce can be written and read back.
@@ -44,37 +52,49 @@ const MAX_KEY_BYTES = 64 * 1024;
 const MAX_TEXT_BYTES = 64 * 1024;
 /** Tags are unique, so this also bounds the number of fields, even after unknown fields have been merged. */
 const MAX_FIELD_TAG = 255;
-/** 10 bytes for the dot, 1 for the field count, and 2 + 2 + 3 + 2 for the four required fields. */
-const MIN_SIBLING_BYTES = 20;
+/** 10 bytes for the dot, and one each for the flags, the value, the content type and the timestamp. */
+const MIN_SIBLING_BYTES = 14;
 
-/**
- * The field tags of a sibling. The first four are required and appear in this order.
- *
- * Tags 5 to 8 are absent for a value without an expiry. The times in tags 7 and 8 are written only if they
- * are later than the expiry, and 0 means forever. Tags 9, 10, 13 and 14 occur only in last-write-wins buckets, and
- * tags 11, 12 and 14 only in heads.
- */
-const TAG = {
-  value: 1,
-  contentType: 2,
-  modifiedMs: 3,
-  requestId: 4,
-  expiresAtMs: 5,
-  tombstone: 6,
-  renewableUntilMs: 7,
-  retainUntilMs: 8,
-  originMs: 9,
-  deletedMs: 10,
-  head: 11,
-  life: 12,
-  clearedMs: 13,
-  putMs: 14,
-} as const;
+/** The flags of a sibling. A part with its default value is omitted. */
+const IS_TOMBSTONE = 1;
+const HAS_REQUEST_HASH = 2;
+const HAS_REPLACED = 4;
+/** Set for a value with an expiry. A tombstone always has a lifetime. */
+const HAS_EXPIRY = 8;
+const HAS_ORIGIN = 16;
+const HAS_DELETED = 32;
+const HAS_HEAD = 64;
+const HAS_FIELDS = 128;
 
-/** The known fields of a record: a sequence of (retry dot, time) pairs, the document, and the state of Paxos. */
+/** These content types are stored as their index plus 1, and any other as 0 and its text. Never reorder them. */
+const COMMON_CONTENT_TYPES = [
+  "",
+  "application/octet-stream",
+  "application/json",
+  "application/json; charset=utf-8",
+  "text/plain",
+  "text/plain; charset=utf-8",
+  DOCUMENT_CONTENT_TYPE,
+  "application/x-www-form-urlencoded",
+  "application/x-protobuf",
+  "application/msgpack",
+  "application/cbor",
+];
+
+/** The tags of a record's known fields. */
 const SUPERSEDED_TAG = 1;
 const DOCUMENT_TAG = 2;
-const CONSENSUS_TAG = 3;
+const ATTEMPTS_TAG = 3;
+const CONSENSUS_TAG = 4;
+
+/** A request hash (request-log.ts) as 8 bytes. */
+export const requestHashCodec: Codec<string> = {
+  write: (writer, hash) => writer.u32(hexWord(hash, 0)).u32(hexWord(hash, 8)),
+  read: (reader) => hexDigits(reader.u32()) + hexDigits(reader.u32()),
+  maxBytes: () => 8,
+};
+
+export const retryCodec: Codec<Retry> = struct({ requestHash: requestHashCodec, firstSentMs: varint });
 
 const consensusCodec: Codec<Consensus> = struct({
   ballot: ballotCodec,
@@ -85,26 +105,23 @@ const consensusCodec: Codec<Consensus> = struct({
 });
 
 export function encodeRecord(record: KeyRecord): Uint8Array {
+  const { superseded, document, attempts, consensus } = record;
+  const fields: UnknownField[] = [];
+  if (superseded !== undefined)
+    fields.push({ tag: SUPERSEDED_TAG, bytes: encode(attemptsCodec, superseded) });
+  if (document !== undefined) fields.push({ tag: DOCUMENT_TAG, bytes: encodeDocument(document) });
+  if (attempts !== undefined) fields.push({ tag: ATTEMPTS_TAG, bytes: encode(attemptsCodec, attempts) });
+  if (consensus !== undefined) fields.push({ tag: CONSENSUS_TAG, bytes: encode(consensusCodec, consensus) });
+  fields.push(...record.unknownFields);
   let size = 64 + record.bucket.length + record.key.length + 24 * record.vectorClock.vector.size;
   for (const sibling of record.siblings) size += 128 + sibling.value.length;
-  const document = record.document && encodeDocument(record.document);
-  const consensus = record.consensus && encode(consensusCodec, record.consensus);
-  const writer = new ByteWriter(size + (document?.length ?? 0) + (consensus?.length ?? 0));
+  for (const { bytes } of fields) size += bytes.length;
+  const writer = new ByteWriter(size);
   writer.u8(RECORD_VERSION).bytes(record.bucket).bytes(record.key);
   writeVectorClock(writer, record.vectorClock);
   writer.varint(record.siblings.length);
   for (const sibling of record.siblings) writeSibling(writer, sibling);
-  writer.varint(
-    Number(record.superseded !== undefined) +
-      Number(document !== undefined) +
-      Number(consensus !== undefined) +
-      record.unknownFields.length,
-  );
-  if (record.superseded !== undefined)
-    writer.varint(SUPERSEDED_TAG).bytes(encodeSuperseded(record.superseded));
-  if (document !== undefined) writer.varint(DOCUMENT_TAG).bytes(document);
-  if (consensus !== undefined) writer.varint(CONSENSUS_TAG).bytes(consensus);
-  writeFields(writer, record.unknownFields);
+  writeFields(writer, fields);
   return writer.finish();
 }
 
@@ -134,16 +151,17 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const fields = readFields(reader);
   reader.end();
   if (fields.length === 0) return { bucket, key, vectorClock, siblings, unknownFields: fields };
-  const [superseded, document, consensus] = [SUPERSEDED_TAG, DOCUMENT_TAG, CONSENSUS_TAG].map((known) =>
-    fields.find(({ tag }) => tag === known),
-  );
+  const find = (known: number): UnknownField | undefined => fields.find(({ tag }) => tag === known);
+  const [superseded, document] = [find(SUPERSEDED_TAG), find(DOCUMENT_TAG)];
+  const [attempts, consensus] = [find(ATTEMPTS_TAG), find(CONSENSUS_TAG)];
   return {
     bucket,
     key,
     vectorClock,
     siblings,
     unknownFields: fields.filter(({ tag }) => tag > CONSENSUS_TAG),
-    ...(superseded && { superseded: decodeSuperseded(superseded.bytes) }),
+    ...(superseded && { superseded: decodeAttempts(superseded.bytes) }),
+    ...(attempts && { attempts: decodeAttempts(attempts.bytes) }),
     ...(document && { document: decodeDocument(document.bytes, vectorClock) }),
     ...(consensus && { consensus: decode(consensusCodec, consensus.bytes) }),
   };
@@ -152,18 +170,18 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
 const CELL_KINDS = ["register", "member", "counter"] as const;
 
 /**
- *   document = cell count · cells · request count · requests · request clock · two trim times
+ *   document = cell count · cells · request count · requests · two trim times
  *   cell = u8 kind · path · dot · the fields of its kind
- *   request = dot · ID · stamp · time · is retry · count · (path, amount)… · count · (dot, retry dot, time)…
+ *   request = dot · hash · stamp · time · origin · ended · is retry · count · (path, amount)…
  */
 function encodeDocument(document: StoredDocument): Uint8Array {
-  const { cells, requests, requestClock, trimmedMs, trimmedRetryMs } = document;
+  const { cells, requests, trimmedMs, trimmedRetryMs } = document;
   const writer = new ByteWriter(16 + 48 * (cells.length + requests.length));
   writer.varint(cells.length);
   for (const cell of cells) {
     writeDot(writer.u8(CELL_KINDS.indexOf(cell.kind)).text(cell.path), cell.dot);
-    if (cell.kind !== "member") writer.varint(cell.modifiedMs);
-    if (cell.kind !== "counter") writer.text(cell.value);
+    writer.varint(cell.modifiedMs);
+    if (cell.kind !== "counter") writer.varint(cell.replacedMs).text(cell.value);
     else {
       bigintCodec.write(writer, cell.total);
       writer.varint(cell.count).varint(cell.last).varint(cell.canceled.size);
@@ -175,19 +193,13 @@ function encodeDocument(document: StoredDocument): Uint8Array {
     }
   }
   writer.varint(requests.length);
-  for (const { dot, id, stampMs, executedMs, isRetry, increments, absorbed } of requests) {
+  for (const { dot, requestHash, stampMs, executedMs, originMs, endedMs, isRetry, increments } of requests) {
     writeDot(writer, dot);
-    bool.write(writer.varint(id).varint(stampMs).varint(executedMs), isRetry);
+    requestHashCodec.write(writer, requestHash);
+    bool.write(writer.varint(stampMs).varint(executedMs).varint(originMs).varint(endedMs), isRetry);
     writer.varint(increments.length);
     for (const { path, by } of increments) bigintCodec.write(writer.text(path), by);
-    writer.varint(absorbed.length);
-    for (const write of absorbed) {
-      writeDot(writer, write.dot);
-      writeDot(writer, write.retry);
-      writer.varint(write.modifiedMs);
-    }
   }
-  writeVectorClock(writer, requestClock);
   return writer.varint(trimmedMs).varint(trimmedRetryMs).finish();
 }
 
@@ -195,13 +207,11 @@ function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocu
   const reader = new ByteReader(bytes);
   const cells = readSorted(reader, readCell, compareCells);
   const requests = readSorted(reader, readRequest, (a, b) => compareDots(a.dot, b.dot));
-  const requestClock = readVectorClock(reader);
   const [trimmedMs, trimmedRetryMs] = [reader.varint(), reader.varint()];
   reader.end();
-  if (cells.length + requests.length === 0) throw new MalformedBytes("a record has an empty document");
   if (![cells, requests].every((list) => list.every(({ dot }) => covers(vectorClock, dot))))
     throw new MalformedBytes("a dot in the document is not covered by the vector clock");
-  return { cells, requests, requestClock, trimmedMs, trimmedRetryMs };
+  return { cells, requests, trimmedMs, trimmedRetryMs };
 }
 
 function readSorted<T>(
@@ -225,9 +235,9 @@ function readCell(reader: ByteReader): Cell {
   const path = reader.text(MAX_RECORD_BYTES);
   if (path !== "" && !path.endsWith("\0")) throw new MalformedBytes("a cell's path is not terminated");
   const dot = readDot(reader);
-  if (kind === "member") return { kind, path, dot, value: reader.text(MAX_RECORD_BYTES) };
   const modifiedMs = reader.varint();
-  if (kind === "register") return { kind, path, dot, value: reader.text(MAX_RECORD_BYTES), modifiedMs };
+  if (kind !== "counter")
+    return { kind, path, dot, modifiedMs, replacedMs: reader.varint(), value: reader.text(MAX_RECORD_BYTES) };
   const [total, count, last] = [bigintCodec.read(reader), reader.varint(), reader.varint()];
   const readAmount = () => [reader.varint(), bigintCodec.read(reader)] as const;
   const canceled = new Map(readSorted(reader, readAmount, ([a], [b]) => a - b));
@@ -239,17 +249,15 @@ function readCell(reader: ByteReader): Cell {
 
 function readRequest(reader: ByteReader): LoggedRequest {
   const dot = readDot(reader);
-  const id = reader.varint();
+  const requestHash = requestHashCodec.read(reader);
   const stampMs = reader.varint();
   const executedMs = reader.varint();
+  const [originMs, endedMs] = [reader.varint(), reader.varint()];
   const isRetry = bool.read(reader);
   const increments = [];
   for (let remaining = reader.varint(); remaining > 0; remaining--)
     increments.push({ path: reader.text(MAX_RECORD_BYTES), by: bigintCodec.read(reader) });
-  const absorbed = [];
-  for (let remaining = reader.varint(); remaining > 0; remaining--)
-    absorbed.push({ dot: readDot(reader), retry: readDot(reader), modifiedMs: reader.varint() });
-  return { dot, id, stampMs, executedMs, isRetry, increments, absorbed };
+  return { dot, requestHash, stampMs, executedMs, originMs, endedMs, isRetry, increments };
 }
 
 const MAX_BIGINT_DIGITS = 64;
@@ -265,161 +273,104 @@ export const bigintCodec: Codec<bigint> = {
   maxBytes: () => 1 + MAX_BIGINT_DIGITS,
 };
 
-function encodeSuperseded(attempts: readonly SupersededAttempt[]): Uint8Array {
-  const writer = new ByteWriter(20 * attempts.length);
-  for (const { retry, supersededMs } of attempts) {
-    writeDot(writer, { actor: retry, n: 1 });
-    writer.varint(supersededMs);
-  }
-  return writer.finish();
-}
-
-function decodeSuperseded(bytes: Uint8Array): SupersededAttempt[] {
-  const reader = new ByteReader(bytes);
-  const attempts: SupersededAttempt[] = [];
-  do {
-    const dot = readDot(reader);
-    if (!isRetryDot(dot) || dot.n !== 1)
-      throw new MalformedBytes("a superseded attempt has an invalid retry dot");
-    attempts.push({ retry: dot.actor, supersededMs: reader.varint() });
-  } while (reader.remaining > 0);
+function decodeAttempts(bytes: Uint8Array): readonly Attempt[] {
+  const attempts = decode(attemptsCodec, bytes);
+  if (
+    attempts.length === 0 ||
+    attempts.some((each, i) => i > 0 && compareAttempts(attempts[i - 1]!, each) >= 0)
+  )
+    throw new MalformedBytes("a list of attempts is empty or out of order");
   return attempts;
 }
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {
-  const { lifetime, tombstone, originMs, deletedMs, head, life, clearedMs, putMs, unknownFields } = sibling;
+  const { tombstone, requestHash, replacedMs, lifetime, originMs, deletedMs, head, unknownFields } = sibling;
+  const hasExpiry = !tombstone && lifetime.expiresAtMs < Infinity;
   writeDot(writer, sibling.dot);
-  const optionalFields =
-    (lifetime === NO_EXPIRY ? 0 : countLifetimeFields(sibling)) +
-    Number(originMs !== undefined) +
-    Number(deletedMs !== undefined) +
-    Number(head !== undefined) +
-    Number(life !== undefined) +
-    Number(clearedMs !== undefined) +
-    Number(putMs !== undefined);
-  writer.varint(4 + optionalFields + unknownFields.length);
-  writer.varint(TAG.value).bytes(sibling.value);
-  writer.varint(TAG.contentType).text(sibling.contentType);
-  writeNumberField(writer, TAG.modifiedMs, sibling.modifiedMs);
-  writer.varint(TAG.requestId).text(sibling.requestId);
-  if (lifetime !== NO_EXPIRY) {
-    const { expiresAtMs, renewableUntilMs, retainUntilMs } = lifetime;
-    if (tombstone) writer.varint(TAG.tombstone).varint(0);
-    else if (expiresAtMs < Infinity) writeNumberField(writer, TAG.expiresAtMs, expiresAtMs);
-    if (renewableUntilMs > expiresAtMs) writeTimeField(writer, TAG.renewableUntilMs, renewableUntilMs);
-    if (retainUntilMs > expiresAtMs) writeTimeField(writer, TAG.retainUntilMs, retainUntilMs);
-  }
-  if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
-  if (deletedMs !== undefined) writeNumberField(writer, TAG.deletedMs, deletedMs);
-  if (head !== undefined) writer.varint(TAG.head).bytes(encode(vectorClockCodec, head));
-  if (life !== undefined) writer.varint(TAG.life).bytes(encode(dotCodec, life));
-  if (clearedMs !== undefined) writeNumberField(writer, TAG.clearedMs, clearedMs);
-  if (putMs !== undefined) writeNumberField(writer, TAG.putMs, putMs);
-  writeFields(writer, unknownFields);
-}
-
-function countLifetimeFields({ tombstone, lifetime }: Sibling): number {
-  const { expiresAtMs, renewableUntilMs, retainUntilMs } = lifetime;
-  return (
-    Number(tombstone || expiresAtMs < Infinity) +
-    Number(renewableUntilMs > expiresAtMs) +
-    Number(retainUntilMs > expiresAtMs)
+  writer.u8(
+    (tombstone ? IS_TOMBSTONE : 0) |
+      (requestHash === "" ? 0 : HAS_REQUEST_HASH) |
+      (replacedMs === 0 ? 0 : HAS_REPLACED) |
+      (hasExpiry ? HAS_EXPIRY : 0) |
+      (originMs === undefined ? 0 : HAS_ORIGIN) |
+      (deletedMs === undefined ? 0 : HAS_DELETED) |
+      (head === undefined ? 0 : HAS_HEAD) |
+      (unknownFields.length === 0 ? 0 : HAS_FIELDS),
   );
-}
-
-function writeTimeField(writer: ByteWriter, tag: number, timeMs: number): void {
-  writeNumberField(writer, tag, timeMs === Infinity ? 0 : timeMs);
-}
-
-function writeNumberField(writer: ByteWriter, tag: number, value: number): void {
-  writer.varint(tag).varint(varintBytes(value)).varint(value);
-}
-
-function writeFields(writer: ByteWriter, fields: readonly UnknownField[]): void {
-  for (const field of fields) writer.varint(field.tag).bytes(field.bytes);
+  const typeCode = COMMON_CONTENT_TYPES.indexOf(sibling.contentType) + 1;
+  writer.bytes(sibling.value).u8(typeCode);
+  if (typeCode === 0) writer.text(sibling.contentType);
+  writer.varint(sibling.modifiedMs);
+  if (requestHash !== "") requestHashCodec.write(writer, requestHash);
+  if (replacedMs !== 0) writer.varint(replacedMs);
+  if (hasExpiry) writer.varint(lifetime.expiresAtMs);
+  if (hasExpiry || tombstone) {
+    // These are rarely far from the expiry, and never before it.
+    timeCodec.write(writer, lifetime.renewableUntilMs - lifetime.expiresAtMs);
+    timeCodec.write(writer, lifetime.retainUntilMs - lifetime.expiresAtMs);
+  }
+  if (originMs !== undefined) writer.varint(originMs);
+  if (deletedMs !== undefined) writer.varint(deletedMs);
+  if (head !== undefined) headCodec.write(writer, head);
+  if (unknownFields.length > 0) writeFields(writer, unknownFields);
 }
 
 function readSibling(reader: ByteReader): Sibling {
   const dot = readDot(reader);
-  const count = reader.varint();
-  if (count < TAG.requestId) throw new MalformedBytes("a sibling lacks a required field");
-  expectTag(reader, TAG.value);
+  const flags = reader.u8();
+  const tombstone = (flags & IS_TOMBSTONE) !== 0;
   const value = reader.bytes(MAX_RECORD_BYTES);
-  expectTag(reader, TAG.contentType);
-  const contentType = reader.text(MAX_TEXT_BYTES);
-  expectTag(reader, TAG.modifiedMs);
-  const modifiedMs = readNumberField(reader);
-  expectTag(reader, TAG.requestId);
-  const requestId = reader.text(MAX_TEXT_BYTES);
-  const { tombstone, lifetime, history, unknownFields } =
-    count === TAG.requestId ? NO_OPTIONAL_FIELDS : readOptionalFields(reader, count - TAG.requestId);
-  if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
-  if (
-    history?.originMs === modifiedMs ||
-    history?.deletedMs === 0 ||
-    history?.clearedMs === 0 ||
-    history?.putMs === 0
-  )
-    throw new MalformedBytes("a sibling has a field with its default value");
-  const sibling = { dot, tombstone, value, contentType, modifiedMs, requestId, lifetime, unknownFields };
-  return history === undefined ? sibling : { ...sibling, ...history };
-}
-
-type OptionalFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
-  readonly history?:
-    Pick<Sibling, "originMs" | "deletedMs" | "head" | "life" | "clearedMs" | "putMs"> | undefined;
-};
-
-function readOptionalFields(reader: ByteReader, count: number): OptionalFields {
-  const times: EncodedTimes = {};
-  let tombstone = false;
-  let history: OptionalFields["history"];
-  let unknownFields = noFields;
-  for (let tag: number = TAG.requestId, remaining = count; remaining > 0; remaining--) {
-    tag = readTag(reader, tag);
-    if (tag === TAG.expiresAtMs) times.expiresAtMs = readNumberField(reader);
-    else if (tag === TAG.tombstone) tombstone = reader.bytes(0).length === 0;
-    else if (tag === TAG.renewableUntilMs) times.renewableUntilMs = readNumberField(reader);
-    else if (tag === TAG.retainUntilMs) times.retainUntilMs = readNumberField(reader);
-    else if (tag === TAG.originMs) history = { originMs: readNumberField(reader) };
-    else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
-    else if (tag === TAG.head)
-      history = { ...history, head: decode(vectorClockCodec, reader.bytes(MAX_RECORD_BYTES)) };
-    else if (tag === TAG.life) history = { ...history, life: decode(dotCodec, reader.bytes(MAX_DOT_BYTES)) };
-    else if (tag === TAG.clearedMs) history = { ...history, clearedMs: readNumberField(reader) };
-    else if (tag === TAG.putMs) history = { ...history, putMs: readNumberField(reader) };
-    else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(MAX_RECORD_BYTES) }];
-  }
-  return { tombstone, lifetime: parseLifetime(times, tombstone), history, unknownFields };
-}
-
-/** The times as they were encoded: absent if omitted, and 0 for forever. */
-type EncodedTimes = { -readonly [Name in keyof Lifetime]?: Lifetime[Name] };
-
-/** Throws MalformedBytes unless these are exactly the fields that `writeSibling` would write. */
-function parseLifetime(times: EncodedTimes, tombstone: boolean): Lifetime {
-  const { renewableUntilMs, retainUntilMs } = times;
-  if (tombstone) {
-    if (times.expiresAtMs !== undefined) throw new MalformedBytes("a tombstone has an expiry time");
-    if (retainUntilMs === undefined) throw new MalformedBytes("a tombstone has no retention time");
-  } else if (times.expiresAtMs === undefined) {
-    if (renewableUntilMs === undefined && retainUntilMs === undefined) return NO_EXPIRY;
-    throw new MalformedBytes("a value without an expiry has a renewal or retention time");
-  }
-  const expiresAtMs = times.expiresAtMs ?? 0;
-  return {
-    expiresAtMs,
-    renewableUntilMs: parseLaterTime(expiresAtMs, renewableUntilMs),
-    retainUntilMs: parseLaterTime(expiresAtMs, retainUntilMs),
+  if (tombstone && (value.length > 0 || flags & HAS_EXPIRY))
+    throw new MalformedBytes("a tombstone has a value or an expiry");
+  const contentType = readContentType(reader);
+  const modifiedMs = reader.varint();
+  const sibling: { -readonly [Name in keyof Sibling]: Sibling[Name] } = {
+    dot,
+    tombstone,
+    value,
+    contentType,
+    modifiedMs,
+    requestHash: flags & HAS_REQUEST_HASH ? requestHashCodec.read(reader) : "",
+    replacedMs: flags & HAS_REPLACED ? readTimeOtherThan(0, reader) : 0,
+    lifetime: flags & (IS_TOMBSTONE | HAS_EXPIRY) ? readLifetime(reader, tombstone) : NO_EXPIRY,
+    unknownFields: noFields,
   };
+  if (flags & HAS_ORIGIN) sibling.originMs = readTimeOtherThan(modifiedMs, reader);
+  if (flags & HAS_DELETED) sibling.deletedMs = readTimeOtherThan(0, reader);
+  if (flags & HAS_HEAD) sibling.head = headCodec.read(reader);
+  if (flags & HAS_FIELDS && (sibling.unknownFields = readFields(reader)).length === 0)
+    throw new MalformedBytes("a sibling announces fields, but has none");
+  return sibling;
 }
 
-function parseLaterTime(expiresAtMs: number, field: number | undefined): number {
-  if (field === undefined) return expiresAtMs;
-  if (field === 0) return Infinity;
-  if (field <= expiresAtMs)
-    throw new MalformedBytes("a sibling's renewal or retention time is not later than its expiry");
-  return field;
+function readContentType(reader: ByteReader): string {
+  const code = reader.u8();
+  const contentType = code === 0 ? reader.text(MAX_TEXT_BYTES) : COMMON_CONTENT_TYPES[code - 1];
+  if (contentType === undefined || (code === 0 && COMMON_CONTENT_TYPES.includes(contentType)))
+    throw new MalformedBytes("a sibling's content type has the wrong code");
+  return contentType;
+}
+
+function readTimeOtherThan(defaultMs: number, reader: ByteReader): number {
+  const timeMs = reader.varint();
+  if (timeMs === defaultMs) throw new MalformedBytes("a sibling has a part with its default value");
+  return timeMs;
+}
+
+function readLifetime(reader: ByteReader, tombstone: boolean): Lifetime {
+  const expiresAtMs = tombstone ? 0 : reader.varint();
+  const readLater = (): number => {
+    const timeMs = expiresAtMs + timeCodec.read(reader);
+    if (timeMs < Infinity && timeMs >= Number.MAX_SAFE_INTEGER)
+      throw new MalformedBytes("a sibling's renewal or retention time is out of range");
+    return timeMs;
+  };
+  return { expiresAtMs, renewableUntilMs: readLater(), retainUntilMs: readLater() };
+}
+
+function writeFields(writer: ByteWriter, fields: readonly UnknownField[]): void {
+  writer.varint(fields.length);
+  for (const field of fields) writer.varint(field.tag).bytes(field.bytes);
 }
 
 function readFields(reader: ByteReader): readonly UnknownField[] {
@@ -434,27 +385,12 @@ function readFields(reader: ByteReader): readonly UnknownField[] {
 }
 
 const noFields: readonly UnknownField[] = [];
-const NO_OPTIONAL_FIELDS: OptionalFields = { tombstone: false, lifetime: NO_EXPIRY, unknownFields: noFields };
-
-function expectTag(reader: ByteReader, tag: number): void {
-  const found = reader.varint();
-  if (found !== tag) throw new MalformedBytes(`expected sibling field ${tag}, found ${found}`);
-}
 
 function readTag(reader: ByteReader, last: number): number {
   const tag = reader.varint();
   if (tag <= last) throw new MalformedBytes("field tags are not in ascending order");
   if (tag > MAX_FIELD_TAG) throw new MalformedBytes(`field tag ${tag} exceeds ${MAX_FIELD_TAG}`);
   return tag;
-}
-
-function readNumberField(reader: ByteReader): number {
-  const length = reader.varint();
-  const start = reader.offset;
-  const value = reader.varint();
-  if (reader.offset - start !== length)
-    throw new MalformedBytes(`a numeric field does not match its declared length of ${length} bytes`);
-  return value;
 }
 
 // A dot is encoded as 8 bytes of database actor, followed by the actor epoch and the counter as varints. In
@@ -564,6 +500,14 @@ export const vectorClockCodec: Codec<VectorClock> = {
     return 16 + MAX_DOT_BYTES * dots;
   },
 };
+
+const attemptsCodec: Codec<readonly Attempt[]> = list(
+  struct({ requestHash: requestHashCodec, dot: dotCodec, timeMs: varint }),
+  MAX_ATTEMPTS,
+);
+
+const instantCodec = struct({ ms: varint, tieBreak: varint });
+const headCodec: Codec<Head> = struct({ cells: vectorClockCodec, origin: instantCodec, ended: instantCodec });
 
 /** Throws MalformedBytes unless the encoding is canonical. */
 export function readVectorClock(reader: ByteReader): VectorClock {

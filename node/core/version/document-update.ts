@@ -5,18 +5,17 @@ import { coreError, type CoreError, isError } from "../errors.ts";
 import type { NodeSettings } from "../settings.ts";
 import {
   arraysToSets,
-  canSplitCounters,
   type Cell,
   compareCells,
   type Counter,
   effectOf,
   emptyDocument,
   findFirst,
-  isLive,
-  isPartlySeen,
+  type Increment,
+  type Instant,
   type LoggedRequest,
+  NEVER,
   type Path,
-  type StoredDocument,
   stringsOf,
   toPath,
 } from "./cells.ts";
@@ -28,36 +27,13 @@ import {
   MAX_PATH_NAMES,
   MAX_STORED_LENGTH,
   newestRegister,
-  readDocument,
   storedLength,
   toCells,
   typeOfCells,
 } from "./document.ts";
-import {
-  type ConflictPolicy,
-  type Expiry,
-  type KeyRecord,
-  lifeOf,
-  NO_EXPIRY,
-  put,
-  type Put,
-  recordVisibleUntil,
-  retryDot,
-  type Sibling,
-  withDocument,
-} from "./record.ts";
-import { appendToLog, hasDroppedUnseen, toAbsorbed } from "./request-log.ts";
-import {
-  covers,
-  type Dot,
-  emptyVectorClock,
-  includes,
-  join,
-  onlyActors,
-  sameDot,
-  type VectorClock,
-  withDot,
-} from "./vector-clock.ts";
+import { type KeyRecord, latest, type Lifetime, NO_EXPIRY, type Sibling } from "./record.ts";
+import { appendToLog } from "./request-log.ts";
+import { type Dot, onlyActors, withDot } from "./vector-clock.ts";
 
 /**
  * The operations on a document, as pure functions: from cells to cells, and from those to the record that
@@ -70,6 +46,8 @@ export type DocumentOperation =
   | { readonly op: "set"; readonly path: readonly string[]; readonly value: string }
   /** Adds to an integer, to a string of decimal digits, or to 0 if nothing is there. */
   | { readonly op: "increment"; readonly path: readonly string[]; readonly by: bigint }
+  /** Subtracts a positive amount, and removes the field if that leaves 0 or less. */
+  | { readonly op: "take"; readonly path: readonly string[]; readonly by: bigint }
   | { readonly op: "add"; readonly path: readonly string[]; readonly members: readonly string[] }
   /** Removes these members, or everything at the path. */
   | {
@@ -80,7 +58,7 @@ export type DocumentOperation =
 
 export type DocumentSettings = Pick<
   NodeSettings,
-  "maxDocumentBytes" | "maxLoggedRequests" | "documentIdleMs" | "busyCounterIncrements"
+  "maxDocumentBytes" | "maxLoggedRequests" | "documentIdleMs"
 >;
 
 export interface Execution {
@@ -89,43 +67,67 @@ export interface Execution {
    * latest dot (`DotAllocator`). Otherwise a counter cell could be continued from an outdated total.
    */
   readonly dot: Dot;
+  /** The cluster time at which the record was read. */
   readonly nowMs: number;
+  /** The timestamp of the write, which is not before that of any head that was read. */
+  readonly modifiedMs: number;
   readonly settings: DocumentSettings;
 }
 
 export type DocumentError = CoreError<"wrong_type" | "out_of_range" | "record_too_large">;
 
-export interface AppliedOperations {
-  readonly kind: "applied";
-  readonly cells: readonly Cell[];
-  /** For each operation: a counter's new value, or the number of elements that were created or removed. */
-  readonly results: readonly bigint[];
+export interface ChangedCells extends Pick<DocumentView, "cells" | "markers"> {
+  readonly kind: "changed";
+  readonly increments: readonly Increment[];
+  /** Whether a `remove` or `take` found less than it was asked to remove. */
+  readonly isIncomplete: boolean;
 }
 
-/** Applies all operations in order, or none. A document that is over the limits can still shrink. */
+/** What the operations of one request change in place. */
+interface Draft extends Execution {
+  /** Sorted and live. */
+  readonly cells: Cell[];
+  readonly markers: Counter[];
+  readonly increments: Increment[];
+  isIncomplete: boolean;
+}
+
+/**
+ * Applies all operations in order, or none. A document that is over the limits can still shrink.
+ *
+ * @param limitFactor multiplies the limits on the document's size
+ */
 export function applyDocumentOperations(
-  found: readonly Cell[],
+  found: Pick<DocumentView, "cells" | "markers">,
   operations: readonly DocumentOperation[],
   execution: Execution,
-): AppliedOperations | DocumentError {
+  limitFactor = 1,
+): ChangedCells | DocumentError {
   const { maxDocumentBytes } = execution.settings;
+  const limits = { elements: limitFactor * MAX_DOCUMENT_ELEMENTS, bytes: limitFactor * maxDocumentBytes };
   // The limits apply from here, so that a restored set that a merge had grown beyond them can shrink.
-  const before = convertAddressedArrays(found, operations);
-  if (before === undefined) return tooLarge(maxDocumentBytes);
-  const cells = [...before];
-  const results: bigint[] = [];
-  const maxLength = Math.max(MAX_STORED_LENGTH, storedLength(found));
+  const before = convertAddressedArrays(found.cells, operations);
+  if (before === undefined) return tooLarge(limits);
+  const draft = {
+    ...execution,
+    cells: [...before],
+    markers: [...found.markers],
+    increments: [],
+    isIncomplete: false,
+  };
+  const maxLength = Math.max(MAX_STORED_LENGTH, storedLength(found.cells));
   for (const operation of operations) {
-    const result = applyOperation(cells, operation, execution);
-    if (isError(result)) return result;
+    const error = applyOperation(draft, operation);
     // Checking the exact limits takes time in proportion to this length.
-    if (storedLength(cells) > maxLength) return tooLarge(maxDocumentBytes);
-    results.push(BigInt(result));
+    if (error === TOO_LARGE || storedLength(draft.cells) > maxLength) return tooLarge(limits);
+    if (error !== undefined) return error;
   }
-  return exceedsLimits(before, cells, maxDocumentBytes)
-    ? tooLarge(maxDocumentBytes)
-    : { kind: "applied", cells, results };
+  const { cells, markers, increments, isIncomplete } = draft;
+  if (exceedsLimits(before, cells, limits)) return tooLarge(limits);
+  return { kind: "changed", cells, markers, increments, isIncomplete };
 }
+
+const TOO_LARGE = "too_large";
 
 /** An array of strings becomes a set when an operation adds a member, or removes one that it has. */
 function convertAddressedArrays(
@@ -149,17 +151,16 @@ function convertAddressedArrays(
   return arraysToSets(withoutHidden, (cell) => arrays.has(cell));
 }
 
-/** Changes the sorted `cells` in place. */
 function applyOperation(
-  cells: Cell[],
+  draft: Draft,
   operation: DocumentOperation,
-  execution: Execution,
-): bigint | number | DocumentError {
+): DocumentError | typeof TOO_LARGE | undefined {
+  const { cells } = draft;
   const { op, path: names } = operation;
   const members = "members" in operation ? operation.members : undefined;
-  if (members?.length === 0) return 0;
+  if (members?.length === 0) return undefined;
   for (let depth = 0; depth < names.length; depth++) {
-    const error = checkParent(cells, names.slice(0, depth), op);
+    const error = checkParent(draft, names.slice(0, depth), op);
     if (error !== undefined) return error;
   }
   const path = toPath(names);
@@ -170,33 +171,44 @@ function applyOperation(
   const array = type === "register" && members !== undefined ? newestRegister(old) : undefined;
   if (op === "remove" && array !== undefined && stringsOf(array) !== undefined) {
     // It would have been converted if it had one of the members, but an array that it hides may have one.
-    cells.splice(start, old.length, array);
-    return 0;
+    markRemoved(draft, cells.splice(start, old.length, array));
+    draft.isIncomplete = true;
+    return undefined;
   }
-  const expected = op === "increment" ? "register" : "set";
+  const expected = op === "increment" || op === "take" ? "register" : "set";
   if (!replacesAnyType && type !== undefined && type !== expected) return wrongType(op, names, type);
-  const change = changeAt(old, path, operation, { ...execution, isCrowded: cells.length > MAX_FRESH_CELLS });
-  if (isError(change)) return change;
+  const changed = changeAt(draft, old, path, operation);
+  if (changed === TOO_LARGE || isError(changed)) return changed;
   const after = cells.splice(start).slice(old.length);
-  for (const part of [change.cells, after]) for (const cell of part) cells.push(cell);
-  return change.result;
+  for (const part of [changed, after]) for (const cell of part) cells.push(cell);
+  return undefined;
+}
+
+/** Turns the counter cells among these into markers. */
+function markRemoved({ markers }: Draft, removed: readonly Cell[]): void {
+  for (const cell of removed) {
+    if (cell.kind !== "counter") continue;
+    const { total, count, last } = cell;
+    markers.push({ ...cell, removed: { total, count, last } });
+  }
 }
 
 /**
  * A parent must be a map, an empty object or missing. What a map hides is dropped, so that it cannot reappear
  * later.
  */
-function checkParent(cells: Cell[], names: readonly string[], op: string): DocumentError | undefined {
+function checkParent(draft: Draft, names: readonly string[], op: string): DocumentError | undefined {
+  const { cells } = draft;
   const path = toPath(names);
   const start = firstAt(cells, path);
   if (cells[start]?.path !== path) return undefined;
   const descendants = cellsAt(cells, path);
   const type = typeOfCells(descendants, path);
   const isEmptyObject = type === "register" && newestRegister(descendants)?.value === "{}";
-  if (isEmptyObject && op === "remove") return undefined;
+  if (isEmptyObject && (op === "remove" || op === "take")) return undefined;
   if (type !== undefined && type !== "map" && !isEmptyObject)
     return wrongType(`${op} a field of`, names, type);
-  cells.splice(start, descendants.filter((cell) => cell.path === path).length);
+  markRemoved(draft, cells.splice(start, descendants.filter((cell) => cell.path === path).length));
   return undefined;
 }
 
@@ -214,79 +226,95 @@ function endOfDescendants(cells: readonly Cell[], path: Path): number {
   return path === "" ? cells.length : firstAt(cells, `${path.slice(0, -1)}\x01`);
 }
 
-/** The sorted cells that replace those at and below a path. */
-interface Change {
-  readonly cells: readonly Cell[];
-  readonly result: bigint | number;
-}
-
-/** A write creates new cells even if the value is unchanged, so that it survives a concurrent remove. */
+/**
+ * Returns the sorted cells that replace those at and below a path. A write creates new cells even if the value is
+ * unchanged, so that it survives a concurrent remove.
+ */
 function changeAt(
+  draft: Draft,
   old: readonly Cell[],
   path: Path,
   operation: DocumentOperation,
-  execution: Execution & { readonly isCrowded: boolean },
-): Change | DocumentError {
-  const { dot, nowMs, settings } = execution;
-  if (operation.op === "increment") return increment(old, path, operation, execution);
+): readonly Cell[] | DocumentError | typeof TOO_LARGE {
+  const { dot, modifiedMs } = draft;
+  if (operation.op === "increment" || operation.op === "take") return increment(draft, old, path, operation);
+  markRemoved(draft, old);
   if (operation.op === "set") {
-    const cells = toCells(parseExactJson(operation.value), operation.path, { dot, modifiedMs: nowMs });
-    return cells === undefined
-      ? tooLarge(settings.maxDocumentBytes)
-      : { cells, result: Number(!old.some(isLive)) };
+    const replacedMs = old.reduce((newest, cell) => Math.max(newest, cell.modifiedMs), 0);
+    const version = { dot, modifiedMs, replacedMs: Math.min(replacedMs, modifiedMs) };
+    return toCells(parseExactJson(operation.value), operation.path, version) ?? TOO_LARGE;
   }
-  if (operation.members === undefined) return { cells: [], result: Number(old.some(isLive)) };
+  if (operation.members === undefined) {
+    draft.isIncomplete ||= old.length === 0;
+    return [];
+  }
   const named = new Set(operation.members);
-  const members = old.filter((cell) => cell.kind === "member");
-  const kept = members.filter(({ value }) => !named.has(value));
-  const found = new Set(members.flatMap(({ value }) => (named.has(value) ? value : []))).size;
-  if (operation.op === "remove") return { cells: kept, result: found };
-  const added = [...named].map((value): Cell => ({ kind: "member", path, dot, value }));
-  return { cells: [...kept, ...added].sort(compareCells), result: named.size - found };
+  const kept: Cell[] = [];
+  const replaced = new Map<string, number>();
+  for (const cell of old) {
+    if (cell.kind !== "member") continue;
+    if (!named.has(cell.value)) kept.push(cell);
+    else replaced.set(cell.value, Math.max(cell.modifiedMs, replaced.get(cell.value) ?? 0));
+  }
+  if (operation.op === "remove") {
+    draft.isIncomplete ||= replaced.size < named.size;
+    return kept;
+  }
+  for (const value of named)
+    kept.push({ kind: "member", path, dot, value, modifiedMs, replacedMs: replaced.get(value) ?? 0 });
+  return kept.sort(compareCells);
 }
 
-/** In a document with more cells than this, all counters are busy. */
-const MAX_FRESH_CELLS = 1_000;
-
 /**
- * The first increments of a counter each get their own cell, so that a concurrent remove deletes exactly those
- * that it has seen. Once the counter is busy, an actor continues its newest cell instead, which bounds the size.
- * A cell that compaction may soon claim is never continued.
+ * An actor continues its cell, even a marker, which bounds the size of a counter. It stops when the cell has been idle
+ * for half of `documentIdleMs`, so that it never continues one that another node has dropped or compacted.
  */
 function increment(
+  draft: Draft,
   old: readonly Cell[],
   path: Path,
-  { path: names, by }: Extract<DocumentOperation, { op: "increment" }>,
-  { dot, nowMs, settings, isCrowded }: Execution & { readonly isCrowded: boolean },
-): Change | DocumentError {
+  { op, path: names, by: amount }: Extract<DocumentOperation, { by: bigint }>,
+): readonly Cell[] | DocumentError {
+  const { dot, nowMs, settings, markers } = draft;
   const before = counterValue(old);
-  if (before === undefined) return wrongType("increment", names, "register");
+  if (before === undefined) return wrongType(op, names, "register");
+  const by = op === "take" ? -amount : amount;
   const result = before + by;
-  if (BigInt.asIntN(64, result) !== result && result * by > 0n)
+  const isUsedUp = op === "take" && result <= 0n;
+  draft.isIncomplete ||= isUsedUp && result < 0n;
+  if (isUsedUp && old.length === 0) return old;
+  if (!isUsedUp && BigInt.asIntN(64, result) !== result && result * by > 0n)
     return coreError("out_of_range", `cannot increment ${formatPath(names)}: ${result} exceeds 64 bits`);
-  const counters = old.filter((cell) => cell.kind === "counter");
-  const increments = counters.reduce((sum, { count, removed }) => sum + count - (removed?.count ?? 0), 0);
-  const isBusy = isCrowded || increments >= settings.busyCounterIncrements;
-  const own = counters.findLast((cell) => cell.dot.actor === dot.actor);
-  const isContinued =
-    own !== undefined &&
-    (own.last === dot.n || (isBusy && own.modifiedMs > nowMs - settings.documentIdleMs / 2));
-  const base = isContinued
-    ? own
-    : ({ kind: "counter", path, dot, total: 0n, count: 0, canceled: NONE } as const);
+
+  const isOwn = (cell: Cell): cell is Counter =>
+    cell.kind === "counter" &&
+    cell.path === path &&
+    cell.dot.actor === dot.actor &&
+    cell.modifiedMs > nowMs - settings.documentIdleMs / 2;
+  const own = old.findLast(isOwn) ?? markers.findLast(isOwn);
+  if (own !== undefined && markers.includes(own)) markers.splice(markers.indexOf(own), 1);
+  const base = own ?? ({ kind: "counter", path, dot, total: 0n, count: 0, canceled: NONE } as const);
   const cell = { ...base, total: base.total + by, count: base.count + 1, last: dot.n, modifiedMs: nowMs };
-  return { cells: [...old.filter((each) => each !== base), cell].sort(compareCells), result };
+  const cells = [...old.filter((each) => each !== own), cell].sort(compareCells);
+  draft.increments.push({ path, by });
+  if (isUsedUp) markRemoved(draft, cells);
+  return isUsedUp ? [] : cells;
 }
 
 const NONE: Counter["canceled"] = new Map();
 
-function exceedsLimits(before: readonly Cell[], after: readonly Cell[], maxBytes: number): boolean {
+/** Fields and members, and the bytes of their paths and values. */
+interface Size {
+  elements: number;
+  bytes: number;
+}
+
+function exceedsLimits(before: readonly Cell[], after: readonly Cell[], limits: Size): boolean {
   const length = after.reduce((sum, cell) => sum + cell.path.length + textOf(cell).length, 0);
-  if (after.length <= MAX_DOCUMENT_ELEMENTS && length * MAX_BYTES_PER_CHARACTER <= maxBytes) return false;
+  if (after.length <= limits.elements && length * MAX_BYTES_PER_CHARACTER <= limits.bytes) return false;
   const [old, size] = [measure(before), measure(after)];
   return (
-    size.elements > Math.max(MAX_DOCUMENT_ELEMENTS, old.elements) ||
-    size.bytes > Math.max(maxBytes, old.bytes)
+    size.elements > Math.max(limits.elements, old.elements) || size.bytes > Math.max(limits.bytes, old.bytes)
   );
 }
 
@@ -294,11 +322,10 @@ function exceedsLimits(before: readonly Cell[], after: readonly Cell[], maxBytes
 const MAX_BYTES_PER_CHARACTER = 6;
 
 /** Counts each field and member once, with at least the bytes that it takes in the JSON text. */
-function measure(cells: readonly Cell[]): { elements: number; bytes: number } {
+function measure(cells: readonly Cell[]): Size {
   const size = { elements: 0, bytes: 0 };
-  const live = cells.filter(isLive);
-  for (const [i, cell] of live.entries()) {
-    const previous = live[i - 1];
+  for (const [i, cell] of cells.entries()) {
+    const previous = cells[i - 1];
     const isNew = previous?.path !== cell.path || (cell.kind === "member" && textOf(previous) !== cell.value);
     if (isNew) size.elements += 1;
     else if (cell.kind !== "register") continue;
@@ -313,10 +340,10 @@ function textOf(cell: Cell): string {
   return cell.kind === "counter" ? "-9223372036854775808" : cell.value;
 }
 
-function tooLarge(maxBytes: number): DocumentError {
+function tooLarge({ elements, bytes }: Size): DocumentError {
   return coreError(
     "record_too_large",
-    `the document would exceed ${MAX_DOCUMENT_ELEMENTS} fields and members, or ${maxBytes} bytes of paths and ` +
+    `the document would exceed ${elements} fields and members, or ${bytes} bytes of paths and ` +
       "values: remove something, or spread it over several keys",
   );
 }
@@ -326,7 +353,7 @@ function wrongType(
   names: readonly string[],
   type: "map" | "set" | "register",
 ): DocumentError {
-  const verb = action === "add" ? "add members to" : action === "remove" ? "remove members from" : action;
+  const verb = { add: "add members to", remove: "remove members from", take: "take from" }[action] ?? action;
   const found = { map: "an object", set: "a set", register: "a value of another type" }[type];
   return coreError(
     "wrong_type",
@@ -339,7 +366,7 @@ function formatPath(names: readonly string[]): string {
 }
 
 /**
- * Adds the idle cells of each counter into the one that has been idle longest, because every restart of a
+ * Adds the idle live cells of each counter into the one that has been idle longest, because every restart of a
  * coordinator leaves a cell behind. Returns `cells` itself if there is nothing to compact.
  *
  * This is safe only if every replica has seen these cells and all removals of them (`readForUpdate`). The
@@ -367,154 +394,76 @@ export function compactCounters(
   return replacements.size === 0 ? cells : cells.flatMap((cell) => replacements.get(cell) ?? cell);
 }
 
-/**
- * Whether a put or delete with the context `seen` can leave every increment that its read did not show. That
- * takes the log entries of those that share a cell with older ones, and compaction may have moved any increment
- * that the log has dropped into an idle cell.
- */
-export function canReplaceExactly(
-  document: StoredDocument,
-  seen: VectorClock,
-  nowMs: number,
-  { documentIdleMs }: DocumentSettings,
-): boolean {
-  const mayBeCompacted = (cell: Cell): boolean =>
-    cell.kind === "counter" && cell.count > 1 && cell.modifiedMs < nowMs - documentIdleMs;
-  return (
-    canSplitCounters(document, seen) &&
-    !(
-      document.cells.some((cell) => mayBeCompacted(cell) && covers(seen, cell.dot)) &&
-      hasDroppedUnseen(document, seen)
-    )
-  );
+/** What a write leaves of a document. */
+export interface DocumentVersion extends DocumentView {
+  /** The entry for the log. A renewal has none, because it can be repeated. */
+  readonly request?: Pick<LoggedRequest, "requestHash" | "stampMs" | "isRetry" | "increments">;
+  /** Until when another replica may return a history that the write has ended. See `Lifetime`. */
+  readonly endedUntilMs?: number;
 }
 
-/**
- * Whether a put or delete with a context would discard updates in another way than by replacing what its read showed:
- *
- * - its value hides a cell that it has not seen, by being later or of another type;
- * - it wins over a put that has replaced updates which it has not seen;
- * - it loses against another put or a delete, but still removes the cells that those have kept.
- *
- * The last two happen only if the last write wins.
- */
-export function discardsUpdates(
-  record: KeyRecord,
-  { seen, value, policy }: Pick<Put, "seen" | "value"> & { readonly policy: ConflictPolicy },
-  nowMs: number,
-): boolean {
-  if (includes(seen, record.vectorClock)) return false;
-  // No stored write has this dot, because a retry needs a request ID.
-  const dot = retryDot({ ...value, value: EMPTY, requestId: "" });
-  const written = put(record, { seen, dot, value, policy });
-  const [before, after] = [readDocument(record, nowMs, policy), readDocument(written, nowMs, policy)];
-  const [oldPuts, newPuts] = [putsOf(before), putsOf(after)];
-  const has = (puts: readonly Dot[], write: Dot): boolean => puts.some((each) => sameDot(each, write));
-
-  const isUnseen = (cell: Cell): boolean =>
-    (!covers(seen, cell.dot) || isPartlySeen(cell, seen)) && !has(oldPuts, cell.dot);
-  const isLost = (cell: Cell): boolean =>
-    isLive(cell) && isUnseen(cell) && isShown(cell, before.cells) && !isShown(cell, after.cells);
-  if (!value.tombstone && before.cells.some(isLost)) return true;
-  const hidesPut = oldPuts.some((each) => !covers(seen, each) && !has(newPuts, each));
-  if (hidesPut && hasReplacedUnseen(record.document ?? emptyDocument, seen)) return true;
-  const isHidden = !value.tombstone && !has(newPuts, dot);
-  return isHidden && before.cells.some((cell) => isLive(cell) && covers(seen, cell.dot));
-}
-
-function putsOf({ sources, others }: DocumentView): Dot[] {
-  return [...sources, ...others].flatMap(({ head, dot }) => (head === undefined ? dot : []));
-}
-
-/** Whether the path of `cell` has its type in the JSON of `cells`, and for a register also its value. */
-function isShown(cell: Cell, cells: readonly Cell[]): boolean {
-  const found = cellsAt(cells, cell.path);
-  const type = typeOfCells(found, cell.path);
-  if (cell.kind === "member") return type === "set";
-  if (type !== "register") return false;
-  return cell.kind === "counter"
-    ? counterValue(found) !== undefined
-    : newestRegister(found)?.value === cell.value;
-}
-
-/** Whether there may be an update that `seen` does not cover, and of which no cell is left. */
-function hasReplacedUnseen(document: StoredDocument, seen: VectorClock): boolean {
-  const hasCell = ({ actor, n }: Dot): boolean =>
-    document.cells.some((cell) =>
-      cell.kind === "counter"
-        ? cell.dot.actor === actor && Math.max(cell.dot.n - 1, cell.removed?.last ?? 0) < n && n <= cell.last
-        : sameDot(cell.dot, { actor, n }),
-    );
-  return (
-    hasDroppedUnseen(document, seen) ||
-    document.requests.some(({ dot }) => !covers(seen, dot) && !hasCell(dot))
-  );
-}
-
-/** The result of an update. */
-export interface DocumentVersion {
-  readonly cells: readonly Cell[];
-  /** The entry for the log. */
-  readonly request: Pick<LoggedRequest, "id" | "stampMs" | "isRetry" | "increments">;
-  /** See `DocumentView`. */
-  readonly sources: readonly Sibling[];
-  readonly others: readonly Sibling[];
-  readonly dot: Dot;
-  /** The time at which the record was read with `readDocument`. */
-  readonly nowMs: number;
-  /** See `NewValue`. */
-  readonly modifiedMs: number;
-  readonly originMs?: number | undefined;
-  readonly expiry: Expiry | undefined;
-  readonly policy: ConflictPolicy;
-  readonly settings: DocumentSettings;
-}
-
-/** Returns the record with these cells and a new head, which supersedes all siblings but `version.others`. */
-export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyRecord {
-  const { document = emptyDocument, ...plain } = record;
-  const { cells, request, others, dot, nowMs, modifiedMs, originMs, expiry, policy, settings } = version;
-  // The other attempts of a retried put are hidden, but superseding one of them would supersede the put.
-  const superseded = record.siblings.filter(
-    (each) =>
-      !others.some(
-        (other) => other === each || (other.requestId !== "" && other.requestId === each.requestId),
-      ),
-  );
-  const seen = superseded.reduce((clock, sibling) => withDot(clock, sibling.dot), emptyVectorClock);
-  const seenUntilMs = recordVisibleUntil({ ...record, siblings: superseded });
-  const head = onlyActors(withDot(record.vectorClock, dot), new Set(cells.map((cell) => cell.dot.actor)));
-  const value = {
-    tombstone: false,
+/** Returns the record with these cells, and one new head in place of all that it had. */
+export function writeDocument(record: KeyRecord, version: DocumentVersion, execution: Execution): KeyRecord {
+  const { request, history, ended } = version;
+  const { dot, nowMs, modifiedMs, settings } = execution;
+  const cells = [...version.cells, ...recentMarkers(version.markers, execution)].sort(compareCells);
+  const vectorClock = withDot(record.vectorClock, dot);
+  const origin: Instant = history?.origin ?? NEVER;
+  const head: Sibling = {
+    dot,
+    tombstone: history === undefined,
     value: EMPTY,
     contentType: "",
-    requestId: "",
     modifiedMs,
-    originMs,
-    expiry,
-    head,
-    life: continuedLife(version),
+    requestHash: "",
+    replacedMs: 0,
+    lifetime: headLifetime(record, version, nowMs),
+    head: { cells: onlyActors(vectorClock, new Set(cells.map((cell) => cell.dot.actor))), origin, ended },
+    unknownFields: [],
   };
-  const entry = { ...request, dot, executedMs: nowMs, absorbed: toAbsorbed(superseded) };
-  const log = appendToLog(document, entry, nowMs, settings);
-  const requestClock = join(document.requestClock, {
-    ...emptyVectorClock,
-    vector: new Map([[dot.actor, dot.n]]),
-  });
-  return withDocument(put(plain, { seen, seenUntilMs, dot, value, policy }), { cells, ...log, requestClock });
+  const { document = emptyDocument } = record;
+  const entry = request && {
+    ...request,
+    dot,
+    executedMs: modifiedMs,
+    originMs: origin.ms,
+    endedMs: ended.ms,
+  };
+  const log = entry === undefined ? document : appendToLog(document, entry, nowMs, settings);
+  const { bucket, key, unknownFields } = record;
+  return { bucket, key, vectorClock, siblings: [head], document: { ...log, cells }, unknownFields };
 }
+
+/** The record stays until the heads that this one replaces have expired, and for the retries of its request. */
+function headLifetime(
+  { siblings }: KeyRecord,
+  { history, endedUntilMs = 0 }: DocumentVersion,
+  nowMs: number,
+): Lifetime {
+  const { expiresAtMs = 0, renewableUntilMs = 0 } = history ?? {};
+  if (expiresAtMs === Infinity) return NO_EXPIRY;
+  const replacedUntilMs = latest(siblings, ({ lifetime }) => lifetime.retainUntilMs);
+  return {
+    expiresAtMs,
+    renewableUntilMs,
+    retainUntilMs: Math.max(expiresAtMs, replacedUntilMs, endedUntilMs, nowMs),
+  };
+}
+
+/**
+ * A marker goes at three quarters of `documentIdleMs`. Its actor has stopped continuing the cell at one half, so by
+ * default a concurrent increment has six hours to arrive.
+ */
+function recentMarkers(markers: readonly Counter[], { nowMs, settings }: Execution): Counter[] {
+  return markers
+    .filter(({ modifiedMs }) => modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
+    .sort((a, b) => b.modifiedMs - a.modifiedMs)
+    .slice(0, MAX_MARKERS);
+}
+
+const MAX_MARKERS = 1_000;
 
 const EMPTY = new Uint8Array(0);
-
-/** An update continues the life of its longest-lived source, unless it shortens that (record.ts). */
-function continuedLife({ sources, expiry = NO_EXPIRY }: DocumentVersion): Dot | undefined {
-  const latestMs = Math.max(...sources.map(({ lifetime }) => lifetime.expiresAtMs));
-  const source = sources.find(({ lifetime }) => lifetime.expiresAtMs === latestMs);
-  if (source === undefined) return undefined;
-  const { expiresAtMs, renewableUntilMs } = source.lifetime;
-  const isShortened = expiry.expiresAtMs < expiresAtMs || expiry.renewableUntilMs < renewableUntilMs;
-  return isShortened ? undefined : lifeOf(source);
-}
 
 const nameList = list(text(MAX_RECORD_BYTES), Infinity);
 const pathCodec = list(text(MAX_RECORD_BYTES), MAX_PATH_NAMES);
@@ -527,6 +476,7 @@ export const documentOperationCodec: Codec<DocumentOperation> = oneOf(
       value: checked(text(MAX_RECORD_BYTES), isJson, "the value of a set operation is not JSON"),
     }),
     increment: struct({ op: literal("increment"), path: pathCodec, by: bigintCodec }),
+    take: struct({ op: literal("take"), path: pathCodec, by: bigintCodec }),
     add: struct({ op: literal("add"), path: pathCodec, members: nameList }),
     remove: struct({ op: literal("remove"), path: pathCodec, members: optional(nameList) }),
   },

@@ -1,36 +1,28 @@
-import { encodeUtf8, toLatin1, tryDecode } from "../codec/bytes.ts";
-import { isExactNumber, parseBoundedJson, parseExactJson, withoutZeroFraction } from "../codec/json.ts";
+import { isExactNumber, withoutZeroFraction } from "../codec/json.ts";
 import {
   type Cell,
   childName,
   compareCells,
+  compareInstants,
+  type Counter,
   currentCells,
   effectOf,
+  type Element,
   emptyDocument,
-  hasLiveCell,
+  type Instant,
   isLive,
   isName,
-  joinArraysToSets,
+  laterInstant,
   MAX_CONVERTED_CELLS,
+  NEVER,
   type Path,
   type Register,
-  sortCells,
-  stringsOf,
   toPath,
 } from "./cells.ts";
-import {
-  type ConflictPolicy,
-  isSameWrite,
-  type KeyRecord,
-  mergeLifetimes,
-  retryDot,
-  type Sibling,
-} from "./record.ts";
-import { withoutAbsorbedRetries } from "./request-log.ts";
-import type { Dot } from "./vector-clock.ts";
+import { type Expiry, type KeyRecord, latest, type Sibling } from "./record.ts";
 
 /**
- * What a reader sees of a record: the conversion of JSON to the cells of a document (cells.ts) and back.
+ * What a reader sees of a document: which heads count, and the conversion of JSON to cells (cells.ts) and back.
  *
  * An object with fields is a map, and all other JSON is a register, so it reads back as it was written. Only the
  * operations on members make a set. Concurrent updates can leave several types at one path. A map then hides a
@@ -46,7 +38,7 @@ export const MAX_DOCUMENT_ELEMENTS = 2_000;
 /** The highest limit on the size of a document's paths and values. */
 export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024;
 /**
- * Neither an operation nor a conversion grows the cells of a document beyond this `storedLength`. Every cell
+ * No write grows the cells of a document beyond this `storedLength`. Every cell
  * repeats its path, so a few kilobytes of JSON could otherwise take gigabytes.
  */
 export const MAX_STORED_LENGTH = 2 * MAX_DOCUMENT_BYTES;
@@ -63,152 +55,58 @@ function cellLength(cell: Cell): number {
 /** The kind, dot and time of a cell. */
 const CELL_OVERHEAD = 24;
 
-/**
- * The values that a reader gets at cluster time `nowMs`. A document is one value: its JSON text, under a dot
- * that is derived from that text, so that its ETag changes whenever a merge changes the text.
- */
-export function visibleValues(record: KeyRecord, nowMs: number, policy: ConflictPolicy): Sibling[] {
-  if (record.document === undefined) return policy.visible(record, nowMs).filter(isPlain);
-  const { cells, sources, others } = readDocument(record, nowMs, policy);
-  // Plain values are returned as they were written, unless there is a document for them to merge into.
-  if (sources.every(isPlain)) return [...sources, ...others];
-  const value = encodeUtf8(renderCells(cells)!);
-  const content = { tombstone: false, value, contentType: DOCUMENT_CONTENT_TYPE, requestId: "" };
-  const document = {
-    ...content,
-    dot: retryDot(content),
-    modifiedMs: Math.max(...sources.map(({ modifiedMs }) => modifiedMs)),
-    lifetime: sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes),
-    unknownFields: [],
-  };
-  return [document, ...others];
-}
-
-/** Like `visibleValues`, but with the siblings that form a document, each of which has its own expiry. */
-export function visibleVersions(record: KeyRecord, nowMs: number, policy: ConflictPolicy): Sibling[] {
-  if (record.document === undefined) return visibleValues(record, nowMs, policy);
-  const { sources, others } = readDocument(record, nowMs, policy);
-  return [...sources, ...others];
-}
-
-function isPlain({ head }: Sibling): boolean {
-  return head === undefined;
-}
-
-/** A record as an update sees it. */
+/** A document as readers and writes see it. */
 export interface DocumentView {
-  /** The visible cells, including those of converted values. Sorted. */
+  /** The live cells, sorted. The document exists if there is one. */
   readonly cells: readonly Cell[];
-  /** The heads and plain values that the cells come from. Empty if the key has no document. */
-  readonly sources: readonly Sibling[];
-  /** The visible values that cannot be converted, or cannot merge with the rest. */
-  readonly others: readonly Sibling[];
+  /** See `Counter.removed`. */
+  readonly markers: readonly Counter[];
+  /** Undefined if the document was never written, is deleted, or has expired. An emptied one still has it. */
+  readonly history: History | undefined;
+  /** See `Head`. */
+  readonly ended: Instant;
 }
 
-/** A head without a live cell is not among the sources, because it acts as a tombstone. */
-export function readDocument(record: KeyRecord, nowMs: number, policy: ConflictPolicy): DocumentView {
-  const versions = { siblings: withoutAbsorbedRetries(record) };
-  const puts = policy.visible(versions, 0).filter(isPlain);
-  const visible = policy
-    .visible(versions, nowMs)
-    .map((each) => (isPlain(each) ? withRenewals(each, record) : puts.reduce(limitToPut, each)))
-    .filter(({ lifetime }) => lifetime.expiresAtMs > nowMs);
-  let cells = currentCells(record.document ?? emptyDocument, visible);
-  let sources = visible.filter(({ head }) => head !== undefined && hasLiveCell(head, cells));
-  const others: Sibling[] = [];
-  for (const value of visible.filter(isPlain)) {
-    const merged = mergeValue(cells, value);
-    if (merged !== undefined) {
-      [cells, sources] = [merged, [...sources, value]];
-      continue;
-    }
-    const winner = sources.length === 0 ? "both" : policy.resolve(sources, value);
-    if (winner === "value") {
-      const alone = mergeValue([], value);
-      [cells, sources] = alone === undefined ? [[], []] : [alone, [value]];
-      if (alone !== undefined) continue;
-    }
-    if (winner !== "document") others.push(value);
+export interface History extends Expiry {
+  readonly origin: Instant;
+}
+
+/**
+ * Reads a document at cluster time `nowMs`. The heads that no put or delete has ended form one document, with the
+ * latest of their times, if their lifetimes overlap. So it expires as a whole, and if a node returns with a cart
+ * that had expired before the current one was created, its cells do not appear.
+ */
+export function readDocument(
+  { siblings, document = emptyDocument }: Pick<KeyRecord, "siblings" | "document">,
+  nowMs: number,
+): DocumentView {
+  const ended = siblings.reduce((end, { head }) => laterInstant(end, head?.ended ?? NEVER), NEVER);
+  const originOf = ({ head }: Sibling): Instant => head!.origin;
+  const current = siblings
+    .filter((each) => each.head && !each.tombstone && compareInstants(originOf(each), ended) >= 0)
+    .sort((a, b) => compareInstants(originOf(a), originOf(b)));
+  let heads: Sibling[] = [];
+  let [origin, expiresAtMs] = [NEVER, 0];
+  for (const head of current) {
+    if (originOf(head).ms >= expiresAtMs && originOf(head).ms > origin.ms) [heads, expiresAtMs] = [[], 0];
+    heads.push(head);
+    [origin, expiresAtMs] = [originOf(head), Math.max(expiresAtMs, head.lifetime.expiresAtMs)];
   }
-  return { cells, sources, others };
-}
-
-/** Only one attempt of a put is converted, but a renewal may have reached only another. */
-function withRenewals(value: Sibling, { siblings }: KeyRecord): Sibling {
-  const attempts = siblings.filter((each) => each !== value && isSameWrite(each, value));
-  if (attempts.length === 0) return value;
+  if (expiresAtMs <= nowMs) return { cells: [], markers: [], history: undefined, ended };
+  const cells = currentCells(
+    document,
+    heads.map(({ head }) => head!),
+  );
   return {
-    ...value,
-    lifetime: attempts.map(({ lifetime }) => lifetime).reduce(mergeLifetimes, value.lifetime),
+    cells: cells.filter(isLive),
+    markers: cells.filter((cell): cell is Counter => !isLive(cell)),
+    history: {
+      origin,
+      expiresAtMs,
+      renewableUntilMs: latest(heads, ({ lifetime }) => lifetime.renewableUntilMs),
+    },
+    ended,
   };
-}
-
-/**
- * A put sets the expiry of the entire document, so what a concurrent update wrote must not outlive it. That holds
- * only if the put replaced the version whose lifetime the update copied. It is then retained for at least as long.
- */
-function limitToPut(head: Sibling, { dot, lifetime: limit }: Sibling): Sibling {
-  const { expiresAtMs, renewableUntilMs, retainUntilMs } = head.lifetime;
-  const isReplaced = limit.retainUntilMs >= renewableUntilMs && head.modifiedMs < limit.expiresAtMs;
-  if (!isReplaced || (expiresAtMs <= limit.expiresAtMs && renewableUntilMs <= limit.renewableUntilMs))
-    return head;
-  const lifetime = {
-    expiresAtMs: Math.min(expiresAtMs, limit.expiresAtMs),
-    renewableUntilMs: Math.min(renewableUntilMs, limit.renewableUntilMs),
-    retainUntilMs,
-  };
-  return { ...head, lifetime, life: dot };
-}
-
-/**
- * Adds the cells of a plain value to a document. Returns undefined if it cannot be converted, if there is no room
- * for it, or if one of the two would hide the other entirely.
- */
-function mergeValue(cells: readonly Cell[], value: Sibling): readonly Cell[] | undefined {
-  const converted = convertValue(value, MAX_STORED_LENGTH - storedLength(cells));
-  if (converted === undefined) return undefined;
-  if (cells.some(isLive) && shapeOf(cells) !== shapeOf(converted)) return undefined;
-  return joinArraysToSets(sortCells([...cells, ...converted]));
-}
-
-/** The type that the root of a document has, or gets with the first operation on a field or member. */
-function shapeOf(cells: readonly Cell[]): ReturnType<typeof typeOfCells> {
-  const type = typeOfCells(cells);
-  const register = type === "register" ? newestRegister(cells) : undefined;
-  if (register === undefined) return type;
-  return register.value === "{}" ? "map" : stringsOf(register) === undefined ? type : "set";
-}
-
-/** Whether an update might convert the value. */
-export function mayConvert({ value, contentType }: Pick<Sibling, "value" | "contentType">): boolean {
-  return isInteger(value) || isJsonType(contentType);
-}
-
-function isInteger(value: Uint8Array): boolean {
-  return value.length <= MAX_INTEGER_LENGTH && INTEGER.test(toLatin1(value));
-}
-
-function isJsonType(contentType: string): boolean {
-  const mediaType = contentType.split(";", 1)[0]!.trim().toLowerCase();
-  return mediaType === "application/json" || mediaType === DOCUMENT_CONTENT_TYPE;
-}
-
-/**
- * Returns the sorted cells of a plain value, or undefined unless it is a decimal integer, or JSON that has a
- * JSON content type and is within twice the limits of a document. The factor allows for restoring a document
- * that a merge has grown. `maxLength` limits the `storedLength` of the cells of JSON.
- *
- * The cells take the value's dot. Two nodes that convert it therefore produce the same cells, and a delete that
- * has seen the value removes them.
- */
-function convertValue(
-  { value, contentType, dot, modifiedMs }: Sibling,
-  maxLength: number,
-): Cell[] | undefined {
-  if (isInteger(value)) return [{ kind: "register", path: "", dot, value: toLatin1(value), modifiedMs }];
-  if (!isJsonType(contentType) || value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
-  const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
-  return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs }, maxLength);
 }
 
 /** Bounds the time and memory for parsing a value. Registers can contain large arrays. */
@@ -218,19 +116,18 @@ export const MAX_JSON_ELEMENTS = 512 * 1024;
 export function toCells(
   json: unknown,
   names: readonly string[],
-  { dot, modifiedMs }: { readonly dot: Dot; readonly modifiedMs: number },
-  maxLength = MAX_STORED_LENGTH,
+  { dot, modifiedMs, replacedMs }: Omit<Element, "path" | "value">,
 ): Cell[] | undefined {
   const cells: Cell[] = [];
   let length = 0;
   const add = (cell: Cell): boolean => {
     length += cellLength(cell);
-    return cells.push(cell) <= MAX_CONVERTED_CELLS && length <= maxLength;
+    return cells.push(cell) <= MAX_CONVERTED_CELLS && length <= MAX_STORED_LENGTH;
   };
   const visit = (value: unknown, path: Path, depth: number): boolean => {
     if (depth < MAX_PATH_NAMES && isMap(value))
       return Object.entries(value).every(([name, child]) => visit(child, path + toPath([name]), depth + 1));
-    return add({ kind: "register", path, dot, value: JSON.stringify(value), modifiedMs });
+    return add({ kind: "register", path, dot, value: JSON.stringify(value), modifiedMs, replacedMs });
   };
   return visit(json, toPath(names), names.length) ? cells.sort(compareCells) : undefined;
 }
@@ -246,21 +143,16 @@ function isMap(value: unknown): value is Record<string, unknown> {
   );
 }
 
-/** The visible type of sorted cells that are all at or below `path`, or undefined if none is live. */
+/** The visible type of sorted live cells that are all at or below `path`, or undefined if there are none. */
 export function typeOfCells(cells: readonly Cell[], path: Path = ""): "map" | "set" | "register" | undefined {
-  const last = cells.findLast(isLive);
+  const last = cells.at(-1);
   if (last === undefined) return undefined;
   if (last.path !== path) return "map";
   return cells.some((cell) => cell.kind === "member" && cell.path === path) ? "set" : "register";
 }
 
-/** Returns the JSON text of sorted cells, with sorted names and members, or undefined if none is live. */
-export function renderCells(cells: readonly Cell[]): string | undefined {
-  const live = cells.filter(isLive);
-  return live.length === 0 ? undefined : render(live, "");
-}
-
-function render(cells: readonly Cell[], path: Path): string {
+/** Returns the JSON text of at least one sorted live cell, with sorted names and members. */
+export function renderCells(cells: readonly Cell[], path: Path = ""): string {
   const type = typeOfCells(cells, path);
   if (type === "register") return renderRegister(cells);
   if (type === "set")
@@ -274,7 +166,7 @@ function render(cells: readonly Cell[], path: Path): string {
     const first = cells[start]!.path;
     const child = first.slice(0, first.indexOf("\0", path.length) + 1);
     while (end < cells.length && cells[end]!.path.startsWith(child)) end++;
-    fields.push(`${JSON.stringify(childName(path, child))}:${render(cells.slice(start, end), child)}`);
+    fields.push(`${JSON.stringify(childName(path, child))}:${renderCells(cells.slice(start, end), child)}`);
   }
   return `{${fields.join(",")}}`;
 }

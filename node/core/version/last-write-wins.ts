@@ -1,20 +1,18 @@
-import { bool, type Codec } from "../codec/codec.ts";
 import {
   type ConflictPolicy,
-  isSameWrite,
-  keepSiblings,
+  isSameRequest,
   type KeyRecord,
+  latest,
   type Lifetime,
   MAX_CLOCK_SKEW_MS,
-  newestTimestamp,
   originOf,
   type Put,
   type Sibling,
   SWEEP_DELAY_MS,
-  withHistory,
-  withoutSupersededAttempts,
+  withDeletedMs,
+  withoutDuplicates,
 } from "./record.ts";
-import { compareDots, join } from "./vector-clock.ts";
+import { compareDots } from "./vector-clock.ts";
 
 /**
  * The conflict policy under which a read returns at most one value. Merges treat such a record like any other
@@ -25,115 +23,73 @@ import { compareDots, join } from "./vector-clock.ts";
  * its origin is its timestamp. A put with a context inherits the origin of the value that its client had
  * read.
  *
- * - Of concurrent plain values, the one with the latest timestamp wins.
+ * - Of concurrent values, the one with the latest timestamp wins.
  * - A tombstone deletes every history that began at or before its timestamp, including writes that continue
  *   such a history later. So a session saved after a logout stays deleted, and a new login does not.
  * - A put that supersedes a tombstone keeps its timestamp as `deletedMs`, so those histories stay deleted.
  * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
  *   with a copy of it would hide a value that the other nodes have been serving.
- *
- * The heads of a document do not compete by timestamp, because a head stands only for the cells that concurrent
- * writes have left. They merge with each other and with the winning plain value, and only a delete without a
- * context hides them (`clearedMs`).
  */
 export const lastWriteWins: ConflictPolicy = {
   visible(record, nowMs) {
-    const { value, heads } = undeletedVersions(record);
-    const isLive = ({ lifetime }: Sibling): boolean => lifetime.expiresAtMs > nowMs;
-    if (value === undefined) return heads.filter(isLive);
-    if (isLive(value)) return [value, ...heads.filter(isLive)];
+    const versions = withoutDuplicates(record);
+    const value = findNewest(currentValues(versions).filter((each) => !isDeleted(each, versions)));
     // An older version never takes the place of an expired one.
-    return findNewest([value, ...heads]) === value ? [] : heads.filter(isLive);
+    return value !== undefined && value.lifetime.expiresAtMs > nowMs ? [value] : [];
   },
 
-  // A value from after the document's origin may have removed cells, and the rest must not pass for the document.
-  resolve: (heads, value) =>
-    heads.some((head) => originOf(head) <= value.modifiedMs) ? "value" : "document",
-
   admit(proposed, write, record, unseen) {
-    const superseded = record.siblings.filter((each) => !unseen.includes(each));
-    const timed = withInheritedTimes(proposed, write, record.siblings, superseded);
-    const version = timed.tombstone ? { ...timed, lifetime: tombstoneLifetime(timed, write, record) } : timed;
-    // A first attempt that arrives after its retry was superseded is dropped, so it must displace nothing.
-    const isStored = withoutSupersededAttempts([version], join(record.vectorClock, write.seen)).length > 0;
-    return { version, concurrent: isStored ? selectSurvivors(unseen, version) : unseen };
+    // The new version must keep hidden what the versions that it supersedes have hidden.
+    const deletedMs = latest(withoutDuplicates(record), (each) =>
+      unseen.includes(each) ? each.deletedMs : latestDelete(each),
+    );
+    let version = withDeletedMs(proposed, Math.max(deletedMs, write.value.deletedMs ?? 0));
+    if (version.tombstone) version = { ...version, lifetime: tombstoneLifetime(version, write, record) };
+    const concurrent = selectSurvivors(unseen, version);
+    const displacedMs = latest(unseen, (each) => (concurrent.includes(each) ? 0 : latestTime(each)));
+    if (displacedMs > version.replacedMs) version = { ...version, replacedMs: displacedMs };
+    return { version, concurrent };
   },
 
   timestamps(record) {
-    const originMs = latest(record.siblings, originOf);
-    const deletedMs = latest(record.siblings, (each) => (each.tombstone ? each.modifiedMs : each.deletedMs));
-    const clearedMs = latest(record.siblings, (each) => each.clearedMs);
-    const times = { newestMs: Math.max(newestTimestamp(record), originMs), originMs };
-    return deletedMs + clearedMs === 0 ? times : { ...times, deletes: { deletedMs, clearedMs } };
+    const versions = withoutDuplicates(record);
+    return {
+      newestMs: latest(record.siblings, latestTime),
+      originMs: latest(versions, originOf),
+      deletedMs: latest(versions, latestDelete),
+    };
   },
 
   // A put after a miss begins a new history at the time of the read, so it loses against a later delete but not
   // against an earlier one that the read missed. It is backdated in case the deleting node's clock is behind.
-  missTimestamps({ newestMs }, nowMs) {
+  missTimestamps({ newestMs, deletedMs }, nowMs) {
     const originMs = Math.max(newestMs, nowMs - MAX_CLOCK_SKEW_MS);
-    return { newestMs: originMs, originMs };
+    return { newestMs: originMs, originMs, deletedMs };
   },
 };
 
-export const policyCodec: Codec<ConflictPolicy> = {
-  write: (writer, policy) => bool.write(writer, policy === lastWriteWins),
-  read: (reader) => (bool.read(reader) ? lastWriteWins : keepSiblings),
-  maxBytes: () => 1,
-};
-
-/** The newest plain value and the heads that no delete hides, whether or not they have expired. */
-function undeletedVersions({ siblings }: Pick<KeyRecord, "siblings">): {
-  value: Sibling | undefined;
-  heads: Sibling[];
-} {
-  const affects = ({ tombstone, lifetime }: Sibling, { modifiedMs }: Sibling): boolean =>
-    !tombstone || modifiedMs < lifetime.retainUntilMs + SWEEP_DELAY_MS;
-  const isDeleted = (value: Sibling): boolean =>
-    siblings.some((each) => each.tombstone && each.modifiedMs >= originOf(value) && affects(each, value));
-  const isCleared = (head: Sibling): boolean =>
-    siblings.some((each) => (each.clearedMs ?? -1) >= originOf(head) && affects(each, head));
-  return {
-    value: findNewest(plainValues(siblings).filter((value) => !isDeleted(value))),
-    heads: siblings.filter((each) => each.head !== undefined && !isCleared(each)),
-  };
+/** A restored value has an old timestamp, but follows the read that missed it. */
+function latestTime(version: Sibling): number {
+  return Math.max(version.modifiedMs, originOf(version), version.replacedMs);
 }
 
-/** Omits the values that have lost against a tombstone or a value which has since been superseded. */
-function plainValues(versions: readonly Sibling[]): Sibling[] {
+function latestDelete({ tombstone, modifiedMs, deletedMs = 0 }: Sibling): number {
+  return tombstone ? modifiedMs : deletedMs;
+}
+
+/** The values, except those that have lost against a tombstone which has since been superseded. */
+function currentValues(versions: readonly Sibling[]): Sibling[] {
   const deletedMs = latest(versions, (each) => each.deletedMs);
-  const putMs = latest(versions, (each) => each.putMs);
-  // A restored value has an old timestamp, but its origin shows that it follows the value that its read missed.
-  const isNewest = (each: Sibling): boolean => Math.max(each.modifiedMs, originOf(each)) >= putMs;
-  return versions.filter((each) => isPlainValue(each) && isNewest(each) && originOf(each) >= deletedMs);
+  return versions.filter((each) => !each.tombstone && originOf(each) >= deletedMs);
 }
 
-function isPlainValue({ tombstone, head }: Sibling): boolean {
-  return !tombstone && head === undefined;
-}
-
-/** Makes a new version hide what the versions that it supersedes have hidden. */
-function withInheritedTimes(
-  version: Sibling,
-  { value: { sparesUpdates = false, seenDeletes } }: Put,
-  siblings: readonly Sibling[],
-  superseded: readonly Sibling[],
-): Sibling {
-  const deletedMs = Math.max(
-    seenDeletes?.deletedMs ?? 0,
-    latest(siblings, (each) => each.deletedMs),
-    latest(superseded, (each) => (each.tombstone ? each.modifiedMs : 0)),
+function isDeleted(value: Sibling, versions: readonly Sibling[]): boolean {
+  return versions.some(
+    ({ tombstone, modifiedMs, lifetime }) =>
+      tombstone &&
+      modifiedMs >= originOf(value) &&
+      value.modifiedMs < lifetime.retainUntilMs + SWEEP_DELAY_MS,
   );
-  const clearedMs = Math.max(
-    seenDeletes?.clearedMs ?? 0,
-    latest(siblings, (each) => each.clearedMs),
-    version.tombstone && !sparesUpdates ? version.modifiedMs : 0,
-  );
-  if (version.head === undefined)
-    return withHistory(version, { originMs: originOf(version), deletedMs, clearedMs });
-  // An update has read these deletes, and builds only on what they have left.
-  const originMs = Math.max(originOf(version), clearedMs + 1);
-  const putMs = latest(superseded, (each) => (isPlainValue(each) ? each.modifiedMs : each.putMs));
-  return { ...withHistory(version, { originMs, deletedMs, clearedMs }), ...(putMs > 0 && { putMs }) };
 }
 
 /**
@@ -154,17 +110,16 @@ function tombstoneLifetime(
 
 /**
  * The concurrent siblings that a write keeps: those that can still affect a read, now or after any later merge.
- * Including the write itself, a record then has at most four siblings, apart from heads. All attempts of a write
- * stay together, because dropping one marks the entire write as superseded.
+ * Including the write itself, a record then has the siblings of at most four requests. All attempts of a request
+ * stay together, because dropping one would make duplicates of the others.
  */
 function selectSurvivors(unseen: readonly Sibling[], write: Sibling): Sibling[] {
   const versions = [write, ...unseen];
-  const values = plainValues(versions);
+  const values = currentValues(versions);
   const tombstones = versions.filter(({ tombstone }) => tombstone);
   const relevant = [write, findNewest(values), findNewest(tombstones), findNewest(values, originOf)];
   const isRelevant = (each: Sibling): boolean =>
-    each.head !== undefined ||
-    relevant.some((other) => other && (other === each || isSameWrite(other, each)));
+    relevant.some((other) => other && (other === each || isSameRequest(other, each)));
   return unseen.filter(isRelevant);
 }
 
@@ -180,9 +135,4 @@ function findNewest(
     (newest, each) => (newest === undefined || isNewer(each, newest) ? each : newest),
     undefined,
   );
-}
-
-/** 0 if no version has such a time. */
-function latest(versions: readonly Sibling[], timeOf: (version: Sibling) => number | undefined): number {
-  return versions.reduce((newest, each) => Math.max(newest, timeOf(each) ?? 0), 0);
 }

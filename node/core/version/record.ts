@@ -1,17 +1,8 @@
-import { encodeUtf8 } from "../codec/bytes.ts";
-import { bool, type Codec, struct, varint } from "../codec/codec.ts";
+import { bool, type Codec, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
-import {
-  coveredCells,
-  currentCells,
-  hasLiveCell,
-  mergeDocuments,
-  type StoredDocument,
-  unseenCells,
-} from "./cells.ts";
+import { type Head, mergeDocuments, type StoredDocument } from "./cells.ts";
 import { type Consensus, type ConsensusSummary, ballotCodec, mergeConsensus } from "./consensus.ts";
 import {
-  type ActorId,
   compareDots,
   type VectorClock,
   covers,
@@ -19,21 +10,21 @@ import {
   emptyVectorClock,
   isEmptyVectorClock,
   join,
-  RETRY_SUFFIX,
   sameDot,
   withDot,
 } from "./vector-clock.ts";
 
 /**
- * The versioned record of one key, and the pure functions on it: merging replicas, applying a put, expiry
- * and the identification of retries.
+ * The versioned record of one key, and the pure functions on it: merging replicas, applying a put, recognizing
+ * retries, and expiry. kind.ts determines what a reader gets.
  */
 
 /**
  * Everything that a node stores for one key:
  *
  * - `siblings`: the concurrently written values, each with its dot;
- * - `document`: the cells of a document, if the key has been updated as one;
+ * - `document`: the cells and the request log of a document, whose siblings are its heads (cells.ts);
+ * - `attempts`: the executions of puts and deletes that were retried;
  * - `vectorClock`: every write that this record contains or has superseded;
  * - `consensus`: the state of Paxos, if the key has had a conditional write.
  *
@@ -46,11 +37,12 @@ export interface KeyRecord {
   readonly vectorClock: VectorClock;
   /** Sorted by dot. Each dot is unique and covered by the vector clock. */
   readonly siblings: readonly Sibling[];
-  /** Never empty. */
   readonly document?: StoredDocument;
+  /** Never empty, and in the order of `joinAttempts`. A document has none. */
+  readonly attempts?: readonly Attempt[];
   readonly consensus?: Consensus;
   /** Present only in hints, which carry it to their owners, and never empty. `merge` and `put` omit it. */
-  readonly superseded?: readonly SupersededAttempt[];
+  readonly superseded?: readonly Attempt[];
   /** Fields written by a newer release, which are preserved and replicated unchanged. */
   readonly unknownFields: readonly UnknownField[];
 }
@@ -70,36 +62,25 @@ export interface Sibling {
    * `modifiedMs`.
    */
   readonly originMs?: number;
-  /** In last-write-wins buckets, plain values whose history began before this time are deleted. Never 0. */
+  /** In last-write-wins buckets, values whose history began before this time are deleted. Never 0. */
   readonly deletedMs?: number;
-  /** In last-write-wins buckets, heads whose history began by this time are deleted. Never 0. */
-  readonly clearedMs?: number;
-  /** In such a bucket, a head has the timestamp of the newest plain value that it transitively superseded. Never 0. */
-  readonly putMs?: number;
-  /** The client's idempotency key, by which a retry finds the dot of its first attempt. */
-  readonly requestId: string;
+  /** What all attempts of the client's request share (`hashRequest` in request-log.ts), or empty. */
+  readonly requestHash: string;
+  /** The latest time among the versions that the write replaced (`Timestamps`), or 0 if it replaced none. */
+  readonly replacedMs: number;
   readonly lifetime: Lifetime;
-  /**
-   * Set if the sibling is a head: the version that an update of a document wrote. It has no value of its own,
-   * but stands for the cells whose dots this clock covers (cells.ts).
-   */
-  readonly head?: VectorClock;
-  /** In a head, the earlier version whose lifetime it continues (`withRenewals`). */
-  readonly life?: Dot;
+  /** Set in a document. The sibling then has no value of its own. */
+  readonly head?: Head;
   readonly unknownFields: readonly UnknownField[];
 }
 
-/** The first attempt of a write that another write has since superseded. See superseded.ts. */
-export interface SupersededAttempt {
-  /** The actor that all retries of the write share. */
-  readonly retry: ActorId;
-  /**
-   * A cluster time by which the attempt had been superseded: the latest timestamp in the record in which this
-   * node observed that. A retry written after this time is a new write, and is kept.
-   */
-  readonly supersededMs: number;
-  /** The attempt's own dot, which hints do not carry. */
-  readonly dot?: Dot;
+/** One execution of a put or delete. */
+export interface Attempt {
+  /** Never empty. */
+  readonly requestHash: string;
+  readonly dot: Dot;
+  /** The cluster time by which a bounded list decides which attempts it forgets first. */
+  readonly timeMs: number;
 }
 
 export interface UnknownField {
@@ -117,49 +98,19 @@ export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Arr
  * not seen it yet. If the other replica covers its dot but lacks the sibling, it has been superseded.
  *
  * The merge is commutative, associative and idempotent, so replicas converge regardless of delivery order.
- * The exceptions to associativity, `newestOfCycle` and `withRenewals`, converge too, because they take a maximum.
  */
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
-  const vectorClock = join(left.vectorClock, right.vectorClock);
-  const survivors = withoutSupersededAttempts(mergeSiblings(left, right), vectorClock);
   const versions = {
     bucket: left.bucket,
     key: left.key,
-    vectorClock,
-    siblings: survivors.length > 0 ? survivors : newestOfCycle(left, right, vectorClock),
+    vectorClock: join(left.vectorClock, right.vectorClock),
+    siblings: mergeSiblings(left, right),
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
-  const merged = withConsensus(versions, mergeConsensus(left.consensus, right.consensus));
-  if (left.document === undefined && right.document === undefined) return merged;
-  const renewed = withRenewals(merged.siblings, [...left.siblings, ...right.siblings]);
-  return withDocument({ ...merged, siblings: renewed }, mergeDocuments(left, right));
-}
-
-/**
- * Gives each head the longest lifetime among the versions of the same life. An update copies the lifetime that
- * it has read, so it would otherwise cancel a concurrent renewal of the version that it supersedes. A put, and an
- * update that shortens the lifetime, begin a new life.
- *
- * This depends on the order of merges: a renewal does not reach a head if a put has superseded
- * it first. Lifetimes only grow, so replicas still converge.
- */
-function withRenewals(siblings: readonly Sibling[], versions: readonly Sibling[]): Sibling[] {
-  return siblings.map((sibling) => {
-    if (sibling.head === undefined) return sibling;
-    const sameLife = versions.filter((each) => sameDot(lifeOf(each), lifeOf(sibling)));
-    const lifetime = sameLife.map((each) => each.lifetime).reduce(mergeLifetimes, sibling.lifetime);
-    return lifetime === sibling.lifetime ? sibling : { ...sibling, lifetime };
-  });
-}
-
-/** The dot of the version that began the sibling's life. */
-export function lifeOf({ dot, life = dot }: Sibling): Dot {
-  return life;
-}
-
-/** Adds a document to a record that has none, unless it is empty, so that a record has one encoding. */
-export function withDocument(record: KeyRecord, document: StoredDocument): KeyRecord {
-  return document.cells.length + document.requests.length === 0 ? record : { ...record, document };
+  if ((left.document ?? right.document) !== undefined)
+    return { ...versions, document: mergeDocuments(left, right) };
+  const merged = withAttempts(versions, joinAttempts(left.attempts, right.attempts));
+  return withConsensus(merged, mergeConsensus(left.consensus, right.consensus));
 }
 
 /** Replaces the field, or removes it if `consensus` is undefined. */
@@ -167,19 +118,6 @@ export function withConsensus(record: KeyRecord, consensus: Consensus | undefine
   if (consensus === record.consensus) return record;
   const { consensus: _, ...versions } = record;
   return consensus === undefined ? versions : { ...versions, consensus };
-}
-
-/**
- * The sibling that remains if each record has superseded all siblings of the other. That takes two writes that each
- * ran on two nodes, in opposite orders, and superseded what they found there, as retried puts do if the last write
- * wins. Either may have been acknowledged, so the key must not be left without a value.
- */
-function newestOfCycle(left: KeyRecord, right: KeyRecord, vectorClock: VectorClock): Sibling[] {
-  if (left.siblings.length === 0 || right.siblings.length === 0) return [];
-  return [...left.siblings, ...right.siblings]
-    .flatMap((sibling) => withoutSupersededAttempts([sibling], vectorClock))
-    .sort((a, b) => b.modifiedMs - a.modifiedMs || compareDots(b.dot, a.dot))
-    .slice(0, 1);
 }
 
 /** A merge join of the two sorted sibling lists. */
@@ -206,38 +144,23 @@ function mergeSiblings(left: KeyRecord, right: KeyRecord): Sibling[] {
 }
 
 /**
- * Merges two copies of the same version. Their timestamps differ if two nodes executed retries of one write,
- * and their lifetimes differ if only one has seen a renewal.
+ * Merges two copies of the same version. Their lifetimes differ if only one has seen a renewal. If a write has
+ * failed over, each node that executed it has also completed it from its own replica (`ConflictPolicy.admit`).
  */
 function mergeSameVersion(left: Sibling, right: Sibling): Sibling {
-  const later = left.modifiedMs >= right.modifiedMs ? left : right;
   const lifetime = mergeLifetimes(left.lifetime, right.lifetime);
-  const merged = later.lifetime === lifetime ? later : { ...later, lifetime };
-  return withHistory(merged, {
-    originMs: Math.max(originOf(left), originOf(right)),
-    deletedMs: Math.max(left.deletedMs ?? 0, right.deletedMs ?? 0),
-    clearedMs: Math.max(left.clearedMs ?? 0, right.clearedMs ?? 0),
-  });
+  const replacedMs = Math.max(left.replacedMs, right.replacedMs);
+  const isSame = lifetime === left.lifetime && replacedMs === left.replacedMs;
+  return withDeletedMs(isSame ? left : { ...left, lifetime, replacedMs }, right.deletedMs ?? 0);
 }
 
 export function originOf({ originMs, modifiedMs }: Pick<Sibling, "modifiedMs" | "originMs">): number {
   return originMs ?? modifiedMs;
 }
 
-/** Sets the fields, or omits them where they have their defaults, so that a record has one encoding. */
-export function withHistory(
-  sibling: Sibling,
-  { originMs, deletedMs = 0, clearedMs = 0 }: Pick<Sibling, "deletedMs" | "clearedMs"> & { originMs: number },
-): Sibling {
-  const isSame = deletedMs === (sibling.deletedMs ?? 0) && clearedMs === (sibling.clearedMs ?? 0);
-  if (isSame && originMs === originOf(sibling)) return sibling;
-  const { originMs: _, ...rest } = sibling;
-  return {
-    ...rest,
-    ...(originMs !== sibling.modifiedMs && { originMs }),
-    ...(deletedMs > 0 && { deletedMs }),
-    ...(clearedMs > 0 && { clearedMs }),
-  };
+/** Raises the field. It stays absent instead of being 0, so that a record has one encoding. */
+export function withDeletedMs(sibling: Sibling, deletedMs: number): Sibling {
+  return deletedMs > (sibling.deletedMs ?? 0) ? { ...sibling, deletedMs } : sibling;
 }
 
 function joinUnknownFields(
@@ -264,36 +187,23 @@ export function compareBytes(left: Uint8Array, right: Uint8Array): number {
   return left.length - right.length;
 }
 
-export interface NewValue extends WriteIdentity {
-  readonly modifiedMs: number;
-  /** See `Sibling`. Defaults to `modifiedMs`. */
+/** A put or delete, as every node that executes it stores it. See `Sibling` for the fields. */
+export interface NewValue extends Pick<
+  Sibling,
+  "tombstone" | "value" | "contentType" | "requestHash" | "modifiedMs" | "replacedMs"
+> {
+  /** Defaults to `modifiedMs`. */
   readonly originMs?: number | undefined;
+  /** That of the versions that the write supersedes, which the coordinator's replica may not have. */
+  readonly deletedMs?: number | undefined;
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;
-  /** See `Sibling`. */
-  readonly head?: VectorClock;
-  readonly life?: Dot | undefined;
-  /** Set for a delete with a client's context. It leaves the updates of a document that it has not seen. */
-  readonly sparesUpdates?: boolean | undefined;
-  /** What the versions that the write supersedes were hiding. The coordinator's replica may not have them. */
-  readonly seenDeletes?: DeleteTimes | undefined;
-}
-
-/** See `Sibling`. 0 stands for no delete. */
-export type DeleteTimes = Required<Pick<Sibling, "deletedMs" | "clearedMs">>;
-
-export const deleteTimesCodec: Codec<DeleteTimes> = struct({ deletedMs: varint, clearedMs: varint });
-
-/** The fields that identify a write, independent of its coordinator and time. */
-export interface WriteIdentity {
-  readonly tombstone: boolean;
-  readonly value: Uint8Array;
-  readonly contentType: string;
-  readonly requestId: string;
+  /** Set for a client's retry: the cluster time at which its first attempt was sent. */
+  readonly firstSentMs?: number | undefined;
 }
 
 export interface Put {
-  /** The vector clock of the client's context. It is empty for a blind write, which supersedes nothing. */
+  /** The versions that the write supersedes: those of the client's context, or of the read before the write. */
   readonly seen: VectorClock;
   /** Until when another replica may still return a value that `seen` covers. Undefined means forever. */
   readonly seenUntilMs?: number | undefined;
@@ -305,12 +215,10 @@ export interface Put {
   readonly policy?: ConflictPolicy | undefined;
 }
 
-/** What a bucket does with concurrent writes: `keepSiblings`, or `lastWriteWins` in last-write-wins.ts. */
+/** What a bucket of values does with concurrent writes: `keepSiblings`, or `lastWriteWins` in last-write-wins.ts. */
 export interface ConflictPolicy {
-  /** The plain values and heads that a reader gets at cluster time `nowMs`. */
-  visible(record: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[];
-  /** Which a reader gets, of a document with these heads and a plain value that cannot merge into it. */
-  resolve(heads: readonly Sibling[], value: Sibling): "document" | "value" | "both";
+  /** The values that a reader gets at cluster time `nowMs`. */
+  visible(record: Versions, nowMs: number): Sibling[];
   /** Completes the version that `write` adds to `record`, and selects the `unseen` siblings that stay. */
   admit(
     version: Sibling,
@@ -319,71 +227,95 @@ export interface ConflictPolicy {
     unseen: readonly Sibling[],
   ): { readonly version: Sibling; readonly concurrent: readonly Sibling[] };
   /** The timestamps in the context of a read. */
-  timestamps(record: Pick<KeyRecord, "siblings">): Timestamps;
+  timestamps(record: Versions): Timestamps;
   /** The same for a read at `nowMs` that returned no value. */
   missTimestamps(found: Timestamps, nowMs: number): Timestamps;
 }
 
-/** What a write must know of the versions that it supersedes. Both are 0 unless the last write wins. */
-export interface Timestamps {
-  /** The latest timestamp among them. */
-  readonly newestMs: number;
-  /** The origin that a write inherits if it continues their history. At most `newestMs`. */
-  readonly originMs: number;
-  /** What a write that supersedes them must keep hidden. Absent if they follow no delete. */
-  readonly deletes?: DeleteTimes | undefined;
-}
+export type Versions = Pick<KeyRecord, "siblings" | "attempts">;
 
-const NO_TIMESTAMPS: Timestamps = { newestMs: 0, originMs: 0 };
+/** What a write must know of the versions that it supersedes. All are 0 if there are none. */
+export interface Timestamps {
+  /** The latest time among them, which becomes the write's `replacedMs`. It is at least their own. */
+  readonly newestMs: number;
+  /** If the last write wins, the origin that a write inherits if it continues their history. At most `newestMs`. */
+  readonly originMs: number;
+  /** If the last write wins, the latest delete among them or before them, which the write must keep in force. */
+  readonly deletedMs: number;
+}
 
 /** The default policy: concurrent values stay until a client replaces them. */
 export const keepSiblings: ConflictPolicy = {
-  visible: visibleSiblings,
-  resolve: () => "both",
-  admit: (version, _write, _record, concurrent) => ({ version, concurrent }),
-  timestamps: () => NO_TIMESTAMPS,
-  missTimestamps: () => NO_TIMESTAMPS,
+  // Two nodes may have executed attempts of one request. Both stay in the record, but a reader gets only one.
+  visible(record, nowMs) {
+    const visible: Sibling[] = [];
+    for (const sibling of withoutDuplicates(record)) {
+      if (sibling.tombstone || sibling.lifetime.expiresAtMs <= nowMs) continue;
+      if (!visible.some((other) => isSameRequest(other, sibling))) visible.push(sibling);
+    }
+    return visible;
+  },
+
+  // Tombstones hide nothing here, so they need not pile up. `withoutDuplicates` may need the one that stays.
+  admit(version, _write, _record, unseen) {
+    const tombstones = unseen.filter(({ tombstone }) => tombstone);
+    if (tombstones.length < 2) return { version, concurrent: unseen };
+    const kept = tombstones.reduce((a, b) => (b.replacedMs >= a.replacedMs ? b : a));
+    return { version, concurrent: unseen.filter((each) => !each.tombstone || each === kept) };
+  },
+
+  // Adding 1 makes `replacedMs` grow with every overwrite, whatever the clocks say.
+  timestamps: ({ siblings }) => ({
+    newestMs: latest(siblings, ({ modifiedMs, replacedMs }) => Math.max(modifiedMs, replacedMs + 1)),
+    originMs: 0,
+    deletedMs: 0,
+  }),
+
+  missTimestamps: (found) => found,
 };
 
 /**
- * Returns the record after a put, in which the new value supersedes the siblings that the client has seen.
- *
- * A retried write can appear under several dots. If the client has seen any of them, all are superseded.
- * Of a document, the cells that the client has seen are removed. Its requests stay, so that a delayed retry
- * does not bring them back. Throws InvariantViolation if `dot` is not new.
+ * Returns the record after a put or delete, whose version supersedes the siblings that `seen` covers. Throws
+ * InvariantViolation if `dot` is not new.
  */
 export function put(record: KeyRecord, write: Put): KeyRecord {
   const { seen, seenUntilMs = Infinity, dot, value, expiredBeforeMs = 0, policy = keepSiblings } = write;
   const previousClock = join(record.vectorClock, seen);
   invariant(!covers(previousClock, dot), `dot ${dot.actor}:${dot.n} was allocated twice`);
-  const vectorClock = withDot(previousClock, dot);
-  const { modifiedMs, originMs = modifiedMs, head, life } = value;
-  const plain = withHistory(
-    {
-      dot,
-      tombstone: value.tombstone,
-      value: value.value,
-      contentType: value.contentType,
-      modifiedMs,
-      requestId: value.requestId,
-      lifetime: computeLifetime(value, isEmptyVectorClock(seen) ? 0 : seenUntilMs),
-      unknownFields: [],
-    },
-    { originMs },
+  const { requestHash, modifiedMs, originMs = modifiedMs, firstSentMs } = value;
+  const plain: Sibling = {
+    dot,
+    tombstone: value.tombstone,
+    value: value.value,
+    contentType: value.contentType,
+    modifiedMs,
+    requestHash,
+    replacedMs: value.replacedMs,
+    lifetime: computeLifetime(value, isEmptyVectorClock(seen) ? 0 : seenUntilMs),
+    unknownFields: [],
+  };
+  const proposed = originMs === modifiedMs ? plain : { ...plain, originMs };
+  const isUnseen = (sibling: Sibling): boolean => !covers(seen, sibling.dot);
+  const current = withoutDuplicates(record);
+  const { version, concurrent } = policy.admit(proposed, write, record, current.filter(isUnseen));
+  // Only a later write drops a duplicate, or two writes that have both failed over could drop each other.
+  const duplicates = record.siblings.filter(
+    (each) => current !== record.siblings && !current.includes(each) && each.modifiedMs >= modifiedMs,
   );
-  const proposed = head === undefined ? plain : { ...plain, head, ...(life && { life }) };
-  const { version, concurrent } = policy.admit(proposed, write, record, unseenSiblings(record, seen));
   const siblings = concurrent.filter((sibling) => siblingVisibleUntil(sibling) > expiredBeforeMs);
-  siblings.push(version);
+  siblings.push(version, ...duplicates.filter(isUnseen));
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
-  const { bucket, key, document, consensus, unknownFields } = record;
-  const survivors = withoutSupersededAttempts(siblings, vectorClock);
-  const after = withConsensus(
-    { bucket, key, vectorClock, siblings: inheritRetention(record, survivors, dot), unknownFields },
-    consensus,
-  );
-  if (document === undefined) return after;
-  return withDocument(after, { ...document, cells: coveredCells(unseenCells(document, seen), survivors) });
+  const { bucket, key, attempts, consensus, unknownFields } = record;
+  const vectorClock = withDot(previousClock, dot);
+  const after = {
+    bucket,
+    key,
+    vectorClock,
+    siblings: inheritRetention(record, siblings, dot),
+    unknownFields,
+  };
+  const retry = firstSentMs === undefined ? undefined : [{ requestHash, dot, timeMs: firstSentMs }];
+  return withConsensus(withAttempts(after, joinAttempts(attempts, retry)), consensus);
 }
 
 /** Extends the new sibling's `retainUntilMs` to cover all siblings that its put dropped. */
@@ -402,50 +334,72 @@ function inheritRetention(
   });
 }
 
-/** The siblings whose write the client has not seen under any of its dots. */
-function unseenSiblings(record: KeyRecord, seen: VectorClock): Sibling[] {
-  const unseen = record.siblings.filter((sibling) => !covers(seen, sibling.dot));
-  if (unseen.length === 0 || unseen.length === record.siblings.length) return unseen;
-  const seenSiblings = record.siblings.filter((sibling) => covers(seen, sibling.dot));
-  return unseen.filter((sibling) => !seenSiblings.some((other) => isSameWrite(other, sibling)));
+/**
+ * The siblings that count, which are all unless a request was executed twice
+ * (docs/contributing/decisions/0002-one-write-one-dot.md). A sibling is a *duplicate* if another execution of its
+ * request has been replaced, and some sibling has replaced something later than it has. With `a#1` and `a#2` as
+ * attempts of a put:
+ *
+ * - A node stores a#1 and crashes. The client retries, and b replaces a#2. When the node returns, a#1 is a duplicate.
+ * - On one side of a network partition, b replaces a#1. Later, on the other, a#2 replaces x. Now a#2 counts, because
+ *   x would otherwise have lost to the earlier b.
+ *
+ * The sibling with the greatest `replacedMs` always counts. Documents apply the same rule to their cells (cells.ts).
+ */
+export function withoutDuplicates({ siblings, attempts }: Versions): readonly Sibling[] {
+  if (attempts === undefined || siblings.length < 2) return siblings;
+  const replaced = new Set(attempts.flatMap((each) => (hasDot({ siblings }, each) ? [] : each.requestHash)));
+  const latestMs = latest(siblings, ({ replacedMs }) => replacedMs);
+  return siblings.filter((each) => each.replacedMs === latestMs || !replaced.has(each.requestHash));
 }
 
-/**
- * Finds an earlier attempt of this write, to deduplicate a client's retry. A request ID that is reused with a
- * different value does not match, because that is a different write and must not be lost.
- */
-export function findAttempt(record: KeyRecord, write: WriteIdentity): Sibling | undefined {
-  return record.siblings.find((sibling) => isSameWrite(sibling, write));
+/** The dots of the executions of a request that the record knows, whether or not they have been replaced. */
+export function findAttempts({ siblings, attempts = [] }: Versions, requestHash: string): Dot[] {
+  if (requestHash === "") return [];
+  return [...siblings, ...attempts].filter((each) => each.requestHash === requestHash).map(({ dot }) => dot);
 }
 
-/**
- * The values that a reader gets at cluster time `nowMs`. If a retry reached a second coordinator, one write
- * has two dots and is returned only once. `merge` has to keep both dots to remain associative
- * (docs/contributing/decisions/0002).
- */
-export function visibleSiblings(record: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
-  const visible: Sibling[] = [];
-  for (const sibling of record.siblings) {
-    if (sibling.tombstone || sibling.lifetime.expiresAtMs <= nowMs) continue;
-    if (!visible.some((other) => isSameWrite(other, sibling))) visible.push(sibling);
+/** A record remembers this many attempts, at about 25 bytes each. It must be the same on all nodes. */
+export const MAX_ATTEMPTS = 128;
+
+/** The latest `MAX_ATTEMPTS` of both lists, latest first. Commutative, associative and idempotent. */
+export function joinAttempts(
+  left: readonly Attempt[] = [],
+  right: readonly Attempt[] = [],
+): readonly Attempt[] {
+  if (right.length === 0) return left;
+  const byDot = new Map<string, Attempt>();
+  for (const each of [...left, ...right].sort(compareAttempts)) {
+    const name = `${each.dot.actor}.${each.dot.n}`;
+    if (!byDot.has(name)) byDot.set(name, each);
   }
-  return visible;
+  return [...byDot.values()].slice(0, MAX_ATTEMPTS);
+}
+
+export function compareAttempts(left: Attempt, right: Attempt): number {
+  return right.timeMs - left.timeMs || compareDots(left.dot, right.dot);
+}
+
+/** Replaces the field, or removes it if the list is empty. */
+export function withAttempts(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
+  if (attempts.length > 0) return { ...record, attempts };
+  if (record.attempts === undefined) return record;
+  const { attempts: _, ...rest } = record;
+  return rest;
+}
+
+export function hasDot({ siblings }: Pick<KeyRecord, "siblings">, { dot }: Pick<Sibling, "dot">): boolean {
+  return siblings.some((each) => sameDot(each.dot, dot));
+}
+
+/** Whether both are attempts of one request. */
+export function isSameRequest(left: Sibling, right: Sibling): boolean {
+  return left.requestHash === right.requestHash && left.requestHash !== "";
 }
 
 /** Whether the key is deleted, meaning that only tombstones remain. */
 export function isTombstone({ siblings }: KeyRecord): boolean {
   return siblings.length > 0 && siblings.every(({ tombstone }) => tombstone);
-}
-
-/** A write without a request ID never equals another write. */
-export function isSameWrite(left: WriteIdentity, right: WriteIdentity): boolean {
-  return (
-    left.requestId === right.requestId &&
-    left.requestId !== "" &&
-    left.tombstone === right.tombstone &&
-    left.contentType === right.contentType &&
-    compareBytes(left.value, right.value) === 0
-  );
 }
 
 /**
@@ -536,7 +490,7 @@ export function recordVisibleUntil({
 }: Pick<KeyRecord, "siblings" | "vectorClock">): number {
   // Without siblings, nothing bounds the lifetime of the superseded values.
   if (siblings.length === 0) return isEmptyVectorClock(vectorClock) ? 0 : Infinity;
-  return siblings.reduce((latest, sibling) => Math.max(latest, siblingVisibleUntil(sibling)), 0);
+  return latest(siblings, siblingVisibleUntil);
 }
 
 /** When the record can be deleted. If another node holds a later renewal, the record correctly reappears. */
@@ -544,49 +498,11 @@ export function removableAt({ siblings, vectorClock, consensus }: KeyRecord): nu
   // The proposal may have been chosen.
   if (consensus?.proposal !== undefined) return Infinity;
   if (siblings.length === 0 && !isEmptyVectorClock(vectorClock)) return Infinity;
-  return siblings.reduce(
-    (latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs),
+  return Math.max(
+    latest(siblings, ({ lifetime }) => lifetime.retainUntilMs),
     consensus?.retainUntilMs ?? 0,
   );
 }
-
-/**
- * When the last of the record's own values expires on every replica, even with all possible renewals. The last
- * conditional write counts as one that expired at once, so that its log outlives the retries of its request.
- */
-export function finalExpiry(record: Pick<KeyRecord, "siblings" | "document" | "consensus">): number {
-  let latest = record.consensus?.proposedMs ?? 0;
-  for (const sibling of record.siblings)
-    if (!isEmptyHead(sibling, record)) latest = Math.max(latest, sibling.lifetime.renewableUntilMs);
-  return latest;
-}
-
-/** The head of a document from which everything has been removed is collected like a tombstone. */
-function isEmptyHead(
-  sibling: Sibling,
-  { siblings, document }: Pick<KeyRecord, "siblings" | "document">,
-): boolean {
-  const { head } = sibling;
-  if (head === undefined || document === undefined) return head !== undefined;
-  const cells = currentCells(document, siblings);
-  return !hasLiveCell(head, cells);
-}
-
-/**
- * Whether an expiry sweep deletes the record within a day after its last value expired or was deleted, so
- * that it needs no tombstone GC. That is preferable, because restoring a backup can resurrect only values
- * whose tombstones GC has purged.
- */
-export function isRemovedByExpiry(record: KeyRecord): boolean {
-  const endedMs = record.siblings.reduce(
-    (latest, { tombstone, head, modifiedMs }) =>
-      tombstone || head !== undefined ? Math.max(latest, modifiedMs) : latest,
-    finalExpiry(record),
-  );
-  return removableAt(record) <= endedMs + DAY_MS;
-}
-
-const DAY_MS = 86_400_000;
 
 /**
  * Extends the expiry of every visible value to `untilMs`, or as far as its put allows. A renewal is not a
@@ -617,6 +533,8 @@ export const timeCodec: Codec<number> = {
   maxBytes: () => 8,
 };
 
+export const expiryCodec: Codec<Expiry> = struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec });
+
 export const lifetimeCodec: Codec<Lifetime> = struct({
   expiresAtMs: timeCodec,
   renewableUntilMs: timeCodec,
@@ -631,105 +549,13 @@ export const consensusSummaryCodec: Codec<ConsensusSummary> = struct({
 
 /** The latest timestamp in the record, or 0 without siblings. */
 export function newestTimestamp({ siblings }: Pick<KeyRecord, "siblings">): number {
-  return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
+  return latest(siblings, ({ modifiedMs }) => modifiedMs);
 }
 
-/**
- * Computes the dot for a write that its client retries after getting no response.
- *
- * The first attempt may have been stored under a dot that no reachable node knows, so the retry's dot is
- * derived from the write itself. Any node that has both attempts can then tell that they are the same write
- * (docs/contributing/decisions/0002).
- *
- * The actor is a 64-bit hash of the request ID, operation, content type and value, with the reserved actor
- * epoch 0. Reusing a request ID for a different value therefore yields a different dot.
- */
-export function retryDot(write: WriteIdentity): Dot {
-  const hash = new TwoLaneHash();
-  hash.add(encodeUtf8(`${write.requestId}\n${write.tombstone ? "delete" : "put"}\n${write.contentType}\n`));
-  hash.add(write.value);
-  return { actor: `${hash.hex()}${RETRY_SUFFIX}` as ActorId, n: 1 };
-}
-
-/** Hashes text to 16 hex digits. */
-export function shortHash(text: string): string {
-  const hash = new TwoLaneHash();
-  hash.add(encodeUtf8(text));
-  return hash.hex();
-}
-
-/**
- * Gives a write a new request ID if its client has already seen a retry with the old one. Such a write is a
- * new write that supersedes the retry, but under the old ID a merge would mistake it for another attempt and
- * drop it. The new ID is deterministic, so all retries of the new write share it.
- */
-export function withNewRequestIdIfRetrySeen<W extends WriteIdentity & { readonly seen: VectorClock }>(
-  write: W,
-): W {
-  if (!hasRetries(write.seen)) return write;
-  return covers(write.seen, retryDot(write)) ? withNewRequestId(write) : write;
-}
-
-/** Derives the request ID for a write that supersedes an earlier write with the same ID. */
-export function withNewRequestId<W extends WriteIdentity & { readonly seen: VectorClock }>(write: W): W {
-  return withNewRequestIdIfRetrySeen({ ...write, requestId: retryDot(write).actor });
-}
-
-/**
- * Removes first attempts whose retry has been superseded, since they are the same write. A first attempt
- * otherwise stays next to its retry, and a `put` that supersedes either one supersedes both.
- *
- * The result is independent of merge order, because a covered dot without a sibling never regains one.
- */
-export function withoutSupersededAttempts(siblings: Sibling[], vectorClock: VectorClock): Sibling[] {
-  if (siblings.length === 0 || !hasRetries(vectorClock)) return siblings;
-  return siblings.filter((sibling) => {
-    if (sibling.requestId === "") return true;
-    const retry = retryDot(sibling);
-    return !covers(vectorClock, retry) || siblings.some(({ dot }) => sameDot(dot, retry));
-  });
-}
-
-/** Almost always false, which saves hashing the values. */
-function hasRetries({ vector }: VectorClock): boolean {
-  for (const actor of vector.keys()) if (actor.endsWith(RETRY_SUFFIX)) return true;
-  return false;
-}
-
-/**
- * A 64-bit hash made of two 32-bit FNV-1a lanes that consume four bytes per step. It protects only against
- * accidental collisions, because a client that forges one harms only its own writes.
- */
-class TwoLaneHash {
-  #left = 0x811c9dc5;
-  #right = 0xcbf29ce4;
-
-  add(bytes: Uint8Array): void {
-    let [left, right] = [this.#left, this.#right];
-    const alignedLength = bytes.length & ~3;
-    for (let i = 0; i < alignedLength; i += 4) {
-      const word = bytes[i]! | (bytes[i + 1]! << 8) | (bytes[i + 2]! << 16) | (bytes[i + 3]! << 24);
-      left = mix(left, word);
-      right = mix(right, word ^ left);
-    }
-    for (const byte of bytes.subarray(alignedLength)) {
-      left = mix(left, byte);
-      right = mix(right, byte ^ left);
-    }
-    [this.#left, this.#right] = [left, right];
-  }
-
-  hex(): string {
-    return laneToHex(this.#left) + laneToHex(this.#right);
-  }
-}
-
-function laneToHex(lane: number): string {
-  return (lane >>> 0).toString(16).padStart(8, "0");
-}
-
-/** One FNV step. It folds the high bits back down, because multiplication only propagates changes upwards. */
-function mix(lane: number, word: number): number {
-  const product = Math.imul(lane ^ word, 0x01000193);
-  return product ^ (product >>> 15);
+/** 0 if no version has such a time. */
+export function latest(
+  versions: readonly Sibling[],
+  timeOf: (version: Sibling) => number | undefined,
+): number {
+  return versions.reduce((newest, each) => Math.max(newest, timeOf(each) ?? 0), 0);
 }

@@ -40,13 +40,6 @@ export function sameDot(left: Dot, right: Dot): boolean {
   return left.n === right.n && left.actor === right.actor;
 }
 
-/** The actor epoch 0 is reserved for the dot that all retries of a write share (`retryDot` in record.ts). */
-export const RETRY_SUFFIX = "#0";
-
-export function isRetryDot({ actor }: Dot): boolean {
-  return actor.endsWith(RETRY_SUFFIX);
-}
-
 /**
  * An immutable set of dots. The version vector holds each actor's contiguous range 1…n, and the dot cloud
  * holds the dots after a gap.
@@ -92,27 +85,6 @@ export function withDot(vectorClock: VectorClock, dot: Dot): VectorClock {
     return { vector: new Map(vectorClock.vector).set(dot.actor, dot.n), dotCloud: vectorClock.dotCloud };
   }
   return join(vectorClock, { vector: emptyVectorClock.vector, dotCloud: new Map([[dot.actor, [dot.n]]]) });
-}
-
-/**
- * Returns the one dot by which `more` exceeds `less`, or undefined if there are several or `less` has a later
- * one.
- */
-export function findExtraDot(less: VectorClock, more: VectorClock): Dot | undefined {
-  for (const actor of new Set([...more.vector.keys(), ...more.dotCloud.keys()])) {
-    const dot = { actor, n: maxCounter(more, actor) };
-    if (!covers(less, dot)) return sameVectorClock(withDot(less, dot), more) ? dot : undefined;
-  }
-  return undefined;
-}
-
-/** Removes all dots of this actor. */
-export function withoutActor(vectorClock: VectorClock, actor: ActorId): VectorClock {
-  if (maxCounter(vectorClock, actor) === 0) return vectorClock;
-  const [vector, dotCloud] = [new Map(vectorClock.vector), new Map(vectorClock.dotCloud)];
-  vector.delete(actor);
-  dotCloud.delete(actor);
-  return { vector, dotCloud };
 }
 
 /** Keeps only the dots of these actors. */

@@ -4,7 +4,7 @@ import {
   type KeyType,
   parseInt64,
 } from "../../core/coordinator/key-operations.ts";
-import { entityTag } from "../../core/version/context.ts";
+import { versionTag } from "../../core/version/context.ts";
 import { type Keyspace, retryableError } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
@@ -250,7 +250,7 @@ async function rename(keyspace: Keyspace, [from, to]: readonly Buffer[]): Promis
       scoped.writeIf(to!, { kind }, { value, contentType, timeToLive });
     if (!(await copyIf("absent")) && !(await copyIf("present"))) return false;
     isCopied = true;
-    return scoped.writeIf(from!, { kind: "matches", etags: [entityTag([current])] }, undefined);
+    return scoped.writeIf(from!, { kind: "matches", etags: [versionTag(current)] }, undefined);
   };
   for (let i = 0; i < MAX_RENAME_ATTEMPTS; i++) if (await keyspace.withScope(attempt)) return "OK";
   throw retryableError("the key kept changing while it was copied, so it was not deleted: retry");

@@ -1,11 +1,12 @@
 import type { Hash } from "../../../node/core/ports/runtime.ts";
 
 /**
- * Replaces MD5 and HMAC with the much cheaper murmur3 (x86, 128 bits). A simulation hashes every record
+ * Replaces MD5, SHA-256 and HMAC with the much cheaper murmur3 (x86, 128 bits). A simulation hashes every record
  * several times and never forges a hash, so the core behaves the same.
  */
 export const simulatedHash: Hash = {
   md5: (bytes) => murmur128(bytes, 0x9747b28c),
+  sha256: (bytes) => murmur128(bytes, 0x2f0b4c47),
   mac: (keyId, bytes) => (keyId === 1 ? murmur128(bytes, 0x5bd1e995) : undefined),
   currentKeyId: () => 1,
 };

@@ -14,10 +14,10 @@ import type { PageContent, PageQuery, PageRange, PageRead, PageRow, RangeQuery }
 import { positionOf } from "../../ring/ring.ts";
 import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
-import { visibleVersions } from "../../version/document.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
+import { visibleLifetimes } from "../../version/kind.ts";
 import { compareBytes, merge } from "../../version/record.ts";
-import { stripSuperseded } from "../../version/superseded.ts";
+import { addAttempts, stripSuperseded } from "../../version/superseded.ts";
 import {
   type BulkResponses,
   bulkResponseCodecs,
@@ -27,6 +27,7 @@ import {
   type ReaderRequest,
 } from "../messages.ts";
 import { isMarker, isPartial, decodeRecordKey, resolveHint, sameKey, verifiedDigest } from "../rows.ts";
+import { SupersededLog } from "../superseded-log.ts";
 import { handleMerkleRequest } from "./merkle.ts";
 
 /**
@@ -161,9 +162,10 @@ export class ReplicaReader {
     // replica.
     if (own === "corrupt" || (own === "absent" && hint === "corrupt")) return { status: "corrupt" };
     if (own === "absent" && hint === "absent") return { status: "not_found" };
-    if (own === "absent") return this.#foundInHints(hint as StoredRow, query);
-    const read = typeof hint === "string" ? toReplicaRead(own, query) : this.#foundInBoth(own, hint, query);
-    if (read.status !== "found" || !isPartial(own)) return read;
+    const rows = [own, hint].filter((row) => typeof row !== "string");
+    const isAsStored = typeof hint === "string" && query.retry === undefined;
+    const read = isAsStored ? toReplicaRead(rows[0]!, query) : this.#combine(rows, query);
+    if (read.status !== "found" || own === "absent" || !isPartial(own)) return read;
     const digest = isPartial(read) ? this.#deps.hash.md5(own.record) : read.digest;
     return { ...read, digest, recovering: true };
   }
@@ -177,21 +179,23 @@ export class ReplicaReader {
   }
 
   /**
-   * Strips the hint's superseded attempts, or its digest would differ from the owners' and every get would
-   * repair it.
+   * Merges this node's replica and its hint, in that order, either of which may be missing. The hint's replaced writes
+   * are omitted, or its digest would differ from the owners' and every get would repair it. For a retry, the record
+   * gains the first attempt if this node has seen it replaced (version/superseded.ts).
    */
-  #foundInHints(hint: StoredRow, query: ReplicaQuery): ReplicaRead {
-    const decoded = tryDecode(() => decodeRecord(hint.record));
-    if (decoded === undefined) return { status: "corrupt" };
-    if (decoded.superseded === undefined) return toReplicaRead(hint, query);
-    const record = encodeRecord(stripSuperseded(decoded));
-    return toReplicaRead({ ...hint, record, digest: this.#deps.hash.md5(record) }, query);
-  }
-
-  #foundInBoth(own: StoredRow, hint: StoredRow, query: ReplicaQuery): ReplicaRead {
-    const record = tryDecode(() => encodeRecord(merge(decodeRecord(own.record), decodeRecord(hint.record))));
-    if (record === undefined) return { status: "corrupt" };
-    return toReplicaRead({ ...hint, record, digest: this.#deps.hash.md5(record) }, query);
+  #combine(rows: readonly StoredRow[], query: ReplicaQuery): ReplicaRead {
+    const copies = tryDecode(() => rows.map(({ record }) => decodeRecord(record)));
+    if (copies === undefined) return { status: "corrupt" };
+    let merged = stripSuperseded(copies.reduce(merge));
+    const { position, retry } = query;
+    if (retry !== undefined) {
+      const first =
+        copies.at(-1)!.superseded?.find(({ requestHash }) => requestHash === retry.requestHash) ??
+        new SupersededLog(this.#deps.data.superseded).find(position, retry, merged.vectorClock);
+      if (first !== undefined) merged = addAttempts(merged, [first]);
+    }
+    const record = encodeRecord(merged);
+    return toReplicaRead({ ...rows.at(-1)!, record, digest: this.#deps.hash.md5(record) }, query);
   }
 }
 
@@ -426,8 +430,8 @@ function listItemKeys(range: ItemRange, limit: number, { data, hints }: Tables):
 }
 
 /** False for undecodable bytes. */
-function hasNoValue(record: Uint8Array, { nowMs, policy }: RangeQuery): boolean {
-  return tryDecode(() => visibleVersions(decodeRecord(record), nowMs, policy).length) === 0;
+function hasNoValue(record: Uint8Array, { nowMs }: RangeQuery): boolean {
+  return tryDecode(() => visibleLifetimes(decodeRecord(record), nowMs).length) === 0;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -437,7 +441,6 @@ function projectRecord(bytes: Uint8Array, content: PageContent): Uint8Array | un
   if (content === "digests") return undefined;
   if (content === "records") return bytes;
   const record = decodeRecord(bytes);
-  // The plain values next to a document determine whether they merge into it.
   if (record.document !== undefined) return bytes;
   return encodeRecord({
     ...record,

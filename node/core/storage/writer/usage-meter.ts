@@ -4,10 +4,9 @@ import type { Clock } from "../../ports/runtime.ts";
 import type { UsageCount, UsageQuery, UsageReport } from "../../ports/usage.ts";
 import { MAX_BUCKET_BYTES, partitionOf } from "../../ring/ring.ts";
 import { ROWS_PER_CHUNK } from "../../scheduling.ts";
-import { decodeRecord, encodeRecord } from "../../version/codec.ts";
-import { visibleVersions } from "../../version/document.ts";
+import { decodeRecord } from "../../version/codec.ts";
 import { toClientName } from "../../version/item-name.ts";
-import type { ConflictPolicy, KeyRecord } from "../../version/record.ts";
+import { policyOf, visibleLifetimes } from "../../version/kind.ts";
 import { decodeRecordKey } from "../rows.ts";
 
 /**
@@ -106,20 +105,12 @@ class Tally {
   readonly endId: number;
   readonly #count: UsageCount;
   /** By the bytes of the bucket's name. */
-  readonly #buckets: ReadonlyMap<
-    string,
-    { readonly policy: ConflictPolicy; readonly partitions: Map<number, Slots> }
-  >;
+  readonly #buckets: ReadonlyMap<string, Map<number, Slots>>;
 
   constructor(count: UsageCount, endId: number) {
     this.endId = endId;
     this.#count = count;
-    this.#buckets = new Map(
-      count.buckets.map(({ name, policy }) => [
-        toLatin1(encodeUtf8(name)),
-        { policy, partitions: new Map() },
-      ]),
-    );
+    this.#buckets = new Map(count.buckets.map((name) => [toLatin1(encodeUtf8(name)), new Map()]));
   }
 
   /** Visibility is judged at the start of the count, so that a row is subtracted exactly as it was added. */
@@ -131,23 +122,22 @@ class Tally {
       const bucket = name.length > MAX_BUCKET_BYTES ? undefined : this.#buckets.get(toLatin1(name));
       if (bucket === undefined) return;
       const record = decodeRecord(row.record);
-      const visible = visibleVersions(record, this.#count.nowMs, bucket.policy);
+      const visible = visibleLifetimes(record, this.#count.nowMs);
       if (visible.length === 0) return;
       const partition = partitionOf(row.position, this.#count.partitions);
-      const slots: Slots = bucket.partitions.get(partition) ?? new Map();
-      bucket.partitions.set(partition, slots);
+      const slots: Slots = bucket.get(partition) ?? new Map();
+      bucket.set(partition, slots);
       const addUntil = (expiresAtMs: number, keys: number, bytes: number): void => {
         const slot = this.#slotOf(expiresAtMs);
         const usage = slots.get(slot) ?? { keys: 0, bytes: 0 };
         slots.set(slot, { keys: usage.keys + sign * keys, bytes: usage.bytes + sign * bytes });
       };
-      for (const { lifetime, value } of visible) addUntil(lifetime.expiresAtMs, 0, value.length);
-      const isDocumentHidden = record.document !== undefined && visible.every(({ head }) => !head);
-      const size = isDocumentHidden ? encodeRecord(withoutDocument(record)).length : row.record.length;
+      const values = record.document === undefined ? policyOf(record).visible(record, this.#count.nowMs) : [];
+      for (const { lifetime, value } of values) addUntil(lifetime.expiresAtMs, 0, value.length);
       addUntil(
-        visible.reduce((latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs), 0),
+        visible.reduce((latest, { expiresAtMs }) => Math.max(latest, expiresAtMs), 0),
         1,
-        record.siblings.reduce((rest, { value }) => rest - value.length, size),
+        record.siblings.reduce((rest, { value }) => rest - value.length, row.record.length),
       );
     });
   }
@@ -158,7 +148,7 @@ class Tally {
       if (bucket === undefined) return undefined;
       const total = { keys: 0, bytes: 0 };
       for (const partition of partitions)
-        for (const [untilMs, { keys, bytes }] of bucket.partitions.get(partition) ?? []) {
+        for (const [untilMs, { keys, bytes }] of bucket.get(partition) ?? []) {
           if (untilMs <= nowMs) continue;
           // Deleting a row that was corrupt when it was counted can make a slot negative.
           total.keys += Math.max(0, keys);
@@ -179,9 +169,4 @@ class Tally {
     while (16 * stepMs <= distanceMs) stepMs *= 2;
     return this.#count.nowMs + Math.ceil(distanceMs / stepMs) * stepMs;
   }
-}
-
-function withoutDocument(record: KeyRecord): KeyRecord {
-  const { document: _, ...rest } = record;
-  return rest;
 }

@@ -10,7 +10,7 @@ import { type Database, DatabaseError, type StoredRow } from "../../../../../../
 import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
 import { checkRow, resolveHint } from "../../../../../../node/core/storage/rows.ts";
 import { applyCoordinated, applyIncoming } from "../../../../../../node/core/storage/writer/apply.ts";
-import { SupersededLog } from "../../../../../../node/core/storage/writer/superseded-log.ts";
+import { SupersededLog } from "../../../../../../node/core/storage/superseded-log.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import {
   retryDot,
