@@ -5,6 +5,7 @@ import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-st
 import type { Random } from "../../../../../node/core/ports/runtime.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { writeVectorClock } from "../../../../../node/core/version/codec.ts";
+import { hashRequest } from "../../../../../node/core/version/request-log.ts";
 import type { VectorClock, Dot } from "../../../../../node/core/version/vector-clock.ts";
 
 const utf8 = new TextEncoder();
@@ -17,9 +18,13 @@ export function keyNamed(name: string) {
   return { ...bucketAndKey, position: positionOf(bucketAndKey, md5Digester) };
 }
 
+export function requestHashOf(requestId: string): string {
+  return hashRequest(utf8.encode(requestId), md5Digester);
+}
+
 let requests = 0;
 
-/** A put of `text` to the key `name`, with a new request ID unless one is given. */
+/** A put of `text` to the key `name`, as a new request unless `requestHash` is given. */
 export function writeOf(
   name: string,
   text: string,
@@ -33,7 +38,8 @@ export function writeOf(
     value: utf8.encode(text),
     contentType: "text/plain",
     modifiedMs: 1_700_000_000_000,
-    requestId: `request-${requests}`,
+    requestHash: requestHashOf(`request-${requests}`),
+    replacedMs: 0,
     hintFor: [],
     ...overrides,
   };
