@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
-import { EMPTY_CONTEXT_TOKEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
-import { Entry, type OwnersResponded, Sibling } from "./entry.ts";
+import { REQUEST_ID_HEADER } from "../common/api/http.ts";
+import { contextOf, Entry, type OwnersResponded, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { type RequestMeta, isObject, parseJson, pathSegment } from "./http.ts";
 import { assertDefined, type BucketKey, type ReadOptions, type WriteOptions } from "./options.ts";
@@ -40,17 +40,18 @@ function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
   const encoded = operations.map((operation) => {
     // The node refuses a condition in a batch, but it would not see an undefined one.
     assertDefined("an operation in a batch", operation, ["ifMatch", "ifAbsent"]);
+    const context = "context" in operation ? contextOf(operation) : undefined;
     // A context is valid only for its own key or item. Without one, nothing else limits a delete.
-    if (operation.op === "delete" && typeof operation.context !== "string")
-      assertDefined("a delete in a batch", operation, ["context", "sort"]);
+    if (operation.op === "delete" && context === undefined)
+      assertDefined("a delete in a batch", operation, ["sort"]);
     const names = {
       bucket: pathSegment(operation.bucket, "bucket"),
       key: pathSegment(operation.key, "key"),
       sort: operation.sort === undefined ? undefined : pathSegment(operation.sort, "sort key"),
     };
-    if (operation.op !== "put") return { ...operation, ...names, context: contextOf(operation) };
+    if (operation.op !== "put") return { ...operation, ...names, context };
     const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
-    return { ...operation, ...names, context: contextOf(operation), value: toBase64(bytes), contentType };
+    return { ...operation, ...names, context, value: toBase64(bytes), contentType };
   });
   return Buffer.from(JSON.stringify({ operations: encoded }));
 }
@@ -91,12 +92,11 @@ function parseResult(
 ): BatchResult {
   const { bucket, key, sort, op } = operation;
   const { status, error, siblings, owners, context: rawContext } = result;
-  // As with a single get, an unknown key has an empty context.
-  const context = typeof rawContext === "string" && rawContext !== EMPTY_CONTEXT_TOKEN ? rawContext : "";
+  const context = typeof rawContext === "string" ? rawContext : "";
   if (isObject(error)) {
     const { code, message } = error;
     const maybeApplied = error["maybeApplied"] === true || (maybeAppliedBefore && meta.writes);
-    const retriable = status === 429 || Number(status) >= 500;
+    const retriable = status === 429 || Number(status) >= 500 || code === "stamp_refused";
     const details = { status: Number(status), maybeApplied, retriable };
     const fields = { ...meta, ...details, code: String(code), context: context || undefined };
     return { entry: undefined, expires: undefined, error: new DynamoError(String(message), fields) };
@@ -133,13 +133,6 @@ function toDate(text: unknown): Date | undefined {
   return typeof text === "string" ? new Date(text) : undefined;
 }
 
-/** An empty context has seen nothing, whereas a delete without a context removes everything. */
-function contextOf(operation: BatchOperation): string | undefined {
-  if (!("context" in operation)) return undefined;
-  if (operation.context !== "") return operation.context;
-  return operation.op === "delete" ? EMPTY_CONTEXT_TOKEN : undefined;
-}
-
 function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
 }
@@ -151,8 +144,10 @@ export type BatchOperation = BucketKey &
     | {
         readonly op: "put";
         readonly value: Value;
-        /** The context of the entry to replace. Without one, the put replaces nothing. */
+        /** The context of the entry to replace. Without one, the put overwrites. It must not be undefined. */
         readonly context?: string;
+        /** For documents only: writes only if the key has no document, and has not recently had one. */
+        readonly ifNew?: boolean | undefined;
         readonly contentType?: string;
         readonly ttlSeconds?: number;
         readonly maxAgeSeconds?: number;

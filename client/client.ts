@@ -22,12 +22,22 @@ import {
   type Path,
   type Untyped,
 } from "./document.ts";
-import { parseDate, Entry, type EntryFields, latestExpiry, withKeyInErrors, Sibling } from "./entry.ts";
+import {
+  assertNotDocument,
+  contextOf,
+  parseDate,
+  Entry,
+  type EntryFields,
+  latestExpiry,
+  withKeyInErrors,
+  Sibling,
+} from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type RequestMeta,
   getHeader,
   HttpConnections,
+  type HttpResponse,
   isObject,
   keyPath,
   nameBytes,
@@ -39,6 +49,7 @@ import {
   type ApplyOptions,
   assertOptions,
   type CallOptions,
+  type Condition,
   type DeleteOptions,
   type DeleteRangeOptions,
   type DocumentOptions,
@@ -81,14 +92,14 @@ import { type Watch, Watcher } from "./watch.ts";
  * The DynamoKV client (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP. This is the entry
  * point of the `dynamokv` package, so it re-exports everything that an application needs.
  *
- * - Entries carry the causal context.
+ * - A put by name overwrites. Entries carry the causal context, so the put of an entry spares concurrent writes.
  * - Documents merge by themselves. For other values, the application supplies the function that merges siblings.
  * - A write can have a condition instead, which is checked by a majority of the key's owners.
  * - Retries within a deadline mask failures of individual nodes. A retried put keeps its request ID, so it is
  *   stored only once.
  *
  *     const client = new DynamoClient({ endpoints: ["http://127.0.0.1:8081"] });
- *     await client.document("carts", "alice").increment("books");
+ *     await client.document("carts.doc", "alice").increment("books");
  */
 
 export { DynamoError, Entry };
@@ -255,18 +266,21 @@ export class DynamoClient {
   }
 
   /**
-   * Replaces the values that `target` was read with. Values written concurrently are kept as siblings.
-   * Returns the entry as written; its context covers exactly the original read and this write, so it can be
-   * passed to another put.
+   * Given a bucket and key, overwrites the current values. Given an entry, replaces the values that it was read
+   * with, and keeps those written concurrently as siblings. Returns the entry as written, which can be passed to
+   * another put unless it is a document.
    *
    * With `ifMatch` or `ifAbsent`, the context is not used: the put replaces all values or none.
    */
-  async put(target: Target, value: Value, options: PutOptions = {}): Promise<Entry> {
-    const { bucket, key, sort } = target;
-    if (typeof target === "string") throw new DynamoError(PUT_BY_NAME_MESSAGE, { code: "invalid_argument" });
+  put(target: Target, value: Value, options?: PutOptions): Promise<Entry>;
+  put(bucket: Name, key: Key, value: Value, options?: PutOptions): Promise<Entry>;
+  async put(first: Target | Name, ...rest: unknown[]): Promise<Entry> {
+    const isByName = isName(first);
+    const { bucket, key, sort } = isByName ? toBucketKey(first, rest.shift() as Key) : first;
+    const [value, options = {}] = rest as [Value, PutOptions?];
     assertOptions("put", options);
     const { bytes, contentType } = encodeValue(value, options.contentType);
-    const context = hasCondition(options) ? undefined : contextOf(target) || undefined;
+    const context = isByName || hasCondition(options) ? undefined : contextOf(first);
     const call = this.#write(
       { method: "PUT", bucket, key, sort, context, contentType, body: bytes },
       options,
@@ -277,7 +291,7 @@ export class DynamoClient {
       bucket,
       key,
       sort,
-      context: getHeader(response, CONTEXT_HEADER),
+      context: contextAfterWrite(response, options),
       etag: getHeader(response, "etag"),
       siblings: [new Sibling({ bytes, contentType, modified: new Date(), expires })],
     });
@@ -301,11 +315,11 @@ export class DynamoClient {
   }
 
   /**
-   * A put without a context. It replaces nothing, so any existing value becomes a sibling. Use it for keys
-   * that are known to be new, in last-write-wins buckets, where it replaces the current value, and with a condition.
+   * A put with the context of a missing key. It is cheaper than a put by name, because it does not read first, but
+   * any existing value becomes a sibling. Use it for keys that are known to be new.
    */
   putBlind(bucket: Name, key: Key, value: Value, options: PutOptions = {}): Promise<Entry> {
-    return this.put({ ...toBucketKey(bucket, key), context: "" }, value, options);
+    return this.put({ ...toBucketKey(bucket, key), context: EMPTY_CONTEXT_TOKEN }, value, options);
   }
 
   /**
@@ -319,8 +333,7 @@ export class DynamoClient {
     const { bucket, key, sort } = isByName ? toBucketKey(first, second as Key) : first;
     const options = (isByName ? third : (second as DeleteOptions | undefined)) ?? {};
     assertOptions("delete", options);
-    // The entry of a missing key has seen nothing, whereas a delete without a context removes everything.
-    const context = isByName || hasCondition(options) ? undefined : contextOf(first) || EMPTY_CONTEXT_TOKEN;
+    const context = isByName || hasCondition(options) ? undefined : contextOf(first);
     const call = this.#write({ method: "DELETE", bucket, key, sort, context }, options);
     const { response } = await this.#send(call);
     return new Entry({
@@ -328,7 +341,7 @@ export class DynamoClient {
       key,
       sort,
       siblings: [],
-      context: getHeader(response, CONTEXT_HEADER),
+      context: contextAfterWrite(response, options),
       etag: getHeader(response, "etag"),
     });
   }
@@ -339,14 +352,15 @@ export class DynamoClient {
    * type, unless `options` has new ones.
    *
    * A concurrent write does not cause a failure; it becomes a sibling for the next read. If the key has too
-   * many siblings or the context is outdated, the client reads, merges and writes again, so `merge` may run more
-   * than once and must have no side effects.
+   * many siblings, the client reads, merges and writes again, so `merge` may run more than once and must have no
+   * side effects. A bucket of documents rejects with wrong_bucket_kind: use `document` there.
    *
    * With `atomic`, a concurrent conditional write makes the update start over instead, so that `merge` has seen
    * the value that it replaces. It rejects with precondition_failed if it loses that race every time.
    */
   async update(bucket: Name, key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     assertOptions("update", options);
+    assertNotDocument(bucket);
     const { atomic = false } = options;
     // A condition would catch a stale read, but not if `merge` decides on it to write nothing.
     const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : {});
@@ -372,22 +386,16 @@ export class DynamoClient {
   }
 
   /**
-   * Returns a handle to the document at a key, with `options` as the defaults for every call. `T` is the
-   * document's shape.
+   * Returns a handle to the document at a key, with `options` as the defaults for every call. The bucket's name
+   * must end in ".doc". `T` is the document's shape.
    */
   document<T = Untyped>(bucket: Name, key: Key, options: DocumentOptions = {}): DocumentHandle<T> {
     assertOptions("document", options);
     const name = toBucketKey(bucket, key);
     const post = async (operations: Value, callOptions: ApplyOptions) => {
       const { bytes: body, contentType } = encodeValue(operations, undefined);
-      const write = {
-        method: "POST",
-        ...name,
-        context: callOptions.context || undefined,
-        contentType,
-        body,
-      } as const;
-      const call = { ...this.#write(write, callOptions), expected: [200, 204, 300] };
+      const write = { method: "POST", ...name, context: undefined, contentType, body } as const;
+      const call = { ...this.#write(write, callOptions), expected: [200, 204] };
       const { requestId } = call;
       const result = await this.#send(call);
       const isEmpty = result.response.status === 204;
@@ -400,10 +408,8 @@ export class DynamoClient {
       {
         get: (callOptions) => this.get(bucket, key, callOptions),
         watch: (parse, callOptions) => this.#watch(name, parse, callOptions),
-        delete: (context, callOptions) =>
-          context === undefined
-            ? this.delete(bucket, key, callOptions)
-            : this.delete({ ...name, context }, callOptions),
+        put: (value, callOptions) => this.put(bucket, key, value, callOptions),
+        delete: (callOptions) => this.delete(bucket, key, callOptions),
         post,
       },
       options,
@@ -414,8 +420,8 @@ export class DynamoClient {
    * Sends up to 100 operations in one request and returns their results in order. A batch is not a
    * transaction: some operations may fail while others succeed. Each key may appear only once.
    *
-   * Operations that an overloaded node has rejected are retried in a new batch. That needs a new request ID,
-   * so a caller that passes its own must retry them itself.
+   * Operations that a node has rejected for overload or for their stamp are retried in a new batch. That needs a
+   * new request ID, so a caller that passes its own must retry them itself.
    */
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<BatchResult[]> {
     assertOptions("batch", options);
@@ -429,7 +435,7 @@ export class DynamoClient {
       options.requestId === undefined ? (this.#options.retries ?? defaultRetryLimits.retries) : 0;
     for (let retry = 0; retry < retries; retry++) {
       const rejected = results.flatMap(({ error }, i) =>
-        error?.status === 429 && !error.maybeApplied ? [i] : [],
+        (error?.status === 429 || error?.code === "stamp_refused") && !error.maybeApplied ? [i] : [],
       );
       if (rejected.length === 0 || !this.#budget.take()) break;
       const waitMs = backoffMs(retry, defaultRetryLimits, Math.random);
@@ -592,7 +598,7 @@ export class DynamoClient {
       renewable_until_ms: options.renewableUntil?.getTime(),
       modified_ms: options.modified?.getTime(),
       if_exists: options.ifExists?.toString(),
-      keep_ttl: options.keepTtl?.toString(),
+      if_new: options.ifNew?.toString(),
     });
     const headers = {
       ...(context === undefined ? {} : { [CONTEXT_HEADER]: context }),
@@ -670,8 +676,10 @@ abstract class View {
     );
   }
 
-  put(target: Target, value: Value, options?: PutOptions): Promise<Entry> {
-    return this.#client.put(target, value, withDefaults("put", this.#options, options));
+  put(target: Target | Name, value: Value, options?: PutOptions): Promise<Entry> {
+    const all = withDefaults("put", this.#options, options);
+    if (!isName(target)) return this.#client.put(target, value, all);
+    return this.#client.put(this.#bucket, this.resolveKey(target), value, all);
   }
 
   putBlind(key: Name, value: Value, options?: PutOptions): Promise<Entry> {
@@ -821,9 +829,9 @@ function isName(target: Target | Name): target is Name {
   return typeof target !== "object" || target === null || target instanceof Uint8Array;
 }
 
-function contextOf({ context }: Target): string {
-  if (typeof context === "string") return context;
-  throw new DynamoError("the entry has no context; pass what get returned", { code: "invalid_argument" });
+/** A conditional write that another has already replaced gets no context, and then its entry replaces nothing. */
+function contextAfterWrite(response: HttpResponse, options: Condition): string {
+  return getHeader(response, CONTEXT_HEADER) || (hasCondition(options) ? EMPTY_CONTEXT_TOKEN : "");
 }
 
 /** The options that give a merged value the times of its siblings, where `options` has no new ones. */
@@ -838,10 +846,6 @@ function keptExpiry(siblings: readonly Sibling[], options: UpdateOptions): PutOp
 }
 
 const NO_RETURN_MESSAGE = "the merge function returned undefined; return the new value, or NO_CHANGE";
-/** Without type checking, `put(bucket, key, value)` is a common first mistake. */
-const PUT_BY_NAME_MESSAGE =
-  "put(entry, value) takes an entry returned by get. To write by bucket and key, use update(bucket, " +
-  "key, merge), or putBlind(bucket, key, value) for a new key.";
 const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_QUEUE_TIMEOUT_MS = 30_000;
 const DEFAULT_MAX_CONCURRENCY = 64;
@@ -851,13 +855,13 @@ const MAX_MERGES = 10;
 const MAX_ATOMIC_MERGES = 30;
 
 /**
- * Whether the key has no capacity for another sibling or has changed too much, so that merging again will help. If
+ * Whether the key has no capacity for another sibling or a condition has failed, so that merging again will help. If
  * the write may have been applied, the application must decide, because a second merge could apply the change twice.
  */
 function needsNewRead(error: unknown, isAtomic: boolean): boolean {
   if (!(error instanceof DynamoError) || error.maybeApplied) return false;
   if (isAtomic) return error.code === "precondition_failed";
-  return ["too_many_siblings", "record_too_large", "context_outdated"].includes(error.code);
+  return error.code === "too_many_siblings" || error.code === "record_too_large";
 }
 
 function resolveSiblings(resolve: Resolve, siblings: readonly Sibling[]): Sibling {

@@ -2,13 +2,15 @@ import type { Entry } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type ApplyOptions,
-  type DeleteDocumentOptions,
-  type DeleteOptions,
   type DocumentOptions,
-  type GetOptions,
+  type PutDocumentOptions,
+  type PutOptions,
+  type ReadOptions,
   type WatchOptions,
   withDefaults,
+  type WriteOptions,
 } from "./options.ts";
+import { encodeJson } from "./value.ts";
 import type { Watch } from "./watch.ts";
 
 /** One name, or up to eight that lead from the root of the document to a field. `[]` is the whole document. */
@@ -17,7 +19,7 @@ export type Path = string | readonly string[];
 export type DocumentOperation =
   | { readonly op: "set"; readonly path: Path; readonly value: unknown }
   | { readonly op: "unset"; readonly path: Path }
-  | { readonly op: "increment"; readonly path: Path; readonly by?: number | undefined }
+  | { readonly op: "increment" | "take"; readonly path: Path; readonly by?: number | undefined }
   | { readonly op: "add" | "remove"; readonly path: Path; readonly members: readonly string[] };
 
 /** The type of a document for which the application has declared none. As with JSON.parse, any use compiles. */
@@ -28,16 +30,16 @@ export type Untyped = any;
 export interface DocumentSnapshot<T> {
   /** Undefined if there is no document. */
   readonly value: T | undefined;
-  readonly context: string;
-  /** For `ifMatch`. */
+  /** Changes exactly when the value does. */
   readonly etag: string;
 }
 
 /** The requests for one key. */
 interface DocumentRequests {
-  readonly get: (options: GetOptions) => Promise<Entry>;
+  readonly get: (options: ReadOptions) => Promise<Entry>;
   readonly watch: <T>(parse: (entry: Entry) => T, options: WatchOptions) => Watch<T>;
-  readonly delete: (context: string | undefined, options: DeleteOptions) => Promise<unknown>;
+  readonly put: (json: Uint8Array, options: PutOptions) => Promise<unknown>;
+  readonly delete: (options: WriteOptions) => Promise<unknown>;
   readonly post: (
     body: { readonly operations: readonly object[] },
     options: ApplyOptions,
@@ -47,11 +49,11 @@ interface DocumentRequests {
 /**
  * A handle to a document: a JSON value whose counters, sets and maps merge automatically
  * (docs/concepts/documents.md). `T` is its shape, which the client does not check.
- * A retried update is applied once, or rejects with DynamoError outcome_unknown.
+ * A retried write is applied once, or rejects with DynamoError outcome_unknown.
  *
  * An update resolves with the entire document, or with undefined if nothing is left. It rejects with
- * DynamoError wrong_type if the path holds another type, and with siblings_unresolved if the key also has a
- * value that is not JSON.
+ * DynamoError wrong_type if the path holds another type, and with wrong_bucket_kind if the bucket's name
+ * does not end in ".doc".
  */
 export class DocumentHandle<T = Untyped> {
   readonly #requests: DocumentRequests;
@@ -63,13 +65,13 @@ export class DocumentHandle<T = Untyped> {
   }
 
   /** Resolves with undefined if there is no document. */
-  async get(options?: GetOptions): Promise<T | undefined> {
+  async get(options?: ReadOptions): Promise<T | undefined> {
     return (await this.read(options)).value;
   }
 
-  /** Like `get`, but also returns the context and the ETag of the read. */
-  async read(options?: GetOptions): Promise<DocumentSnapshot<T>> {
-    return toSnapshot(await this.#requests.get(withDefaults("get", this.#options, options)));
+  /** Like `get`, but also returns the ETag of the read. */
+  async read(options?: ReadOptions): Promise<DocumentSnapshot<T>> {
+    return toSnapshot(await this.#requests.get(withDefaults("document.get", this.#options, options)));
   }
 
   /** Yields what `read` returns, and again after each change. It retries and ends like `DynamoClient.watch`. */
@@ -77,10 +79,15 @@ export class DocumentHandle<T = Untyped> {
     return this.#requests.watch(toSnapshot<T>, withDefaults("watch", this.#options, options));
   }
 
-  /** Deletes the document, or with `options.context` only what that read has shown. */
-  async delete(options?: DeleteDocumentOptions): Promise<void> {
-    const { context, ...rest } = withDefaults("document.delete", this.#options, options);
-    await this.#requests.delete(context, rest);
+  /** Replaces the whole document and its lifetime. Concurrent updates of the old document are lost with it. */
+  async put(value: T, options?: PutDocumentOptions): Promise<void> {
+    const { bytes, contentType } = encodeJson(value);
+    await this.#requests.put(bytes, { ...withDefaults("document.put", this.#options, options), contentType });
+  }
+
+  /** Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` spare them. */
+  async delete(options?: ReadOptions & WriteOptions): Promise<void> {
+    await this.#requests.delete(withDefaults("document.delete", this.#options, options));
   }
 
   /** Replaces everything at the path with a JSON value. */
@@ -96,6 +103,11 @@ export class DocumentHandle<T = Untyped> {
   /** Adds an integer, which may be negative, to a counter. A missing counter starts at 0. */
   increment(path: Path, by = 1, options?: ApplyOptions): Promise<T> {
     return this.apply([{ op: "increment", path, by }], options) as Promise<T>;
+  }
+
+  /** Subtracts a positive integer from a counter, and unsets it if that leaves 0 or less. */
+  take(path: Path, by = 1, options?: ApplyOptions): Promise<T | undefined> {
+    return this.apply([{ op: "take", path, by }], options);
   }
 
   /** Adds strings to a set. An empty list changes nothing, so it does not create the document either. */
@@ -122,7 +134,7 @@ export class DocumentHandle<T = Untyped> {
     };
     const { entry, requestId } = await this.#requests.post(
       body,
-      withDefaults("apply", this.#options, options),
+      withDefaults("document.apply", this.#options, options),
     );
     try {
       return entry.json() as T | undefined;
@@ -135,5 +147,5 @@ export class DocumentHandle<T = Untyped> {
 }
 
 function toSnapshot<T>(entry: Entry): DocumentSnapshot<T> {
-  return { value: entry.json() as T | undefined, context: entry.context, etag: entry.etag };
+  return { value: entry.json() as T | undefined, etag: entry.etag };
 }

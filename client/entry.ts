@@ -1,6 +1,7 @@
+import { bucketKind } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
-import { isObject, pathSegment } from "./http.ts";
-import type { BucketKey } from "./options.ts";
+import { isObject, nameBytes, pathSegment } from "./http.ts";
+import type { BucketKey, Name } from "./options.ts";
 import { findRoundedNumber } from "./value.ts";
 
 /** Entries and siblings, and their JSON representation in scans and exports. */
@@ -18,7 +19,7 @@ export class Entry {
    * Empty if the key was not found. Several siblings are concurrent versions that the reader must reconcile.
    */
   readonly siblings: readonly Sibling[];
-  /** Opaque causal context. Empty for an unknown key; a deleted key has a context but no siblings. */
+  /** Opaque causal context. A missing value has one too. Empty in a bucket of documents, which have none. */
   readonly context: string;
   /**
    * Identifies this state of the key, for `ifMatch`. A missing key has one too. Empty unless the entry comes from
@@ -78,6 +79,27 @@ export class Entry {
     const { current } = this;
     return withKeyInErrors(this, () => current?.json());
   }
+}
+
+/** Throws DynamoError if the context is missing or empty, because a write without one would overwrite. */
+export function contextOf({ bucket, context }: { readonly bucket: Name; readonly context?: string }): string {
+  if (typeof context === "string" && context !== "") return context;
+  assertNotDocument(bucket);
+  throw new DynamoError(
+    "the context is missing or empty; pass what get returned, even for a missing key, or write by bucket and " +
+      "key to overwrite",
+    { code: "invalid_argument" },
+  );
+}
+
+/** Throws DynamoError wrong_bucket_kind, because writing back what was read would undo concurrent updates. */
+export function assertNotDocument(bucket: Name): void {
+  if (bucketKind(utf8.decode(nameBytes(bucket, "bucket"))) !== "documents") return;
+  throw new DynamoError(
+    "a bucket whose name ends in .doc has no contexts, so what was read cannot be written back: change fields " +
+      "with document(bucket, key), or put or delete the whole document by bucket and key",
+    { code: "wrong_bucket_kind" },
+  );
 }
 
 /** Runs `read` and adds the bucket and key to the message of any unreadable_value error. */

@@ -19,7 +19,7 @@ export class DynamoError extends Error {
   readonly firstSentMs: number | undefined;
   /** Whether the same call may succeed later. */
   readonly retriable: boolean;
-  /** Set if a write may have been applied. A put with this context replaces that write. */
+  /** May be set if the write of a value may have been applied. A put with this context replaces that write. */
   readonly context: string | undefined;
   /** With precondition_failed, the key's current ETag. */
   readonly etag: string | undefined;
@@ -47,6 +47,7 @@ export class DynamoError extends Error {
  * Error codes that originate in the client:
  *
  * - invalid_argument: nothing was written
+ * - wrong_bucket_kind: as from a node, the call does not fit the kind of the bucket
  * - unreachable: the connection could not be established
  * - connection_lost: the connection closed before the response arrived
  * - timeout: the deadline passed
@@ -58,6 +59,7 @@ export class DynamoError extends Error {
  */
 export type ClientErrorCode =
   | "invalid_argument"
+  | "wrong_bucket_kind"
   | "unreachable"
   | "connection_lost"
   | "timeout"

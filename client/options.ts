@@ -66,9 +66,16 @@ export interface WriteOptions extends CallOptions {
   readonly firstSentMs?: number | undefined;
 }
 
-export interface DeleteOptions extends WriteOptions, Pick<Condition, "ifMatch"> {}
+/** `r` and `pr` apply to the read with which a node begins a write that has no context. */
+export interface DeleteOptions extends ReadOptions, WriteOptions, Pick<Condition, "ifMatch"> {}
 
-export interface PutOptions extends WriteOptions, Condition {
+/** The put of a value proceeds if the node's read before it fails, unless it sets `r` or `pr`. */
+export interface PutOptions extends ReadOptions, WriteOptions, Condition {
+  /**
+   * For documents only: rejects with precondition_failed if the key has a document, or has recently had one. It is
+   * meant for imports, and is no lock: concurrent puts can both succeed.
+   */
+  readonly ifNew?: boolean | undefined;
   readonly contentType?: string;
   /** Time to live in integer seconds, or 0 for no expiry. Default: the bucket's TTL, if it has one. */
   readonly ttlSeconds?: number;
@@ -94,7 +101,10 @@ export interface RenewOptions extends ReadOptions, WriteOptions {
 }
 
 /** Applied to every read and write of an update. Each write gets its own request ID. */
-export interface UpdateOptions extends Omit<PutOptions & GetOptions, RetryOption | keyof Condition> {
+export interface UpdateOptions extends Omit<
+  PutOptions & GetOptions,
+  RetryOption | keyof Condition | "ifNew"
+> {
   /** Reads consistently, writes only if the key is unchanged, and otherwise starts over. */
   readonly atomic?: boolean | undefined;
 }
@@ -102,29 +112,20 @@ export interface UpdateOptions extends Omit<PutOptions & GetOptions, RetryOption
 type RetryOption = (typeof RETRY)[number];
 
 /**
- * The defaults of a document's calls. The bucket's TTL applies only to a new document. An existing one keeps its
- * expiry and maximum age, unless the options have new ones.
+ * The defaults of a document's calls. A put, or an update that creates the document, sets its expiry and maximum age.
+ * Any other update leaves them, unless it has a TTL: that extends the expiry, up to the maximum age.
  */
-export interface DocumentOptions extends Omit<UpdateOptions, "contentType" | "modified" | "atomic"> {
+export interface DocumentOptions extends Omit<
+  UpdateOptions,
+  "contentType" | "modified" | "atomic" | "consistent"
+> {
   /** An update rejects with key_not_found instead of creating the document. */
   readonly ifExists?: boolean | undefined;
-  /** The TTL and maximum age apply only if the update creates the document. */
-  readonly keepTtl?: boolean | undefined;
 }
 
-export interface ApplyOptions
-  extends Omit<DocumentOptions, "consistent">, Pick<WriteOptions, RetryOption>, Condition {
-  /**
-   * If the read or write with this context had a value, the same as `ifExists`. For a compare-and-set, use
-   * `ifMatch` instead. It may be omitted, but not undefined.
-   */
-  readonly context?: string;
-}
+export interface ApplyOptions extends DocumentOptions, Pick<WriteOptions, RetryOption> {}
 
-export interface DeleteDocumentOptions extends DeleteOptions {
-  /** Deletes only what the read with this context has shown. It may be omitted, but not undefined. */
-  readonly context?: string;
-}
+export type PutDocumentOptions = Omit<ApplyOptions, "ifExists">;
 
 /** One page of a scan. */
 export interface Page<T> {
@@ -214,7 +215,6 @@ const WRITE = ["w", "pw"] as const;
 const RETRY = ["requestId", "attempt", "firstSentMs"] as const;
 const CONDITION = ["ifMatch", "ifAbsent"] as const;
 const EXPIRY = ["ttlSeconds", "maxAgeSeconds", "expires", "renewableUntil"] as const;
-const DOCUMENT = [...EXPIRY, "ifExists", "keepTtl"] as const;
 const VALUE = ["contentType", ...EXPIRY, "modified"] as const;
 
 /** The options that each kind of call uses. */
@@ -234,13 +234,15 @@ const OPTIONS = {
   ],
   get: [...CALL, ...READ, "consistent", "requestId"],
   watch: [...CALL, ...READ, "onError"],
-  put: [...CALL, ...WRITE, ...VALUE, ...CONDITION, ...RETRY],
-  delete: [...CALL, ...WRITE, "ifMatch", ...RETRY],
+  put: [...CALL, ...READ, ...WRITE, ...VALUE, ...CONDITION, "ifNew", ...RETRY],
+  delete: [...CALL, ...READ, ...WRITE, "ifMatch", ...RETRY],
   renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],
   update: [...CALL, ...READ, ...WRITE, ...VALUE, "consistent", "atomic"],
-  document: [...CALL, ...READ, ...WRITE, ...DOCUMENT, "consistent"],
-  apply: [...CALL, ...READ, ...WRITE, ...DOCUMENT, ...CONDITION, ...RETRY, "context"],
-  "document.delete": [...CALL, ...WRITE, "ifMatch", ...RETRY, "context"],
+  document: [...CALL, ...READ, ...WRITE, ...EXPIRY, "ifExists"],
+  "document.get": [...CALL, ...READ, "requestId"],
+  "document.put": [...CALL, ...READ, ...WRITE, ...EXPIRY, ...RETRY],
+  "document.apply": [...CALL, ...READ, ...WRITE, ...EXPIRY, "ifExists", ...RETRY],
+  "document.delete": [...CALL, ...READ, ...WRITE, ...RETRY],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
@@ -251,12 +253,7 @@ const OPTIONS = {
 
 type CallKind = keyof typeof OPTIONS;
 
-/** The options that limit what a call destroys or revives. An undefined one is a mistake, and must not lift the limit. */
-const LIMITS: Partial<Record<CallKind, readonly string[]>> = {
-  apply: ["context"],
-  "document.delete": ["context"],
-  deleteRange: ["from", "to", "prefix"],
-};
+const FOR_VALUES_ONLY: readonly string[] = [...CONDITION, "context", "consistent", "atomic"];
 
 /**
  * Throws DynamoError invalid_argument for an option that the call would ignore. Plain JavaScript would not
@@ -267,18 +264,25 @@ export function assertOptions(call: CallKind, options: object): void {
   const invalid = (problem: string): DynamoError =>
     new DynamoError(`${call} ${problem}; valid options: ${valid.join(", ")}`, { code: "invalid_argument" });
   if (typeof options !== "object" || options === null) throw invalid("takes its options as an object");
-  for (const [name, value] of Object.entries(options))
-    if (value !== undefined && !valid.includes(name)) throw invalid(`has no option ${JSON.stringify(name)}`);
-  assertDefined(call, options, [...CONDITION, ...(LIMITS[call] ?? [])]);
-  for (const name of ["ifAbsent", "consistent", "atomic"]) {
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined || valid.includes(name)) continue;
+    if (!call.startsWith("document") || !FOR_VALUES_ONLY.includes(name))
+      throw invalid(`has no option ${JSON.stringify(name)}`);
+    throw new DynamoError(
+      `a document does not accept ${name}, because concurrent updates merge: omit it, or keep the value in a ` +
+        "bucket whose name does not end in .doc",
+      { code: "wrong_bucket_kind" },
+    );
+  }
+  // These limit what a call destroys. An undefined one is a mistake, and must not lift the limit.
+  assertDefined(call, options, call === "deleteRange" ? ["from", "to", "prefix"] : CONDITION);
+  for (const name of ["ifAbsent", "ifNew", "consistent", "atomic"]) {
     const { [name]: flag = false } = options as Record<string, unknown>;
     if (typeof flag !== "boolean") throw invalid(`needs true or false for ${name}`);
   }
   const { ifMatch = "*" } = options as Condition;
   if (typeof ifMatch !== "string" || ifMatch === "")
     throw invalid("needs an ETag for ifMatch, which only a get, a watch or a conditional write returns");
-  if ("context" in options && hasCondition(options as Condition))
-    throw invalid("takes either a context or a condition");
   // Under a new request ID, the retry would be applied again. The puts of a batch can have their own IDs.
   const { attempt = 1, requestId } = options as WriteOptions;
   if (attempt > 1 && !requestId && call !== "batch")

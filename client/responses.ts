@@ -57,7 +57,8 @@ export function parseReadResponse(response: HttpResponse, meta: RequestMeta): Re
     case 200: {
       const contentType = getHeader(response, "content-type") || DEFAULT_CONTENT_TYPE;
       const modified = parseDate(getHeader(response, MODIFIED_HEADER));
-      if (context === "") throw invalidResponse("a value without a context", meta);
+      // A document has no context.
+      if (context === "" && owners === undefined) throw invalidResponse("a value without a context", meta);
       const expires = parseDate(getHeader(response, EXPIRES_HEADER));
       const renewableUntil = parseDate(getHeader(response, RENEWABLE_UNTIL_HEADER));
       return {

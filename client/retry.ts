@@ -1,4 +1,4 @@
-import { ATTEMPT_HEADER, CONTEXT_HEADER, FIRST_SENT_HEADER, TIME_HEADER } from "../common/api/http.ts";
+import { ATTEMPT_HEADER, FIRST_SENT_HEADER, TIME_HEADER } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import {
   buildQuery,
@@ -16,15 +16,11 @@ import type { EndpointPool } from "./routing.ts";
  * Retries, the retry budget and the client's request queue.
  *
  * A call is a bounded series of attempts that share one request ID. A node that has already accepted the
- * write recognizes it and responds with its dot, so a retried put is stored only once. Retries go to another
- * endpoint if there is one, and `maybeApplied` covers all attempts, not just the last.
- *
- * If a failed write returned a context, its retry sends that context too, so that the nodes resume the same
- * write. A delete without a context therefore removes what it read the first time, not what was written
- * since.
+ * write recognizes it, so a retried put is stored only once. Retries go to another endpoint if there is one,
+ * and `maybeApplied` covers all attempts, not just the last.
  *
  * Every attempt of a write also has the same stamp: the cluster time at which the first was sent. The retry of a
- * conditional write or of a document's update is executed only if the key's log reaches back that far, and fails
+ * conditional write or of a document's write is executed only if the key's log reaches back that far, and fails
  * with outcome_unknown otherwise. The stamp may be renewed only while no node can have executed an attempt.
  */
 
@@ -88,8 +84,6 @@ export interface RetryingCallerDeps {
 const QUICK_RETRIES = 3;
 /** How often a call corrects the clock and sends a refused write again. These do not count as retries. */
 const MAX_RESTAMPS = 3;
-/** Every attempt has the same size, and a failed condition is final even for those that are still in flight. */
-const REJECTS_ALL_ATTEMPTS = new Set(["value_too_large", "batch_too_large", "precondition_failed"]);
 
 export class RetryingCaller {
   readonly #deps: RetryingCallerDeps;
@@ -133,7 +127,7 @@ export class RetryingCaller {
       if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
       // An attempt that was never sent leaves the next one the first.
       if (!isRefused && (result.status !== undefined || result.maybeApplied)) attempt += 1;
-      maybeApplied = !REJECTS_ALL_ATTEMPTS.has(result.code) && (maybeApplied || result.maybeApplied);
+      maybeApplied = !rejectsAllAttempts(result) && (maybeApplied || result.maybeApplied);
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;
       const previous = tried.indexOf(endpoint);
@@ -218,6 +212,16 @@ export class RetryingCaller {
   #mayRetry(error: DynamoError): boolean {
     return isUnavailable(error) || this.#deps.budget.take();
   }
+}
+
+/**
+ * Every attempt has the same size, and a failed condition is final even for those that are still in flight. That does
+ * not hold for `ifNew`, which each node checks on its own, and whose error has no ETag.
+ */
+function rejectsAllAttempts({ code, etag }: DynamoError): boolean {
+  return code === "precondition_failed"
+    ? Boolean(etag)
+    : code === "value_too_large" || code === "batch_too_large";
 }
 
 function buildWriteHeaders(

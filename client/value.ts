@@ -31,9 +31,14 @@ export function encodeValue(value: Value, contentType: string | undefined): Enco
       throw invalidValue("the value contains a lone surrogate, which UTF-8 cannot encode; store it as bytes");
     return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? "text/plain; charset=utf-8" };
   }
+  return encodeJson(value, contentType);
+}
+
+/** Like `encodeValue`, but a string becomes JSON too. */
+export function encodeJson(value: unknown, contentType = JSON_TYPE): EncodedValue {
   if (value === undefined) throw invalidValue("undefined cannot be stored; use delete() to remove a key");
   try {
-    return { bytes: Buffer.from(toJson(value, "value", new Set())), contentType: contentType ?? JSON_TYPE };
+    return { bytes: Buffer.from(toJson(value, "value", new Set())), contentType };
   } catch (cause) {
     if (cause instanceof DynamoError) throw cause;
     throw invalidValue(`the value cannot be serialized as JSON: ${String(cause)}`, cause);
