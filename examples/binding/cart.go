@@ -23,30 +23,25 @@ func main() {
 		Timeout:   5 * time.Second,
 		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: rootCAs}},
 	}
-	_, context := send(client, "GET", "", "")
-	send(client, "PUT", "grapes", context)
-	value, _ := send(client, "GET", "", "")
-	fmt.Println(value)
+	send(client, "PUT", "grapes")
+	fmt.Println(send(client, "GET", ""))
 }
 
-// Returns the response body and context. A put replaces the values that its context covers.
-func send(client *http.Client, method, value, context string) (string, string) {
+// Returns the response body.
+func send(client *http.Client, method, value string) string {
 	request := must(http.NewRequest(method, field("uri")+"/v1/kv/carts-1/ada", strings.NewReader(value)))
 	// Read the password for every request, because it may be rotated.
 	request.SetBasicAuth(field("username"), field("password"))
 	if method == "PUT" {
 		request.Header.Set("Content-Type", "text/plain")
 	}
-	if context != "" {
-		request.Header.Set("X-Dynamo-Context", context)
-	}
 	response := must(client.Do(request))
 	defer response.Body.Close()
 	body := string(must(io.ReadAll(response.Body)))
-	if response.StatusCode >= 400 && response.StatusCode != http.StatusNotFound {
+	if response.StatusCode >= 400 {
 		log.Fatalf("%s: %s", response.Status, body)
 	}
-	return body, response.Header.Get("X-Dynamo-Context")
+	return body
 }
 
 func field(name string) string {

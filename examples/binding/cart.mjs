@@ -2,6 +2,6 @@
 import { DynamoClient } from "dynamokv";
 
 const client = DynamoClient.fromBinding();
-await client.put(await client.get("carts-1", "ada"), "apples");
+await client.put("carts-1", "ada", "apples");
 console.log((await client.get("carts-1", "ada")).text());
 client.close();

@@ -3,5 +3,5 @@
 from dynamokv import DynamoClient
 
 client = DynamoClient.from_binding()
-client.put(client.get("carts-1", "ada"), "pears")
+client.put("carts-1", "ada", "pears")
 print(client.get("carts-1", "ada").current.text())

@@ -23,7 +23,7 @@ func main() {
 		nodes = configured
 	}
 	endpoints := strings.Split(nodes, ",")
-	path := "/v1/kv/shop-carts/" + url.PathEscape(os.Args[1])
+	path := "/v1/kv/shop-carts.doc/" + url.PathEscape(os.Args[1])
 	increment := map[string]any{"op": "increment", "path": []string{os.Args[2]}}
 	body, _ := json.Marshal(map[string]any{"operations": []any{increment}})
 	// All attempts have the same request ID and time, so the increment counts once even if several nodes execute it.

@@ -2,9 +2,9 @@
 //
 //     { "bread": 1, "tea": 2 }
 //
-// DynamoKV merges concurrent changes to a document by itself, even if two devices reach different sides of a
-// network partition.
-const BUCKET = "shop-carts";
+// A bucket whose name ends in .doc holds documents. DynamoKV merges concurrent changes to them by itself, even if
+// two devices reach different sides of a network partition.
+const BUCKET = "shop-carts.doc";
 
 export class Carts {
   #client;
@@ -13,10 +13,9 @@ export class Carts {
     this.#client = client;
   }
 
-  /** Returns the quantities by product, and a context that identifies exactly those for `checkOut`. */
+  /** Returns the quantities by product. */
   async read(user) {
-    const entry = await this.#client.get(BUCKET, user);
-    return { items: entry.json() ?? {}, context: entry.context };
+    return (await this.#client.document(BUCKET, user).get()) ?? {};
   }
 
   /** If a node fails, the client retries on another one, and the product is still added at most once. */
@@ -28,8 +27,9 @@ export class Carts {
     await this.#client.document(BUCKET, user).unset(product);
   }
 
-  /** Removes what the buyer has seen. Whatever another device has added since stays in the cart. */
-  async checkOut(user, context) {
-    await this.#client.delete({ bucket: BUCKET, key: user, context });
+  /** Takes out the quantities that the buyer has seen. Whatever another device has added since stays in the cart. */
+  async checkOut(user, items) {
+    const operations = Object.entries(items).map(([path, by]) => ({ op: "take", path, by }));
+    await this.#client.document(BUCKET, user).apply(operations);
   }
 }

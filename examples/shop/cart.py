@@ -9,7 +9,7 @@ NODES = "http://127.0.0.1:8081,http://127.0.0.1:8082,http://127.0.0.1:8083"
 client = DynamoClient(os.environ.get("DYNAMOKV_ENDPOINTS", NODES).split(","))
 
 user, *products = sys.argv[1:]
-cart = client.document("shop-carts", user)
+cart = client.document("shop-carts.doc", user)
 for product in products:
     cart.increment(product)
 print(cart.get() or {})

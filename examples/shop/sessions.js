@@ -9,14 +9,14 @@ export class Sessions {
   #bucket;
 
   constructor(client) {
-    this.#bucket = client.bucket("shop-sessions");
+    // In a bucket whose name ends in .lww, the last write wins, so a session never has siblings.
+    this.#bucket = client.bucket("shop-sessions.lww");
   }
 
   /** Starts a session and returns its secret token. */
   async start(user) {
     const token = randomBytes(32).toString("hex");
-    // The key is new, so there is nothing to read first.
-    await this.#bucket.putBlind(keyOf(token), { user }, { ttlSeconds, maxAgeSeconds });
+    await this.#bucket.put(keyOf(token), { user }, { ttlSeconds, maxAgeSeconds });
     return token;
   }
 

@@ -42,7 +42,7 @@ export function shopRoutes(client) {
   });
 
   routes.get("/cart", async (req, res) => {
-    res.json({ user: req.user, ...(await carts.read(req.user)) });
+    res.json({ user: req.user, items: await carts.read(req.user) });
   });
 
   routes.post("/cart/:product", async (req, res) => {
@@ -59,17 +59,17 @@ export function shopRoutes(client) {
   });
 
   routes.post("/checkout", async (req, res) => {
-    const context = req.body?.context;
-    if (typeof context !== "string") return res.status(400).json({ error: "Send the context of the cart." });
+    const items = req.body?.items;
+    if (!(items instanceof Object)) return res.status(400).json({ error: "Send the items of the cart." });
     // A real shop charges here, with an idempotency key, because two devices may order at once.
-    await carts.checkOut(req.user, context);
+    await carts.checkOut(req.user, items);
     res.sendStatus(204);
   });
 
   routes.use((error, req, res, next) => {
     if (error instanceof DynamoError && error.status === 400)
       return res.status(400).json({ error: "The request is not valid. Please reload the page." });
-    if (error.code === "outcome_unknown" || error.code === "context_outdated")
+    if (error.code === "outcome_unknown")
       return res.status(409).json({ error: "Your cart may have changed. Please reload the page." });
     if (!(error instanceof DynamoError && error.retriable)) return next(error);
     // The client has already tried the other nodes, so too few of them are available.

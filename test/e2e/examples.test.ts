@@ -80,8 +80,8 @@ describe("examples on a three-node cluster", function () {
       return page;
     }
 
-    async function readCart(page: Page): Promise<{ items: object; context: string }> {
-      return (await (await page.request.get("/api/cart")).json()) as { items: object; context: string };
+    async function readCart(page: Page): Promise<{ items: object }> {
+      return (await (await page.request.get("/api/cart")).json()) as { items: object };
     }
 
     // `SHOP_PICTURE=docs/pictures/shop.png` saves the tutorial's screenshot.
@@ -116,9 +116,9 @@ describe("examples on a three-node cluster", function () {
     it("checks out only what the buyer has seen", async () => {
       const page = await logIn("grace");
       await page.request.post("/api/cart/milk");
-      const { context } = await readCart(page);
+      const { items } = await readCart(page);
       for (const product of ["milk", "tea"]) await page.request.post(`/api/cart/${product}`);
-      await page.request.post("/api/checkout", { data: { context }, failOnStatusCode: true });
+      await page.request.post("/api/checkout", { data: { items }, failOnStatusCode: true });
       expect((await readCart(page)).items).to.deep.equal({ milk: 1, tea: 1 });
       await page.close();
     });

@@ -33,22 +33,22 @@ function log(entry, ms) {
   recentRequests.splice(MAX_REQUESTS);
 }
 
-/** putBlind() is built on put(), and the updates of a document on its apply(). */
+/** A document reads through get(), and all its updates are built on its apply(). */
 export class LoggingClient extends DynamoClient {
   get(bucket, ...rest) {
     return record("get", bucket, super.get(bucket, ...rest));
   }
 
-  put(entry, ...rest) {
-    return record("put", entry.bucket, super.put(entry, ...rest));
+  put(bucket, ...rest) {
+    return record("put", bucket, super.put(bucket, ...rest));
   }
 
   renew(bucket, ...rest) {
     return record("renew", bucket, super.renew(bucket, ...rest));
   }
 
-  delete(target, ...rest) {
-    return record("delete", target.bucket ?? target, super.delete(target, ...rest));
+  delete(bucket, ...rest) {
+    return record("delete", bucket, super.delete(bucket, ...rest));
   }
 
   document(bucket, ...rest) {
@@ -60,7 +60,7 @@ export class LoggingClient extends DynamoClient {
 }
 
 async function record(operation, bucket, call) {
-  const step = { text: `${operation} ${bucket.replace(/^shop-|s$/g, "")}`, outcome: "ok" };
+  const step = { text: `${operation} ${bucket.replace(/^shop-|s\.\w+$/g, "")}`, outcome: "ok" };
   currentSteps.getStore().push(step);
   try {
     return await call;

@@ -13,7 +13,10 @@ $("login").addEventListener("submit", (event) => {
   void act("POST", "/api/login", { user: event.target.user.value });
 });
 $("logout").addEventListener("click", () => void act("POST", "/api/logout"));
-$("checkout").addEventListener("click", () => void act("POST", "/api/checkout", { context: cart.context }));
+$("checkout").addEventListener("click", (event) => {
+  // The second click of a double click would take the same quantities again.
+  if (event.detail < 2) void act("POST", "/api/checkout", { items: cart.items });
+});
 // The two requests normally reach different nodes, which update the cart concurrently.
 $("conflict").addEventListener("click", () => {
   void act("POST", "/api/cart/tea");
