@@ -3,10 +3,11 @@
     from dynamokv import DynamoClient
 
     client = DynamoClient(["http://127.0.0.1:8081", "http://127.0.0.1:8082"])
-    client.document("carts", "bob").increment("milk")
+    client.document("carts.doc", "bob").increment("milk")
 
-Concurrent updates of a document merge automatically. Concurrent writes of other values create siblings, which
-`update` passes to a merge function. The client is thread-safe. Its methods raise DynamoError on failure.
+A bucket whose name ends in ".doc" holds documents, whose concurrent updates merge automatically. In one that ends in
+".lww", the last write wins. Elsewhere, concurrent writes create siblings, which `update` passes to a merge function.
+The client is thread-safe. Its methods raise DynamoError on failure.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from ._binding import find_binding
 from ._endpoint import CaFile, ClusterClock, Endpoint, Response
 from ._error import DynamoError
 from ._names import Key, Name, decode_name, key_path, encode_segment, range_path
-from ._value import Value, decode_json, decode_text, encode_value, kept_content_type
+from ._value import Value, decode_json, decode_text, encode_json, encode_value, kept_content_type
 from ._watch import Stop, Watch
 
 __all__ = ["NO_CHANGE", "Document", "DocumentSnapshot", "DynamoClient", "DynamoError", "Entry", "Items", "Key", "Name",
@@ -81,6 +82,7 @@ class Entry:
     key: Name
     siblings: tuple[Sibling, ...]
     context: str
+    """Opaque causal context. A missing value has one too. Empty in a bucket of documents, which have none."""
     owners: tuple[int, int] | None = None
     """How many of the key's owners responded to the read, and their total. None in an entry returned by a write."""
     sort: Name | None = None
@@ -114,12 +116,13 @@ class Operation:
     key: Name
     value: Value | None = None
     context: str | EllipsisType = ...
-    """The context of the entry to replace or delete. Without it, a put replaces nothing and a delete everything."""
+    """The context of the entry to replace or delete. Without it, a put overwrites and a delete removes everything."""
     content_type: str | None = None
     ttl: int | timedelta | None = None
     max_age: int | timedelta | None = None
     sort: Name | EllipsisType | None = ...
     """Selects an item of the key. None stands for the key itself, except in a delete without a context."""
+    if_new: bool = False
 
 
 @dataclass(frozen=True)
@@ -128,9 +131,8 @@ class DocumentSnapshot(Generic[T]):
 
     value: T | None
     """None if there is no document."""
-    context: str
     etag: str
-    """For `if_match`."""
+    """Changes exactly when the value does."""
 
 
 @dataclass(frozen=True)
@@ -163,6 +165,9 @@ class DynamoClient:
     A write with `if_match` happens only if the key still has that `etag` (or any value, for "*"), and one with
     `if_absent` only if it has no value. Otherwise it raises `precondition_failed`. Such a write, like a `consistent`
     get, is linearizable, needs a majority of the key's owners, and takes no quorum.
+
+    A node reads a key before it executes a write without a context. The put of a value proceeds if that read fails,
+    unless it sets `r` or `pr`.
 
     To retry a write yourself, repeat it with the `request_id` and `first_sent_ms` of its error, and a higher `attempt`,
     which starts at 1.
@@ -214,18 +219,43 @@ class DynamoClient:
         return self._watch(key_path(bucket, key), {"r": r, "pr": pr},
                            lambda response: _parse_entry(bucket, key, response), on_error, timeout)
 
-    def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
-            if_match: str | EllipsisType = ..., if_absent: bool = False,
+    @overload
+    def put(self, entry: Entry, value: Value, /, *, content_type: str | None = None,
+            if_match: str | EllipsisType = ..., if_absent: bool = False, if_new: bool = False,
             ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
+            r: int | None = None, pr: int | None = None,
+            w: int | None = None, pw: int | None = None, timeout: float | None = None,
+            request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry: ...
+    @overload
+    def put(self, bucket: Name, key: Key, value: Value, /, *, content_type: str | None = None,
+            if_match: str | EllipsisType = ..., if_absent: bool = False, if_new: bool = False,
+            ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
+            r: int | None = None, pr: int | None = None,
+            w: int | None = None, pw: int | None = None, timeout: float | None = None,
+            request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry: ...
+
+    def put(self, target: Entry | Name, /, *arguments: Any, content_type: str | None = None,
+            if_match: str | EllipsisType = ..., if_absent: bool = False, if_new: bool = False,
+            ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
+            r: int | None = None, pr: int | None = None,
             w: int | None = None, pw: int | None = None, timeout: float | None = None,
             request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
-        """Replaces the siblings in `entry`. Values written since it was read remain as siblings of the new one.
+        """Given a bucket and key, overwrites the current values. Given an entry, replaces only its siblings.
 
-        Returns the new entry, which can be used for another put without reading the key again. With a condition,
-        the put replaces all values or none.
+        Values written since the entry was read remain as siblings of the new one. With a condition, the put replaces
+        all values or none. Returns the new entry, which can be used for another put unless it is a document.
+
+        `if_new` is for importing documents: it raises `precondition_failed` if the key has one, or has recently had
+        one. It is no lock, because concurrent puts can both succeed.
         """
-        query = {"w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
-        return self._put(entry, value, content_type, _condition(if_match, if_absent), query, timeout,
+        if len(arguments) != (1 if isinstance(target, Entry) else 2):
+            raise DynamoError("put takes either an entry and a value, or a bucket, a key and a value",
+                              "invalid_argument")
+        headers = _condition(if_match, if_absent) or _context_header(target)
+        bucket, key = (target.bucket, _key_of(target)) if isinstance(target, Entry) else (target, arguments[0])
+        query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age),
+                 "if_new": _flag(if_new, "if_new")}
+        return self._put(bucket, key, arguments[-1], content_type, headers, query, timeout,
                          request_id, attempt, first_sent_ms)
 
     def put_blind(self, bucket: Name, key: Key, value: Value, *, content_type: str | None = None,
@@ -233,7 +263,10 @@ class DynamoClient:
                   ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
                   w: int | None = None, pw: int | None = None, timeout: float | None = None,
                   request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
-        """Writes without a context, so existing values remain as siblings. Use it for new keys, or with a condition."""
+        """A put with the context of a missing key. Use it for keys that are known to be new.
+
+        It is cheaper than a put by name, because it does not read first, but existing values remain as siblings.
+        """
         empty = _entry(bucket, key, (), _EMPTY_CONTEXT)
         return self.put(empty, value, content_type=content_type, if_match=if_match, if_absent=if_absent,
                         ttl=ttl, max_age=max_age, w=w, pw=pw,
@@ -253,15 +286,18 @@ class DynamoClient:
 
     @overload
     def delete(self, entry: Entry, /, *, if_match: str | EllipsisType = ...,
+               r: int | None = None, pr: int | None = None,
                w: int | None = None, pw: int | None = None, timeout: float | None = None,
                request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> Entry: ...
     @overload
     def delete(self, bucket: Name, key: Key, /, *, if_match: str | EllipsisType = ...,
+               r: int | None = None, pr: int | None = None,
                w: int | None = None, pw: int | None = None,
                timeout: float | None = None, request_id: str | None = None, attempt: int = 1,
                first_sent_ms: int | None = None) -> Entry: ...
 
     def delete(self, target: Entry | Name, key: Key = "", /, *, if_match: str | EllipsisType = ...,
+               r: int | None = None, pr: int | None = None,
                w: int | None = None, pw: int | None = None,
                timeout: float | None = None, request_id: str | None = None, attempt: int = 1,
                first_sent_ms: int | None = None) -> Entry:
@@ -271,9 +307,10 @@ class DynamoClient:
         """
         if isinstance(target, Entry) and key != "":
             raise DynamoError("delete takes either an entry, or a bucket and a key", "invalid_argument")
-        headers = _condition(if_match) or ({"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {})
+        headers = _condition(if_match) or _context_header(target)
         bucket, key = (target.bucket, _key_of(target)) if isinstance(target, Entry) else (target, key)
-        response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout,
+        query = {"r": r, "pr": pr, "w": w, "pw": pw}
+        response = self._call("DELETE", key_path(bucket, key), query, headers, None, timeout,
                               request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         return _written_entry(bucket, key, (), response)
 
@@ -291,7 +328,10 @@ class DynamoClient:
 
         With `atomic`, it reads consistently, writes only if the key is unchanged, and otherwise starts over. It raises
         `precondition_failed` if it loses that race every time.
+
+        A bucket of documents raises `wrong_bucket_kind`: use `document` there.
         """
+        _reject_document(bucket)
         _flag(atomic, "atomic")
         conflicts = ("precondition_failed",) if atomic else _NEEDS_NEW_READ
         attempts = 0
@@ -306,8 +346,8 @@ class DynamoClient:
             query = {"w": w, "pw": pw, **_kept_expiry(entry.siblings, _to_seconds(ttl), _to_seconds(max_age))}
             kept_type = kept_content_type({sibling.content_type for sibling in entry.siblings}, value)
             try:
-                return self._put(entry, value, kept_type if content_type is None else content_type,
-                                 _condition(entry.etag) if atomic else {}, query, timeout)
+                return self._put(bucket, key, value, kept_type if content_type is None else content_type,
+                                 _condition(entry.etag) if atomic else _context_header(entry), query, timeout)
             except DynamoError as error:
                 attempts += 1
                 # If the write may have been applied, another merge could apply the change twice.
@@ -341,15 +381,15 @@ class DynamoClient:
     def document(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
                  max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
                  w: int | None = None, pw: int | None = None, timeout: float | None = None,
-                 if_exists: bool = False, keep_ttl: bool = False) -> Document[Any]:
-        """Returns a handle to the document at a key.
+                 if_exists: bool = False) -> Document[Any]:
+        """Returns a handle to the document at a key. The bucket's name must end in ".doc".
 
-        The bucket's TTL applies only to a new document. An update keeps the expiry and maximum age, unless `ttl` or
-        `max_age` is given; with `keep_ttl`, those too apply only to a new document. With `if_exists`, an update raises
+        A put, or an update that creates the document, sets its expiry and maximum age. Any other update leaves them,
+        unless `ttl` is given: that extends the expiry, up to the maximum age. With `if_exists`, an update raises
         `key_not_found` instead of creating the document.
         """
         query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age),
-                 "if_exists": _flag(if_exists, "if_exists"), "keep_ttl": _flag(keep_ttl, "keep_ttl")}
+                 "if_exists": _flag(if_exists, "if_exists")}
         return Document(self, bucket, key, query, timeout)
 
     def items(self, bucket: Name, key: Name) -> Items:
@@ -363,14 +403,14 @@ class DynamoClient:
 
         A batch is not a transaction, so its operations succeed or fail independently. For each operation, in
         order, the result is what the corresponding method would return, or the DynamoError it would raise.
-        Operations that an overloaded node has rejected are retried. That needs a new request ID, so a caller that
-        passes its own must retry them itself.
+        Operations that a node has rejected for overload or for their stamp are retried. That needs a new request ID,
+        so a caller that passes its own must retry them itself.
         """
         deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
         results = self._send_batch(operations, {"r": r, "w": w}, timeout, request_id, attempt, first_sent_ms)
         for retry in range(self._retries if request_id is None else 0):
-            rejected = [i for i, result in enumerate(results)
-                        if isinstance(result, DynamoError) and result.status == 429 and not result.maybe_applied]
+            rejected = [i for i, result in enumerate(results) if isinstance(result, DynamoError)
+                        and (result.status == 429 or result.code == "stamp_refused") and not result.maybe_applied]
             delay = _backoff(retry)
             if not rejected or time.monotonic() + delay + _MIN_ATTEMPT_S >= deadline or not self._budget.take():
                 break
@@ -394,15 +434,14 @@ class DynamoClient:
         for endpoint in self._endpoints:
             endpoint.close_idle()
 
-    def _put(self, entry: Entry, value: Value, content_type: str | None, condition: Mapping[str, str],
-             query: Mapping[str, int | None], timeout: float | None, request_id: str | None = None, attempt: int = 1,
-             first_sent_ms: int | None = None) -> Entry:
+    def _put(self, bucket: Name, key: Key, value: Value, content_type: str | None, headers: Mapping[str, str],
+             query: Mapping[str, int | str | None], timeout: float | None, request_id: str | None = None,
+             attempt: int = 1, first_sent_ms: int | None = None) -> Entry:
         body, content_type = encode_value(value, content_type)
-        headers = {**(condition or {"X-Dynamo-Context": entry.context}), "Content-Type": content_type}
-        response = self._call("PUT", key_path(entry.bucket, _key_of(entry)), query, headers, body, timeout,
-                              request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
+        response = self._call("PUT", key_path(bucket, key), query, {**headers, "Content-Type": content_type}, body,
+                              timeout, request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         written = Sibling(body, content_type, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
-        return _written_entry(entry.bucket, _key_of(entry), (written,), response)
+        return _written_entry(bucket, key, (written,), response)
 
     def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None], timeout: float | None,
                     request_id: str | None = None, attempt: int = 1,
@@ -493,8 +532,6 @@ class DynamoClient:
                 all_headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
             if is_write and attempt > 1:
                 all_headers["X-Dynamo-Attempt"] = str(attempt)
-                if context is not None and len(context + all_headers.get("X-Dynamo-Context", "")) <= _MAX_CONTEXT_CHARS:
-                    all_headers["X-Dynamo-Failed-Context"] = context
             endpoint = preferred if preferred and not tried else self._pick_endpoint(tried)
             attempt_timeout = max(0.001, deadline - time.monotonic())
             if len(tried) < self._retries:
@@ -522,7 +559,9 @@ class DynamoClient:
                 # An attempt that was never sent leaves the next one the first.
                 if error.status is not None or error.maybe_applied:
                     attempt += 1
-                may_remain = error.code not in _REJECTS_ALL_ATTEMPTS
+                # Every attempt has the same size, and a failed condition is final even for those still in flight.
+                # That does not hold for `if_new`, which each node checks on its own, and whose error has no ETag.
+                may_remain = error.etag is None and error.code not in ("value_too_large", "batch_too_large")
                 maybe_applied = may_remain and (maybe_applied or (error.maybe_applied and is_write))
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
@@ -597,13 +636,13 @@ class _RetryBudget:
 class Document(Generic[T]):
     """A JSON value whose counters, sets and maps merge automatically.
 
-    A retried update is applied once, or raises `outcome_unknown`.
+    A retried write is applied once, or raises `outcome_unknown`.
 
     `T` is the document's shape, which the client does not check. A path is one name, or up to eight that lead from the
     root to a field; `[]` is the whole document.
 
     An update takes the options of `apply`, and returns the entire document, or None if nothing is left. It raises
-    `wrong_type` if the path holds another type, and `siblings_unresolved` if the key also has a value that is not JSON.
+    `wrong_type` if the path holds another type, and `wrong_bucket_kind` if the bucket's name does not end in ".doc".
     """
 
     def __init__(self, client: DynamoClient, bucket: Name, key: Key, query: Mapping[str, Any],
@@ -611,28 +650,30 @@ class Document(Generic[T]):
         self._client, self._bucket, self._key, self._query, self._timeout = client, bucket, key, query, timeout
         self._path = key_path(bucket, key)
 
-    def get(self, *, consistent: bool = False) -> T | None:
+    def get(self) -> T | None:
         """Returns None if there is no document."""
-        return self.read(consistent=consistent).value
+        return self.read().value
 
-    def read(self, *, consistent: bool = False) -> DocumentSnapshot[T]:
-        """Like `get`, but also returns the context and the ETag of the read."""
+    def read(self) -> DocumentSnapshot[T]:
+        """Like `get`, but also returns the ETag of the read."""
         r, pr = self._query["r"], self._query["pr"]
-        entry = self._client.get(self._bucket, self._key, consistent=consistent, r=r, pr=pr, timeout=self._timeout)
-        return self._snapshot(entry)
+        return self._snapshot(self._client.get(self._bucket, self._key, r=r, pr=pr, timeout=self._timeout))
 
     def watch(self, *, on_error: Callable[[DynamoError], object] | None = None) -> Watch[DocumentSnapshot[T]]:
         """Yields what `read` returns, and again after each change. It retries and ends like `DynamoClient.watch`."""
         query = {name: self._query[name] for name in ("r", "pr")}
         return self._client._watch(self._path, query, self._parse, on_error, self._timeout)
 
-    def delete(self, *, context: str | EllipsisType = ..., if_match: str | EllipsisType = ...,
-               request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> None:
-        """Deletes the document, or with `context` only what that read has shown."""
-        seen = _limit(context, "context")
-        query = {name: self._query[name] for name in ("w", "pw")}
-        headers = {**_condition(if_match), **({} if seen is None else {"X-Dynamo-Context": seen})}
-        self._client._call("DELETE", self._path, query, headers, None,
+    def put(self, value: T, *, request_id: str | None = None, attempt: int = 1,
+            first_sent_ms: int | None = None) -> None:
+        """Replaces the whole document and its lifetime. Concurrent updates of the old document are lost with it."""
+        self._client._put(self._bucket, self._key, encode_json(value), "application/json", {},
+                          {**self._query, "if_exists": None}, self._timeout, request_id, attempt, first_sent_ms)
+
+    def delete(self, *, request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> None:
+        """Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` spare them."""
+        query = {name: self._query[name] for name in ("r", "pr", "w", "pw")}
+        self._client._call("DELETE", self._path, query, {}, None,
                            self._timeout, request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
 
     def set(self, path: str | Sequence[str], value: Any, **options: Any) -> T:
@@ -647,6 +688,10 @@ class Document(Generic[T]):
         """Adds an integer, which may be negative, to a counter. A missing counter starts at 0."""
         return cast(T, self.apply([{"op": "increment", "path": path, "by": by}], **options))
 
+    def take(self, path: str | Sequence[str], by: int = 1, **options: Any) -> T | None:
+        """Subtracts a positive integer from a counter, and unsets it if that leaves 0 or less."""
+        return self.apply([{"op": "take", "path": path, "by": by}], **options)
+
     def add(self, path: str | Sequence[str], members: Collection[str], **options: Any) -> T | None:
         """Adds strings to a set. An empty list changes nothing, so it does not create the document either."""
         return self.apply([{"op": "add", "path": path, "members": members}], **options)
@@ -655,18 +700,14 @@ class Document(Generic[T]):
         """Removes strings from a set. A missing member is not an error, and an empty list changes nothing."""
         return self.apply([{"op": "remove", "path": path, "members": members}], **options)
 
-    def apply(self, operations: Iterable[Mapping[str, Any]], *, context: str | EllipsisType = ...,
-              if_match: str | EllipsisType = ..., if_absent: bool = False,
+    def apply(self, operations: Iterable[Mapping[str, Any]], *,
               request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> T | None:
         """Applies 1 to 100 operations, such as `{"op": "increment", "path": "milk", "by": 2}`, together or not at all.
 
-        No path may be a prefix of another. If the read or write that returned `context` had a value, the update acts as
-        with `if_exists`. For a compare-and-set, pass `if_match` instead.
+        No path may be a prefix of another.
         """
         body, content_type = encode_value({"operations": [_document_operation(each) for each in operations]}, None)
-        headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type, **_condition(if_match, if_absent)}
-        if (seen := _limit(context, "context")) is not None:
-            headers["X-Dynamo-Context"] = seen
+        headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type}
         response = self._client._call("POST", self._path, self._query, headers, body, self._timeout,
                                       request_id=request_id, attempt=attempt, first_sent_ms=first_sent_ms)
         try:
@@ -679,7 +720,7 @@ class Document(Generic[T]):
         return self._snapshot(_parse_entry(self._bucket, self._key, response))
 
     def _snapshot(self, entry: Entry) -> DocumentSnapshot[T]:
-        return DocumentSnapshot(None if entry.current is None else entry.current.json(), entry.context, entry.etag)
+        return DocumentSnapshot(None if entry.current is None else entry.current.json(), entry.etag)
 
 
 def _document_operation(operation: Mapping[str, Any]) -> dict[str, Any]:
@@ -712,6 +753,9 @@ class Items:
 
     def watch(self, sort: Name, **options: Any) -> Watch[Entry]:
         return self._client.watch(self._bucket, (self._key, sort), **options)
+
+    def put(self, sort: Name, value: Value, **options: Any) -> Entry:
+        return self._client.put(self._bucket, (self._key, sort), value, **options)
 
     def put_blind(self, sort: Name, value: Value, **options: Any) -> Entry:
         return self._client.put_blind(self._bucket, (self._key, sort), value, **options)
@@ -787,8 +831,9 @@ class Items:
     def _parse_page(self, response: Response) -> tuple[list[Entry], str | None]:
         try:
             page = json.loads(response.body)
-            return [Entry(self._bucket, self._key, tuple(map(_parse_sibling, item["siblings"])), str(item["context"]),
-                          sort=decode_name(item["sort"])) for item in page["items"]], page.get("next")
+            return [Entry(self._bucket, self._key, tuple(map(_parse_sibling, item["siblings"])),
+                          str(item.get("context", "")), sort=decode_name(item["sort"]))
+                    for item in page["items"]], page.get("next")
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 
@@ -796,14 +841,11 @@ class Items:
 _MAX_PAGE_ITEMS = 1000
 _SIBLINGS_MEDIA_TYPE = "application/vnd.dynamokv.siblings+json"
 _EMPTY_CONTEXT = "none"
-_MAX_CONTEXT_CHARS = 16 * 1024  # combined length of a retry's two contexts, to stay within the header limit
 _MAX_RETRY_TOKENS = 200.0
 _MIN_ATTEMPT_S = 0.05
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
 _MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
-# Every attempt has the same size, and a failed condition is final even for those that are still in flight.
-_REJECTS_ALL_ATTEMPTS = ("value_too_large", "batch_too_large", "precondition_failed")
-_NEEDS_NEW_READ = ("too_many_siblings", "record_too_large", "context_outdated")
+_NEEDS_NEW_READ = ("too_many_siblings", "record_too_large")
 _MAX_UPDATE_ATTEMPTS = 10
 _MAX_ATOMIC_ATTEMPTS = 30  # of the atomic updates that compete for a key, only one succeeds at a time
 _WAIT_S = 10  # bounds the time to notice a node that has vanished, and is below the timeouts of common proxies
@@ -816,8 +858,34 @@ def _entry(bucket: Name, key: Key, siblings: tuple[Sibling, ...], context: str,
 
 
 def _written_entry(bucket: Name, key: Key, siblings: tuple[Sibling, ...], response: Response) -> Entry:
-    context = response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT)
+    # A conditional write that another has already replaced gets no context, and then its entry replaces nothing.
+    context = response.headers.get("X-Dynamo-Context", "" if _holds_documents(bucket) else _EMPTY_CONTEXT)
     return _entry(bucket, key, siblings, context, etag=response.headers.get("ETag", ""))
+
+
+def _context_header(target: Entry | Name) -> dict[str, str]:
+    return {"X-Dynamo-Context": _context_of(target)} if isinstance(target, Entry) else {}
+
+
+def _context_of(target: Entry | Operation) -> str:
+    """Rejects a missing or empty context, because a write without one would overwrite."""
+    if isinstance(target.context, str) and target.context:
+        return target.context
+    _reject_document(target.bucket)
+    raise DynamoError("the context is missing or empty; pass what get returned, even for a missing key, or write by "
+                      "bucket and key to overwrite", "invalid_argument")
+
+
+def _holds_documents(bucket: Name) -> bool:
+    return encode_segment(bucket, "bucket").endswith(".doc")
+
+
+def _reject_document(bucket: Name) -> None:
+    """Writing back a document that was read would undo concurrent updates."""
+    if _holds_documents(bucket):
+        raise DynamoError("a bucket whose name ends in .doc has no contexts, so what was read cannot be written back: "
+                          "change fields with document(bucket, key), or put or delete the whole document by bucket "
+                          "and key", "wrong_bucket_kind")
 
 
 def _condition(if_match: str | EllipsisType, if_absent: bool = False) -> dict[str, str]:
@@ -836,7 +904,7 @@ def _key_of(target: Entry | Operation) -> Key:
 
 
 def _limit(argument: Name | EllipsisType | None, name: str) -> Any:
-    """Returns None for an omitted argument that limits what a call destroys or revives, but rejects None."""
+    """Returns None for an omitted argument that limits what a call destroys, but rejects None."""
     if argument is None:
         raise DynamoError(f"{name} is None; pass a value, or omit it", "invalid_argument")
     return None if isinstance(argument, EllipsisType) else argument
@@ -880,7 +948,8 @@ def _operation_to_json(operation: Operation) -> dict[str, Any]:
     body, content_type = None, operation.content_type
     if operation.op == "put" or operation.value is not None:
         body, content_type = encode_value(operation.value, content_type)
-    context, key = _limit(operation.context, "context"), _key_of(operation)
+    context = None if isinstance(operation.context, EllipsisType) else _context_of(operation)
+    key = _key_of(operation)
     if operation.op == "delete" and context is None:
         _limit(operation.sort, "sort")
     fields = {
@@ -891,6 +960,7 @@ def _operation_to_json(operation: Operation) -> dict[str, Any]:
         "value": None if body is None else base64.b64encode(body).decode(),
         "contentType": content_type,
         "context": context,
+        "ifNew": True if _flag(operation.if_new, "if_new") else None,
         "ttlSeconds": _to_seconds(operation.ttl),
         "maxAgeSeconds": _to_seconds(operation.max_age),
     }
@@ -903,8 +973,9 @@ def _parse_result(operation: Operation, result: Mapping[str, Any], response: Res
     if "error" in result:
         error = result["error"]
         maybe_applied = bool(error.get("maybeApplied")) or (response.maybe_applied_before and operation.op != "get")
+        retriable = status == 429 or status >= 500 or error["code"] == "stamp_refused"
         return DynamoError(str(error["message"]), str(error["code"]), status, maybe_applied,
-                           status == 429 or status >= 500, request_id=f"{response.request_id}.{index}",
+                           retriable, request_id=f"{response.request_id}.{index}",
                            context=result.get("context"), first_sent_ms=response.first_sent_ms)
     expires = _parse_time(result.get("expires"))
     if operation.op == "renew":
@@ -913,7 +984,7 @@ def _parse_result(operation: Operation, result: Mapping[str, Any], response: Res
     if operation.op == "put":
         siblings = (Sibling(*encode_value(operation.value, operation.content_type), expires=expires),)
     owners = (int(result["owners"]["responded"]), int(result["owners"]["total"])) if "owners" in result else None
-    return _entry(operation.bucket, _key_of(operation), siblings, str(result.get("context", _EMPTY_CONTEXT)), owners)
+    return _entry(operation.bucket, _key_of(operation), siblings, str(result.get("context", "")), owners)
 
 
 def _parse_entry(bucket: Name, key: Key, response: Response) -> Entry:
@@ -921,7 +992,7 @@ def _parse_entry(bucket: Name, key: Key, response: Response) -> Entry:
         body = json.loads(response.body)
         owners = (int(body["owners"]["responded"]), int(body["owners"]["total"]))
         siblings = tuple(_parse_sibling(item) for item in body["siblings"])
-        return _entry(bucket, key, siblings, str(body["context"]), owners, response.headers.get("ETag", ""))
+        return _entry(bucket, key, siblings, str(body.get("context", "")), owners, response.headers.get("ETag", ""))
     except (ValueError, LookupError, TypeError) as error:
         raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 

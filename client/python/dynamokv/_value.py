@@ -26,12 +26,20 @@ def encode_value(value: Value | None, content_type: str | None) -> tuple[bytes, 
         raise DynamoError("content_type must consist of printable ASCII characters", "invalid_argument")
     if isinstance(value, _BYTES):
         return bytes(value), content_type or "application/octet-stream"
+    if not isinstance(value, str):
+        return encode_json(value), content_type or "application/json"
     try:
-        if isinstance(value, str):
-            return value.encode(), content_type or "text/plain; charset=utf-8"
+        return value.encode(), content_type or "text/plain; charset=utf-8"
+    except ValueError as error:
+        raise DynamoError(f"the value cannot be stored: {error}", "invalid_argument") from error
+
+
+def encode_json(value: object) -> bytes:
+    """Raises `invalid_argument`."""
+    try:
         text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         _check_lossless(value)
-        return text.encode(), content_type or "application/json"
+        return text.encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise DynamoError(f"the value cannot be stored: {error}", "invalid_argument") from error
 
