@@ -1,4 +1,5 @@
 import { FORWARD } from "../../node/core/coordinator/forward.ts";
+import { identifyWrite } from "../../node/core/coordinator/prepare-write.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
 import { DynamoNode, type NodePorts } from "../../node/core/node.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
@@ -91,11 +92,13 @@ export class Cluster {
     changesRing: () => this.changesRing,
     hasExpiry: () => this.scenario.expiry !== undefined,
     write: (id) => this.history.write(id),
+    writeIdOf: (version) => this.registry.writeIdOf(version),
     wasRetried: (id) => this.registry.wasRetried(id),
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
   });
   readonly tombstoneGc = new TombstoneGcChecker({
     timeMs: () => this.expiry.timeMs,
+    writeIdOf: (version) => this.registry.writeIdOf(version),
     hosts: () => this.hosts,
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
     msSinceDataLoss: ({ id }) => this.loop.nowMs - (this.#lastDataLossMs.get(id) ?? -Infinity),
@@ -406,7 +409,7 @@ export class Cluster {
           // A corrupt hint may be written back for its remaining owners.
           const record = decodeValidRecord(row);
           if (record === undefined) return;
-          registry.onStore(record, Buffer.from(row.localActor).toString());
+          registry.onStore(record);
           this.#siblingLimit.onWrite(record);
         },
         onCommitStart: (durationMs) => {
@@ -455,6 +458,7 @@ export class Cluster {
       ports.quarantineData(parts, reason);
     };
     const node = new DynamoNode({ ...ports, quarantineData });
+    this.#observeWrites(node);
     if (this.scenario.conditional === undefined) return node;
     const readClock = node.clusterClock.nowMs.bind(node.clusterClock);
     node.clusterClock.nowMs = () => {
@@ -463,6 +467,23 @@ export class Cluster {
       return readingMs;
     };
     return node;
+  }
+
+  /** A record has only the hash of a request, so the checkers need to learn which ID it stands for. */
+  #observeWrites(node: DynamoNode): void {
+    const [put, remove] = [node.put.bind(node), node.delete.bind(node)];
+    node.put = (request) => {
+      this.registry.onRequest(
+        identifyWrite({ ...request, tombstone: false }, simulatedHash),
+        request.requestId,
+      );
+      return put(request);
+    };
+    node.delete = (request) => {
+      const write = { ...request, tombstone: true, value: new Uint8Array(0), contentType: "" };
+      this.registry.onRequest(identifyWrite(write, simulatedHash), request.requestId);
+      return remove(request);
+    };
   }
 
   #onCorruptDatabaseReplaced(host: SimulatedHost, isData: boolean): void {
@@ -581,8 +602,9 @@ class PurgeDelayer {
 /** Checks that a write is forwarded at most once, by the node that received it from the client. */
 function checkForwarded(cluster: Cluster, from: NodeId, message: Uint8Array): void {
   const { operation, request } = decodeRequest(FORWARD, decodeEnvelope(message)).request.body;
-  const write = cluster.history.write(request.requestId);
-  if (operation === "get" || write === undefined || write.contactedNodes.has(from)) return;
+  const write =
+    operation === "write" ? cluster.history.write(cluster.registry.writeIdOf(request)) : undefined;
+  if (write === undefined || write.contactedNodes.has(from)) return;
   const detail = `${write.id} was forwarded by ${from.slice(-2)}, which did not receive it from a client`;
   cluster.reportViolation("forwarded_twice", detail);
 }

@@ -17,7 +17,6 @@ const WORKLOAD_ODDS = {
   scans: 0.3,
   last_write_wins: 0.3,
   documents: 0.3,
-  mixed_writes: 0.3,
   conditional_writes: 0.35,
   watches: 0.3,
   acl: 0.3,
@@ -156,9 +155,7 @@ export type ScenarioSettings = Pick<
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
   Partial<Pick<NodeSettings, "minFileOrderKeys">> &
-  Partial<
-    Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests" | "maxPromises" | "ballotBoundStep">
-  >;
+  Partial<Pick<NodeSettings, "maxLoggedRequests" | "maxPromises" | "ballotBoundStep">>;
 
 export interface Scenario {
   readonly seed: number;
@@ -187,8 +184,6 @@ export interface Scenario {
   readonly expiry?: ExpiryScenario;
   /** Set if clients send conditional requests. */
   readonly conditional?: ConditionalScenario;
-  /** Whether a last-write-wins bucket is configured before the clients start (workload/bucket.ts). */
-  readonly hasLatestBucket?: boolean;
   /** If set, the maximum delay of purge requests and of later messages on the same link. */
   readonly maxPurgeDelayMs?: number;
   /**
@@ -306,10 +301,6 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
     awaitsGc: hasTombstoneGc && random.fork("awaits GC").chance(idle === undefined ? 0.2 : 0.7),
     ...(expiry && { expiry }),
     ...(conditional && { conditional }),
-    hasLatestBucket:
-      conditional !== undefined ||
-      workloads.includes("documents") ||
-      (workloads.includes("mixed_writes") && random.fork("bucket").chance(0.5)),
     settings: {
       ...generateSettings(random.fork("settings")),
       ...changes?.settings,
@@ -466,8 +457,7 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
     minFileOrderKeys: random.fork("file order").pick([1, 3, 10_000]),
     maxSiblings: random.fork("siblings").pick([100, 100, 100, 4]),
     readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
-    // Small limits make counters busy and requests forgotten within a short run.
-    busyCounterIncrements: random.fork("busy").pick([2, 4, 16]),
+    // Small limits make keys forget requests within a short run.
     maxLoggedRequests: random.fork("requests").pick([3, 8, 128, 128]),
   };
 }

@@ -8,7 +8,6 @@ import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.ts";
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
-import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkExpiry } from "./phases/expire.ts";
 import { checkGcRaces } from "./phases/gc-races.ts";
 import { checkLateRetries } from "./phases/late-retry.ts";
@@ -23,10 +22,8 @@ import type { Violation } from "./violation.ts";
 import { AclChanges, Quotas } from "./workload/administrators.ts";
 import { keyClients } from "./workload/client.ts";
 import { conditionalClients } from "./workload/conditional-clients.ts";
-import { documentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { lwwClients } from "./workload/lww-clients.ts";
-import { MixedWrites } from "./workload/mixed-writes.ts";
 import { Watchers } from "./workload/watchers.ts";
 import { allOf, type Workload } from "./workload/workload.ts";
 import { Trace } from "./world/trace.ts";
@@ -41,8 +38,7 @@ const WORKLOADS: Record<WorkloadName, (cluster: Cluster, recorded: Recorded) => 
   expiry: (cluster, recorded) => keyClients(cluster, "expiry", recorded),
   scans: (cluster, recorded) => keyClients(cluster, "scans", recorded),
   last_write_wins: lwwClients,
-  documents: documentClients,
-  mixed_writes: (cluster) => new MixedWrites(cluster),
+  documents: () => allOf([]),
   conditional_writes: conditionalClients,
   watches: (cluster) => new Watchers(cluster),
   acl: (cluster) => new AclChanges(cluster),
@@ -58,7 +54,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   late_retries: checkLateRetries,
   availability: checkAvailability,
   watch_latency: checkWatches,
-  document_aging: checkDocumentAging,
+  document_aging: () => Promise.resolve(),
   acl_merge: checkAcl,
   owner_races: checkOwnerRaces,
   removal_races: checkRemovalRaces,

@@ -25,13 +25,12 @@ export function checkConditionalRequests(requests: readonly Request[], rules: Ru
   if (disagreement !== undefined) return disagreement;
   const texts = new Map<string, string | undefined>([["none", undefined]]);
   for (const { response } of requests.flatMap(({ attempts }) => attempts)) {
-    const { tagged, current } = toAnswer(response?.result) ?? {};
-    for (const each of [tagged, current?.value]) {
-      if (each === undefined) continue;
-      if (texts.has(each.etag) && texts.get(each.etag) !== each.text)
-        return { kind: "etag_reused", detail: `${each.etag} names ${texts.get(each.etag)} and ${each.text}` };
-      texts.set(each.etag, each.text);
-    }
+    const tagged = toAnswer(response?.result)?.tagged;
+    if (tagged === undefined) continue;
+    const { etag, text } = tagged;
+    if (texts.has(etag) && texts.get(etag) !== text)
+      return { kind: "etag_reused", detail: `${etag} names ${texts.get(etag)} and ${text}` };
+    texts.set(etag, text);
   }
   const verdict = checkLinearizable(requests.flatMap((request) => toOperations(request, texts, rules)));
   if (verdict.kind === "too large") rules.onTooLarge();
@@ -76,13 +75,13 @@ function toOperations(request: Request, texts: Map<string, string | undefined>, 
     const own = main !== undefined && isBinding(attempt, request) ? main : toOperation(attempt.response);
     if (own !== main) operations.push(own);
     const { result, ...times } = attempt.response;
-    const { current } = toAnswer(result)!;
-    if (current === undefined) continue;
+    const { currentEtag } = toAnswer(result)!;
+    if (currentEtag === undefined) continue;
     const fits = (text: string | undefined): boolean =>
-      texts.has(current.etag) ? text === texts.get(current.etag) : text !== undefined;
+      texts.has(currentEtag) ? text === texts.get(currentEtag) : text !== undefined;
     operations.push({
       ...times,
-      label: `${label}: now ${current.value?.text ?? current.etag}`,
+      label: `${label}: now ${currentEtag}`,
       kind: "read",
       startMs,
       follows: own,

@@ -1,5 +1,5 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { removableAt, type KeyRecord } from "../../../node/core/version/record.ts";
+import { removableAt, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import {
   type VectorClock,
   covers,
@@ -25,6 +25,7 @@ export interface ExpiryCheckerDeps {
   /** Whether values in this schedule expire. */
   hasExpiry(): boolean;
   write(id: string): WriteOperation | undefined;
+  writeIdOf(version: Sibling): string;
   wasRetried(id: string): boolean;
   reportViolation(kind: "purgeable_too_early", detail: string): void;
 }
@@ -137,7 +138,10 @@ export class ExpiryChecker {
 
   #markPurgeable(rowKey: string, record: KeyRecord): void {
     const before = this.#purgeable.get(rowKey);
-    const writes = new Set([...(before?.writes ?? []), ...record.siblings.map(({ requestId }) => requestId)]);
+    const writes = new Set([
+      ...(before?.writes ?? []),
+      ...record.siblings.map((each) => this.#deps.writeIdOf(each)),
+    ]);
     if (before !== undefined && includes(before.vectorClock, record.vectorClock)) {
       if (writes.size === before.writes.size) return;
     }
@@ -157,15 +161,15 @@ export class ExpiryChecker {
   #findSupersededValue(record: KeyRecord, stored: KeyRecord | undefined): string | undefined {
     const purgeAtMs = removableAt(record);
     const value = stored?.siblings.find(
-      ({ dot, tombstone, lifetime, requestId }) =>
-        !tombstone &&
-        lifetime.expiresAtMs > purgeAtMs &&
-        covers(record.vectorClock, dot) &&
-        !record.siblings.some((sibling) => sameDot(sibling.dot, dot)) &&
+      (each) =>
+        !each.tombstone &&
+        each.lifetime.expiresAtMs > purgeAtMs &&
+        covers(record.vectorClock, each.dot) &&
+        !record.siblings.some(({ dot }) => sameDot(dot, each.dot)) &&
         // A retried write may have two dots, each with its own expiry time.
-        !this.#deps.wasRetried(requestId),
+        !this.#deps.wasRetried(this.#deps.writeIdOf(each)),
     );
-    return value && `${value.requestId} (${formatDot(value.dot)})`;
+    return value && `${this.#deps.writeIdOf(value)} (${formatDot(value.dot)})`;
   }
 }
 

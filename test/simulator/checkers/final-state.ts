@@ -16,7 +16,7 @@ export interface FinalState {
   /** Undefined if no node stores the key. */
   readonly record: KeyRecord | undefined;
   readonly history: Pick<History, "writesOf">;
-  readonly registry: Pick<DotRegistry, "dotsOf">;
+  readonly registry: Pick<DotRegistry, "dotsOf" | "writeIdOf">;
   /** The IDs of writes that were present until they were purged. */
   readonly purgedIds?: ReadonlySet<string>;
   /** Cluster time. A superseded value that has expired by then is harmless. */
@@ -42,10 +42,12 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
  * Checks that every remaining value lives at least until the expiry time that was returned to a client. A
  * retried write can have two dots and stays visible as long as either of them is live.
  */
-function findEarlyExpiries({ key, record, history }: FinalState): UntimedViolation[] {
+function findEarlyExpiries({ key, record, history, registry }: FinalState): UntimedViolation[] {
   const expiriesMs = new Map<string, number>();
-  for (const { requestId, lifetime } of record?.siblings ?? [])
-    expiriesMs.set(requestId, Math.max(lifetime.expiresAtMs, expiriesMs.get(requestId) ?? 0));
+  for (const sibling of record?.siblings ?? []) {
+    const id = registry.writeIdOf(sibling);
+    expiriesMs.set(id, Math.max(sibling.lifetime.expiresAtMs, expiriesMs.get(id) ?? 0));
+  }
   return history.writesOf(key).flatMap(({ id, expiresAtMs = 0 }) => {
     const storedExpiryMs = expiriesMs.get(id);
     if (storedExpiryMs === undefined || storedExpiryMs >= expiresAtMs) return [];
@@ -66,7 +68,10 @@ export function findLostWrites({
   purgedIds = new Set(),
 }: FinalState): UntimedViolation[] {
   const writes = history.writesOf(key);
-  const presentIds = new Set([...purgedIds, ...(record?.siblings.map(({ requestId }) => requestId) ?? [])]);
+  const presentIds = new Set([
+    ...purgedIds,
+    ...(record?.siblings.map((each) => registry.writeIdOf(each)) ?? []),
+  ]);
   const supersededBy = findSupersedingWrites(writes, registry);
   const violations: UntimedViolation[] = [];
   for (const write of writes) {
@@ -140,26 +145,36 @@ function reachesAny(
  * I3, I7: a value must not survive a write that observed it, provided that this write was acknowledged or is
  * still present. The write may have observed the value directly or through a chain of other writes.
  */
-export function findResurrectedWrites({ key, record, history, nowMs = 0 }: FinalState): UntimedViolation[] {
+export function findResurrectedWrites({
+  key,
+  record,
+  history,
+  registry,
+  nowMs = 0,
+}: FinalState): UntimedViolation[] {
   if (record === undefined) return [];
-  const presentIds = new Set(record.siblings.map(({ requestId }) => requestId));
+  const presentIds = new Set(record.siblings.map((each) => registry.writeIdOf(each)));
   const violations: UntimedViolation[] = [];
   const observedByWrite = computeObservedClosure(history.writesOf(key));
   for (const sibling of record.siblings) {
     if (!sibling.tombstone && sibling.lifetime.expiresAtMs <= nowMs) continue;
-    const operation = history.writesOf(key).find(({ id }) => id === sibling.requestId);
+    const operation = history.writesOf(key).find(({ id }) => id === registry.writeIdOf(sibling));
     const readers = history
       .writesOf(key)
-      .filter((write) => write.observedIds.includes(sibling.requestId) && !mayHaveOtherDot(operation, write));
+      .filter(
+        (write) =>
+          write.observedIds.includes(registry.writeIdOf(sibling)) && !mayHaveOtherDot(operation, write),
+      );
     for (const write of history.writesOf(key)) {
-      if (write.id === sibling.requestId || !(write.status === "ok" || presentIds.has(write.id))) continue;
+      if (write.id === registry.writeIdOf(sibling) || !(write.status === "ok" || presentIds.has(write.id)))
+        continue;
       const observedDot = write.sentContext !== undefined && covers(write.sentContext, sibling.dot);
       // What matters is when the value itself was read, possibly by an earlier writer in the chain.
       const chain = observedByWrite.get(write.id)!;
       const observedValue = readers.some(({ id }) => id === write.id || chain.has(id));
       if (!observedDot && !observedValue) continue;
       const detail =
-        `${key}: ${sibling.requestId} (${formatDot(sibling.dot)}) is still present although ${write.id} ` +
+        `${key}: ${registry.writeIdOf(sibling)} (${formatDot(sibling.dot)}) is still present although ${write.id} ` +
         "observed it";
       violations.push({ kind: "superseded_value_resurrected", detail });
     }

@@ -1,13 +1,12 @@
 import type { KeyRecord } from "../../../node/core/version/record.ts";
+import { LATEST_BUCKET } from "../workload/bucket.ts";
 import { formatDot } from "../workload/dot-registry.ts";
 
-/** The last-write-wins bucket that phases/lww-contention.ts configures. */
-export const CONFIGURED_LWW_BUCKET = "latest";
 const MAX_SIBLINGS = 4;
 
 /**
- * Checks that a coordinated write to the last-write-wins bucket leaves at most four siblings. Merges may
- * leave more.
+ * Checks that a coordinated write to the last-write-wins bucket leaves the siblings of at most four requests.
+ * Merges may leave more.
  */
 export class SiblingLimitChecker {
   readonly #storedDots = new Set<string>();
@@ -22,12 +21,12 @@ export class SiblingLimitChecker {
    * coordinated the write.
    */
   onWrite({ bucket, siblings }: KeyRecord): void {
-    if (utf8.decode(bucket) !== CONFIGURED_LWW_BUCKET) return;
+    if (utf8.decode(bucket) !== LATEST_BUCKET) return;
     const dots = siblings.map(({ dot }) => formatDot(dot));
     const isCoordinated = dots.some((dot) => !this.#storedDots.has(dot));
     for (const dot of dots) this.#storedDots.add(dot);
-    if (isCoordinated && siblings.length > MAX_SIBLINGS)
-      this.#reportViolation(`a write left ${siblings.length} siblings`);
+    const requests = new Set(siblings.map(({ requestHash }, i) => requestHash || dots[i])).size;
+    if (isCoordinated && requests > MAX_SIBLINGS) this.#reportViolation(`a write left ${requests} siblings`);
   }
 }
 

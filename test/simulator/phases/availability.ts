@@ -3,11 +3,10 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { partitionOf, positionOf, redisBucket, type Ring } from "../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../node/core/settings.ts";
-import { CONFIGURED_LWW_BUCKET } from "../checkers/sibling-limit.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { generateChange } from "../faults/ring-changer.ts";
-import { BUCKET } from "../workload/bucket.ts";
+import { BUCKET, LATEST_BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -40,7 +39,7 @@ const DEFAULTS: RequestOptions = {
 const BUCKET_KINDS = [
   { bucket: BUCKET, timeToLive: undefined },
   { bucket: BUCKET, timeToLive: { ttlMs: YEAR_MS, maxAgeMs: 2 * YEAR_MS } },
-  { bucket: utf8.encode(CONFIGURED_LWW_BUCKET), timeToLive: undefined },
+  { bucket: utf8.encode(LATEST_BUCKET), timeToLive: undefined },
   { bucket: utf8.encode(redisBucket(0)), timeToLive: undefined },
 ];
 
@@ -141,8 +140,10 @@ async function exerciseKey(
   const value = encodeValue({ id: key, key, observedIds: [] }, 0);
   if (cluster.scenario.conditional !== undefined && random.fork("conditional").chance(0.5))
     return createKey(cluster, { host, outage, common }, random);
+  // A put without a context reads first, but must not need that read.
+  const context = random.fork("context").pick([undefined, new Uint8Array(0)]);
   const put = await send("put", { r: 0, w }, (node) =>
-    node.put({ ...common, value, contentType: "", context: new Uint8Array(0), timeToLive }),
+    node.put({ ...common, value, contentType: "", context, timeToLive }),
   );
   await send("get", { r, w: 0 }, (node) => node.get(common));
   if (put === undefined) return;
@@ -181,7 +182,7 @@ async function createKey(
   });
   const digest = ring.hash();
   const label = `conditional put ${common.requestId}`;
-  const put = { ...common, value: utf8.encode(label), contentType: "", context: new Uint8Array(0) };
+  const put = { ...common, value: utf8.encode(label), contentType: "", context: undefined };
   const invoke = (node: DynamoNode) => node.put({ ...put, precondition: { kind: "absent" } });
   const call = { label, timeoutMs: DEFAULTS.timeoutMs!, clientTimeoutMs: MAX_STEP_MS, invoke };
   const response = await callNode(cluster, host, call, random);

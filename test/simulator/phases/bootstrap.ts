@@ -1,13 +1,10 @@
 import type { Cluster } from "../cluster.ts";
 import type { BootstrapCrash } from "../scenario.ts";
-import { LATEST_BUCKET } from "../workload/bucket.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
 
 const BOOTSTRAP_TIMEOUT_MS = 30_000;
 const START_DELAY_MS = 500;
 const ATTEMPT_TIMEOUT_MS = 4_000;
 const RETRY_DELAY_MS = 200;
-const CONFIGURE_ATTEMPTS = 5;
 
 /**
  * Bootstraps the ring before network faults start. In some seeds a member crashes during bootstrap, and the
@@ -47,22 +44,9 @@ export async function bootstrapRing(cluster: Cluster): Promise<boolean> {
   await loop.runUntil(BOOTSTRAP_TIMEOUT_MS, isRingActive);
   cancelCrash?.();
   if (!isRingActive()) return false;
-  if (scenario.hasLatestBucket === true && !(await configureLatestBucket(cluster, hosts))) return false;
   for (const key of cluster.keys) cluster.preferenceList(key);
   cluster.network.enableFaults();
   return true;
-}
-
-async function configureLatestBucket({ loop }: Cluster, members: readonly SimulatedHost[]): Promise<boolean> {
-  const buckets = [{ name: LATEST_BUCKET, conflicts: "last-write-wins" as const }];
-  const hasBucket = ({ node }: SimulatedHost): boolean => node?.ring.current()?.buckets?.length === 1;
-  for (let attempt = 0; attempt < CONFIGURE_ATTEMPTS && !members.every(hasBucket); attempt++) {
-    const { node } = members[attempt % members.length]!;
-    const epoch = node?.ring.current()?.epoch;
-    if (epoch !== undefined && !members.some(hasBucket)) void node!.ringChanges.configure({ epoch, buckets });
-    await loop.runUntil(loop.nowMs + ATTEMPT_TIMEOUT_MS, () => members.every(hasBucket));
-  }
-  return members.every(hasBucket);
 }
 
 function crashMember(cluster: Cluster, { node, downMs, losesRing }: BootstrapCrash): void {

@@ -4,7 +4,7 @@ import { rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
-import { DOCUMENT_PREFIX } from "../workload/bucket.ts";
+import { CONDITIONAL_PREFIX } from "../workload/bucket.ts";
 import { checkRemoved, judgeLinearizable } from "../workload/conditional-clients.ts";
 import { type Answer, type Command, get, put, remove } from "../workload/conditional-commands.ts";
 import { ConditionalHistory } from "../workload/conditional-history.ts";
@@ -231,7 +231,7 @@ async function run(cluster: Cluster, scripts: Record<string, Script>): Promise<v
   await removeLimits(cluster);
   for (const [name, script] of Object.entries(scripts)) {
     await reconnect(cluster);
-    const race = new Race(cluster, `${DOCUMENT_PREFIX}-${name}`);
+    const race = new Race(cluster, `${CONDITIONAL_PREFIX}-${name}`);
     const { history } = race;
     const [a, b, c, ...more] = cluster.preferenceList(history.key).owners.map((id) => cluster.host(id));
     if (c === undefined || more.length > 0 || cluster.violations.length > 0) return;

@@ -1,7 +1,8 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { votersOf } from "../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
-import { compareBytes, finalExpiry } from "../../../node/core/version/record.ts";
+import { finalExpiry } from "../../../node/core/version/kind.ts";
+import { compareBytes } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
 import {
   findReplicaDifference,

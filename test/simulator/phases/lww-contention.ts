@@ -1,6 +1,6 @@
 import type { DynamoNode } from "../../../node/core/node.ts";
-import { CONFIGURED_LWW_BUCKET } from "../checkers/sibling-limit.ts";
 import type { Cluster } from "../cluster.ts";
+import { LATEST_BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { decodeValue, encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -21,7 +21,6 @@ export async function checkLwwContention(cluster: Cluster): Promise<void> {
 }
 
 async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
-  if (!(await configureBucket(cluster))) return;
   const count = 6 + rng.below(12);
   await Promise.all(
     Array.from({ length: count }, async (_, i) => {
@@ -34,7 +33,7 @@ async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
       if (hasRead) await cluster.sleep(clientRng.between(0, WINDOW_MS / 2));
       const id = `latest.${i}`;
       const request = { ...baseRequest(id), attempt: 1 };
-      const context = read?.kind === "read" ? read.context : new Uint8Array(0);
+      const context = read?.kind === "read" ? read.context : undefined;
       const value = encodeValue({ id, key: KEY, observedIds: [] }, 0);
       const isDelete = !hasRead && clientRng.chance(0.3);
       await call(cluster, clientRng, (node) =>
@@ -63,7 +62,7 @@ async function saveAfterNewLogin(cluster: Cluster, rng: SeededRandom): Promise<v
       attempt: 1,
     };
   };
-  const put = (id: string, context: Uint8Array = new Uint8Array(0)) => {
+  const put = (id: string, context?: Uint8Array) => {
     const value = encodeValue({ id, key: "relogin", observedIds: [] }, 0);
     return call(cluster, rng.fork(id), (node) =>
       node.put({ ...request(id), value, contentType: "", context }),
@@ -99,32 +98,13 @@ async function importOldValues(cluster: Cluster, rng: SeededRandom): Promise<voi
       attempt: 1,
       value,
       contentType: "",
-      context: new Uint8Array(0),
+      context: undefined,
       timestampMs: stampMs,
     };
     return call(cluster, rng.fork(id), (node) => node.put(put));
   });
   const results = await Promise.all(puts);
   if (results.every((result) => result?.kind === "written")) cluster.marks.hit("old values imported");
-}
-
-/** Configures the bucket as last-write-wins and returns whether all members have received the setting. */
-async function configureBucket(cluster: Cluster): Promise<boolean> {
-  const nodes = (): DynamoNode[] => cluster.hosts.flatMap(({ node }) => (node?.ring.isMember() ? node : []));
-  const [first] = nodes();
-  const ring = first?.ring.current();
-  if (first === undefined || ring === undefined || ring.change !== null) return false;
-  const buckets = [
-    { name: CONFIGURED_LWW_BUCKET, conflicts: "last-write-wins" as const },
-    ...(ring.buckets ?? []),
-  ];
-  const result = await first.ringChanges.configure({ epoch: ring.epoch, buckets });
-  if (result.kind !== "decided") return false;
-  const untilMs = cluster.loop.nowMs + TIMEOUT_MS;
-  const hasSetting = (node: DynamoNode): boolean =>
-    node.ring.current()?.buckets?.some(({ name }) => name === CONFIGURED_LWW_BUCKET) === true;
-  while (!nodes().every(hasSetting) && cluster.loop.nowMs < untilMs) await cluster.sleep(100);
-  return nodes().every(hasSetting);
 }
 
 async function call<T>(
@@ -140,5 +120,5 @@ async function call<T>(
 
 function baseRequest(requestId: string) {
   const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: TIMEOUT_MS };
-  return { bucket: utf8.encode(CONFIGURED_LWW_BUCKET), key: utf8.encode(KEY), requestId, options };
+  return { bucket: utf8.encode(LATEST_BUCKET), key: utf8.encode(KEY), requestId, options };
 }

@@ -1,7 +1,8 @@
-import type { VisibleSibling, WriteResult } from "../../../node/core/coordinator/types.ts";
+import type { WriteResult } from "../../../node/core/coordinator/types.ts";
 import type { Snapshot, Watch } from "../../../node/core/coordinator/watches.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
+import type { VisibleSibling } from "../../../node/core/version/kind.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";

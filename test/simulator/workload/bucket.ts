@@ -6,20 +6,23 @@ const utf8 = new TextEncoder();
 /** The bucket for all keys that keep siblings. One is enough because all checks are per key. */
 export const BUCKET = utf8.encode("simulated");
 
-/** Keys with this prefix go to a Redis bucket, which is last-write-wins without any configuration. */
+/** Keys with this prefix go to a Redis bucket, which is last-write-wins. */
 export const LWW_PREFIX = "lww";
 const LWW_BUCKET = utf8.encode(redisBucket(1));
 
-/** Keys with this prefix go to a bucket that is configured as last-write-wins (`Scenario.hasLatestBucket`). */
+/** Keys with this prefix go to a bucket that is last-write-wins because of its suffix. */
 export const LATEST_PREFIX = "latest";
-export const LATEST_BUCKET = "latest-values";
+export const LATEST_BUCKET = "latest.lww";
 
-/** Keys with this prefix are documents. They have a bucket of their own, which the scans do not read. */
+/** Keys with this prefix get conditional requests. They keep siblings, in a bucket that the scans do not read. */
+export const CONDITIONAL_PREFIX = "cond";
+
+/** Keys with this prefix are documents. */
 export const DOCUMENT_PREFIX = "doc";
-const DOCUMENT_BUCKET = utf8.encode("documents");
 
 const BUCKETS = [
-  [DOCUMENT_PREFIX, DOCUMENT_BUCKET],
+  [CONDITIONAL_PREFIX, utf8.encode("conditional")],
+  [DOCUMENT_PREFIX, utf8.encode("documents.doc")],
   [LWW_PREFIX, LWW_BUCKET],
   [LATEST_PREFIX, utf8.encode(LATEST_BUCKET)],
 ] as const;

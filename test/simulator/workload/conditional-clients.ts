@@ -3,7 +3,7 @@ import { rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { DOCUMENT_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
+import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import * as commands from "./conditional-commands.ts";
 import type { Command, Condition, Tagged } from "./conditional-commands.ts";
 import { ConditionalHistory } from "./conditional-history.ts";
@@ -31,14 +31,6 @@ const WRITES = {
     (c) => commands.put("absent", word(c), c.ttlMs),
     (c) => commands.remove(existing(c)),
   ],
-  document: [
-    (c) => commands.update(c.condition, c.amount),
-    (c) => commands.update("present", c.amount),
-    (c) => commands.update("present", c.amount),
-    (c) => commands.update("absent", c.amount),
-    (c) => commands.put(c.condition, commands.toText([["total", String(c.amount)]])!, c.ttlMs),
-    (c) => commands.remove(existing(c)),
-  ],
   lock: [
     (c) => commands.setIf(undefined, word(c), c.ttlMs),
     (c) => commands.setIf(undefined, word(c), c.ttlMs),
@@ -57,8 +49,7 @@ const WRITES = {
   hash: [
     (c) => commands.hIncrBy(c.amount),
     (c) => commands.hIncrBy(c.amount),
-    (c) => commands.update(undefined, c.amount),
-    (c) => commands.update(undefined, c.amount),
+    (c) => commands.put(c.condition, commands.toText([["total", String(c.amount)]])!, c.ttlMs),
     (c) => commands.hSet("owner", `v${c.amount}`),
     (c) => commands.hSet(c.amount % 5 === 1 ? "total" : "owner", undefined),
     (c) => commands.expire(c.ttlMs),
@@ -85,9 +76,9 @@ const TTLS_MS = [[Infinity], [Infinity], [30, 200, 1_500], [200, 1_500, LONG_TTL
 export function conditionalClients(cluster: Cluster): Workload {
   const keys = Array.from({ length: BUSY_KEYS + QUIET_KEYS }, (_, i) => {
     const random = cluster.random.fork("conditional key", i);
-    const kind = random.pick<KeyKind>(["register", "register", "document", "lock", "counter", "hash"]);
-    const isHttp = kind === "register" || kind === "document";
-    const prefix = isHttp ? random.pick([DOCUMENT_PREFIX, DOCUMENT_PREFIX, LATEST_PREFIX]) : LWW_PREFIX;
+    const kind = random.pick<KeyKind>(["register", "register", "register", "lock", "counter", "hash"]);
+    const isHttp = kind === "register";
+    const prefix = isHttp ? random.pick([CONDITIONAL_PREFIX, CONDITIONAL_PREFIX, LATEST_PREFIX]) : LWW_PREFIX;
     const key = `${prefix}-${kind}${isHttp && random.chance(0.25) ? "/" : ""}${i}`;
     return new ConditionalKey(cluster, { key, kind, isBusy: i < BUSY_KEYS }, random);
   });
@@ -164,7 +155,7 @@ class ConditionalKey implements Workload {
     // Otherwise one outage would use up all requests.
     if (answer === undefined) await this.#cluster.sleep(random.between(0, MAX_BACKOFF_MS));
     if (answer?.isChange === true && command.name.startsWith("SET")) this.#lastToken = word(choice);
-    const seen = answer?.tagged ?? answer?.current?.value;
+    const seen = answer?.tagged;
     if (seen?.text !== undefined) this.#seen.push(seen);
   }
 }

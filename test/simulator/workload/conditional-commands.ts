@@ -9,11 +9,11 @@ import type {
 } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { entityTag } from "../../../node/core/version/context.ts";
-import type { DocumentOperation } from "../../../node/core/version/document-update.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
 
 /**
  * The requests of the conditional clients, each with its sequential specification. A value is a text: a number, a
- * word, or the fields of a document or hash as in `toText`.
+ * word, or the fields of a hash as in `toText`.
  */
 
 export interface Command {
@@ -48,8 +48,8 @@ export interface Answer {
   readonly expiresAtMs?: number | undefined;
   /** The value that the request wrote or read, and its ETag. */
   readonly tagged?: Tagged;
-  /** What the response says about the key beyond `reply`. That of a repeat shows a later state. */
-  readonly current?: { readonly etag: string; readonly value?: Tagged };
+  /** Of the value that failed the condition. */
+  readonly currentEtag?: string;
   /** Of a get. */
   readonly context?: Uint8Array;
 }
@@ -62,7 +62,6 @@ export interface Tagged {
 /** "absent" is `If-None-Match: *`, "present" is `If-Match: *`, and a value is `If-Match` with its ETag. */
 export type Condition = "absent" | "present" | Tagged;
 
-const NO_CONTEXT = new Uint8Array(0);
 const NONE = "none";
 const utf8 = new TextEncoder();
 const decoder = new TextDecoder();
@@ -70,61 +69,41 @@ const decoder = new TextDecoder();
 /** `ttlMs` is Infinity for no expiry, here and below. */
 export function put(condition: Condition, text: string, ttlMs: number): Command {
   const body = { value: utf8.encode(text), contentType: "application/json", timeToLive: toTtl(ttlMs) };
-  return httpWrite(
-    `put ${text}`,
-    condition,
-    () => ({ text, ttlMs }),
-    async (node, request) => toWritten(await node.put({ ...request, ...body, context: NO_CONTEXT }), text),
+  return httpWrite(`put ${text}`, condition, { text, ttlMs }, async (node, request) =>
+    toWritten(await node.put({ ...request, ...body, context: undefined }), text),
   );
 }
 
 export function remove(condition: Condition): Command {
-  return httpWrite(
-    "delete",
-    condition,
-    () => ({ text: undefined }),
-    async (node, request) => toWritten(await node.delete({ ...request, context: undefined }), undefined),
+  return httpWrite("delete", condition, { text: undefined }, async (node, request) =>
+    toWritten(await node.delete({ ...request, context: undefined }), undefined),
   );
-}
-
-/** Adds to the field "total" of a document. Without a condition, this is conditional only in a Redis database. */
-export function update(condition: Condition | undefined, amount: number): Command {
-  const operations: DocumentOperation[] = [{ op: "increment", path: ["total"], by: BigInt(amount) }];
-  const write = (text: string | undefined): Write => ({ text: addToField(text, "total", amount).text });
-  return httpWrite(`update by ${amount}`, condition, write, async (node, request) => {
-    const result = await node.update({ ...request, operations });
-    if (result.kind === "failed") return result;
-    const value = toTagged(result);
-    return { kind: "answer", reply: "written", isChange: true, current: { etag: value.etag, value } };
-  });
 }
 
 function httpWrite(
   name: string,
-  condition: Condition | undefined,
-  write: (text: string | undefined) => Write,
+  condition: Condition,
+  write: Write,
   send: (
     node: DynamoNode,
-    request: Envelope & { precondition?: Precondition },
+    request: Envelope & { precondition: Precondition },
   ) => Promise<Answer | RequestError>,
 ): Command {
-  const precondition: Precondition | undefined =
-    typeof condition === "object"
-      ? { kind: "matches", etags: [condition.etag] }
-      : condition && { kind: condition };
+  const precondition: Precondition =
+    typeof condition === "object" ? { kind: "matches", etags: [condition.etag] } : { kind: condition };
   const holds = (text: string | undefined): boolean =>
     typeof condition === "object"
       ? text === condition.text
-      : condition === undefined || (text === undefined) === (condition === "absent");
+      : (text === undefined) === (condition === "absent");
   return {
-    name: `${name} if ${typeof condition === "object" ? condition.text : (condition ?? "anything")}`,
+    name: `${name} if ${typeof condition === "object" ? condition.text : condition}`,
     kind: "HTTP write",
     async send(node, envelope) {
-      const result = await send(node, { ...envelope, ...(precondition && { precondition }) });
+      const result = await send(node, { ...envelope, precondition });
       if (result.kind !== "failed" || result.code !== "precondition_failed") return result;
-      return { kind: "answer", reply: "412", isChange: false, current: { etag: result.etag! } };
+      return { kind: "answer", reply: "412", isChange: false, currentEtag: result.etag! };
     },
-    specify: (text) => (holds(text) ? { reply: "written", write: write(text) } : { reply: "412" }),
+    specify: (text) => (holds(text) ? { reply: "written", write } : { reply: "412" }),
   };
 }
 
@@ -153,7 +132,7 @@ export function get(mode: "consistent" | { readonly pr: number | undefined }): C
         isChange: false,
         expiresAtMs,
         tagged,
-        context: result.context,
+        context: result.context!,
       };
     },
     specify: (text) => ({ reply: text ?? NONE }),
@@ -165,7 +144,10 @@ function toTagged({ siblings }: Exclude<ReadResult, RequestError>): Tagged {
   const texts = siblings
     .map(({ value }) => decoder.decode(value))
     .map((text) => (text.startsWith("{") ? toText(toFields(text)) : text));
-  return { text: texts.length === 0 ? undefined : texts.join("\n"), etag: entityTag(siblings) };
+  return {
+    text: texts.length === 0 ? undefined : texts.join("\n"),
+    etag: entityTag(siblings, simulatedHash),
+  };
 }
 
 /** `SET NX`, or `SET IFEQ` if a value is expected. */

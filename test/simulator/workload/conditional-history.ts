@@ -240,7 +240,7 @@ function truncate(request: Request, atMs: number): Request {
 function describe(result: Response["result"]): string {
   if (result.kind === "failed")
     return `${result.code}${result.maybeApplied ? ", maybe applied" : ""}: ${result.message}`;
-  const { reply, expiresAtMs = Infinity, current } = result;
+  const { reply, expiresAtMs = Infinity, currentEtag } = result;
   const expiry = expiresAtMs === Infinity ? "" : `, expires at ${expiresAtMs}`;
-  return `${reply.replaceAll("\n", " | ")}${expiry}${current ? `, now ${current.value?.text ?? current.etag}` : ""}`;
+  return `${reply.replaceAll("\n", " | ")}${expiry}${currentEtag === undefined ? "" : `, now ${currentEtag}`}`;
 }

@@ -2,8 +2,8 @@ import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import { findDisagreement } from "../checkers/conditional-requests.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { DOCUMENT_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
-import { type Answer, type Command, get, put, update } from "./conditional-commands.ts";
+import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
+import { type Answer, type Command, get, put } from "./conditional-commands.ts";
 import {
   ConditionalHistory,
   type Finding,
@@ -20,22 +20,20 @@ interface Addition {
   /** "sloppy" and "majority" writes are plain. */
   readonly kind: "conditional" | "majority" | "sloppy";
   /** The value that a put replaces. */
-  readonly base?: { readonly etag: string; readonly siblings: readonly number[][] };
+  readonly base: { readonly etag: string; readonly siblings: readonly number[][] };
 }
 
 const CLIENTS = 3;
-/** With `CLIENTS`, this keeps a document's total a safe integer. */
 const REQUESTS_PER_BURST = 4;
 
 /**
  * C4: clients add to one set with plain and conditional writes at once. The set is a list, which they read and put
- * back, or the digits of a counter in a document.
+ * back.
  */
 export class SharedKey implements Workload {
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
   readonly #history: ConditionalHistory;
-  readonly #isDocument: boolean;
   /** Of concurrent puts in a last-write-wins bucket, all but one are lost by design. */
   readonly #keepsAll: boolean;
   readonly #additions = new Map<Command, Addition>();
@@ -44,17 +42,16 @@ export class SharedKey implements Workload {
   constructor(cluster: Cluster) {
     const random = cluster.random.fork("shared key");
     const prefix = random.pick([
-      DOCUMENT_PREFIX,
-      DOCUMENT_PREFIX,
-      DOCUMENT_PREFIX,
+      CONDITIONAL_PREFIX,
+      CONDITIONAL_PREFIX,
+      CONDITIONAL_PREFIX,
       LATEST_PREFIX,
       LWW_PREFIX,
     ]);
     this.#cluster = cluster;
     this.#random = random;
     this.#history = new ConditionalHistory(cluster, `${prefix}-shared`);
-    this.#isDocument = prefix !== LWW_PREFIX && random.chance(0.35);
-    this.#keepsAll = this.#isDocument || prefix === DOCUMENT_PREFIX;
+    this.#keepsAll = prefix === CONDITIONAL_PREFIX;
   }
 
   run(): Promise<void> {
@@ -85,26 +82,16 @@ export class SharedKey implements Workload {
     const list = JSON.stringify([...new Set([...siblings.flat(), element])]);
     const condition = text === undefined ? "absent" : { text, etag };
     const pw = kind === "majority" ? majority : undefined;
-    const command = this.#isDocument
-      ? withPw(update(kind !== "conditional" ? undefined : text ? "present" : "absent", 4 ** element), pw)
-      : kind === "conditional"
-        ? put(condition, list, Infinity)
-        : withPw(plainPut(list, seen.context!), pw);
-    this.#additions.set(command, { element, kind, ...(!this.#isDocument && { base: { etag, siblings } }) });
+    const command =
+      kind === "conditional" ? put(condition, list, Infinity) : withPw(plainPut(list, seen.context!), pw);
+    this.#additions.set(command, { element, kind, base: { etag, siblings } });
     if (kind === "conditional") await this.#history.send(command);
     else await this.#history.sendTo(random.pick(hosts), command, scenario.requestTimeoutMs);
   }
 
   /** The elements of each sibling. */
   #parse({ tagged }: Answer): number[][] {
-    return (tagged!.text?.split("\n") ?? []).map((text) => {
-      if (!this.#isDocument) return JSON.parse(text) as number[];
-      const digits = Number((JSON.parse(text) as { total: string }).total)
-        .toString(4)
-        .split("")
-        .reverse();
-      return digits.flatMap((times, element) => Array.from({ length: Number(times) }, () => element));
-    });
+    return (tagged!.text?.split("\n") ?? []).map((text) => JSON.parse(text) as number[]);
   }
 
   #findAnomaly(requests: readonly Request[], final: Answer | undefined): Finding | undefined {
@@ -122,8 +109,6 @@ export class SharedKey implements Workload {
     const report = (kind: Finding["kind"], detail: string): void => void findings.push({ kind, detail });
     for (const read of reads) {
       const elements = read.siblings.flat();
-      if (read.siblings.some((each) => new Set(each).size < each.length))
-        report("update_applied_twice", `${read.id} counts an increment twice`);
       for (const { id, element, kind, base, ackedMs, isRejected } of writes) {
         if (isRejected && elements.includes(element))
           report("rejected_write_applied", `${read.id} shows ${id}`);
@@ -132,7 +117,7 @@ export class SharedKey implements Workload {
         if (this.#keepsAll ? !elements.includes(element) : elements.length === 0)
           report("acknowledged_write_lost", `${read.id} misses ${id}`);
         // The last element of a list is that of its writer.
-        if (base?.siblings.some((old) => read.siblings.some((each) => each.at(-1) === old.at(-1))))
+        if (base.siblings.some((old) => read.siblings.some((each) => each.at(-1) === old.at(-1))))
           report("superseded_value_resurrected", `${read.id} shows a value that ${id} replaced`);
       }
       if (read.kind !== "consistent get" || !this.#keepsAll) continue;
@@ -144,10 +129,8 @@ export class SharedKey implements Workload {
         )
           report("not_linearizable", `${read.id} shows less than ${id}`);
     }
-    const swaps = writes.filter(
-      ({ kind, base, ackedMs }) => kind === "conditional" && base && ackedMs < Infinity,
-    );
-    if (new Set(swaps.map(({ base }) => base!.etag)).size < swaps.length)
+    const swaps = writes.filter(({ kind, ackedMs }) => kind === "conditional" && ackedMs < Infinity);
+    if (new Set(swaps.map(({ base }) => base.etag)).size < swaps.length)
       report("not_linearizable", "two conditional puts replaced the same value");
     return findings[0];
   }

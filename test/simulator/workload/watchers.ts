@@ -1,6 +1,7 @@
-import type { ReadResult, VisibleSibling } from "../../../node/core/coordinator/types.ts";
+import type { ReadResult } from "../../../node/core/coordinator/types.ts";
 import type { Snapshot, Watch } from "../../../node/core/coordinator/watches.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
+import type { VisibleSibling } from "../../../node/core/version/kind.ts";
 import { captureReadGuarantee, checkGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
