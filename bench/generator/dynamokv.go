@@ -25,7 +25,9 @@ func (s dynamokv) put(ctx context.Context, key string, value []byte) error {
 	if err != nil {
 		return err
 	}
-	// Each key is written once. Without a request ID, a retry could store the value again as a sibling.
+	// Each key is written once, so the node need not read it first.
+	request.Header.Set("X-Dynamo-Context", "none")
+	// Without a request ID, a retry could store the value again as a sibling.
 	request.Header.Set("X-Dynamo-Request-Id", key)
 	_, err = s.send(request)
 	return err

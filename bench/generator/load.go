@@ -92,7 +92,7 @@ func (l *load) begin() {
 	}
 	l.requests = []request{}
 	l.start = time.Now()
-	// Every put has a new key, also across runs, because overwriting without a context would create siblings.
+	// Every put has a new key, also across runs, because DynamoKV would keep an older value as a sibling.
 	l.lastKey.Store(l.start.UnixMicro())
 }
 

@@ -45,7 +45,7 @@ describe("faults: documents on five nodes", function () {
     let firstSentMs: number | undefined;
     for (let attempt = 1; ; attempt++) {
       try {
-        await clients[below(clients.length)]!.document("carts", key, quorums).apply([operation], {
+        await clients[below(clients.length)]!.document("carts.doc", key, quorums).apply([operation], {
           requestId,
           attempt,
           firstSentMs,
@@ -121,7 +121,7 @@ describe("faults: documents on five nodes", function () {
     });
     clients.push(reader);
     for (const [key, { total, members }] of expected) {
-      const document = (await reader.document("carts", key, { r: 3 }).get()) as object;
+      const document = (await reader.document("carts.doc", key, { r: 3 }).get()) as object;
       expect({ members: [], ...document }, key).to.deep.equal({ total, members: members.sort() });
     }
   });

@@ -1,7 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
-import { AdminClient } from "../../client/admin.ts";
 import { waitForConvergence } from "./harness/convergence.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import { type FaultNode, PORTS } from "./harness/fault-node.ts";
@@ -17,20 +16,7 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
   const cluster = new FaultCluster({ members: 3, unjoined: 0 });
   const [node1, node2, node3] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
 
-  before(async () => {
-    await cluster.bootstrap();
-    const admin = new AdminClient({
-      endpoint: `http://${node1.admin}`,
-      token: cluster.token,
-      timeoutMs: 30_000,
-    });
-    const { epoch } = await cluster.admin<{ epoch: number }>(node1, "buckets");
-    await admin
-      .setBuckets({ epoch, buckets: [{ name: "s", conflicts: "last-write-wins" }] })
-      .finally(() => admin.close());
-    for (const node of cluster.nodes)
-      while ((await cluster.admin<{ epoch: number }>(node, "buckets")).epoch === epoch) await sleep(50);
-  });
+  before(() => cluster.bootstrap());
   after(() => cluster.remove());
 
   async function http(node: FaultNode, method: string, path: string, body?: string, context?: string) {
@@ -86,15 +72,15 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
   }
 
   it("survives a short network partition", async () => {
-    await put("s/default?w=3", "old");
-    await deleteThenWrite("s/default", () => put("s/default", "new"));
-    await expectEverywhere("s/default", "new");
+    await put("s.lww/default?w=3", "old");
+    await deleteThenWrite("s.lww/default", () => put("s.lww/default", "new"));
+    await expectEverywhere("s.lww/default", "new");
   });
 
   it("survives a short network partition with pr=2 and pw=2", async () => {
-    await put("s/strict?w=3", "old");
-    await deleteThenWrite("s/strict", () => put("s/strict?pr=2&pw=2", "new"));
-    await expectEverywhere("s/strict", "new");
+    await put("s.lww/strict?w=3", "old");
+    await deleteThenWrite("s.lww/strict", () => put("s.lww/strict?pr=2&pw=2", "new"));
+    await expectEverywhere("s.lww/strict", "new");
   });
 
   it("survives a short network partition over Redis", async () => {
@@ -104,10 +90,10 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
   });
 
   it("stays deleted if it carries a context from before the delete", async () => {
-    await put("s/session?w=3", "logged in");
-    const { context } = await http(node3, "GET", "s/session");
-    await deleteThenWrite("s/session", () => put("s/session", "saved", context));
-    await expectEverywhere("s/session", undefined);
+    await put("s.lww/session?w=3", "logged in");
+    const { context } = await http(node3, "GET", "s.lww/session");
+    await deleteThenWrite("s.lww/session", () => put("s.lww/session", "saved", context));
+    await expectEverywhere("s.lww/session", undefined);
   });
 
   it("survives the return of a node with a tombstone that the others have purged", async () => {

@@ -27,7 +27,7 @@ describe("faults: restores", function () {
   const KEYS = ["unknown", "changed", "deleted", "raced"];
   const CASES = ["siblings", "last-write-wins"].flatMap((kind) =>
     [false, true].map((replaces) => ({
-      bucket: `${kind}-${replaces}`,
+      bucket: `replaces-${replaces}${kind === "last-write-wins" ? ".lww" : ""}`,
       isLww: kind === "last-write-wins",
       replaces,
     })),
@@ -78,9 +78,7 @@ describe("faults: restores", function () {
     expectCode(await five.up("--nodes", "5"), 0);
     for (const { bucket, isLww } of CASES) {
       for (const key of KEYS) await source.putBlind(bucket, key, "old", { ttlSeconds: 3_600 });
-      if (isLww)
-        expectCode(await five.command(5, ["bucket", "set", bucket, "--conflicts", "last-write-wins"]), 0);
-      else await source.putBlind(bucket, "unknown", "old too");
+      if (!isLww) await source.putBlind(bucket, "unknown", "old too");
     }
     await first.preload();
     first.start();

@@ -23,7 +23,7 @@ const VALUE = "x".repeat(2_000);
 const KINDS = ["get", "put", "conditional"] as const;
 const BUCKET = "sick";
 /** The last write wins in it, so that the hot key collects no siblings. */
-const HOT_BUCKET = "hot";
+const HOT_BUCKET = "hot.lww";
 
 interface Sample {
   readonly kind: (typeof KINDS)[number];
@@ -57,7 +57,6 @@ describe("cluster: sick nodes, overload and distant zones: six nodes in three zo
   before(async () => {
     zones.forEach((zone, i) => zone.forEach((node) => (node.env = { DYNAMOKV_ZONE: `zone-${i + 1}` })));
     await cluster.bootstrap();
-    await cluster.command(["bucket", "set", HOT_BUCKET, "--conflicts", "last-write-wins"]);
     // The first requests wait for the compiler.
     await sendRequests(REQUESTS_PER_SECOND, AbortSignal.timeout(15_000));
   });
@@ -217,7 +216,7 @@ describe("cluster: sick nodes, overload and distant zones: six nodes in three zo
 
   function send(client: DynamoClient, kind: Sample["kind"], hotKey: string | undefined): Promise<unknown> {
     if (hotKey !== undefined)
-      return kind === "get" ? client.get(HOT_BUCKET, hotKey) : client.putBlind(HOT_BUCKET, hotKey, VALUE);
+      return kind === "get" ? client.get(HOT_BUCKET, hotKey) : client.put(HOT_BUCKET, hotKey, VALUE);
     if (kind === "get") return client.get(BUCKET, `key-${Math.floor(Math.random() * keys)}`);
     return client.putBlind(BUCKET, `key-${keys++}`, VALUE, kind === "conditional" ? { ifAbsent: true } : {});
   }

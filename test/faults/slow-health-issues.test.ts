@@ -227,7 +227,8 @@ function untilUp(node: LocalNode): Promise<unknown> {
 async function send(node: LocalNode, method: string, key: string, body = "x"): Promise<void> {
   const response = await fetch(`http://${node.client}/v1/kv/carts/${key}`, {
     method,
-    ...(method === "PUT" && { body }),
+    // With this context, the puts of one key become siblings.
+    ...(method === "PUT" && { body, headers: { "X-Dynamo-Context": "none" } }),
   });
   await response.arrayBuffer();
 }

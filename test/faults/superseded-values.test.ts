@@ -46,7 +46,8 @@ describe("cluster: deleted and superseded values: N=3 W=2 R=2 on five nodes", fu
       if (isNodeStarting) await pause(SLOW_CLIENT_PAUSE_MS * Math.random());
       const key = `${name}-${n}`;
       try {
-        await client.putBlind(BUCKET, key, "old");
+        const isByName = n % 4 >= 2;
+        await (isByName ? client.put(BUCKET, key, "old") : client.putBlind(BUCKET, key, "old"));
         const entry = await client.get(BUCKET, key);
         // A read may miss a value that so far exists only as a hint, and an unread value cannot be
         // superseded.

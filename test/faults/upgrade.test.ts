@@ -34,8 +34,8 @@ class Writer {
 
   async writeRound(client: DynamoClient): Promise<void> {
     const [key, round] = [this.#key, String(this.rounds + 1).padStart(6, "0")];
-    this.#lastPut = await client.put(this.#lastPut ?? { bucket: "plain", key, context: "" }, round);
-    await client.document("documents", key).apply([
+    this.#lastPut = await client.put(this.#lastPut ?? { bucket: "plain", key, context: "none" }, round);
+    await client.document("carts.doc", key).apply([
       { op: "increment", path: "rounds", by: 1 },
       { op: "add", path: "members", members: [round] },
     ]);
@@ -52,7 +52,7 @@ class Writer {
     const key = this.#key;
     const members = Array.from({ length: this.rounds }, (_, i) => String(i + 1).padStart(6, "0"));
     expect((await client.get("plain", key, { r: 3 })).text(), key).to.equal(members.at(-1));
-    const document = await client.document("documents", key, { r: 3 }).get();
+    const document = await client.document("carts.doc", key, { r: 3 }).get();
     expect(document, key).to.deep.equal({ rounds: this.rounds, members });
     const values = [];
     for await (const item of client.items("items", key).range({ r: 3 })) values.push(item.text());

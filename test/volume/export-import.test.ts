@@ -33,6 +33,8 @@ describe(`volume: ${KEYS} keys are exported from three nodes under load and impo
       key: `k${index}`,
       value: btoa(`${contentType} ${index}`),
       contentType,
+      // The second put of a key becomes a sibling.
+      context: "none",
       ...(index % 3 === 0 && { ttlSeconds: 3_600 * contentType.length + index }),
     });
     await http.fill(from.nodes(3), KEYS, put("text/plain"));

@@ -37,6 +37,7 @@ describe(`volume: a collection of ${ITEMS} items`, () => {
         key,
         sort: sortKey((i * 7_919) % count),
         value,
+        context: "none",
       }));
   });
   after(() => Promise.all([http.close(), fixture.remove()]));

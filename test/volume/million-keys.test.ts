@@ -25,6 +25,7 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
       bucket: "all",
       key: String(index),
       value,
+      context: "none",
     }));
   });
   after(() => Promise.all([http.close(), cluster.remove()]));

@@ -30,7 +30,7 @@ describe(`volume: ${SESSIONS} sessions with a ${TTL_S} s TTL on three nodes, one
   after(() => Promise.all([http.close(), cluster.remove()]));
 
   const session = (index: number) => ({ bucket: "sessions", key: `s${index}` });
-  const put = { op: "put", value, ttlSeconds: TTL_S, maxAgeSeconds: 10 * TTL_S };
+  const put = { op: "put", value, context: "none", ttlSeconds: TTL_S, maxAgeSeconds: 10 * TTL_S };
   const send = (batch: number, operation: object) =>
     http.batch(
       serving[nextNode++ % serving.length]!,

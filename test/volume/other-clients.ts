@@ -16,13 +16,14 @@ export interface LoadJob {
 
 const PER_SECOND = 400;
 const TIMEOUT_MS = 5_000;
+const NEW_KEY = { "X-Dynamo-Context": "none" };
 
 async function measureP99({ baseUrls, seconds, keys }: LoadJob): Promise<number> {
   const send = async (n: number, dueMs: number): Promise<number> => {
     const [url, signal] = [`${baseUrls[n % baseUrls.length]}/v1/kv`, AbortSignal.timeout(TIMEOUT_MS)];
     const response = await (n % 2 === 0
       ? fetch(`${url}/all/${randomInt(keys)}`, { signal })
-      : fetch(`${url}/others/${randomUUID()}`, { signal, method: "PUT", body: "v" }));
+      : fetch(`${url}/others/${randomUUID()}`, { signal, method: "PUT", body: "v", headers: NEW_KEY }));
     await response.arrayBuffer();
     return response.ok ? performance.now() - dueMs : Infinity;
   };

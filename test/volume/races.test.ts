@@ -19,21 +19,14 @@ describe("volume: concurrent writes in a last-write-wins bucket", () => {
   const http = new BulkClient();
   const node = (index: number) => nodes[index % nodes.length]!;
 
-  before(async () => {
-    expectCode(await harness.up("--nodes", "3"), 0);
-    expectCode(await harness.command(3, ["bucket", "set", "sessions", "--conflicts", "last-write-wins"]), 0);
-    // A node that knows the setting returns a context even for a missing key.
-    for (const { client } of nodes)
-      while (!(await fetch(`http://${client}/v1/kv/sessions/none`)).headers.has("x-dynamo-context"))
-        await pause(50);
-  });
+  before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
   after(() => Promise.all([http.close(), harness.remove()]));
 
   it(`${LOGOUTS} logouts are not undone by a concurrent touch and save`, async () => {
     const sessions = (batch: number, operation: object) =>
       http.batch(
         node(batch),
-        indexesOf(batch).map((i) => ({ bucket: "sessions", key: `s${i}`, ...operation })),
+        indexesOf(batch).map((i) => ({ bucket: "sessions.lww", key: `s${i}`, ...operation })),
       );
     const batches = { count: LOGOUTS / BATCH_OPERATIONS, concurrency: 1 };
     const touches = { 204: 0, 404: 0 };
@@ -45,7 +38,7 @@ describe("volume: concurrent writes in a last-write-wins bucket", () => {
         maxAgeSeconds: 9_000,
       });
       await inParallel({ count: BATCH_OPERATIONS, concurrency: 25 }, async (i) => {
-        const at = `/v1/kv/sessions/s${indexesOf(batch)[i]}?timeout_ms=20000` as const;
+        const at = `/v1/kv/sessions.lww/s${indexesOf(batch)[i]}?timeout_ms=20000` as const;
         const headers = { "x-dynamo-context": logins[i]!.context! };
         const jitter = (): Promise<void> => pause(Math.random() * 5);
         const [logout, touch, save] = await Promise.all([
@@ -76,7 +69,7 @@ describe("volume: concurrent writes in a last-write-wins bucket", () => {
     const refill = async (writer: number): Promise<void> => {
       const { status, text } = await http.request(
         node(writer),
-        "PUT /v1/kv/sessions/hot?ttl_s=600&timeout_ms=20000",
+        "PUT /v1/kv/sessions.lww/hot?ttl_s=600&timeout_ms=20000",
         { body: `${stats.puts++}` },
       );
       expect(status, text).to.equal(204);
@@ -87,7 +80,7 @@ describe("volume: concurrent writes in a last-write-wins bucket", () => {
     });
     for (let poll = 0; Date.now() < endMs; poll++) {
       await pause(100);
-      const response = await fetch(`http://${node(poll).admin}/admin/v1/replica/sessions/hot`);
+      const response = await fetch(`http://${node(poll).admin}/admin/v1/replica/sessions.lww/hot`);
       stats.peakSiblings = Math.max(
         stats.peakSiblings,
         ((await response.json()) as AdminReplica).dots.length,

@@ -34,7 +34,8 @@ export function buildDatabase(path: string, keys: Iterable<string>, valueBytes: 
     tombstone: false,
     value: new Uint8Array(valueBytes).fill(0x78),
     contentType: "text/plain",
-    requestId: "",
+    requestHash: "",
+    replacedMs: 0,
     modifiedMs: Date.now(),
   };
   let rows = 0;

@@ -2,6 +2,7 @@ import { randomInt } from "node:crypto";
 import type { DynamoClient } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
+import { EMPTY_CONTEXT_TOKEN } from "../../../common/api/http.ts";
 import { decodeFaultValue, encodeFaultValue, type WorkloadValue } from "./fault-value.ts";
 import type { History, Write } from "./history.ts";
 import type { Operation, OperationLog } from "./operation-log.ts";
@@ -50,7 +51,8 @@ export interface SessionRead extends KeyContext {
   readonly corrupt: number;
 }
 
-export const EMPTY_CONTEXT: KeyContext = { context: "", seenIds: [] };
+/** A write with it replaces nothing. One without a context would replace values that the history cannot name. */
+export const EMPTY_CONTEXT: KeyContext = { context: EMPTY_CONTEXT_TOKEN, seenIds: [] };
 const MAX_PADDING = 1_000;
 /** The size of a client's context cache. The least recently updated key is evicted first. */
 const MAX_CACHED_CONTEXTS = 1_000;

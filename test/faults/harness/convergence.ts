@@ -194,11 +194,11 @@ function formatVersion(replica: AdminReplica | undefined): string {
   const { versionVector, dotCloud, dots } = replica;
   const sorted = (entries: Readonly<Record<string, unknown>>): unknown[] =>
     Object.entries(entries).toSorted(([left], [right]) => (left < right ? -1 : 1));
-  const dotSummaries = dots.map(({ actor, counter, tombstone, requestId }) => ({
+  const dotSummaries = dots.map(({ actor, counter, tombstone, requestHash }) => ({
     actor,
     counter,
     tombstone,
-    requestId,
+    requestHash,
   }));
   return JSON.stringify({ vector: sorted(versionVector), dotCloud: sorted(dotCloud), dots: dotSummaries });
 }

@@ -24,7 +24,7 @@ import type { Fault } from "./fault.ts";
 import { FeatureLoad } from "./feature-load.ts";
 import { RingChangeLoad } from "./ring-change-load.ts";
 import type { SeededRandom } from "./seeded-random.ts";
-import { BUCKET, REDIS_BUCKET } from "./workloads/features.ts";
+import { BUCKETS } from "./workloads/features.ts";
 import { eventually } from "../../unit/until.ts";
 
 /**
@@ -68,8 +68,7 @@ export async function runMixed(options: MixedRunOptions): Promise<RunResult> {
   let keepFiles = true;
   try {
     await cluster.bootstrap(ENV);
-    for (const bucket of [BUCKET, REDIS_BUCKET])
-      await cluster.command(["bucket", "set", bucket, "--quota-bytes", "1GiB"]);
+    for (const bucket of BUCKETS) await cluster.command(["bucket", "set", bucket, "--quota-bytes", "1GiB"]);
     const result = await new MixedRun(cluster, options).run();
     keepFiles = result.failures.length > 0;
     return result;

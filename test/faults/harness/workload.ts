@@ -6,6 +6,7 @@ import { DynamoError } from "../../../client/errors.ts";
 import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
 import { decodeValue, encodeValue } from "../../simulator/workload/written-value.ts";
 import { acknowledged, checkObservation, type Observation, type Violation } from "./checker.ts";
+import { EMPTY_CONTEXT } from "./client-session.ts";
 import { History, type Write } from "./history.ts";
 
 /**
@@ -75,7 +76,7 @@ export class Workload {
       while (next < this.#preloadedKeys) {
         const key = this.#preloadedKey(next);
         next += 1;
-        await this.#put({ bucket: BUCKET, key, context: "", seenIds: [] }, client);
+        await this.#put({ bucket: BUCKET, key, ...EMPTY_CONTEXT }, client);
       }
     };
     await Promise.all(Array.from({ length: PRELOAD_CONCURRENCY }, work));
@@ -120,9 +121,9 @@ export class Workload {
   async #accessSharedKey(roll: number): Promise<void> {
     const key = this.#sharedKey();
     if (roll < 70) return this.#read(key);
-    const target = this.#targets.get(key) ?? { bucket: BUCKET, key, context: "", seenIds: [] };
-    if (roll < 77) return this.#put({ ...target, context: "", seenIds: [] });
-    if (roll < 82 && target.context !== "") return this.#delete(target);
+    const target = this.#targets.get(key) ?? { bucket: BUCKET, key, ...EMPTY_CONTEXT };
+    if (roll < 77) return this.#put({ ...target, ...EMPTY_CONTEXT });
+    if (roll < 82 && target.context !== EMPTY_CONTEXT.context) return this.#delete(target);
     return this.#put(target);
   }
 
@@ -141,7 +142,7 @@ export class Workload {
   }
 
   #uniqueTarget(): WriteTarget {
-    return { bucket: BUCKET, key: `${this.#options.name}-own-${this.#writeCount}`, context: "", seenIds: [] };
+    return { bucket: BUCKET, key: `${this.#options.name}-own-${this.#writeCount}`, ...EMPTY_CONTEXT };
   }
 
   async #put(target: WriteTarget, client = this.#client): Promise<void> {

@@ -17,7 +17,7 @@ export class DeletesWorkload implements Workload {
     const key = this.#hotKeys.pick(Math.random());
     const cached = session.cachedContext(key);
     const roll = Math.random();
-    if (roll < 0.15 && cached.context !== "") {
+    if (roll < 0.15 && cached.context !== EMPTY_CONTEXT.context) {
       await session.delete(key, cached);
       return;
     }

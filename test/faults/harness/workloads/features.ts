@@ -10,7 +10,7 @@ import { DynamoError } from "../../../../client/errors.ts";
  */
 export interface Feature {
   readonly name: string;
-  readonly bucket: typeof BUCKET | typeof REDIS_BUCKET;
+  readonly bucket: (typeof BUCKETS)[number];
   /** The number of elements that are added to one key. */
   readonly size: number;
   /** Set if that call sets a TTL instead of leaving the element in place or removing it at once. */
@@ -43,11 +43,13 @@ export interface Target {
   readonly ttlSeconds: number;
 }
 
-export const BUCKET = "mixed";
+const BUCKET = "mixed";
+const DOCUMENT_BUCKET = "mixed.doc";
 export const REDIS_BUCKET = "redis.0";
+export const BUCKETS = [BUCKET, DOCUMENT_BUCKET, REDIS_BUCKET] as const;
 const READ = { pr: 2 };
 const WRITE = { pw: 2 };
-/** More than the 16 increments after which a counter is compacted, and few enough for a safe integer. */
+/** Few enough for a safe integer. */
 const COUNTER_SIZE = 24;
 /** Small, so that some documents are emptied and then garbage collected. */
 const SET_SIZE = 6;
@@ -90,12 +92,15 @@ function decodeItem(entry: Entry): string[] {
   return decodeText(entry).map((value) => nameIfEqual(String(entry.sort), value));
 }
 
-function readOverHttp(decode: Feature["decode"]): Pick<Feature, "bucket" | "read" | "decode"> {
-  return { bucket: BUCKET, decode, read: async ({ http }, key) => decode(await http.get(BUCKET, key, READ)) };
+function readOverHttp(
+  bucket: Feature["bucket"],
+  decode: Feature["decode"],
+): Pick<Feature, "bucket" | "read" | "decode"> {
+  return { bucket, decode, read: async ({ http }, key) => decode(await http.get(bucket, key, READ)) };
 }
 
 function document(client: DynamoClient, key: string) {
-  return client.document(BUCKET, key, { ...READ, ...WRITE });
+  return client.document(DOCUMENT_BUCKET, key, { ...READ, ...WRITE });
 }
 
 /** Reads a collection in several pages, in either direction. */
@@ -131,21 +136,21 @@ export const features: readonly Feature[] = [
     name: "document counter",
     size: COUNTER_SIZE,
     add: ({ retrying }, { key, index }) => document(retrying, key).increment([], 4 ** index),
-    ...readOverHttp(decodeJson(counterElements)),
+    ...readOverHttp(DOCUMENT_BUCKET, decodeJson(counterElements)),
   },
   {
     name: "document set",
     size: SET_SIZE,
     add: ({ http }, { key, name }) => document(http, key).add([], [name]),
     remove: ({ http }, { key, name }) => document(http, key).remove([], [name]),
-    ...readOverHttp(decodeJson(setElements)),
+    ...readOverHttp(DOCUMENT_BUCKET, decodeJson(setElements)),
   },
   {
     name: "document map",
     size: SET_SIZE,
     add: ({ http }, { key, name }) => document(http, key).set(name, name),
     remove: ({ http }, { key, name }) => document(http, key).unset(name),
-    ...readOverHttp(decodeJson(mapElements)),
+    ...readOverHttp(DOCUMENT_BUCKET, decodeJson(mapElements)),
   },
   {
     name: "items",
@@ -168,14 +173,14 @@ export const features: readonly Feature[] = [
     name: "expiring value",
     size: 1,
     expiresAfter: "add",
-    add: ({ http }, { key, name, ttlSeconds }) => http.putBlind(BUCKET, key, name, { ...WRITE, ttlSeconds }),
-    ...readOverHttp(decodeText),
+    add: ({ http }, { key, name, ttlSeconds }) => http.put(BUCKET, key, name, { ...WRITE, ttlSeconds }),
+    ...readOverHttp(BUCKET, decodeText),
   },
   {
     name: "conditional value",
     bucket: BUCKET,
     size: 1,
-    add: ({ http }, { key, name }) => http.putBlind(BUCKET, key, name, { ifAbsent: true }),
+    add: ({ http }, { key, name }) => http.put(BUCKET, key, name, { ifAbsent: true }),
     remove: ({ http }, { key }) => deleteIfPresent(http, key),
     read: async ({ http }, key) => decodeText(await http.get(BUCKET, key, { consistent: true })),
     decode: decodeText,
