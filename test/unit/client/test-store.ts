@@ -6,7 +6,9 @@ import { decodeName } from "../../../client/entry.ts";
 import type { BucketSettings } from "../../../common/api/admin.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
-import { type KeyRecord, merge, visibleSiblings } from "../../../node/core/version/record.ts";
+import { visibleValues } from "../../../node/core/version/kind.ts";
+import { type KeyRecord, merge } from "../../../node/core/version/record.ts";
+import { simulatedHash } from "../../simulator/world/simulated-hash.ts";
 import type { ClusterHarness } from "../node/core/cluster-harness.ts";
 import { makeMembers, makeRing } from "../node/core/reconfig/ring-fixtures.ts";
 import { untilAllCount } from "../node/http/cluster-service.ts";
@@ -60,7 +62,9 @@ export class TestStore {
   /** The values of every live key, by "bucket/key". */
   liveValues(): Record<string, string[]> {
     const entries = [...this.#records()].map(([name, record]) => {
-      const values = visibleSiblings(record, Date.now()).map(({ value }) => Buffer.from(value).toString());
+      const values = visibleValues(record, Date.now(), simulatedHash).map(({ value }) =>
+        Buffer.from(value).toString(),
+      );
       return [name, values.sort()] as const;
     });
     return Object.fromEntries(entries.filter(([, values]) => values.length > 0));
@@ -101,7 +105,7 @@ export class TestStore {
       dots:
         this.#records()
           .get(name)
-          ?.siblings.map(({ requestId }) => ({ requestId })) ?? [],
+          ?.siblings.map(({ tombstone, replacedMs }) => ({ tombstone, overwrites: replacedMs > 0 })) ?? [],
     });
   }
 
