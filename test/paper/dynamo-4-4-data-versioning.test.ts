@@ -10,11 +10,11 @@ import {
 } from "../../node/core/version/vector-clock.ts";
 import {
   emptyRecord,
+  keepSiblings,
   type KeyRecord,
   merge,
   type NewValue,
   put,
-  visibleSiblings,
 } from "../../node/core/version/record.ts";
 
 /**
@@ -28,15 +28,20 @@ const [Sx, Sy, Sz] = ["aa", "bb", "cc"].map((name) => parseActorId(`${name.padSt
   ActorId,
 ];
 const empty = emptyRecord({ bucket: text("carts"), key: text("alice") });
-let requests = 0;
 
 function text(content: string): Uint8Array {
   return new TextEncoder().encode(content);
 }
 
 function value(content: string): NewValue {
-  const requestId = `request-${++requests}`;
-  return { tombstone: false, value: text(content), contentType: "text/plain", modifiedMs: 0, requestId };
+  return {
+    tombstone: false,
+    value: text(content),
+    contentType: "text/plain",
+    modifiedMs: 0,
+    requestHash: "",
+    replacedMs: 0,
+  };
 }
 
 /**
@@ -50,7 +55,7 @@ function write(
 }
 
 function visibleValues(record: KeyRecord): string[] {
-  return visibleSiblings(record, 0).map((sibling) => new TextDecoder().decode(sibling.value));
+  return keepSiblings.visible(record, 0).map((sibling) => new TextDecoder().decode(sibling.value));
 }
 
 /** Formats the record's vector clock in the notation of Figure 3: [(Sx,2),(Sy,1)]. */
@@ -134,7 +139,7 @@ describe("§4.4 versions", () => {
     expect(visibleValues(replicas.reduce(merge))).to.deep.equal(["version 9"]);
   });
 
-  it("§4.4 a put specifies the version it updates with the context of an earlier read, and updates none without a context", () => {
+  it("§4.4 a put specifies the version it updates with the context of an earlier read, and updates none with an empty context", () => {
     const first = write(empty, { at: Sx, n: 1, read: empty, content: "first" });
     expect(visibleValues(write(first, { at: Sx, n: 2, read: first, content: "second" }))).to.deep.equal([
       "second",

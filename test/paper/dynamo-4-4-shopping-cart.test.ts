@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { emptyRecord, type KeyRecord, merge, put, visibleSiblings } from "../../node/core/version/record.ts";
+import { emptyRecord, keepSiblings, type KeyRecord, merge, put } from "../../node/core/version/record.ts";
 import {
   ActorAllocator,
   type VectorClock,
@@ -24,30 +24,37 @@ class CartReplica {
 
   /** Returns the union of all branches and the context that covers them. */
   read(): { cart: Set<string>; context: VectorClock } {
-    const branches = visibleSiblings(this.record, 0).map(({ value }) => parseItems(value));
+    const branches = keepSiblings.visible(this.record, 0).map(({ value }) => parseItems(value));
     return { cart: new Set(branches.flat()), context: this.record.vectorClock };
   }
 
-  write(cart: ReadonlySet<string>, context: VectorClock, requestId: string): VectorClock {
-    return this.#put(JSON.stringify([...cart].sort()), false, context, requestId);
+  write(cart: ReadonlySet<string>, context: VectorClock): VectorClock {
+    return this.#put(JSON.stringify([...cart].sort()), false, context);
   }
 
-  delete(context: VectorClock, requestId: string): VectorClock {
-    return this.#put("", true, context, requestId);
+  delete(context: VectorClock): VectorClock {
+    return this.#put("", true, context);
   }
 
   exchangeWith(other: CartReplica): void {
     this.record = other.record = merge(this.record, other.record);
   }
 
-  #put(content: string, tombstone: boolean, seen: VectorClock, requestId: string): VectorClock {
+  #put(content: string, tombstone: boolean, seen: VectorClock): VectorClock {
     const dot = this.#dots.nextDot({
       localActor: this.#localActor,
       vectorClock: this.record.vectorClock,
       seen,
     });
     const value = new TextEncoder().encode(content);
-    const newValue = { tombstone, value, contentType: "application/json", modifiedMs: 0, requestId };
+    const newValue = {
+      tombstone,
+      value,
+      contentType: "application/json",
+      modifiedMs: 0,
+      requestHash: "",
+      replacedMs: 0,
+    };
     this.record = put(this.record, { seen, dot, value: newValue });
     this.#localActor = dot.actor;
     return withDot(seen, dot);
@@ -64,7 +71,7 @@ function createReplicas(): [CartReplica, CartReplica, CartReplica] {
 
 function add(replica: CartReplica, item: string): void {
   const { cart, context } = replica.read();
-  replica.write(cart.add(item), context, `add ${item}`);
+  replica.write(cart.add(item), context);
 }
 
 describe("§4.4 the shopping cart", () => {
@@ -96,7 +103,7 @@ describe("§4.4 the shopping cart", () => {
     add(here, "pen");
     add(there, "ink");
     here.exchangeWith(there);
-    expect(visibleSiblings(here.record, 0)).to.have.lengthOf(2);
+    expect(keepSiblings.visible(here.record, 0)).to.have.lengthOf(2);
     expect(here.read().cart).to.deep.equal(new Set(["book", "pen", "ink"]));
   });
 
@@ -106,10 +113,10 @@ describe("§4.4 the shopping cart", () => {
     add(there, "pen");
     here.exchangeWith(there);
     const { cart, context } = here.read();
-    here.write(cart, context, "reconcile");
+    here.write(cart, context);
     for (const node of [there, elsewhere]) {
       node.exchangeWith(here);
-      expect(visibleSiblings(node.record, 0).map(({ value }) => parseItems(value))).to.deep.equal([
+      expect(keepSiblings.visible(node.record, 0).map(({ value }) => parseItems(value))).to.deep.equal([
         ["book", "pen"],
       ]);
     }
@@ -121,7 +128,7 @@ describe("§4.4 the shopping cart", () => {
     here.exchangeWith(there);
     const { cart, context } = here.read();
     cart.delete("book");
-    here.write(cart, context, "remove book");
+    here.write(cart, context);
     add(there, "pen");
     here.exchangeWith(there);
     expect(here.read().cart).to.deep.equal(new Set(["book", "pen"]));
@@ -131,30 +138,30 @@ describe("§4.4 the shopping cart", () => {
     const [here, there] = createReplicas();
     add(here, "book");
     here.exchangeWith(there);
-    here.delete(here.read().context, "empty the cart");
+    here.delete(here.read().context);
     here.exchangeWith(there);
     expect(there.read().cart).to.deep.equal(new Set());
-    expect(visibleSiblings(there.record, 0)).to.deep.equal([]);
+    expect(keepSiblings.visible(there.record, 0)).to.deep.equal([]);
   });
 
   it("a write that is concurrent with a delete survives it and is returned as the only value", () => {
     const [here, there] = createReplicas();
     add(here, "book");
     here.exchangeWith(there);
-    here.delete(here.read().context, "empty the cart");
+    here.delete(here.read().context);
     add(there, "pen");
     here.exchangeWith(there);
-    expect(visibleSiblings(here.record, 0)).to.have.lengthOf(1);
+    expect(keepSiblings.visible(here.record, 0)).to.have.lengthOf(1);
     expect(here.read().cart).to.deep.equal(new Set(["book", "pen"]));
   });
 
   it("a client that chains the contexts of its own puts never overwrites a value that it has not read", () => {
     const [here] = createReplicas();
-    let context = here.write(new Set(["book"]), emptyVectorClock, "first");
-    here.write(new Set(["pen"]), emptyVectorClock, "of another client");
-    context = here.write(new Set(["book", "ink"]), context, "second");
-    here.write(new Set(["book", "ink", "ruler"]), context, "third");
+    let context = here.write(new Set(["book"]), emptyVectorClock);
+    here.write(new Set(["pen"]), emptyVectorClock);
+    context = here.write(new Set(["book", "ink"]), context);
+    here.write(new Set(["book", "ink", "ruler"]), context);
     expect(here.read().cart).to.deep.equal(new Set(["book", "ink", "ruler", "pen"]));
-    expect(visibleSiblings(here.record, 0)).to.have.lengthOf(2);
+    expect(keepSiblings.visible(here.record, 0)).to.have.lengthOf(2);
   });
 });

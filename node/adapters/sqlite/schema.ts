@@ -10,7 +10,7 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  * the position. The small columns precede the record so that they never land on overflow pages.
  */
 
-/** Increment this with any change to the SQL below, because a file whose schema differs counts as corrupt. */
+/** Increment this with any change to the SQL below or to records, because a file that differs counts as corrupt. */
 export const SCHEMA_VERSION = 4;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
@@ -181,7 +181,8 @@ function checkSchema(connection: Sqlite.Database, file: string): void {
     throw new DatabaseError(
       "schema_newer",
       `${file} has schema version ${version}, but this release supports only version ${SCHEMA_VERSION}. ` +
-        `If another release wrote it, run that release or a later one. ${ifCorrupt}`,
+        `If another release wrote it, run that release${version > SCHEMA_VERSION ? " or a later one" : ""}. ` +
+        ifCorrupt,
     );
   // SQLite accepts a bit flip in the stored SQL as long as the text still parses.
   const stored = new Set(connection.prepare("SELECT sql FROM sqlite_schema").pluck().all().map(compact));

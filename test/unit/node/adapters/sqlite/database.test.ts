@@ -5,6 +5,7 @@ import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
+import { SCHEMA_VERSION } from "../../../../../node/adapters/sqlite/schema.ts";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import { type Database, DatabaseError, type StoredRow } from "../../../../../node/core/ports/database.ts";
 import {
@@ -314,20 +315,24 @@ describe("SqliteDatabase", () => {
     expect(data.read(keyNamed("cart").position)).to.not.equal(undefined);
   });
 
-  it("rejects a file with a newer schema and explains the remedy", () => {
-    openDatabase().close();
-    const raw = new Sqlite(path);
-    raw.pragma("user_version = 4");
-    raw.close();
-    for (const role of ["write", "read"] as const) {
-      const failure = catchFailure(() => openDatabase(role));
-      expect(failure.code).to.equal("schema_newer");
-      expect(failure.message)
-        .to.include("schema version 4")
-        .and.include("or a later one")
-        .and.include("its header is corrupt");
-    }
-  });
+  for (const [age, version, remedy] of [
+    ["a newer", SCHEMA_VERSION + 1, "run that release or a later one."],
+    ["an older", SCHEMA_VERSION - 1, "run that release."],
+  ] as const)
+    it(`rejects a file with ${age} schema and explains the remedy`, () => {
+      openDatabase().close();
+      const raw = new Sqlite(path);
+      raw.pragma(`user_version = ${version}`);
+      raw.close();
+      for (const role of ["write", "read"] as const) {
+        const failure = catchFailure(() => openDatabase(role));
+        expect(failure.code).to.equal("schema_newer");
+        expect(failure.message)
+          .to.include(`schema version ${version}`)
+          .and.include(remedy)
+          .and.include("its header is corrupt");
+      }
+    });
 
   it("rejects a file of another program, and names corruption as a possible cause", () => {
     const raw = new Sqlite(path);

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from "node:fs";
-import type { StoredDocument } from "../../../../../node/core/version/cells.ts";
-import type { KeyRecord, Sibling, UnknownField } from "../../../../../node/core/version/record.ts";
+import type { Head, StoredDocument } from "../../../../../node/core/version/cells.ts";
+import type { Attempt, KeyRecord, Sibling, UnknownField } from "../../../../../node/core/version/record.ts";
 import { type VectorClock, type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 /**
@@ -36,9 +36,12 @@ export interface RecordMeaning extends VectorClockMeaning {
   readonly key: string;
   readonly siblings: readonly SiblingMeaning[];
   readonly document?: DocumentMeaning;
-  readonly superseded?: readonly { readonly retry: string; readonly supersededMs: number }[];
+  readonly attempts?: readonly AttemptMeaning[];
+  readonly superseded?: readonly AttemptMeaning[];
   readonly unknownFields: Readonly<Record<string, string>>;
 }
+
+type AttemptMeaning = Omit<Attempt, "dot"> & { readonly dot: string };
 
 /** Like `StoredDocument`, with dots and amounts as text. */
 interface DocumentMeaning {
@@ -51,22 +54,13 @@ interface DocumentMeaning {
   readonly requests: readonly {
     readonly dot: string;
     readonly increments: { path: string; by: string }[];
-    readonly absorbed: { dot: string; retry: string }[];
   }[];
-  readonly requestClock: VectorClockMeaning;
 }
 
-interface SiblingMeaning {
-  readonly head?: VectorClockMeaning;
-  readonly life?: string;
-  readonly clearedMs?: number;
-  readonly putMs?: number;
+interface SiblingMeaning extends Omit<Sibling, "dot" | "value" | "lifetime" | "head" | "unknownFields"> {
   readonly dot: string;
-  readonly tombstone: boolean;
   readonly value: string;
-  readonly contentType: string;
-  readonly modifiedMs: number;
-  readonly requestId: string;
+  readonly head?: Omit<Head, "cells"> & { readonly cells: VectorClockMeaning };
   /** Null means never. */
   readonly expiresAtMs: number | null;
   readonly renewableUntilMs: number | null;
@@ -83,9 +77,8 @@ export interface DecodedContext extends VectorClockMeaning {
   /** Null means no expiry. */
   readonly untilMs: number | null;
   readonly newestMs: number;
-  readonly originMs?: number;
-  readonly hasValue?: boolean;
-  readonly isDocument?: boolean;
+  readonly originMs: number;
+  readonly deletedMs: number;
 }
 
 export function toRecord(meaning: RecordMeaning): KeyRecord {
@@ -95,12 +88,8 @@ export function toRecord(meaning: RecordMeaning): KeyRecord {
     vectorClock: toVectorClock(meaning),
     siblings: meaning.siblings.map(toSibling),
     ...(meaning.document && { document: toDocument(meaning.document) }),
-    ...(meaning.superseded && {
-      superseded: meaning.superseded.map(({ retry, supersededMs }) => ({
-        retry: parseActorId(retry),
-        supersededMs,
-      })),
-    }),
+    ...(meaning.attempts && { attempts: meaning.attempts.map(toAttempt) }),
+    ...(meaning.superseded && { superseded: meaning.superseded.map(toAttempt) }),
     unknownFields: toUnknownFields(meaning.unknownFields),
   };
 }
@@ -112,7 +101,7 @@ export function toVectorClock({ vector, dotCloud }: VectorClockMeaning): VectorC
   };
 }
 
-function toDocument({ cells, requests, requestClock, ...times }: DocumentMeaning): StoredDocument {
+function toDocument({ cells, requests, ...times }: DocumentMeaning): StoredDocument {
   return {
     ...times,
     cells: cells.map(({ dot, total, canceled = [], removed, ...rest }) => ({
@@ -124,35 +113,32 @@ function toDocument({ cells, requests, requestClock, ...times }: DocumentMeaning
         canceled: new Map(canceled.map(([n, by]) => [n, BigInt(by)])),
       }),
     })),
-    requests: requests.map(({ dot, increments, absorbed, ...rest }) => ({
+    requests: requests.map(({ dot, increments, ...rest }) => ({
       ...rest,
-      absorbed: absorbed.map((each) => ({ ...each, dot: parseDot(each.dot), retry: parseDot(each.retry) })),
       dot: parseDot(dot),
       increments: increments.map(({ path, by }) => ({ path, by: BigInt(by) })),
     })),
-    requestClock: toVectorClock(requestClock),
   } as unknown as StoredDocument;
 }
 
 function toSibling(meaning: SiblingMeaning): Sibling {
+  const { dot, value, head, expiresAtMs, renewableUntilMs, retainUntilMs, unknownFields, ...rest } = meaning;
   return {
-    dot: parseDot(meaning.dot),
-    ...(meaning.head && { head: toVectorClock(meaning.head) }),
-    ...(meaning.life !== undefined && { life: parseDot(meaning.life) }),
-    ...(meaning.clearedMs !== undefined && { clearedMs: meaning.clearedMs }),
-    ...(meaning.putMs !== undefined && { putMs: meaning.putMs }),
-    tombstone: meaning.tombstone,
-    value: parseBytes(meaning.value),
-    contentType: meaning.contentType,
-    modifiedMs: meaning.modifiedMs,
-    requestId: meaning.requestId,
+    ...rest,
+    dot: parseDot(dot),
+    value: parseBytes(value),
+    ...(head && { head: { ...head, cells: toVectorClock(head.cells) } }),
     lifetime: {
-      expiresAtMs: meaning.expiresAtMs ?? Infinity,
-      renewableUntilMs: meaning.renewableUntilMs ?? Infinity,
-      retainUntilMs: meaning.retainUntilMs ?? Infinity,
+      expiresAtMs: expiresAtMs ?? Infinity,
+      renewableUntilMs: renewableUntilMs ?? Infinity,
+      retainUntilMs: retainUntilMs ?? Infinity,
     },
-    unknownFields: toUnknownFields(meaning.unknownFields),
+    unknownFields: toUnknownFields(unknownFields),
   };
+}
+
+function toAttempt(meaning: AttemptMeaning): Attempt {
+  return { ...meaning, dot: parseDot(meaning.dot) };
 }
 
 /** Parses `<actor>:<n>`. */

@@ -16,7 +16,8 @@ function rowOf(actor: string, hintFor: readonly string[]): StoredRow {
     value: new Uint8Array([1]),
     contentType: "",
     modifiedMs: 0,
-    requestId: actor,
+    requestHash: "",
+    replacedMs: 0,
   };
   const dot = { actor: parseActorId(`${actor.padStart(16, "0")}#1`), n: 1 };
   const record = encodeRecord(put(emptyRecord({ bucket, key }), { seen: emptyVectorClock, dot, value }));

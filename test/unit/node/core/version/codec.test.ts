@@ -6,7 +6,6 @@ import {
   emptyRecord,
   NO_EXPIRY,
   type KeyRecord,
-  type Lifetime,
   merge,
   type Sibling,
 } from "../../../../../node/core/version/record.ts";
@@ -40,12 +39,14 @@ function expectCanonicalOrRejected(bytes: Uint8Array): boolean {
 const FLIPS = [1, 2, 4, 8, 16, 32, 64, 128, 0x7f, 0xff, 0x03];
 
 describe("golden records", () => {
-  it("cover values, documents, siblings, tombstones, a dot cloud, unknown fields, expiry, hints, text and no siblings", () => {
+  it("cover each kind of bucket and the optional parts of a record", () => {
     expect(goldens.map(({ name }) => name)).to.deep.equal([
+      "record-attempts",
       "record-document",
       "record-dot-cloud",
       "record-expires",
       "record-hint",
+      "record-last-write-wins",
       "record-live",
       "record-no-siblings",
       "record-siblings",
@@ -110,7 +111,7 @@ describe("record codec", () => {
     );
   });
 
-  it("round-trips any value, content type, request ID and timestamp", () => {
+  it("round-trips any value, content type, request hash and timestamp", () => {
     const text = anyText(20);
     const name = fc.uint8Array({ maxLength: 10 });
     const timeMs = fc.maxSafeNat();
@@ -122,9 +123,10 @@ describe("record codec", () => {
     }));
     const sibling = fc.record({
       value: fc.uint8Array({ maxLength: 60 }),
-      contentType: text,
+      contentType: fc.oneof(text, fc.constantFrom("", "application/json", "text/plain")),
       modifiedMs: timeMs,
-      requestId: text,
+      requestHash: fc.stringMatching(/^([0-9a-f]{16})?$/),
+      replacedMs: timeMs,
       lifetime: fc.oneof(fc.constant(NO_EXPIRY), expiring),
     });
     fc.assert(
@@ -152,13 +154,13 @@ describe("record codec", () => {
 
   it("round-trips a merged record with the maximum number of unknown fields", () => {
     const fields = (parity: number) =>
-      Array.from({ length: 252 }, (_, i) => i + 4)
+      Array.from({ length: 251 }, (_, i) => i + 5)
         .filter((tag) => tag % 2 === parity)
         .map((tag) => ({ tag, bytes: new Uint8Array([tag]) }));
     const odd = { ...emptyRecord(names), unknownFields: fields(1) };
     const even = { ...emptyRecord(names), unknownFields: fields(0) };
     const merged = merge(odd, even);
-    expect(merged.unknownFields).to.have.lengthOf(252);
+    expect(merged.unknownFields).to.have.lengthOf(251);
     expect(merge(even, odd)).to.deep.equal(merged);
     expect(decodeRecord(encodeRecord(merged))).to.deep.equal(merged);
   });
@@ -226,22 +228,46 @@ describe("record codec", () => {
     expect(() => decodeRecord(encodeRecord(uncovered))).to.throw(MalformedBytes, "not covered");
   });
 
-  it("encodes no times for a value that never expires, and one for a value that only has an expiry", () => {
-    const bytesFor = (lifetime: Lifetime): number =>
-      encodeRecord(singleSibling({ ...base, lifetime }, names)).length;
+  it("adds 44 bytes to the names and value of a new key, and only the parts that a sibling has", () => {
     const atMs = 1_800_000_000_000;
-    const expires = { expiresAtMs: atMs, renewableUntilMs: atMs, retainUntilMs: atMs };
-    const [noExpiryBytes, expiryBytes] = [bytesFor(NO_EXPIRY), bytesFor(expires)];
-    expect(expiryBytes - noExpiryBytes).to.equal(8);
-    expect(bytesFor({ ...expires, renewableUntilMs: atMs + 1, retainUntilMs: atMs + 1 })).to.equal(
-      expiryBytes + 16,
-    );
+    const requestHash = "5f0c1c1e3a0e4a58";
+    const bytesWith = (fields: Partial<Sibling>): number => {
+      const sibling = { ...base, contentType: "application/json", modifiedMs: atMs, requestHash, ...fields };
+      return encodeRecord(singleSibling(sibling, names)).length - names.bucket.length - names.key.length;
+    };
+    const lifetime = { expiresAtMs: atMs, renewableUntilMs: atMs, retainUntilMs: atMs };
+    expect({
+      newKey: bytesWith({}),
+      overwrite: bytesWith({ replacedMs: atMs }),
+      expiry: bytesWith({ lifetime }),
+      maxAgeOfADay: bytesWith({ lifetime: { ...lifetime, renewableUntilMs: atMs + 86_400_000 } }),
+      uncommonType: bytesWith({ contentType: "image/png" }),
+      noRequestId: bytesWith({ requestHash: "" }),
+    }).to.deep.equal({
+      newKey: 44,
+      overwrite: 50,
+      expiry: 52,
+      maxAgeOfADay: 55,
+      uncommonType: 54,
+      noRequestId: 36,
+    });
   });
 
-  it("rejects a tombstone without a retention time", () => {
-    const lifetime = { expiresAtMs: 0, renewableUntilMs: 0, retainUntilMs: 0 };
-    const bytes = encodeRecord(singleSibling({ ...base, tombstone: true, lifetime }, names));
-    expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "no retention time");
+  it("rejects other encodings of the same record, which would give it a second digest", () => {
+    const attempt = (timeMs: number) => ({ requestHash: "5f0c1c1e3a0e4a58", dot: base.dot, timeMs });
+    const spelledOut = Buffer.from(
+      encodeRecord(singleSibling({ ...base, contentType: "text/plaiN" }, names)),
+    );
+    spelledOut.write("text/plain", spelledOut.indexOf("text/plaiN"));
+    const records = {
+      "an origin that equals the timestamp": singleSibling({ ...base, originMs: base.modifiedMs }, names),
+      "a delete at time 0": singleSibling({ ...base, deletedMs: 0 }, names),
+      "an empty log": { ...singleSibling(base, names), attempts: [] },
+      "an unsorted log": { ...singleSibling(base, names), attempts: [attempt(1), attempt(2)] },
+    };
+    expect(() => decodeRecord(spelledOut)).to.throw(MalformedBytes, "content type");
+    for (const [name, record] of Object.entries(records))
+      expect(() => decodeRecord(encodeRecord(record)), name).to.throw(MalformedBytes);
   });
 
   it("rejects siblings that are not in lexicographic order of their actors", () => {
@@ -266,7 +292,8 @@ const base: Sibling = {
   value: new Uint8Array(0),
   contentType: "",
   modifiedMs: 0,
-  requestId: "",
+  requestHash: "",
+  replacedMs: 0,
   lifetime: NO_EXPIRY,
   unknownFields: [],
 };

@@ -25,7 +25,14 @@ function field(counter: number, isCommitted: boolean, retainUntilMs = Infinity):
 /** Supersedes the record with a write of a new actor. */
 function write(record: KeyRecord, tombstone: boolean): KeyRecord {
   const dot = { actor: parseActorId(`00000000000000aa#${record.vectorClock.vector.size + 1}`), n: 1 };
-  const value = { tombstone, value: new Uint8Array(0), contentType: "", requestId: "", modifiedMs: 1 };
+  const value = {
+    tombstone,
+    value: new Uint8Array(0),
+    contentType: "",
+    requestHash: "",
+    replacedMs: 0,
+    modifiedMs: 1,
+  };
   return put(record, { seen: record.vectorClock, dot, value });
 }
 

@@ -3,8 +3,7 @@ import { KeyedHash } from "../../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import { encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { EncodedRecord, verifyContext } from "../../../../../node/core/version/context.ts";
-import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
-import { keepSiblings, emptyRecord, put } from "../../../../../node/core/version/record.ts";
+import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
@@ -20,7 +19,8 @@ describe("EncodedRecord", () => {
     value: bytes("v"),
     contentType: "text/plain",
     modifiedMs: 5,
-    requestId: "r",
+    requestHash: "",
+    replacedMs: 0,
   };
   const dot = { actor: parseActorId("0123456789abcdef#1"), n: 1 };
   const record = put(emptyRecord({ bucket: bytes("b"), key: bytes("k") }), {
@@ -36,7 +36,7 @@ describe("EncodedRecord", () => {
     expect(view.siblings.map(({ contentType, modifiedMs }) => [contentType, modifiedMs])).to.deep.equal([
       ["text/plain", 5],
     ]);
-    expect(verifyContext(view.context, scope, hash)).to.deep.include({
+    expect(verifyContext(view.context!, scope, hash)).to.deep.include({
       vectorClock: record.vectorClock,
     });
     hash.mac = () => expect.fail("the context was signed again");
@@ -50,20 +50,9 @@ describe("EncodedRecord", () => {
       [scope, hashWith(2)],
       [{ ...scope, clusterId: "another" }, hashWith(2)],
     ] as const)
-      expect(verifyContext(encoded.view(contextScope, hash, 0).context, contextScope, hash)).to.have.property(
-        "vectorClock",
-      );
-  });
-
-  it("signs a new context if the bucket switches to or from last-write-wins", () => {
-    const encoded = new EncodedRecord(encodeRecord(record), { isCached: true });
-    const hash = hashWith(1);
-    for (const policy of [keepSiblings, lastWriteWins, keepSiblings]) {
-      const { context } = encoded.view(scope, hash, 0, policy);
-      expect(verifyContext(context, scope, hash)).to.include({
-        newestMs: policy === lastWriteWins ? value.modifiedMs : 0,
-      });
-    }
+      expect(
+        verifyContext(encoded.view(contextScope, hash, 0).context!, contextScope, hash),
+      ).to.have.property("vectorClock");
   });
 
   it("stops returning a value once it has expired, even if it was returned before", () => {
@@ -75,7 +64,7 @@ describe("EncodedRecord", () => {
     expect(encoded.view(scope, hash, 99).siblings.length).to.equal(1);
     const after = encoded.view(scope, hash, 100);
     expect(after.siblings).to.deep.equal([]);
-    expect(verifyContext(after.context, scope, hash)).not.to.have.property("hasValue");
+    expect(verifyContext(after.context!, scope, hash)).to.deep.include({ vectorClock: expiring.vectorClock });
     expect(encoded.view(scope, hash, 99).siblings.length, "the clock was corrected").to.equal(1);
   });
 });

@@ -31,6 +31,7 @@ function hashWith(...secrets: readonly (readonly [number, Uint8Array])[]): Hash 
   const byId = new Map(secrets);
   return {
     md5: (bytes) => createHash("md5").update(bytes).digest(),
+    sha256: (bytes) => createHash("sha256").update(bytes).digest().subarray(0, 16),
     mac: (keyId, bytes) => {
       const secret = byId.get(keyId);
       if (secret === undefined) return undefined;
@@ -51,11 +52,18 @@ const seen: VectorClock = [1, 2, 5].reduce(
 );
 const context = signContext(withoutExpiry(seen), scope, hash);
 const NAME = { bucket: parseBytes("utf8:b"), key: parseBytes("utf8:k") };
-const VALUE = { tombstone: false, value: NAME.key, contentType: "", modifiedMs: 0, requestId: "" };
+const VALUE = {
+  tombstone: false,
+  value: NAME.key,
+  contentType: "",
+  modifiedMs: 0,
+  requestHash: "",
+  replacedMs: 0,
+};
 
 /** The context of a read in which some value never expires. */
 function withoutExpiry(vectorClock: VectorClock): CausalContext {
-  return { vectorClock, untilMs: Infinity, newestMs: 0, originMs: 0 };
+  return { vectorClock, untilMs: Infinity, newestMs: 0, originMs: 0, deletedMs: 0 };
 }
 
 function verify(bytes: Uint8Array, contextScope: ContextScope, keyedHash: Hash): VectorClock {
@@ -93,9 +101,8 @@ describe("golden contexts", () => {
               vectorClock: toVectorClock(meaning),
               untilMs: meaning.untilMs ?? Infinity,
               newestMs: meaning.newestMs,
-              originMs: meaning.originMs ?? 0,
-              hasValue: meaning.hasValue,
-              isDocument: meaning.isDocument,
+              originMs: meaning.originMs,
+              deletedMs: meaning.deletedMs,
             },
             goldenScope,
             secret,
@@ -128,11 +135,11 @@ describe("a context", () => {
   it("records when the values that it covers expire", () => {
     for (const untilMs of [0, 1, 1_700_000_000_000, Infinity]) {
       const result = verifyContext(
-        signContext({ vectorClock: seen, untilMs, newestMs: 7, originMs: 5 }, scope, hash),
+        signContext({ vectorClock: seen, untilMs, newestMs: 7, originMs: 5, deletedMs: 3 }, scope, hash),
         scope,
         hash,
       );
-      expect(result).to.deep.include({ untilMs, newestMs: 7, originMs: 5 });
+      expect(result).to.deep.include({ untilMs, newestMs: 7, originMs: 5, deletedMs: 3 });
     }
     expect(verifyContext(new Uint8Array(0), scope, hash)).to.deep.include({ untilMs: 0, newestMs: 0 });
   });
@@ -199,7 +206,7 @@ describe("a context", () => {
     const recordWithWriters = (writers: number): KeyRecord =>
       Array.from({ length: writers }, (_, i) => i).reduce((record, i) => {
         const writer = parseActorId(`${i.toString(16).padStart(16, "0")}#4000000000`);
-        // The last 100 writers have no context, so their values remain as siblings.
+        // The last 100 writers have an empty context, so their values remain as siblings.
         const writerContext = i < writers - 100 ? record.vectorClock : emptyVectorClock;
         return put(record, { seen: writerContext, dot: { actor: writer, n: 1 }, value: VALUE });
       }, emptyRecord(NAME));
@@ -222,7 +229,7 @@ describe("a context", () => {
   });
 
   it("is rejected if its MAC is valid but its vector clock is not canonical", () => {
-    const body = new Uint8Array([0, 0, 0, 0, 0, 0]);
+    const body = new Uint8Array(7);
     const macInput = new ByteWriter().u8(1).text(scope.clusterId).raw(scope.position).raw(body).finish();
     const signed = new Uint8Array([1, 2, ...hash.mac(2, macInput)!, ...body]);
     expect(expectRejected(signed).code).to.equal("invalid_context");

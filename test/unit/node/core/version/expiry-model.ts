@@ -147,7 +147,8 @@ class ExpiryRun {
       value: new Uint8Array(0),
       contentType: "",
       modifiedMs: clockMs,
-      requestId: "",
+      requestHash: "",
+      replacedMs: 0,
       expiry: expires ? { expiresAtMs, renewableUntilMs } : undefined,
     };
     const expiredBeforeMs = this.#expiredBefore(at);

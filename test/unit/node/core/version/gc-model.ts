@@ -135,7 +135,14 @@ class GcRun {
     for (const variant of ["withGc", "withoutGc"] as const) {
       const seen = isBlind ? emptyVectorClock : (reader[variant]?.vectorClock ?? emptyVectorClock);
       const before = pair[variant] ?? emptyRecord(key);
-      const value = { tombstone, value: new Uint8Array(), contentType: "", modifiedMs: 0, requestId: actor };
+      const value = {
+        tombstone,
+        value: new Uint8Array(),
+        contentType: "",
+        modifiedMs: 0,
+        requestHash: "",
+        replacedMs: 0,
+      };
       pair[variant] = put(before, { seen, dot: { actor, n: 1 }, value });
     }
   }

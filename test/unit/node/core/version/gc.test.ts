@@ -5,13 +5,21 @@ import {
   MIN_PRUNED_ENTRIES,
   toGcCandidate,
 } from "../../../../../node/core/version/gc.ts";
-import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
+import {
+  emptyRecord,
+  type KeyRecord,
+  merge,
+  put,
+  withoutDuplicates,
+} from "../../../../../node/core/version/record.ts";
+import { addAttempts } from "../../../../../node/core/version/superseded.ts";
 import {
   type ActorId,
   type VectorClock,
   emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
+import { requestHashOf } from "../storage/sample-writes.ts";
 
 const key = { bucket: new Uint8Array([1]), key: new Uint8Array([2]) };
 const actor = (n: number): ActorId => `${n.toString(16).padStart(16, "0")}#1` as ActorId;
@@ -22,7 +30,14 @@ function withWrite(
   n: number,
   { seen = emptyVectorClock, tombstone = false }: { seen?: VectorClock; tombstone?: boolean } = {},
 ): KeyRecord {
-  const value = { tombstone, value: new Uint8Array([n]), contentType: "", modifiedMs: 0, requestId: `r${n}` };
+  const value = {
+    tombstone,
+    value: new Uint8Array([n]),
+    contentType: "",
+    modifiedMs: 0,
+    requestHash: requestHashOf(`r${n}`),
+    replacedMs: n,
+  };
   return put(record, { seen, dot: { actor: actor(n), n: 1 }, value });
 }
 
@@ -73,5 +88,37 @@ describe("GC candidate", () => {
       vectorClock: { vector: new Map([...busy.vectorClock.vector].slice(-2)), dotCloud: new Map() },
     };
     expect(applyGc(behind, toGcCandidate(busy, 0)!, 0)).to.equal("keep");
+  });
+
+  describe("with logged attempts", () => {
+    const attemptOf = (request: number, dot = { actor: actor(1), n: request }) => ({
+      requestHash: requestHashOf(`r${request}`),
+      dot,
+      timeMs: 0,
+    });
+    /** Adds the retries of requests whose values have been replaced. One actor has executed them all. */
+    function withIdleAttempts(record: KeyRecord, count: number): KeyRecord {
+      const attempts = Array.from({ length: count }, (_, i) => attemptOf(100 + i));
+      const vectorClock = attempts.map(({ dot }) => dot).reduce(withDot, record.vectorClock);
+      return addAttempts({ ...record, vectorClock }, attempts);
+    }
+
+    it("is a record with many attempts of replaced writes, and loses them when it is pruned", () => {
+      expect(toGcCandidate(withIdleAttempts(live, MIN_PRUNED_ENTRIES - 1), 0)).to.equal(undefined);
+      const busy = withIdleAttempts(live, MIN_PRUNED_ENTRIES);
+      expect(applyGc(busy, toGcCandidate(busy, 0)!, 0))
+        .to.deep.include({ siblings: live.siblings })
+        .but.not.have.property("attempts");
+    });
+
+    it("keeps the attempt that makes a sibling a duplicate, and its actor", () => {
+      const replaced = attemptOf(1, { actor: actor(7), n: 1 });
+      const both = withWrite(live, 2, { seen: withDot(emptyVectorClock, replaced.dot) });
+      const busy = withIdleAttempts(addAttempts(both, [replaced]), MIN_PRUNED_ENTRIES);
+      const pruned = applyGc(busy, toGcCandidate(busy, 0)!, 0) as KeyRecord;
+      expect(pruned.attempts).to.deep.equal([replaced]);
+      expect([...pruned.vectorClock.vector.keys()]).to.include(actor(7));
+      expect(withoutDuplicates(pruned).map(({ dot }) => dot.actor)).to.deep.equal([actor(2)]);
+    });
   });
 });

@@ -4,16 +4,15 @@ import { isCollectable } from "../../../../../node/core/version/gc.ts";
 import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
 import {
   recordVisibleUntil,
-  retryDot,
   emptyRecord,
   type KeyRecord,
   merge,
   newestTimestamp,
   put,
 } from "../../../../../node/core/version/record.ts";
-import { type ActorId, type Dot, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
+import { type ActorId, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 
-const empty = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
+const empty = emptyRecord({ bucket: new TextEncoder().encode("sessions.lww"), key: new Uint8Array([2]) });
 
 /** Adds a write with this timestamp that is concurrent with everything in the record. */
 function withWrite(
@@ -29,7 +28,8 @@ function withWrite(
     contentType: "",
     modifiedMs,
     originMs,
-    requestId: "",
+    requestHash: "",
+    replacedMs: 0,
     expiry,
   };
   return put(record, { seen: emptyVectorClock, seenUntilMs, dot, value, policy: lastWriteWins });
@@ -75,7 +75,8 @@ describe("a last-write-wins bucket", () => {
       tombstone: false,
       value: new Uint8Array(),
       contentType: "",
-      requestId: "",
+      requestHash: "",
+      replacedMs: 0,
       modifiedMs: 25,
     };
     const row = decodeRecord(
@@ -93,7 +94,8 @@ describe("a last-write-wins bucket", () => {
           tombstone: true,
           value: new Uint8Array(),
           contentType: "",
-          requestId: "",
+          requestHash: "",
+          replacedMs: 0,
           modifiedMs: 20,
         };
         return decodeRecord(
@@ -111,37 +113,15 @@ describe("a last-write-wins bucket", () => {
     expect(visible(merge(tombstone, withWrite(empty, 65_000, { originMs: 10 })))).to.deep.equal([65_000]);
   });
 
-  it("keeps the value that superseded a retry when the first attempt arrives late", () => {
-    const write = { tombstone: false, value: new Uint8Array(), contentType: "", requestId: "slow" };
-    const retried = put(empty, {
-      seen: emptyVectorClock,
-      dot: retryDot(write),
-      value: { ...write, modifiedMs: 10 },
-    });
-    const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
-    const late = { seen: emptyVectorClock, dot, value: { ...write, modifiedMs: 30 }, policy: lastWriteWins };
-    expect(visible(put(withWrite(retried, 20), late))).to.deep.equal([20]);
+  it("lets tombstone GC collect a value that a delete hides, although that value never expires", () => {
+    const saved = withWrite(empty, 30, { originMs: 10 });
+    const hidden = merge(saved, withWrite(empty, 20, { tombstone: true }));
+    expect([saved, hidden].map((record) => isCollectable(record, 40))).to.deep.equal([false, true]);
   });
 
-  it("keeps the later of two retried puts that have superseded each other on different nodes", () => {
-    const retry = (record: KeyRecord, requestId: string, modifiedMs: number): KeyRecord => {
-      const value = { tombstone: false, value: new Uint8Array(), contentType: "", requestId, modifiedMs };
-      return put(record, { seen: record.vectorClock, dot: retryDot(value), value });
-    };
-    const [left, right] = [retry(retry(empty, "a", 10), "b", 20), retry(retry(empty, "b", 15), "a", 30)];
-    const merged = [merge(left, right), merge(right, left), merge(left, merge(left, right))];
-    expect(merged.map(timestamps)).to.deep.equal([[30], [30], [30]]);
-  });
-
-  it("keeps a delete whose two attempts are both stored", () => {
-    const write = { tombstone: true, value: new Uint8Array(), contentType: "", requestId: "twice" };
-    const attempt = (dot: Dot, modifiedMs: number): KeyRecord =>
-      put(empty, { seen: emptyVectorClock, dot, value: { ...write, modifiedMs }, policy: lastWriteWins });
-    const both = merge(
-      attempt(retryDot(write), 20),
-      attempt({ actor: "00000000000000aa#1" as ActorId, n: 1 }, 21),
-    );
-    expect(visible(withWrite(both, 30, { originMs: 10 }))).to.deep.equal([]);
+  it("lets tombstone GC collect a value that has lost, once the winner has expired", () => {
+    const both = merge(withWrite(empty, 10), withWrite(empty, 20, { expiresAtMs: 100 }));
+    expect([isCollectable(both, 99), isCollectable(both, 100)]).to.deep.equal([false, true]);
   });
 
   it("does not fall back to an older value when the newest one expires", () => {

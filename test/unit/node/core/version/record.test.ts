@@ -1,18 +1,18 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { isRemovedByExpiry } from "../../../../../node/core/version/kind.ts";
 import {
   recordVisibleUntil,
   emptyRecord,
   NO_EXPIRY,
   removableAt,
-  isRemovedByExpiry,
+  keepSiblings,
   type KeyRecord,
   mergeLifetimes,
   merge,
   put,
   renewRecord,
-  visibleSiblings,
 } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
@@ -25,7 +25,7 @@ import {
 import { scaled } from "../../../../property-defaults.ts";
 import { CLIENTS, faultySchedules, REPLICAS, schedulesWithRetries } from "./arbitrary-schedule.ts";
 import { EXPIRY_RULES, runExpiry, EXPIRY_MUTANTS } from "./expiry-model.ts";
-import { idOf, Schedule, productionRules, type Step } from "./schedule.ts";
+import { Schedule, productionRules, type Step, visibleIds } from "./schedule.ts";
 
 const RUNS = { numRuns: scaled(100) };
 
@@ -157,13 +157,12 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("returns each request ID once", () => {
+  it("returns each request once", () => {
     fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
         for (const record of runSchedule(steps).records) {
-          const visibleIds = visibleSiblings(record, 0).map(idOf);
-          expect(visibleIds).to.deep.equal([...new Set(visibleIds)]);
-          expect(new Set(visibleIds)).to.deep.equal(new Set(record.siblings.map(idOf)));
+          const ids = visibleIds(record);
+          expect(ids).to.deep.equal([...new Set(ids)]);
         }
       }),
       RUNS,
@@ -207,7 +206,15 @@ function withWrite(
   const expiresAtMs = atMs + (ttlMs ?? 0);
   const expiry =
     ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: atMs + (maxAgeMs ?? ttlMs) };
-  const value = { tombstone, value: key.key, contentType: "", modifiedMs: atMs, requestId: `w${n}`, expiry };
+  const value = {
+    tombstone,
+    value: key.key,
+    contentType: "",
+    modifiedMs: atMs,
+    requestHash: "",
+    replacedMs: 0,
+    expiry,
+  };
   return put(record, {
     seen: seen?.vectorClock ?? emptyVectorClock,
     seenUntilMs: seen === undefined ? 0 : recordVisibleUntil(seen),
@@ -256,11 +263,21 @@ describe("the lifetime of a record", () => {
     expect(isRemovedByExpiry(withWrite(long, 5, { seen: long, tombstone: true }))).to.equal(false);
   });
 
+  it("still covers the concurrent tombstones that a put drops, which are all but one", () => {
+    const deletes = [
+      withWrite(empty, 3, { seen: nonExpiring, tombstone: true }),
+      withWrite(empty, 4, { tombstone: true }),
+    ];
+    const after = withWrite(deletes.reduce(merge), 5, { ttlMs: 10 });
+    expect(after.siblings.map(({ modifiedMs }) => modifiedMs - NOW_MS)).to.deep.equal([4, 5]);
+    expect(removableAt(after)).to.equal(Infinity);
+  });
+
   it("is not extended by expired siblings, because a put drops them", () => {
     const old = withWrite(empty, 1, { ttlMs: 10 });
     expect(withWrite(old, 2, { ttlMs: HOUR_MS }).siblings).to.have.length(2);
     const after = withWrite(old, 2, { ttlMs: HOUR_MS, expiredBeforeMs: NOW_MS + 11 });
-    expect(after.siblings.map(({ requestId }) => requestId)).to.deep.equal(["w2"]);
+    expect(after.siblings.map(({ modifiedMs }) => modifiedMs)).to.deep.equal([NOW_MS + 2]);
   });
 });
 
@@ -282,7 +299,7 @@ describe("a renewal", () => {
     const deleted = withWrite(session, 3, { seen: session, tombstone: true });
     const renewedRecord = renewRecord(session, NOW_MS + 100, NOW_MS + 10 * HOUR_MS);
     for (const merged of [merge(deleted, renewedRecord), merge(renewedRecord, deleted)]) {
-      expect(visibleSiblings(merged, NOW_MS)).to.deep.equal([]);
+      expect(keepSiblings.visible(merged, NOW_MS)).to.deep.equal([]);
       expect(removableAt(merged)).to.be.at.least(removableAt(renewedRecord));
     }
   });

@@ -1,224 +1,192 @@
 import { expect } from "chai";
+import fc from "fast-check";
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
-import { encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { policyOf } from "../../../../../node/core/version/kind.ts";
 import {
-  compareBytes,
-  retryDot,
+  type Attempt,
   emptyRecord,
+  findAttempts,
+  isSameRequest,
+  joinAttempts,
   type KeyRecord,
+  MAX_ATTEMPTS,
   merge,
-  type NewValue,
   put,
-  findAttempt,
-  visibleSiblings,
+  type Sibling,
 } from "../../../../../node/core/version/record.ts";
-import {
-  type VectorClock,
-  type Dot,
-  emptyVectorClock,
-  join,
-  parseActorId,
-  withDot,
-} from "../../../../../node/core/version/vector-clock.ts";
+import { addAttempts } from "../../../../../node/core/version/superseded.ts";
+import { type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
+import { scaled } from "../../../../property-defaults.ts";
+import { requestHashOf, writeOf } from "../storage/sample-writes.ts";
 
-// See docs/contributing/decisions/0002. If a client sends one write to two coordinators, the write gets two
-// dots. Both are stored, and a get returns the value once.
-const dotOf = (digit: string): Dot => ({ actor: parseActorId(`${digit.repeat(16)}#1`), n: 1 });
-const [d1, d2, d3, d4] = ["1", "2", "3", "4"].map(dotOf) as [Dot, Dot, Dot, Dot];
+// See docs/contributing/decisions/0002. Each execution of a client's retry has its own dot.
 
-const emptyCart = emptyRecord({ bucket: text("carts"), key: text("alice") });
-const x = value("x", "request-x");
-const y = value("y", "request-y");
-const deletion: NewValue = { ...value("", "request-delete"), tombstone: true };
+const dotAt = (timeMs: number): Dot => ({
+  actor: parseActorId(`${String(timeMs).padStart(16, "0")}#1`),
+  n: 1,
+});
+const emptyIn = (bucket: string): KeyRecord =>
+  emptyRecord({ bucket: encodeUtf8(bucket), key: encodeUtf8("alice") });
 
-function text(from: string): Uint8Array {
-  return new TextEncoder().encode(from);
-}
-
-function value(content: string, requestId: string): NewValue {
-  return { tombstone: false, value: text(content), contentType: "text/plain", modifiedMs: 0, requestId };
-}
-
-function clockOf(...dots: readonly Dot[]): VectorClock {
-  return dots.reduce(withDot, emptyVectorClock);
+/**
+ * Executes a request such as "a#2", the second attempt to put the value a, or "delete#1". It replaces what `read`
+ * has, and its time is also its dot.
+ */
+function write(record: KeyRecord, request: string, modifiedMs: number, read = record): KeyRecord {
+  const [name = "", attempt = "1"] = request.split("#");
+  const policy = policyOf(record);
+  const value = writeOf("alice", name === "delete" ? "" : name, {
+    tombstone: name === "delete",
+    requestHash: requestHashOf(name),
+    modifiedMs,
+    replacedMs: policy.timestamps(read).newestMs,
+    firstSentMs: attempt === "1" ? undefined : 1,
+  });
+  return put(record, { seen: read.vectorClock, dot: dotAt(modifiedMs), value, policy });
 }
 
 function visibleValues(record: KeyRecord): string[] {
-  return visibleSiblings(record, 0).map((sibling) => new TextDecoder().decode(sibling.value));
+  return policyOf(record)
+    .visible(record, 0)
+    .map(({ value }) => decodeUtf8(value));
 }
 
-/** The rejected design: if one write has two dots, merge keeps only the greater one and covers both. */
-function foldingMerge(left: KeyRecord, right: KeyRecord): KeyRecord {
-  const merged = merge(left, right);
-  const siblings = merged.siblings.filter(
-    (sibling, i) =>
-      !merged.siblings.slice(i + 1).some((later) => {
-        return later.requestId === sibling.requestId && compareBytes(later.value, sibling.value) === 0;
-      }),
-  );
-  return { ...merged, siblings };
-}
+const timesOf = ({ siblings }: KeyRecord): number[] => siblings.map(({ modifiedMs }) => modifiedMs);
 
-/**
- * Three replicas. A and B both accepted x with the same request ID. C accepted y, whose writer had read x
- * from B.
- */
-const a = put(emptyCart, { seen: emptyVectorClock, dot: d1, value: x });
-const b = put(emptyCart, { seen: emptyVectorClock, dot: d2, value: x });
-const c = put(b, { seen: b.vectorClock, dot: d3, value: y });
-const bothAttempts = merge(a, b);
+for (const bucket of ["carts", "carts.lww"])
+  describe(`a put that two nodes have executed, in ${bucket}`, () => {
+    const empty = emptyIn(bucket);
+    const [first, retry] = [write(empty, "a#1", 10), write(empty, "a#2", 20)];
+    const both = merge(first, retry);
 
-describe("a write that a client sent twice", () => {
-  it("would make merge order-dependent if merge folded its two dots into one", () => {
-    expect(visibleValues(foldingMerge(foldingMerge(a, b), c))).to.deep.equal(["y"]);
-    expect(visibleValues(foldingMerge(a, foldingMerge(b, c)))).to.deep.equal(["x", "y"]);
+    it("is returned once, although both dots are stored", () => {
+      expect([timesOf(both), visibleValues(both)]).to.deep.equal([[10, 20], ["a"]]);
+    });
+
+    it("stays replaced or deleted if its first attempt arrives later", () => {
+      expect(visibleValues(merge(write(retry, "b", 30), first))).to.deep.equal(["b"]);
+      expect(visibleValues(merge(write(retry, "delete", 30), first))).to.deep.equal([]);
+    });
+
+    it("stays replaced if its first attempt was executed last", () => {
+      expect(visibleValues(merge(write(retry, "b", 30), write(empty, "a#1", 40)))).to.deep.equal(["b"]);
+    });
+
+    it("is replaced under both dots by a client that has seen only the retry", () => {
+      expect(visibleValues(write(both, "b", 30, retry))).to.deep.equal(["b"]);
+    });
+
+    it("stays replaced if its retry arrives later, once the record has logged the first attempt", () => {
+      const merged = merge(write(first, "b", 15), retry);
+      const replaced = { requestHash: requestHashOf("a"), dot: dotAt(10), timeMs: 1 };
+      expect(visibleValues(addAttempts(merged, [replaced]))).to.deep.equal(["b"]);
+    });
+
+    it("loses its duplicate to a later write, but not to an earlier one", () => {
+      const replaced = write(retry, "b", 30);
+      const merged = merge(replaced, write(empty, "a#1", 40));
+      expect(timesOf(write(merged, "c", 35, replaced))).to.deep.equal([35, 40]);
+      expect(timesOf(write(merged, "c", 45, replaced))).to.deep.equal([45]);
+    });
+
+    it("is no duplicate if it has replaced a write that is later than its other attempt", () => {
+      const left = write(retry, "b", 30);
+      const right = write(write(empty, "x", 40), "a#3", 50);
+      expect(visibleValues(merge(left, right))).to.deep.equal(bucket === "carts" ? ["b", "a"] : ["a"]);
+    });
+
+    it("leaves the later value if two requests have replaced each other", () => {
+      const [left, right] = [write(retry, "b#2", 30), write(write(empty, "b#3", 40), "a#3", 50)];
+      expect(visibleValues(merge(left, right))).to.deep.equal(["a"]);
+    });
   });
 
-  it("leaves the production merge associative", () => {
-    expect(encodeRecord(merge(merge(a, b), c))).to.deep.equal(encodeRecord(merge(a, merge(b, c))));
-  });
-
-  it("is returned once, although both dots are stored", () => {
-    expect(bothAttempts.siblings.map(({ dot }) => dot)).to.deep.equal([d1, d2]);
-    expect(visibleValues(bothAttempts)).to.deep.equal(["x"]);
-  });
-
-  it("is deleted under both dots with the context of a get", () => {
-    const deleted = put(bothAttempts, { seen: bothAttempts.vectorClock, dot: d4, value: deletion });
-    expect(deleted.siblings.map(({ dot }) => dot)).to.deep.equal([d4]);
-    for (const late of [a, b, bothAttempts]) expect(visibleValues(merge(deleted, late))).to.deep.equal([]);
-  });
-
-  it("is superseded under both dots with a put's context that covers only one", () => {
-    for (const dot of [d1, d2]) {
-      const after = put(bothAttempts, { seen: clockOf(dot), dot: d4, value: y });
-      expect(visibleValues(after)).to.deep.equal(["y"]);
-      for (const late of [a, b, bothAttempts]) expect(visibleValues(merge(after, late))).to.deep.equal(["y"]);
-    }
-  });
-
-  it("is superseded under both dots if the retry carried the context of the unfinished first attempt", () => {
-    const retried = put(emptyCart, { seen: clockOf(d1), dot: d2, value: x });
-    const after = put(retried, { seen: clockOf(d1, d2), dot: d4, value: y });
-    expect(visibleValues(merge(after, a))).to.deep.equal(["y"]);
-  });
-
-  it("reappears next to its successor if its first dot arrives only afterward, whether or not merge folds", () => {
-    expect(visibleValues(merge(c, a))).to.deep.equal(["x", "y"]);
-    expect(visibleValues(foldingMerge(c, a))).to.deep.equal(["x", "y"]);
-  });
-
-  it("is found by its retry", () => {
-    expect(findAttempt(a, x)?.dot).to.deep.equal(d1);
-    expect(findAttempt(b, x)?.dot).to.deep.equal(d2);
-    expect(findAttempt(c, x)?.dot).to.equal(undefined);
+describe("a delete that two nodes have executed, in a last-write-wins bucket", () => {
+  it("stays in force after a write that has seen neither attempt", () => {
+    const empty = emptyIn("carts.lww");
+    const both = merge(write(empty, "delete#1", 21), write(empty, "delete#2", 20));
+    expect(visibleValues(write(both, "a", 15, empty))).to.deep.equal([]);
   });
 });
 
-describe("a write that its client marks as a retry", () => {
-  const retry = retryDot(x);
-  const first = put(emptyCart, { seen: emptyVectorClock, dot: d1, value: x });
-  const second = put(emptyCart, { seen: emptyVectorClock, dot: retry, value: x });
+const empty = emptyIn("carts");
+const [a, b] = [write(empty, "x", 10), write(empty, "x", 20)];
 
-  it("has the same dot on every node, which no other write has", () => {
-    expect(retryDot({ ...x })).to.deep.equal(retry);
-    for (const other of [y, { ...x, value: text("z") }, { ...x, contentType: "" }, { ...x, tombstone: true }])
-      expect(retryDot(other).actor).to.not.equal(retry.actor);
-  });
-
-  it("stays superseded or deleted if its first attempt arrives later", () => {
-    for (const next of [y, deletion]) {
-      const after = put(second, { seen: clockOf(retry), dot: d3, value: next });
-      expect(merge(after, first).siblings.map(({ dot }) => dot)).to.deep.equal([d3]);
-      expect(merge(first, after).siblings.map(({ dot }) => dot)).to.deep.equal([d3]);
-    }
-  });
-
-  it("is superseded entirely by a client that has read either attempt", () => {
-    const both = merge(first, second);
-    expect(visibleValues(both)).to.deep.equal(["x"]);
-    for (const seen of [clockOf(d1), clockOf(retry)])
-      expect(visibleValues(put(both, { seen, dot: d3, value: y }))).to.deep.equal(["y"]);
-  });
-
-  it("leaves merge order-independent", () => {
-    const supersededFirst = put(first, { seen: clockOf(d1), dot: d3, value: y });
-    const supersededSecond = put(second, { seen: clockOf(retry), dot: d4, value: deletion });
-    const later = { ...second, siblings: second.siblings.map((sibling) => ({ ...sibling, modifiedMs: 9 })) };
-    const records = [first, second, later, supersededFirst, supersededSecond];
-    const results = new Set<string>();
-    for (const order of permutations(records)) {
-      const [one, two, ...rest] = order as [KeyRecord, KeyRecord, KeyRecord, KeyRecord, KeyRecord];
-      for (const merged of [
-        rest.reduce(merge2, merge(one, two)),
-        merge(merge(one, two), rest.reduce(merge2)),
-      ])
-        results.add(Buffer.from(encodeRecord(merged)).toString("hex"));
-    }
-    expect(results.size).to.equal(1);
-  });
-});
-
-const merge2 = (left: KeyRecord, right: KeyRecord): KeyRecord => merge(left, right);
-
-function permutations<T>(items: readonly T[]): T[][] {
-  if (items.length < 2) return [[...items]];
-  return items.flatMap((first, i) =>
-    permutations(items.filter((_, j) => j !== i)).map((rest) => [first, ...rest]),
-  );
-}
-
-describe("a request ID", () => {
-  it("identifies a different write if it is reused with another value, and neither write is dropped", () => {
-    for (const other of [
-      { ...x, value: text("z") },
-      { ...x, contentType: "application/json" },
-      { ...x, value: text(""), tombstone: true },
-    ]) {
-      expect(findAttempt(a, other)?.dot).to.equal(undefined);
-      const both = put(a, { seen: emptyVectorClock, dot: d2, value: other });
-      expect(both.siblings).to.have.lengthOf(2);
-      const after = put(both, { seen: clockOf(d2), dot: d3, value: y });
-      expect(after.siblings.map(({ dot }) => dot)).to.deep.equal([d1, d3]);
-    }
-  });
-
-  it("does not match a delete with the put of an empty value", () => {
-    const empty = { ...deletion, tombstone: false };
-    const live = put(emptyCart, { seen: emptyVectorClock, dot: d1, value: empty });
-    expect(findAttempt(live, empty)?.dot).to.deep.equal(d1);
-    expect(findAttempt(live, deletion)?.dot).to.equal(undefined);
-  });
-
-  it("identifies no write if it is empty", () => {
-    const withoutId = { ...x, requestId: "" };
-    const both = [d1, d2].reduce(
-      (record, dot) => put(record, { seen: emptyVectorClock, dot, value: withoutId }),
-      emptyCart,
+describe("the log of attempts", () => {
+  it("remembers a retry after it has been replaced, and a first attempt only until then", () => {
+    const records = ["a#1", "a#2"].map((request) => write(empty, request, 10));
+    const found = [...records, ...records.map((each) => write(each, "b", 20))].map(
+      (record) => findAttempts(record, requestHashOf("a"))[0],
     );
-    expect(visibleValues(both)).to.deep.equal(["x", "x"]);
-    expect(findAttempt(both, withoutId)?.dot).to.equal(undefined);
+    expect(found).to.deep.equal([dotAt(10), dotAt(10), undefined, dotAt(10)]);
+  });
+
+  it("never takes two writes without a request ID for attempts of one", () => {
+    const value = writeOf("alice", "x", { requestHash: "" });
+    const both = [10, 20].reduce(
+      (record, n) => put(record, { seen: empty.vectorClock, dot: dotAt(n), value }),
+      empty,
+    );
+    expect([visibleValues(both), findAttempts(both, "")]).to.deep.equal([["x", "x"], []]);
+  });
+
+  const attemptAt = (n: number, timeMs: number): Attempt => ({
+    requestHash: requestHashOf("a"),
+    dot: dotAt(n),
+    timeMs,
+  });
+
+  it("keeps the latest attempts", () => {
+    const all = Array.from({ length: MAX_ATTEMPTS + 2 }, (_, n) => attemptAt(n, n));
+    expect(joinAttempts([], all)).to.deep.equal(all.slice(2).reverse());
+  });
+
+  it("merges as a join, also beyond its limit and if one attempt has two times", () => {
+    const log = fc
+      .array(fc.tuple(fc.nat(2 * MAX_ATTEMPTS), fc.nat(20)), { maxLength: 2 * MAX_ATTEMPTS, size: "max" })
+      .map((entries) =>
+        joinAttempts(
+          [],
+          entries.map(([n, timeMs]) => attemptAt(n, timeMs)),
+        ),
+      );
+    fc.assert(
+      fc.property(log, log, log, (x, y, z) => {
+        const left = joinAttempts(joinAttempts(x, y), z);
+        expect(left).to.deep.equal(joinAttempts(joinAttempts(z, y), x));
+        expect(joinAttempts(left, y)).to.deep.equal(left);
+      }),
+      { numRuns: scaled(30) },
+    );
+  });
+
+  it("cannot be replaced by a merge that keeps one dot of each request, whose result depends on the order", () => {
+    const folding = (left: KeyRecord, right: KeyRecord): KeyRecord => {
+      const merged = merge(left, right);
+      const isLast = (each: Sibling): boolean =>
+        merged.siblings.findLast((other) => isSameRequest(each, other)) === each;
+      return { ...merged, siblings: merged.siblings.filter(isLast) };
+    };
+    const c = write(b, "y", 30);
+    expect(visibleValues(folding(folding(a, b), c))).to.deep.equal(["y"]);
+    expect(visibleValues(folding(a, folding(b, c)))).to.deep.equal(["x", "y"]);
   });
 });
 
 describe("put", () => {
   it("throws on a dot that the record or the client's context already covers", () => {
-    expect(() => put(a, { seen: emptyVectorClock, dot: d1, value: y })).to.throw(
-      InvariantViolation,
-      "was allocated twice",
-    );
-    expect(() => put(emptyCart, { seen: clockOf(d1), dot: d1, value: y })).to.throw(InvariantViolation);
+    expect(() => write(a, "y", 10, empty)).to.throw(InvariantViolation, "was allocated twice");
+    expect(() => write(empty, "y", 10, a)).to.throw(InvariantViolation);
   });
 
   it("covers what the client has seen, even if this replica has not received it", () => {
-    const behind = put(emptyCart, { seen: bothAttempts.vectorClock, dot: d3, value: y });
-    expect(behind.vectorClock).to.deep.equal(join(bothAttempts.vectorClock, clockOf(d3)));
-    expect(visibleValues(merge(behind, bothAttempts))).to.deep.equal(["y"]);
+    const read = merge(a, b);
+    expect(visibleValues(merge(write(empty, "y", 30, read), read))).to.deep.equal(["y"]);
   });
 
   it("returns only the live value if it is concurrent with a tombstone", () => {
-    const deleted = put(emptyCart, { seen: emptyVectorClock, dot: d4, value: deletion });
-    expect(merge(deleted, a).siblings).to.have.lengthOf(2);
-    expect(visibleValues(merge(deleted, a))).to.deep.equal(["x"]);
+    const both = merge(write(empty, "delete", 30), a);
+    expect([timesOf(both), visibleValues(both)]).to.deep.equal([[10, 30], ["x"]]);
   });
 });

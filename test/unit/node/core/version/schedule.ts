@@ -1,14 +1,12 @@
 import {
-  retryDot,
   emptyRecord,
   type KeyRecord,
   merge,
   put,
-  findAttempt,
-  visibleSiblings,
+  findAttempts,
+  keepSiblings,
 } from "../../../../../node/core/version/record.ts";
 import {
-  isRetryDot,
   type VectorClock,
   covers,
   type Dot,
@@ -34,7 +32,7 @@ export type Step =
       readonly client: number;
       readonly replica: number;
       readonly deliverTo: readonly number[];
-      /** The put has no context. */
+      /** The put has an empty context. */
       readonly blind: boolean;
       /** Whether the client receives the response, and with it a context. */
       readonly acknowledged: boolean;
@@ -44,7 +42,7 @@ export type Step =
       readonly kind: "retry";
       readonly client: number;
       readonly replica: number;
-      /** Whether the retry carries its attempt number. All such retries share one dot. */
+      /** Whether the retry carries its attempt number, so that the record logs it. */
       readonly hasAttemptNumber: boolean;
       readonly acknowledged: boolean;
     }
@@ -85,7 +83,16 @@ interface Write {
 interface Client {
   context: VectorClock;
   seenIds: ReadonlySet<number>;
-  lastPut: { id: number; seen: VectorClock; seenIds: ReadonlySet<number> } | undefined;
+  /** See `Timestamps`. */
+  newestMs: number;
+  lastPut: Request | undefined;
+}
+
+interface Request {
+  readonly id: number;
+  readonly seen: VectorClock;
+  readonly seenIds: ReadonlySet<number>;
+  readonly replacedMs: number;
 }
 
 const noIds: ReadonlySet<number> = new Set();
@@ -103,7 +110,7 @@ export class Schedule {
   repeatedDots = 0;
   readonly #rules: Rules;
   readonly #clients: readonly Client[];
-  readonly #writeOfDot = new Map<string, Write>();
+  readonly #dots = new Set<string>();
   readonly #history = new Map<number, Set<number>>();
   #lastId = 0;
 
@@ -113,6 +120,7 @@ export class Schedule {
     this.#clients = Array.from({ length: clients }, () => ({
       context: emptyVectorClock,
       seenIds: noIds,
+      newestMs: 0,
       lastPut: undefined,
     }));
   }
@@ -147,30 +155,27 @@ export class Schedule {
     const records = replicas.map((i) => this.#replica(i).record);
     const record = records.reduce((left, right) => this.#merged(left, right), absent);
     client.context = record.vectorClock;
-    client.seenIds = new Set(visibleSiblings(record, 0).map(idOf));
+    client.seenIds = new Set(visibleIds(record));
+    client.newestMs = keepSiblings.timestamps(record).newestMs;
   }
 
   #put(client: Client, step: Extract<Step, { kind: "put" }>): void {
     const seen = step.blind ? emptyVectorClock : client.context;
     const seenIds = step.blind ? noIds : client.seenIds;
-    const id = ++this.#lastId;
-    client.lastPut = { id, seen, seenIds };
-    const { after, dot } = this.#write(this.#replica(step.replica), { id, seen, seenIds });
+    const request = { id: ++this.#lastId, seen, seenIds, replacedMs: step.blind ? 0 : client.newestMs };
+    client.lastPut = request;
+    const { after, dot } = this.#write(this.#replica(step.replica), request);
     for (const to of step.deliverTo) this.#receive(this.#replica(to), after);
-    if (step.acknowledged) this.#acknowledge(client, { id, seen, seenIds, dot, after });
+    if (step.acknowledged) this.#acknowledge(client, { ...request, dot, after });
   }
 
   #retry(client: Client, step: Extract<Step, { kind: "retry" }>): void {
     if (client.lastPut === undefined) return;
     const replica = this.#replica(step.replica);
-    const value = valueOf(client.lastPut.id);
-    const dot = step.hasAttemptNumber ? retryDot(value) : undefined;
-    const isCovered = dot !== undefined && covers(replica.record.vectorClock, dot);
-    const existingDot =
-      dot === undefined ? findAttempt(replica.record, value)?.dot : isCovered ? dot : undefined;
+    const [existingDot] = findAttempts(replica.record, hashOf(client.lastPut.id));
     const written =
       existingDot === undefined
-        ? this.#write(replica, client.lastPut, dot)
+        ? this.#write(replica, client.lastPut, step.hasAttemptNumber)
         : { dot: existingDot, after: replica.record };
     if (step.acknowledged) this.#acknowledge(client, { ...client.lastPut, ...written });
   }
@@ -178,28 +183,29 @@ export class Schedule {
   #failCommit(client: Client, step: Extract<Step, { kind: "failCommit" }>): void {
     const replica = this.#replica(step.replica);
     const committed = replica.disk;
-    const write = { id: ++this.#lastId, seen: client.context, seenIds: client.seenIds };
-    const { after } = this.#write(replica, write);
+    const { context: seen, seenIds, newestMs: replacedMs } = client;
+    const { after } = this.#write(replica, { id: ++this.#lastId, seen, seenIds, replacedMs });
     replica.restartOn(committed);
     for (const to of step.deliverTo) if (to !== step.replica) this.#receive(this.#replica(to), after);
   }
 
-  /** If `assignedDot` is undefined, the replica allocates the dot. */
-  #write(
-    replica: Replica,
-    write: { id: number; seen: VectorClock; seenIds: ReadonlySet<number> },
-    assignedDot?: Dot,
-  ) {
-    const { id, seen } = write;
+  #write(replica: Replica, { id, seen, seenIds, replacedMs }: Request, isRetry = false) {
     const before = replica.record;
-    const dot = assignedDot ?? replica.allocateDot(seen);
-    this.#recordWrite(id, dot, write.seenIds);
-    // Make some timestamps equal and others different.
-    const value = { ...valueOf(id), modifiedMs: this.writes.length % 3 };
+    const dot = replica.allocateDot(seen);
+    this.#recordWrite(id, dot, seenIds);
+    const value = {
+      tombstone: false,
+      value: new Uint8Array([id]),
+      contentType: "",
+      // Make some timestamps equal and others different.
+      modifiedMs: this.writes.length % 3,
+      requestHash: hashOf(id),
+      replacedMs,
+      firstSentMs: isRetry ? id % 3 : undefined,
+    };
     const after = put(before, { seen, dot, value });
     this.#checkInvariants([before], after);
-    if (assignedDot === undefined) replica.storeCoordinated(after, dot);
-    else replica.storeReceived(after);
+    replica.storeCoordinated(after, dot);
     return { after, dot };
   }
 
@@ -215,19 +221,15 @@ export class Schedule {
     }
     this.#history.set(id, history);
     const name = `${dot.actor}:${dot.n}`;
-    if ((this.#writeOfDot.get(name)?.id ?? id) !== id || (this.#writeOfDot.has(name) && !isRetryDot(dot)))
-      this.repeatedDots++;
-    const written = { id, dot, history };
-    this.#writeOfDot.set(name, written);
-    this.writes.push(written);
+    if (this.#dots.has(name)) this.repeatedDots++;
+    this.#dots.add(name);
+    this.writes.push({ id, dot, history });
   }
 
-  #acknowledge(
-    client: Client,
-    write: { id: number; seen: VectorClock; seenIds: ReadonlySet<number>; dot: Dot; after: KeyRecord },
-  ): void {
+  #acknowledge(client: Client, write: Request & { dot: Dot; after: KeyRecord }): void {
     client.context = this.#rules.contextOfPut(write);
     client.seenIds = new Set([...write.seenIds, write.id]);
+    client.newestMs = write.replacedMs + 1;
     this.putContexts.push({ seen: write.seen, dot: write.dot, context: client.context });
   }
 
@@ -247,7 +249,7 @@ export class Schedule {
    */
   #checkInvariants(before: readonly KeyRecord[], after: KeyRecord): void {
     this.records.push(after);
-    const survivors = new Set(after.siblings.map(idOf));
+    const survivors = new Set(visibleIds(after));
     const survivorHistories = [...survivors].map((id) => this.#history.get(id)!);
     for (const { siblings } of before) {
       for (const sibling of siblings) {
@@ -284,17 +286,15 @@ export class Schedule {
   }
 }
 
-/** The request ID identifies the write. */
-export function idOf(sibling: { readonly requestId: string }): number {
-  return Number(sibling.requestId.slice(1));
+/** The writes that a get returns. */
+export function visibleIds(record: KeyRecord): number[] {
+  return keepSiblings.visible(record, 0).map(idOf);
 }
 
-function valueOf(id: number) {
-  return {
-    tombstone: false,
-    value: new Uint8Array([id]),
-    contentType: "",
-    modifiedMs: 0,
-    requestId: `w${id}`,
-  };
+function idOf({ requestHash }: { readonly requestHash: string }): number {
+  return Number(requestHash);
+}
+
+function hashOf(id: number): string {
+  return String(id).padStart(16, "0");
 }

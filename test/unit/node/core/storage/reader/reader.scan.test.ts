@@ -24,7 +24,7 @@ function rowOf(
     limits,
     hash,
     expiry: { expiredBeforeMs: 0 },
-    wasSuperseded: () => false,
+    findSuperseded: () => undefined,
   };
   const bucketKey = { bucket: utf8.encode(bucket), key: utf8.encode(name) };
   const write = { ...writeOf(name, value), ...bucketKey, position: positionOf(bucketKey, hash) };

@@ -31,7 +31,7 @@ function rowOf(name: string, text: string, hintFor: (typeof OWNER_A)[] = []): St
     limits,
     hash,
     expiry: { expiredBeforeMs: 0 },
-    wasSuperseded: () => false,
+    findSuperseded: () => undefined,
   };
   const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { hintFor }), deps);
   if (result.kind === "failed") throw new Error(result.message);

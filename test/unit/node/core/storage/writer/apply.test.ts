@@ -13,7 +13,9 @@ import { applyCoordinated, applyIncoming } from "../../../../../../node/core/sto
 import { SupersededLog } from "../../../../../../node/core/storage/superseded-log.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import {
-  retryDot,
+  findAttempts,
+  keepSiblings,
+  MAX_ATTEMPTS,
   emptyRecord,
   type KeyRecord,
   merge,
@@ -22,25 +24,22 @@ import {
 } from "../../../../../../node/core/version/record.ts";
 import {
   ActorAllocator,
-  type VectorClock,
-  covers,
   type Dot,
   emptyVectorClock,
   parseActorId,
-  withDot,
 } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes.ts";
+import { keyNamed, OWNER_A, OWNER_B, requestHashOf, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const DB = "00000000000000aa";
 const limits = { maxSiblings: 3, maxRecordBytes: 4_096 };
 /** No expiry sweep has run yet. */
 const expiry = { expiredBeforeMs: 0 };
-const wasSuperseded = (): boolean => false;
+const findSuperseded = (): undefined => undefined;
 
 function coordinator(actor = DB) {
-  const deps = { actors: new ActorAllocator(actor), limits, hash, expiry, wasSuperseded };
+  const deps = { actors: new ActorAllocator(actor), limits, hash, expiry, findSuperseded };
   return (row: StoredRow | undefined, write: CoordinatedWrite) =>
     applyCoordinated(checkRow(row, hash), write, deps);
 }
@@ -58,14 +57,14 @@ function incoming(row: StoredRow | undefined, record: Uint8Array, hintFor: Coord
   const result = applyIncoming(
     checkRow(row, hash),
     { position: keyNamed("cart").position, record, hintFor },
-    { hash, expiry, wasSuperseded },
+    { hash, expiry, findSuperseded },
   );
   if (result.kind === "failed") throw new Error(`${result.code}: ${result.message}`);
   return result.row;
 }
 
 describe("applyCoordinated", () => {
-  it("stores writes without a context as siblings with consecutive dots", () => {
+  it("stores writes with an empty context as siblings with consecutive dots", () => {
     const coordinate = coordinator();
     const first = unwrap(coordinate(undefined, writeOf("cart", "a")));
     const second = unwrap(coordinate(first.row, writeOf("cart", "b")));
@@ -83,58 +82,40 @@ describe("applyCoordinated", () => {
     expect(values(unwrap(coordinate(first.row, writeOf("cart", "b", { seen }))).record)).to.deep.equal(["b"]);
   });
 
-  it("returns the first attempt's dot for a retry, and writes nothing", () => {
+  it("returns the first attempt's dot for another attempt, and writes nothing", () => {
     const coordinate = coordinator();
-    const first = unwrap(coordinate(undefined, writeOf("cart", "a", { requestId: "same" })));
-    const retry = unwrap(coordinate(first.row, writeOf("cart", "a", { requestId: "same" })));
-    expect(retry.dot).to.deep.equal(first.dot);
-    expect(retry.row).to.equal(undefined);
-    expect(retry.record).to.deep.equal(first.record);
-  });
-
-  it("covers the dot shared by all retries even if it holds the first attempt", () => {
-    const coordinate = coordinator();
-    const write = writeOf("cart", "a", { requestId: "same" });
+    const write = writeOf("cart", "a");
     const first = unwrap(coordinate(undefined, write));
-    const dot = retryDot(write);
-    const retry = unwrap(coordinate(first.row, { ...write, dot }));
-    const { vectorClock } = decodeRecord(retry.record);
-    expect([first.dot, dot].map((one) => covers(vectorClock, one))).to.deep.equal([true, true]);
-    // A write that supersedes the returned dot supersedes both dots, so a retry stored by another node is not
-    // resurrected.
-    const seen = seenBytes(withDot(emptyVectorClock, retry.dot));
-    const overwrite = unwrap(coordinate(retry.row ?? first.row, writeOf("cart", "b", { seen })));
-    const elsewhere = unwrap(coordinator("00000000000000bb")(undefined, { ...write, dot }));
-    expect(incoming(overwrite.row, elsewhere.record), "the retry changes nothing").to.equal(undefined);
+    for (const again of [write, { ...write, firstSentMs: 1 }, { ...write, dot: dotOf(7) }])
+      expect(coordinate(first.row, again)).to.deep.include({
+        dot: first.dot,
+        row: undefined,
+        record: first.record,
+      });
   });
 
-  it("stores a retry under its assigned dot if its context covers the first attempt", () => {
-    const coordinate = coordinator();
-    const write = writeOf("cart", "a", { requestId: "same" });
-    const first = unwrap(coordinate(undefined, write));
-    const dot = { actor: parseActorId("00000000000000bb#1"), n: 1 };
-    const seen = seenBytes(withDot(emptyVectorClock, first.dot));
-    const retry = unwrap(coordinate(first.row, { ...write, seen, dot }));
-    // Another node may store this retry too, so the client's next context must cover its dot.
-    expect(retry.dot).to.deep.equal(dot);
-    expect(decodeRecord(retry.record).siblings.map((sibling) => sibling.dot)).to.deep.equal([dot]);
+  it("writes nothing for a preassigned dot or a logged retry that has been replaced", () => {
+    for (const overrides of [{ dot: dotOf(7) }, { firstSentMs: 1 }]) {
+      const coordinate = coordinator();
+      const write = writeOf("cart", "a", overrides);
+      const first = unwrap(coordinate(undefined, write));
+      const next = unwrap(
+        coordinate(first.row, writeOf("cart", "b", { seen: seenBytes(first.after.vectorClock) })),
+      );
+      expect(coordinate(next.row, write)).to.deep.include({
+        dot: first.dot,
+        row: undefined,
+        record: next.record,
+      });
+    }
   });
 
-  it("does not mistake a delete that has seen newer siblings for its first attempt", () => {
+  it("does not count tombstones toward the sibling limit, and never refuses a delete", () => {
     const coordinate = coordinator();
-    const deletion = { tombstone: true, contentType: "", requestId: "delete" };
-    const first = unwrap(coordinate(undefined, writeOf("cart", "", deletion)));
-    const newer = unwrap(coordinate(first.row, writeOf("cart", "b")));
-    const seen = seenBytes(decodeRecord(newer.record).vectorClock);
-    const retry = unwrap(coordinate(newer.row, writeOf("cart", "", { ...deletion, seen })));
-    expect(decodeRecord(retry.record).siblings.map(({ tombstone }) => tombstone)).to.deep.equal([true]);
-  });
-
-  it("stores a different value with a reused request ID instead of acknowledging it as a retry", () => {
-    const coordinate = coordinator();
-    const first = unwrap(coordinate(undefined, writeOf("cart", "a", { requestId: "same" })));
-    const other = unwrap(coordinate(first.row, writeOf("cart", "b", { requestId: "same" })));
-    expect(values(other.record)).to.deep.equal(["a", "b"]);
+    let row: StoredRow | undefined;
+    for (const text of ["", "", "a", "b", "c", "", "", ""])
+      row = unwrap(coordinate(row, writeOf("cart", text, { tombstone: text === "" }))).row;
+    expect(values(row!.record)).to.deep.equal(["a", "b", "c", "", ""]);
   });
 
   it("rejects a write only if it would exceed the sibling limit", () => {
@@ -260,19 +241,19 @@ describe("applyIncoming", () => {
       applyIncoming(
         absent,
         { position: cart, record: truncated, hintFor: [] },
-        { hash, expiry, wasSuperseded },
+        { hash, expiry, findSuperseded },
       ),
     ).to.include({
       code: "invalid_record",
     });
     const elsewhere = { position: keyNamed("other").position, record, hintFor: [] };
-    expect(applyIncoming(absent, elsewhere, { hash, expiry, wasSuperseded })).to.include({
+    expect(applyIncoming(absent, elsewhere, { hash, expiry, findSuperseded })).to.include({
       code: "invalid_record",
     });
     const other = unwrap(coordinator()(undefined, writeOf("other", "a"))).row!;
     const collidingRow = checkRow({ ...other, position: cart }, hash);
     expect(
-      applyIncoming(collidingRow, { position: cart, record, hintFor: [] }, { hash, expiry, wasSuperseded }),
+      applyIncoming(collidingRow, { position: cart, record, hintFor: [] }, { hash, expiry, findSuperseded }),
     ).to.include({
       code: "key_collision",
     });
@@ -283,34 +264,34 @@ const { position, ...names } = keyNamed("eve");
 const empty = emptyRecord(names);
 const dotOf = (digit: number, n = 1): Dot => ({ actor: parseActorId(`${`${digit}`.repeat(16)}#1`), n });
 
-function value(content: string, modifiedMs: number): NewValue {
-  const bytes = new TextEncoder().encode(content);
-  return {
-    tombstone: false,
-    value: bytes,
-    contentType: "text/plain",
-    modifiedMs,
-    requestId: `put-${content}`,
-  };
-}
+const OLD = { requestHash: requestHashOf("old"), firstSentMs: 100 };
 
+/** The record of a replica that has nothing but this put, whose client had read `read`. */
 function recordWith(
   content: string,
   modifiedMs: number,
   dot: Dot,
-  seen: VectorClock = emptyVectorClock,
+  { read = empty, ...fields }: Partial<NewValue> & { readonly read?: KeyRecord } = {},
 ): KeyRecord {
-  return put(empty, { seen, dot, value: value(content, modifiedMs) });
+  const replacedMs = keepSiblings.timestamps(read).newestMs;
+  const value = writeOf("eve", content, {
+    modifiedMs,
+    replacedMs,
+    requestHash: requestHashOf(content),
+    ...fields,
+  });
+  return put(empty, { seen: read.vectorClock, dot, value });
 }
 
-function siblingValues({ siblings }: KeyRecord): string[] {
-  return siblings.map((sibling) => new TextDecoder().decode(sibling.value));
+function visibleValues(record: KeyRecord): string[] {
+  return keepSiblings.visible(record, 0).map((sibling) => new TextDecoder().decode(sibling.value));
 }
 
 /** The first attempt, its retry, and a later write by a client that read the first attempt. */
 const attempt = recordWith("old", 100, dotOf(1));
-const retry = recordWith("old", 200, retryDot(value("old", 200)));
-const later = recordWith("new", 300, dotOf(2), attempt.vectorClock);
+const retry = recordWith("old", 200, dotOf(9), OLD);
+const later = recordWith("new", 300, dotOf(2), { read: attempt });
+const overwrite = writeOf("eve", "new", { seen: seenBytes(attempt.vectorClock), replacedMs: 100 });
 
 /** Starts a new process, stores each record in its own batch, and returns the resulting record. */
 async function storeAll(
@@ -346,36 +327,33 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     rmSync(directory, { recursive: true, force: true });
   });
 
-  it("is dropped and its dot is covered, even after a restart", async () => {
+  it("is hidden, even after a restart", async () => {
     await storeAll(data, [attempt, later]);
     data.close();
     data = open();
     const record = await storeAll(data, [retry]);
-    expect(siblingValues(record)).to.deep.equal(["new"]);
-    expect(covers(record.vectorClock, retry.siblings[0]!.dot)).to.equal(true);
-    // Other owners learn of this through the vector clock.
-    expect(siblingValues(merge(merge(later, retry), record))).to.deep.equal(["new"]);
+    expect(visibleValues(record)).to.deep.equal(["new"]);
+    // Other owners learn of this from the log in the record.
+    expect(visibleValues(merge(merge(later, retry), record))).to.deep.equal(["new"]);
   });
 
-  it("is dropped if a write coordinated on this node superseded the attempt", async () => {
+  it("is hidden if a write coordinated on this node superseded the attempt", async () => {
     await storeAll(data, [attempt]);
     const harness = new StoreHarness({ data });
-    await harness.until(
-      harness.store.coordinate(writeOf("eve", "new", { seen: seenBytes(attempt.vectorClock) })).durable,
-    );
-    expect(siblingValues(await storeAll(data, [retry]))).to.deep.equal(["new"]);
+    await harness.until(harness.store.coordinate(overwrite).durable);
+    expect(visibleValues(await storeAll(data, [retry]))).to.deep.equal(["new"]);
   });
 
-  it("is dropped if it arrives in the batch that supersedes the attempt", async () => {
+  it("is hidden if it arrives in the batch that supersedes the attempt", async () => {
     const harness = new StoreHarness({ data });
     const all = [attempt, later, retry].map(encodeRecord);
     await harness.until(
       Promise.all(all.map((record) => harness.store.store({ position, record, hintFor: [] }))),
     );
-    expect(siblingValues(await storeAll(data, []))).to.deep.equal(["new"]);
+    expect(visibleValues(await storeAll(data, []))).to.deep.equal(["new"]);
   });
 
-  it("is counted when it is dropped, unlike an ordinary overwrite", async () => {
+  it("is counted when it is found, unlike an ordinary overwrite", async () => {
     const harness = new StoreHarness({ data });
     const counts = [];
     for (const record of [attempt, later, retry].map(encodeRecord)) {
@@ -385,16 +363,16 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     expect(counts).to.deep.equal([0, 0, 1]);
   });
 
-  it("is dropped in whatever order the three records arrive", async () => {
+  it("is hidden in whatever order the three records arrive", async () => {
     const all = [attempt, later, retry];
     for (const first of all)
       for (const second of all.filter((each) => each !== first)) {
         const order = [first, second, all.find((each) => each !== first && each !== second)!];
-        expect(siblingValues(await storeAll(new MemoryDatabase(), order))).to.deep.equal(["new"]);
+        expect(visibleValues(await storeAll(new MemoryDatabase(), order))).to.deep.equal(["new"]);
       }
   });
 
-  it("is dropped by an owner that never had the attempt, because the hint lists the attempt", async () => {
+  it("is hidden by an owner that never had the attempt, because the hint lists the attempt", async () => {
     const hint = await storeAll(new MemoryDatabase(), [attempt, later], [OWNER_A]);
     for (const order of [
       [hint, retry],
@@ -402,26 +380,26 @@ describe("a retry that is delayed until its first attempt has been superseded", 
       [later, hint, retry],
     ]) {
       const record = await storeAll(new MemoryDatabase(), order);
-      expect(siblingValues(record)).to.deep.equal(["new"]);
+      expect(visibleValues(record)).to.deep.equal(["new"]);
     }
     // The owners' replicas remain byte-identical.
     expect(encodeRecord(await storeAll(data, [hint]))).to.deep.equal(encodeRecord(later));
   });
 
-  it("is dropped by a fallback node, whose hint lists the last 128 attempts", async () => {
+  it("is hidden by a fallback node, whose hint lists the last 128 attempts", async () => {
     const overwrites = [attempt, later];
     for (let n = 2; n <= 129; n++)
-      overwrites.push(recordWith(`new ${n}`, 300 + n, dotOf(2, n), overwrites.at(-1)!.vectorClock));
+      overwrites.push(recordWith(`new ${n}`, 300 + n, dotOf(2, n), { read: overwrites.at(-1)! }));
     const hint = (records: KeyRecord[]) => storeAll(new MemoryDatabase(), [...records, retry], [OWNER_A]);
-    expect(siblingValues(await hint(overwrites.slice(0, -1)))).to.deep.equal(["new 128"]);
-    expect((await hint(overwrites)).superseded).to.have.lengthOf(128);
+    expect(visibleValues(await hint(overwrites.slice(0, -1)))).to.deep.equal(["new 128"]);
+    expect((await hint(overwrites)).superseded).to.have.lengthOf(MAX_ATTEMPTS);
   });
 
   it("is listed only in hint deliveries, while reads and replication get the record as owners store it", async () => {
     const [dataDb, hints] = [new MemoryDatabase(), new MemoryDatabase()];
     await storeAll(hints, [attempt], [OWNER_A]);
     const harness = new StoreHarness({ data: dataDb, hints });
-    const write = writeOf("eve", "new", { seen: seenBytes(attempt.vectorClock), hintFor: [OWNER_A] });
+    const write = { ...overwrite, hintFor: [OWNER_A] };
     const { merged, durable } = harness.store.coordinate(write);
     const [mergeResult] = await harness.until(Promise.all([merged, durable]));
     const read = await harness.until(harness.store.read({ ...names, position, want: "record" }));
@@ -435,53 +413,79 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     }
   });
 
-  it("survives if it is newer than the write that superseded the attempt", async () => {
-    const late = recordWith("old", 400, retryDot(value("old", 400)));
-    expect(siblingValues(await storeAll(data, [attempt, later, late]))).to.have.members(["old", "new"]);
-    expect(
-      siblingValues(await storeAll(new MemoryDatabase(), [attempt, merge(later, late)])),
-    ).to.have.members(["old", "new"]);
+  it("is hidden even if it is later than the write that replaced the attempt", async () => {
+    const late = recordWith("old", 400, dotOf(9), OLD);
+    expect(visibleValues(await storeAll(data, [attempt, later, late]))).to.deep.equal(["new"]);
   });
 
-  it("survives next to a later write if it superseded the attempt itself", async () => {
-    await storeAll(data, [attempt, recordWith("other", 300, dotOf(3))]);
-    const harness = new StoreHarness({ data });
-    const retryWrite = {
-      ...value("old", 200),
-      seen: seenBytes(attempt.vectorClock),
-      dot: retry.siblings[0]!.dot,
-    };
-    await harness.until(harness.store.coordinate(writeOf("eve", "old", retryWrite)).durable);
-    expect(siblingValues(await storeAll(data, []))).to.have.members(["old", "other"]);
+  it("survives if it has itself replaced something later than the attempt", async () => {
+    const late = recordWith("old", 400, dotOf(9), { ...OLD, read: recordWith("other", 350, dotOf(3)) });
+    expect(visibleValues(await storeAll(data, [attempt, later, late]))).to.have.members(["old", "new"]);
   });
 
-  it("survives if it is a delete that reread the key and thereby superseded its first attempt", async () => {
-    const deletion: NewValue = { ...value("", 100), tombstone: true };
-    const firstAttempt = put(empty, { seen: emptyVectorClock, dot: dotOf(1), value: deletion });
-    const retryValue = { ...deletion, modifiedMs: 200 };
-    const retried = put(firstAttempt, {
-      seen: firstAttempt.vectorClock,
-      dot: retryDot(retryValue),
-      value: retryValue,
+  it("survives next to a later write if it replaced the attempt itself", async () => {
+    const replacing = recordWith("old", 200, dotOf(9), { ...OLD, read: attempt });
+    const record = await storeAll(data, [attempt, recordWith("other", 300, dotOf(3)), replacing]);
+    expect(visibleValues(record)).to.have.members(["old", "other"]);
+  });
+
+  describe("when it reads first", () => {
+    /** The attempts of the request that a new process reports. */
+    async function lookUp(
+      databases: { data: Database; hints?: Database },
+      request?: typeof OLD,
+    ): Promise<Dot[]> {
+      const harness = new StoreHarness(databases);
+      const read = await harness.until(
+        harness.store.read({ ...names, position, want: "record", retry: request }),
+      );
+      if (read.status !== "found") throw new Error(`the read returned ${read.status}`);
+      expect([...read.digest]).to.deep.equal([...hash.md5(read.record!)]);
+      return findAttempts(decodeRecord(read.record!), (request ?? OLD).requestHash);
+    }
+
+    it("finds the attempt on an owner, although hundreds of writes have followed", async () => {
+      const overwrites = [attempt, later];
+      for (let n = 2; n <= 400; n++)
+        overwrites.push(recordWith(`new ${n}`, 300 + n, dotOf(2, n), { read: overwrites.at(-1)! }));
+      const owner = { data: new MemoryDatabase() };
+      expect(await storeAll(owner.data, overwrites)).not.to.have.property("attempts");
+      expect(await lookUp(owner, OLD)).to.deep.equal([dotOf(1)]);
+      expect(await lookUp(owner, { ...OLD, requestHash: requestHashOf("unknown") })).to.deep.equal([]);
+      expect(await lookUp(owner), "an ordinary read").to.deep.equal([]);
     });
-    const record = await storeAll(data, [firstAttempt, merge(retried, recordWith("new", 300, dotOf(2)))]);
-    expect(record.siblings.map(({ tombstone }) => tombstone)).to.have.members([true, false]);
+
+    it("finds the attempt in a hint, with or without a replica beside it", async () => {
+      const hints = new MemoryDatabase();
+      await storeAll(hints, [attempt, later], [OWNER_A]);
+      expect(await lookUp({ data, hints }, OLD)).to.deep.equal([dotOf(1)]);
+      await storeAll(data, [recordWith("other", 300, dotOf(3))]);
+      expect(await lookUp({ data, hints }, OLD)).to.deep.equal([dotOf(1)]);
+    });
+
+    it("does not find an attempt that was lost with its row", async () => {
+      const owner = { data: new MemoryDatabase() };
+      await storeAll(owner.data, [attempt, later]);
+      owner.data.loseRow(position);
+      await storeAll(owner.data, [recordWith("other", 400, dotOf(3))]);
+      expect(await lookUp(owner, OLD)).to.deep.equal([]);
+    });
   });
 
   it("survives if the commit that superseded the attempt failed", async () => {
     const failing = new MemoryDatabase();
-    await storeAll(failing, [attempt, recordWith("other", 300, dotOf(3))]);
+    await storeAll(failing, [attempt, recordWith("other", 300, dotOf(3), { replacedMs: 250 })]);
     const harness = new StoreHarness({ data: failing });
     failing.failNext = { at: "commit", error: new DatabaseError("io_error", "disk I/O error") };
     const stored = await harness.until(
       harness.store.store({ position, record: encodeRecord(later), hintFor: [] }),
     );
     expect(stored.kind).to.equal("failed");
-    expect(siblingValues(await storeAll(failing, [retry]))).to.have.members(["old", "old", "other"]);
+    expect(visibleValues(await storeAll(failing, [retry]))).to.have.members(["old", "other"]);
   });
 
   describe("if the row was lost with the only replica of the superseding write", () => {
-    const other = recordWith("other", 400, dotOf(3));
+    const other = recordWith("other", 400, dotOf(3), { replacedMs: 350 });
 
     function loseRow(): void {
       const raw = new Sqlite(path());
@@ -492,27 +496,27 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     it("survives next to another write that recreates the row", async () => {
       await storeAll(data, [attempt, later]);
       loseRow();
-      expect(siblingValues(await storeAll(data, [other, retry]))).to.have.members(["old", "other"]);
+      expect(visibleValues(await storeAll(data, [other, retry]))).to.have.members(["old", "other"]);
     });
 
     it("survives if the attempt itself recreates the row", async () => {
       await storeAll(data, [attempt, later]);
       loseRow();
-      expect(siblingValues(merge(await storeAll(data, [attempt, retry]), attempt))).to.include("old");
+      expect(visibleValues(merge(await storeAll(data, [attempt, retry]), attempt))).to.include("old");
     });
 
     it("survives if a hint had delivered the superseding write to a row with a later write", async () => {
       const hint = await storeAll(new MemoryDatabase(), [attempt, later], [OWNER_A]);
       await storeAll(data, [other, hint]);
       loseRow();
-      expect(siblingValues(await storeAll(data, [other, retry]))).to.have.members(["old", "other"]);
+      expect(visibleValues(await storeAll(data, [other, retry]))).to.have.members(["old", "other"]);
     });
   });
 
   describe("SupersededLog", () => {
-    const entry = { retry: retry.siblings[0]!.dot.actor, supersededMs: 300, requiredDot: dotOf(1) };
+    const entry = { requestHash: OLD.requestHash, dot: dotOf(1), timeMs: 300 };
     const isLogged = (at = position): boolean =>
-      new SupersededLog(data.superseded).has(at, retry.siblings[0]!, later.vectorClock);
+      new SupersededLog(data.superseded).find(at, OLD, later.vectorClock) !== undefined;
 
     function add(at: Uint8Array, count: number): void {
       const log = new SupersededLog(data.superseded);
@@ -551,7 +555,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
         writeSync(file, new Uint8Array(4_096).fill(0xa5), 0, 4_096, (page - 1) * 4_096);
         closeSync(file);
         data = open();
-        expect(siblingValues(await storeAll(data, [later, retry]))).to.deep.equal(["new"]);
+        expect(visibleValues(await storeAll(data, [later, retry]))).to.deep.equal(["new"]);
       });
   });
 });

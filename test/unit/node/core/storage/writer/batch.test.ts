@@ -185,7 +185,7 @@ describe("BatchTable and the Merkle tree", () => {
     for (const value of ["one", "two"]) {
       const data = new MemoryDatabase();
       const harness = new StoreHarness({ data });
-      harness.store.coordinate(writeOf("cart", value, { requestId: "the same" }));
+      harness.store.coordinate(writeOf("cart", value, { requestHash: "" }));
       await harness.run();
       const row = data.read(keyNamed("cart").position)!;
       expect(Buffer.from(row.digest).toString("hex")).to.equal(readStoredTree(data, 1).roots[0]!.root);

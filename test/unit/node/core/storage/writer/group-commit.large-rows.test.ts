@@ -35,9 +35,9 @@ describe("GroupCommit: small puts to keys with large siblings", () => {
       while (engine.apply()) engine.commit();
       pipe.main.deliver();
     };
-    putToEach(0, { value: new Uint8Array(800_000), requestId: "1" });
+    putToEach(0, { value: new Uint8Array(800_000) });
     responses.length = 0;
-    putToEach(8, { requestId: "2" });
+    putToEach(8, {});
     const batches = responses.flatMap((response) => (response.kind === "settled" ? [response] : []));
     expect(batches.map(({ runs }) => runs.map(({ firstCall, count }) => [firstCall, count]))).to.deep.equal([
       [[8, 6]],

@@ -5,22 +5,19 @@ import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
 import type { Usage } from "../../../../../../node/core/ports/usage.ts";
 import { partitionOf, positionOf } from "../../../../../../node/core/ring/ring.ts";
-import { defaultSettings } from "../../../../../../node/core/settings.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { toStoredName } from "../../../../../../node/core/version/item-name.ts";
-import { writeDocument } from "../../../../../../node/core/version/document-update.ts";
-import { lastWriteWins } from "../../../../../../node/core/version/last-write-wins.ts";
+import { policyOf } from "../../../../../../node/core/version/kind.ts";
 import {
-  type ConflictPolicy,
   emptyRecord,
   isTombstone,
-  keepSiblings,
   type KeyRecord,
   merge,
   type NewValue,
   put,
 } from "../../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
+import { EMPTY_DOCUMENT, remove, set, update } from "../../version/document-writes.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
@@ -33,12 +30,12 @@ const expiringAt = (expiresAtMs: number) => ({ expiresAtMs, renewableUntilMs: ex
 describe("bucket usage in the writer", () => {
   let data: MemoryDatabase;
   let harness: StoreHarness;
-  let policy: ConflictPolicy;
+  let bucket: string;
 
   beforeEach(() => {
     data = new MemoryDatabase();
     harness = new StoreHarness({ data });
-    policy = keepSiblings;
+    bucket = "carts";
   });
 
   /** Replaces the key's value, or deletes it if `text` is empty. */
@@ -49,7 +46,7 @@ describe("bucket usage in the writer", () => {
   }
 
   async function count(nowMs = NOW_MS, betweenSteps = async (): Promise<void> => {}): Promise<void> {
-    const start = { buckets: [{ name: "carts", policy }], partitions: PARTITIONS.length, nowMs };
+    const start = { buckets: [bucket], partitions: PARTITIONS.length, nowMs };
     let step = await harness.until(harness.store.countUsage(start));
     while (step.status === "failed" || !step.isDone) {
       await betweenSteps();
@@ -58,7 +55,7 @@ describe("bucket usage in the writer", () => {
   }
 
   async function measured(partitions = PARTITIONS, nowMs = NOW_MS): Promise<Usage | undefined> {
-    return (await harness.until(harness.store.readUsage({ buckets: ["carts"], partitions, nowMs })))[0];
+    return (await harness.until(harness.store.readUsage({ buckets: [bucket], partitions, nowMs })))[0];
   }
 
   function stored(partitions = PARTITIONS): Usage {
@@ -145,80 +142,44 @@ describe("bucket usage in the writer", () => {
     const newDot = () => ({ actor: parseActorId(`00000000000000aa#${++actors}`), n: 1 });
 
     function version(text: string, afterMs: number, fields: Partial<NewValue> = {}): KeyRecord {
-      const { value, contentType, requestId } = writeOf("k", text);
-      return put(emptyRecord(keyNamed("k")), {
-        seen: emptyVectorClock,
-        dot: newDot(),
-        value: {
-          tombstone: text === "",
-          value,
-          contentType,
-          requestId,
-          modifiedMs: NOW_MS + afterMs,
-          ...fields,
-        },
-        policy,
-      });
-    }
-
-    /** Without `text`, it is an emptied document. */
-    function document(text: string | undefined, afterMs: number): KeyRecord {
-      const [dot, modifiedMs] = [newDot(), NOW_MS + afterMs];
-      const cells = text === undefined ? [] : [{ kind: "member", path: "", dot, value: text } as const];
-      const times = { nowMs: modifiedMs, modifiedMs, expiry: undefined };
-      return writeDocument(emptyRecord(keyNamed("k")), {
-        cells,
-        dot,
-        request: { id: 1, stampMs: modifiedMs, isRetry: false, increments: [] },
-        ...times,
-        sources: [],
-        others: [],
-        policy,
-        settings: defaultSettings,
-      });
+      const value = writeOf("k", text, { tombstone: text === "", modifiedMs: NOW_MS + afterMs, ...fields });
+      const name = { bucket: encodeUtf8(bucket), key: encodeUtf8("k") };
+      return put(emptyRecord(name), { seen: emptyVectorClock, dot: newDot(), value, policy: policyOf(name) });
     }
 
     const expired = { expiry: expiringAt(NOW_MS) };
-    const cases: [name: string, policy: ConflictPolicy, keys: number, versions: () => KeyRecord[]][] = [
+    const document = update(EMPTY_DOCUMENT, [set([], LARGE)]);
+    const cases: [name: string, bucket: string, keys: number, versions: () => KeyRecord[]][] = [
       [
         "a value that was saved after its delete",
-        lastWriteWins,
+        "carts.lww",
         0,
         () => [version("", -2), version(LARGE, -1, { originMs: NOW_MS - 3 })],
       ],
       [
-        "a document that lost against a delete",
-        lastWriteWins,
-        0,
-        () => [document(LARGE, -2), version("", -1)],
-      ],
-      [
         "a value that lost against an expired one",
-        lastWriteWins,
+        "carts.lww",
         0,
         () => [version(LARGE, -2), version("v", -1, expired)],
       ],
+      ["a value that lost against a newer one", "carts.lww", 1, () => [version(LARGE, -2), version("v", -1)]],
       [
-        "a value that lost against a newer one",
-        lastWriteWins,
-        1,
-        () => [version(LARGE, -2), version("v", -1)],
+        "a document that lost against a delete",
+        "carts.doc",
+        0,
+        () => [document, update(EMPTY_DOCUMENT, [], { node: 2, nowMs: 2, startsOver: true })],
       ],
-      [
-        "a document that lost against a newer value",
-        lastWriteWins,
-        1,
-        () => [document(LARGE, -2), version("v", -1)],
-      ],
-      ["an emptied document", keepSiblings, 0, () => [document(undefined, -1)]],
-      ["an expired sibling", keepSiblings, 1, () => [version(LARGE, -2, expired), version("v", -1)]],
+      ["an emptied document", "carts.doc", 0, () => [update(document, [remove([])])]],
+      ["an expired sibling", "carts", 1, () => [version(LARGE, -2, expired), version("v", -1)]],
     ];
-    for (const [name, bucketPolicy, keys, versions] of cases)
+    for (const [name, bucketName, keys, versions] of cases)
       it(`does not count ${name}`, async () => {
-        policy = bucketPolicy;
+        bucket = bucketName;
         await count();
-        const record = encodeRecord(versions().reduce(merge));
-        await harness.until(harness.store.store({ position: keyNamed("k").position, record, hintFor: [] }));
+        const record = versions().reduce(merge);
+        const position = positionOf(record, md5Digester);
+        const incoming = { position, record: encodeRecord(record), hintFor: [] };
+        expect(await harness.until(harness.store.store(incoming))).to.include({ kind: "ok" });
         const usage = (await measured())!;
         expect(usage.keys).to.equal(keys);
         expect(usage.bytes).to.be.within(keys, keys * 500);
