@@ -115,9 +115,9 @@ describe("the commands in the documentation run as written", function () {
       .split("\n");
     // Values are printed without a newline.
     const output = await shell(commands.map((command) => `${command}\necho\n`.repeat(2)).join(""));
-    const values = [`["apples"]`, `["apples","pears"]`, "{ bread: 1, tea: 2 }"];
+    const results = [[`["apples"]`], [`["apples","pears"]`], ["{ bread: 1, tea: 2 }", "{ siblings: 2 }"]];
     expect(output.split("\n").filter((line) => /^(\[|\{ )/.test(line))).to.deep.equal(
-      values.flatMap((value) => [value, value]),
+      results.flatMap((lines) => [...lines, ...lines]),
     );
   });
 
