@@ -24,7 +24,7 @@ import type { Fault } from "./fault.ts";
 import { FeatureLoad } from "./feature-load.ts";
 import { RingChangeLoad } from "./ring-change-load.ts";
 import type { SeededRandom } from "./seeded-random.ts";
-import { BUCKETS } from "./workloads/features.ts";
+import { BUCKET, BUCKETS } from "./workloads/features.ts";
 import { eventually } from "../../unit/until.ts";
 
 /**

@@ -43,7 +43,7 @@ export interface Target {
   readonly ttlSeconds: number;
 }
 
-const BUCKET = "mixed";
+export const BUCKET = "mixed";
 const DOCUMENT_BUCKET = "mixed.doc";
 export const REDIS_BUCKET = "redis.0";
 export const BUCKETS = [BUCKET, DOCUMENT_BUCKET, REDIS_BUCKET] as const;
