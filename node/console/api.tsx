@@ -68,13 +68,13 @@ export function callAdmin<Name extends RouteName>(
   return request(target, { ...options, headers });
 }
 
-/** Replaces the values that the context covers, or deletes them if `value` is omitted. */
+/** Replaces the values that the context covers, or deletes them if `value` is omitted. A document has no context. */
 export function replaceKey(
   path: string,
-  context: string,
+  context: string | undefined,
   value?: { readonly text: string; readonly contentType: string },
 ): Promise<object | ApiError> {
-  const contextHeader = { "X-Dynamo-Context": context };
+  const contextHeader = context === undefined ? {} : { "X-Dynamo-Context": context };
   if (value === undefined) return request(path, { method: "DELETE", headers: contextHeader });
   const headers = { ...contextHeader, "Content-Type": value.contentType };
   return request(path, { method: "PUT", headers, body: value.text });

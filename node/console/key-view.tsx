@@ -1,4 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
+import { type BucketKind, bucketKind } from "../../common/api/http.ts";
 import { apiGet, callAdmin, replaceKey } from "./api.tsx";
 import { Failure } from "./failure.tsx";
 import { ItemTable } from "./item-table.tsx";
@@ -29,6 +30,12 @@ interface ReplicaSummary {
   readonly text: string;
 }
 
+const KINDS: Record<BucketKind, string> = {
+  values: "This bucket holds values. Concurrent writes are all kept, as siblings.",
+  "last-write-wins": "This bucket holds last-write-wins values. Of concurrent writes, the latest is kept.",
+  documents: "This bucket holds documents. Concurrent updates merge, field by field.",
+};
+
 /** Shows the values of a key, or of the item that is selected in the table of its items. */
 export function KeyView({ bucket, name }: KeyViewProps) {
   const [sort, setSort] = useState<string>();
@@ -52,6 +59,7 @@ export function KeyView({ bucket, name }: KeyViewProps) {
           </>
         )}
       </h2>
+      <p class="note">{KINDS[bucketKind(decodeName(bucket))]}</p>
       <Values key={sort ?? ""} {...{ bucket, name, sort }} onWrite={() => setWrites(writes + 1)} />
       {!isDotSegment(name) && (
         <ItemTable collection={`${bucket}/${name}`} selected={sort} revision={writes} onSelect={select} />
@@ -103,7 +111,7 @@ function Values({ bucket, name, sort, onWrite }: ValuesProps) {
       {stored !== undefined && stored.siblings.length > 1 && (
         <p>
           <span class="warning">This key has {stored.siblings.length} siblings.</span> They were written
-          concurrently or without a context.
+          concurrently.
         </p>
       )}
       <div class="values">
@@ -128,7 +136,12 @@ function Values({ bucket, name, sort, onWrite }: ValuesProps) {
         })}
       </div>
       {stored !== undefined && (
-        <KeyEditor key={stored.context} {...{ path, stored }} onChange={() => load().then(onWrite)} />
+        <KeyEditor
+          key={stored.context ?? stored.siblings[0]?.modified}
+          {...{ path, stored }}
+          isDocument={bucketKind(decodeName(bucket)) === "documents"}
+          onChange={() => load().then(onWrite)}
+        />
       )}
       {replicas.length > 0 && (
         <section class="card">
@@ -194,21 +207,26 @@ const MAX_ROWS = 16;
 interface KeyEditorProps {
   readonly path: string;
   readonly stored: StoredKey;
+  readonly isDocument: boolean;
   readonly onChange: () => Promise<void>;
 }
 
 /**
  * Replaces the displayed values with a single one, or deletes them. A value written concurrently by someone
- * else survives as a sibling.
+ * else survives as a sibling, unless the last write wins. A document can only be replaced whole, and the form says so.
  */
-function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorProps) {
+function KeyEditor({ path, stored: { siblings, context }, isDocument, onChange }: KeyEditorProps) {
   const hasSiblings = siblings.length > 1;
+  const [writeTitle, editTitle] = isDocument
+    ? ["Write a document", "Replace document"]
+    : ["Write a value", "Edit value"];
   const suggestion = suggestMergedValue(siblings);
   /** Undefined until the user has chosen or entered a value, so that an untouched form discards nothing. */
   const [text, setText] = useState(suggestion);
   // A binary content type, such as an image's, would be wrong for the text that the user enters.
   const [contentType, setContentType] = useState(
-    siblings.find((sibling) => sibling.text !== undefined)?.contentType ?? "text/plain",
+    siblings.find((sibling) => sibling.text !== undefined)?.contentType ??
+      (isDocument ? "application/json" : "text/plain"),
   );
   const [isDeleting, setIsDeleting] = useState(false);
   const [error, setError] = useState("");
@@ -216,7 +234,12 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
     // The form may have been open for minutes, and an outdated expiry would end a session that is in use.
     const current = await apiGet<StoredKey>(path);
     if ("error" in current) return setError(current.error);
-    const query = value === undefined ? "" : expiryQuery(withRenewals(siblings, current.siblings));
+    if (isDocument && current.siblings[0]?.value !== siblings[0]?.value)
+      return setError(
+        "Nothing was written, because the document has changed since it was read. Open it again.",
+      );
+    const renewed = isDocument ? current.siblings : withRenewals(siblings, current.siblings);
+    const query = value === undefined ? "" : expiryQuery(renewed);
     const result = await replaceKey(path + query, context, value);
     setError("error" in result ? result.error : "");
     if (!("error" in result)) await onChange();
@@ -231,9 +254,7 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
   };
   return (
     <details class="card" open={hasSiblings}>
-      <summary>
-        {hasSiblings ? "Merge siblings" : siblings.length === 0 ? "Write a value" : "Edit value"}
-      </summary>
+      <summary>{hasSiblings ? "Merge siblings" : siblings.length === 0 ? writeTitle : editTitle}</summary>
       {hasSiblings && (
         <p class="choice">
           {siblings.map((sibling, i) => (
@@ -258,14 +279,16 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
             onInput={({ currentTarget }) => setText(currentTarget.value)}
           />
         </label>
-        <label>
-          Content type
-          <input
-            value={contentType}
-            onInput={({ currentTarget }) => setContentType(currentTarget.value)}
-            required
-          />
-        </label>
+        {!isDocument && (
+          <label>
+            Content type
+            <input
+              value={contentType}
+              onInput={({ currentTarget }) => setContentType(currentTarget.value)}
+              required
+            />
+          </label>
+        )}
         <button type="submit" disabled={text === undefined}>
           {hasSiblings ? "Replace all siblings" : "Write"}
         </button>
@@ -285,6 +308,11 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
             </button>
           ))}
       </form>
+      {isDocument && (
+        <p class="note">
+          This replaces or deletes the whole document, so an update made at the same moment is lost.
+        </p>
+      )}
       {isDeleting && path.startsWith("/v1/kv/") && (
         <p class="note">This deletes the value, but not any items of the key.</p>
       )}

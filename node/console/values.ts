@@ -13,8 +13,8 @@ export interface KeyPage {
 }
 
 export interface StoredKey {
-  /** A write with this context replaces exactly these siblings. */
-  readonly context: string;
+  /** A write with this context replaces exactly these siblings. A missing value has one too, but no document. */
+  readonly context?: string;
   readonly siblings: readonly SiblingJson[];
 }
 
@@ -88,8 +88,10 @@ export function expiryQuery(siblings: readonly SiblingJson[]): string {
   if (siblings.some(({ expires }) => expires === undefined)) return "?ttl_s=0";
   const latestMs = (time: (sibling: SiblingJson) => string): number =>
     Math.max(...siblings.map((sibling) => Date.parse(time(sibling))));
-  const untilMs = latestMs(({ expires, renewableUntil }) => renewableUntil ?? expires!);
-  return `?expires_ms=${latestMs(({ expires }) => expires!)}&renewable_until_ms=${untilMs}`;
+  const query = `?expires_ms=${latestMs(({ expires }) => expires!)}`;
+  // A document can expire without having a maximum age.
+  if (siblings.some(({ renewableUntil }) => renewableUntil === undefined)) return query;
+  return `${query}&renewable_until_ms=${latestMs(({ renewableUntil }) => renewableUntil!)}`;
 }
 
 /** The displayed siblings with their current expiry times, which renewals may have extended since. */

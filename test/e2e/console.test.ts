@@ -163,9 +163,7 @@ describe("cluster: the web console", function () {
     const options = { contentType: "application/x.token+json", ttlSeconds: 600, maxAgeSeconds: 3_600, w: 3 };
     await client.putBlind("tokens", "t", Buffer.from('{"n":1}'), options);
     const [old] = (await client.get("tokens", "t")).siblings;
-    await page.getByLabel("Bucket").fill("tokens");
-    await page.getByLabel("Key or prefix").fill("t");
-    await page.getByRole("button", { name: "Open key" }).click();
+    await openKey("tokens", "t");
     await page.getByText("Edit value").click();
     const editor = page.getByLabel("New value");
     await editor.fill((await editor.inputValue()).replace("1", "2"));
@@ -176,6 +174,48 @@ describe("cluster: the web console", function () {
     expect(Number(edited!.expires)).to.be.closeTo(Number(old!.expires), 10_000);
   });
 
+  it("keeps the value of a client that was the first to write while the editor was open", async () => {
+    const client = connectToSurvivors();
+    await openKey("tokens", "new");
+    await page.getByText("Write a value").click();
+    await page.getByLabel("New value").fill("console");
+    await client.put("tokens", "new", "client", { w: 3 }).finally(() => client.close());
+    await page.getByRole("button", { name: "Write" }).click();
+    await page.getByText("This key has 2 siblings.").waitFor();
+  });
+
+  it("replaces a document and keeps its lifetime, unless it has changed since it was read", async () => {
+    const client = connectToSurvivors();
+    const cart = client.document("carts.doc", "ada");
+    const replace = async (): Promise<void> => {
+      await page.getByText("Replace document").click();
+      await page.getByLabel("New value").fill('{"tea":1}');
+      await page.getByRole("button", { name: "Write" }).click();
+    };
+    await cart.put({ milk: 1 }, { ttlSeconds: 600 });
+    const { expires } = (await client.get("carts.doc", "ada")).current!;
+    await openKey("carts.doc", "ada");
+    await page.getByText("This bucket holds documents.").waitFor();
+    await page.locator("pre", { hasText: "milk" }).waitFor();
+    await cart.increment("bread");
+    await replace();
+    await page.getByText("the document has changed since it was read").waitFor();
+    await openKey("carts.doc", "ada");
+    await page.locator("pre", { hasText: "bread" }).waitFor();
+    await replace();
+    await page.locator("pre", { hasText: "tea" }).waitFor();
+    const replaced = (await client.get("carts.doc", "ada").finally(() => client.close())).current!;
+    expect([replaced.json(), replaced.expires, replaced.renewableUntil]).to.deep.equal([
+      { tea: 1 },
+      expires,
+      undefined,
+    ]);
+    await page.getByText("Replace document").click();
+    await page.getByRole("button", { name: "Delete…" }).click();
+    await page.getByRole("button", { name: "Confirm delete" }).click();
+    await page.getByText("Write a document").waitFor();
+  });
+
   it("pages through the items of a key, and deletes the item that is opened", async () => {
     const client = connectToSurvivors();
     const inbox = client.items("mail", "ada");
@@ -183,9 +223,7 @@ describe("cluster: the web console", function () {
     await Promise.all(
       Array.from({ length: 30 }, (_, i) => inbox.putBlind(`m/${10 + i}`, `message ${10 + i}`, { w: 3 })),
     );
-    await page.getByLabel("Bucket").fill("mail");
-    await page.getByLabel("Key or prefix").fill("ada");
-    await page.getByRole("button", { name: "Open key" }).click();
+    await openKey("mail", "ada");
     await page.getByRole("button", { name: "Next" }).click();
     const row = page.getByRole("button", { name: "m/37" });
     await row.click();
@@ -312,6 +350,12 @@ describe("cluster: the web console", function () {
   it("causes no errors or warnings in the browser", () => {
     expect(browserErrors).to.deep.equal([]);
   });
+
+  async function openKey(bucket: string, key: string): Promise<void> {
+    await page.getByLabel("Bucket").fill(bucket);
+    await page.getByLabel("Key or prefix").fill(key);
+    await page.getByRole("button", { name: "Open key" }).click();
+  }
 
   /** Creates a client of the two nodes that no test kills. */
   function connectToSurvivors(): DynamoClient {
