@@ -39,7 +39,7 @@ describe("the Python client on three nodes", () => {
     const program = `import sys, threading
 from dynamokv import DynamoClient
 client = DynamoClient(sys.argv[1:], timeout=20)
-changes = [lambda: client.put_blind("config", "flags", "on"), lambda: client.delete("config", "flags")]
+changes = [lambda: client.put("config", "flags", "on"), lambda: client.delete("config", "flags")]
 for entry in client.watch("config", "flags"):
     print(entry.current and entry.current.text())
     if not changes:
@@ -58,10 +58,10 @@ for entry in client.watch("config", "flags"):
     const program = `import sys, threading
 from dynamokv import DynamoClient
 inbox = DynamoClient(sys.argv[1], timeout=20).items("mail", "watched")
-inbox.put_blind("1", "old")
+inbox.put("1", "old")
 pages = inbox.watch_range(reverse=True, limit=1)
 print(next(pages).items[0].sort)
-threading.Timer(0.2, inbox.put_blind, ["2", "new"]).start()
+threading.Timer(0.2, inbox.put, ["2", "new"]).start()
 print([entry.sort for entry in next(pages).items])`;
     const endpoint = `http://${harness.nodes(1)[0]!.client}`;
     const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };

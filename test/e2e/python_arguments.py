@@ -3,6 +3,7 @@
 import sys
 import time
 from collections import namedtuple
+from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 from unittest import mock
@@ -32,25 +33,38 @@ expect_rejected(client.delete, client.get("arguments", "k"), "k")
 expect_rejected(client.delete, "arguments", ("k", None))
 expect_rejected(client.delete, "arguments", ("k", "2026", "12"))
 expect_rejected(client.items("arguments", "k").delete_range, all="false")
-expect_rejected(client.batch, [Operation("delete", "arguments", "k", context=None)])
+expect_rejected(client.put, client.get("arguments", "k"), "k", "v")
+expect_rejected(client.put, "arguments", "k")
+for context in [None, ""]:
+    expect_rejected(client.put, replace(client.get("arguments", "k"), context=context), "v")
+    expect_rejected(client.delete, replace(client.get("arguments", "k"), context=context))
+    expect_rejected(client.batch, [Operation("put", "arguments", "k", "v", context=context)])
+    expect_rejected(client.batch, [Operation("delete", "arguments", "k", context=context)])
 expect_rejected(client.batch, [Operation("delete", "arguments", "k", sort=None)])
-expect_rejected(client.document("arguments", "k").delete, context=None)
-expect_rejected(client.document("arguments", "k").increment, "n", attempt=2)
+expect_rejected(client.document("arguments.doc", "k").increment, "n", attempt=2)
 expect_rejected(client.items("arguments", "k").delete_range, start=None, stop="z")
-expect_rejected(client.document("arguments", "k").increment, "n", context=None)
 assert not client.update("arguments", "k", lambda siblings: NO_CHANGE)
 assert not client.get("arguments", "k")
 
 [failed] = client.batch([Operation("put", "arguments", "k", "v", context="AAAA")], request_id="batch")
 assert failed.request_id == "batch.0" and failed.first_sent_ms, failed
 try:
-    client.document("arguments", "k", if_exists=True).increment("n", request_id="repeated", attempt=2)
+    client.document("arguments.doc", "k", if_exists=True).increment("n", request_id="repeated", attempt=2)
     raise AssertionError("the document was created")
 except DynamoError as error:
     assert error.maybe_applied, error
 
 with mock.patch("time.time_ns", return_value=time.time_ns() - 3600 * 10**9):
-    assert client.document("arguments", "wrong clock").increment([]) == 1
+    # Each write needs a new client, because the first one corrects its clock.
+    def document():
+        return DynamoClient(sys.argv[1], timeout=20).document("arguments.doc", "wrong clock")
+
+    document().put(1)
+    assert document().increment([]) == 2
+    document().delete()
+    assert document().get() is None
+    DynamoClient(sys.argv[1], timeout=20).batch([Operation("put", "arguments.doc", "wrong clock", 3)])
+    assert document().get() == 3
 
 client.put_blind("arguments", "k", [2**64 + 1, (1, 2), -0.0])
 assert repr(client.get("arguments", "k").current.json()) == repr([2**64 + 1, [1, 2], -0.0])

@@ -86,14 +86,13 @@ def run_step(step, client, bucket, target):
         assert client.items(bucket, key).delete_range(**bounds) == step["count"]
         return target
     if step["do"] == "document":
-        document = client.document(bucket, name, ttl=step.get("ttl"), **to_keywords(step.get("handle", {})))
+        document = client.document(bucket, name, ttl=step.get("ttl"), max_age=step.get("maxAge"),
+                                   **to_keywords(step.get("handle", {})))
         method, *arguments = step["call"]
         if method in ("read", "watch"):
-            snapshot = document.read(**extra) if method == "read" else next(document.watch())
+            snapshot = document.read() if method == "read" else next(document.watch())
             assert snapshot.value == step.get("returns"), snapshot
-            return Entry(bucket, key, (), snapshot.context, sort=sort, etag=snapshot.etag)
-        if "from" in step:
-            extra["context"] = target.context
+            return target
         result = getattr(document, method)(*arguments, **extra)
         assert result == step.get("returns"), result
         return client.get(bucket, name)
@@ -101,6 +100,10 @@ def run_step(step, client, bucket, target):
         return client.get(bucket, key, **extra) if sort is None else client.items(bucket, key).get(sort, **extra)
     if step["do"] == "put":
         return client.put(target, value, **options)
+    if step["do"] == "putKey":
+        return client.put(bucket, name, value, **options)
+    if step["do"] == "batchPut":
+        return send_puts(client, [Operation("put", bucket, target.key, value, target.context)])[0]
     if step["do"] == "putBlind":
         return client.put_blind(bucket, name, value, **options)
     if step["do"] == "delete":
@@ -119,10 +122,10 @@ def run_step(step, client, bucket, target):
 
     if step["do"] == "batch":
         items = make_items(step["items"])
-        puts = [Operation("put", bucket, f"{key}/{item}", value=item, ttl=step.get("ttl")) for item in items]
+        puts = [Operation("put", bucket, f"{key}/{item}", value=item, **options) for item in items]
         if sort is not None:
-            puts = [Operation("put", bucket, key, value=item, sort=sort + item) for item in items]
-        assert all(isinstance(result, Entry) for result in client.batch(puts))
+            puts = [Operation("put", bucket, key, value=item, sort=sort + item, **options) for item in items]
+        send_puts(client, puts)
         missing = Operation("renew", bucket, key, ttl=60)
         *read, error = client.batch([Operation("get", bucket, put.key, sort=put.sort) for put in puts] + [missing])
         assert error.code == "key_not_found", error
@@ -135,6 +138,14 @@ def run_step(step, client, bucket, target):
     items = make_items(step["items"])
     with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:
         return list(threads.map(add, items))[-1]
+
+
+def send_puts(client, puts):
+    results = client.batch(puts)
+    for result in results:
+        if isinstance(result, DynamoError):
+            raise result
+    return results
 
 
 def to_keywords(options):

@@ -19,9 +19,9 @@ assert not client.get("config", "idle")
 
 
 async def follow():
-    async for snapshot in client.document("config", "followed").watch():
+    async for snapshot in client.document("config.doc", "followed").watch():
         if snapshot.value is None:
-            await asyncio.to_thread(client.document("config", "followed").increment, "n")
+            await asyncio.to_thread(client.document("config.doc", "followed").increment, "n")
         else:
             asyncio.get_running_loop().call_later(0.2, asyncio.current_task().cancel)
 

@@ -9,6 +9,7 @@ import { useSharedCluster } from "./shared-cluster.ts";
 
 const POLLS = 1_000;
 const PIPELINE_DEPTH = 50;
+const BLIND = { "X-Dynamo-Context": "none" };
 
 describe("cluster: clients", () => {
   const harness = useSharedCluster();
@@ -38,7 +39,7 @@ describe("cluster: clients", () => {
     for (const count of [0, 1, 5]) {
       const url = `${first}/http/cart-${count}`;
       for (let i = 0; i < count; i++)
-        await fetch(url, { method: "PUT", body: JSON.stringify([`item ${i}`]) });
+        await fetch(url, { method: "PUT", headers: BLIND, body: JSON.stringify([`item ${i}`]) });
       const document = (await (
         await fetch(url, { headers: { Accept: SIBLINGS_TYPE } })
       ).json()) as SiblingsDocument;
@@ -53,7 +54,8 @@ describe("cluster: clients", () => {
 
   it("rejects a put of a modified siblings document that the client mistook for the value", async () => {
     const url = `${first}/http/mistaken`;
-    for (const item of ["milk", "bread"]) await fetch(url, { method: "PUT", body: JSON.stringify([item]) });
+    for (const item of ["milk", "bread"])
+      await fetch(url, { method: "PUT", headers: BLIND, body: JSON.stringify([item]) });
     const mistaken = { ...((await (await fetch(url)).json()) as SiblingsDocument), butter: 1 };
     const response = await fetch(url, { method: "PUT", body: JSON.stringify(mistaken) });
     expect([response.status, await response.text()].join()).to.match(/^400,.*unmerged_siblings/);
@@ -75,8 +77,29 @@ describe("cluster: clients", () => {
     connection.write(poll);
     const changed = await connection.readResponse();
     connection.destroy();
-    expect(changed.status).to.equal(300);
+    expect(changed.status).to.equal(200);
     expect(changed.headers.get("etag")).to.not.equal(tag);
+  });
+
+  it("a client whose clock is wrong puts and deletes documents, also in a batch", async () => {
+    const writes: [(client: DynamoClient) => Promise<unknown>, number | undefined][] = [
+      [(client) => client.document("clock.doc", "k").put(1), 1],
+      [(client) => client.document("clock.doc", "k").delete(), undefined],
+      [(client) => client.batch([{ op: "put", bucket: "clock.doc", key: "k", value: 2 }]), 2],
+    ];
+    const { now } = Date;
+    Date.now = () => now() - 3_600_000;
+    try {
+      for (const [write, expected] of writes) {
+        // A client corrects its clock after the first refusal.
+        const client = new DynamoClient({ endpoints: [`http://${nodes[0]!.client}`], timeoutMs: 30_000 });
+        await write(client);
+        expect(await client.document("clock.doc", "k").get()).to.equal(expected);
+        client.close();
+      }
+    } finally {
+      Date.now = now;
+    }
   });
 
   describeClientCases(harness, () => new TypeScriptRunner());

@@ -5,6 +5,8 @@ import type { JsonObject } from "../../../client/value.ts";
 /** One test case from `cases.json`. Each client has a runner for these cases in its own language. */
 export interface ClientCase {
   readonly name: string;
+  /** Appended to the name of the bucket, to select its kind. */
+  readonly suffix?: ".doc" | ".lww";
   /** The endpoints that the client uses. Defaults to all nodes. */
   readonly at?: Exclude<keyof Addresses, "cluster">;
   /** Kills one of the three nodes while the steps run. */
@@ -21,11 +23,16 @@ export interface Addresses {
 }
 
 export interface Step {
-  /** "update" adds items to a list, and "replace" is an update that returns `value`. */
+  /**
+   * "put", "delete" and "batchPut" write an entry, and "putKey" and "deleteKey" write by name. "update" adds items
+   * to a list, and "replace" is an update that returns `value`.
+   */
   readonly do:
     | "get"
     | "put"
+    | "putKey"
     | "putBlind"
+    | "batchPut"
     | "document"
     | "delete"
     | "deleteKey"
@@ -55,15 +62,27 @@ export interface Step {
   readonly value?: Content;
   /**
    * A method of a document with its arguments, and the expected result. For `read` and `watch` that is the first
-   * value, whose context becomes the step's entry. With `from`, the method gets the context of that entry.
+   * value.
    */
   readonly call?: readonly [
-    method: "get" | "read" | "watch" | "delete" | "set" | "unset" | "increment" | "add" | "remove" | "apply",
+    method:
+      | "get"
+      | "read"
+      | "watch"
+      | "put"
+      | "delete"
+      | "set"
+      | "unset"
+      | "increment"
+      | "take"
+      | "add"
+      | "remove"
+      | "apply",
     ...args: unknown[],
   ];
   readonly returns?: unknown;
   /** Options of the handle of a document. */
-  readonly handle?: Pick<DocumentOptions, "ifExists" | "keepTtl">;
+  readonly handle?: Pick<DocumentOptions, "ifExists">;
   /** Repeats the previous step's failed write, with the request ID and the time from its error. */
   readonly retries?: true;
   /** Further options of a get, a put, a delete, an update or the method of a document, by their names in Node.js. */

@@ -36,7 +36,7 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       unresponsiveServer.close();
     });
 
-    it("retries of a write reuse its request ID and send the context of the failed attempt", async () => {
+    it("retries of a write reuse its request ID and its context", async () => {
       const error = { code: "quorum_unreachable", message: "planted", requestId: "", maybeApplied: true };
       const node = await ScriptedServer.start((_, count) => {
         if (count === 1)
@@ -48,7 +48,7 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       await node.stop();
       const sentHeader = (name: string) => node.requests.map(({ headers }) => headers[name]);
       expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
-      expect(sentHeader("x-dynamo-failed-context")).to.deep.equal([undefined, "begun", "begun"]);
+      expect(sentHeader("x-dynamo-context")).to.deep.equal(["none", "none", "none"]);
       expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
     });
 
@@ -88,10 +88,11 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(later).to.deep.equal([stamp, stamp, undefined]);
     });
 
-    it("an update merges again if its context is outdated", async () => {
+    it("an update merges again if the key has too many siblings", async () => {
       const missing = { siblings: [], context: "c", owners: { responded: 2, total: 3 } };
       const node = await ScriptedServer.start(({ method, headers }, count) => {
-        if (method === "PUT") return count === 2 ? errorResponse(409, { code: "context_outdated" }) : written;
+        if (method === "PUT")
+          return count === 2 ? errorResponse(409, { code: "too_many_siblings" }) : written;
         return headers.accept === SIBLINGS_TYPE ? { status: 200, body: JSON.stringify(missing) } : noValue();
       });
       const steps = [{ do: "update", key: "k", items: 1 }] as const;
@@ -105,7 +106,7 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       const missing = { siblings: [], context: "c", owners: { responded: 2, total: 3 } };
       const node = await ScriptedServer.start(({ method, headers }, count) => {
         if (count === 2 || count === 5) return "hang_up";
-        if (count === 3) return errorResponse(412, { code: "precondition_failed" });
+        if (count === 3) return errorResponse(412, { code: "precondition_failed" }, { ETag: '"3"' });
         if (method === "PUT") return errorResponse(409, { code: "outcome_unknown", maybeApplied: true });
         const etag = { ETag: `"${count}"` };
         return headers.accept === SIBLINGS_TYPE
@@ -171,27 +172,44 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       });
     });
 
-    it("a batch retries only the operations that an overloaded node has rejected", async () => {
+    it("a batch retries only the operations that a node has rejected for overload or for their stamp", async () => {
+      const refused = { status: 409, error: { code: "stamp_refused", message: "planted" } };
       const overloaded = { status: 429, error: { code: "overloaded", message: "planted" } };
       const done = { status: 204, context: "written" };
       const read = { status: 200, siblings: [], context: "none" };
       const missing = { status: 404, error: { code: "key_not_found", message: "planted" } };
-      const responses = [[done, overloaded], [done], [read, read, missing]];
+      const responses = [[done, overloaded], [refused], [done], [read, read, missing]];
       const node = await ScriptedServer.start((_, count) => ({
         status: 200,
+        headers: { "X-Dynamo-Time-Ms": String(count * 10 ** 13) },
         body: JSON.stringify({ results: responses[count - 1] }),
       }));
       const steps = [{ do: "batch", key: "k", items: 2 }] as const;
       await runner
         .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
         .finally(() => void node.stop());
-      expect(node.requests[1]!.body.toString()).to.include("k%2F1").and.not.include("k%2F0");
+      for (const { body } of node.requests.slice(1, 3))
+        expect(body.toString()).to.include("k%2F1").and.not.include("k%2F0");
+      expect(Number(node.requests[2]!.headers["x-dynamo-first-sent-ms"])).to.be.at.least(2 * 10 ** 13);
     });
 
-    for (const { name, at = "cluster", steps } of loadClientCases().filter((each) => !each.killsANode))
+    it("a put of a new document may have been applied even if its retry finds the key taken", async () => {
+      const node = await ScriptedServer.start((_, count) =>
+        count === 1 ? "hang_up" : errorResponse(412, { code: "precondition_failed" }),
+      );
+      const put = { do: "putKey", key: "k", value: { json: {} }, options: { ifNew: true } } as const;
+      const steps = [{ ...put, fails: "precondition_failed", maybeApplied: true }] as const;
+      await runner
+        .run({ bucket: "b.doc", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
+    });
+
+    for (const { name, suffix = "", at = "cluster", steps } of loadClientCases().filter(
+      (each) => !each.killsANode,
+    ))
       it(name, async () => {
         const timeoutMs = at === "silent" ? UNRESPONSIVE_TIMEOUT_MS : CASE_TIMEOUT_MS;
-        await runner.run({ bucket: runner.language, endpoints: addresses[at], timeoutMs, steps });
+        await runner.run({ bucket: runner.language + suffix, endpoints: addresses[at], timeoutMs, steps });
       });
   });
 }

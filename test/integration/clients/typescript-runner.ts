@@ -103,19 +103,15 @@ async function runStep(
       const document = client.document(bucket, name, {
         ...step.handle,
         ...(step.ttl !== undefined && { ttlSeconds: step.ttl }),
+        ...(step.maxAge !== undefined && { maxAgeSeconds: step.maxAge }),
       });
       const [method, ...args] = step.call!;
       if (method === "read" || method === "watch") {
-        const {
-          value: shown,
-          context,
-          etag,
-        } = method === "read" ? await document.read(step.options) : await firstOf(document.watch());
-        expect(shown).to.deep.equal(step.returns);
-        return new Entry({ bucket, key, sort, context, etag, siblings: [] });
+        const snapshot = method === "read" ? await document.read() : await firstOf(document.watch());
+        expect(snapshot.value).to.deep.equal(step.returns);
+        return target!;
       }
-      const callOptions = { ...step.options, ...(step.from !== undefined && { context: target!.context }) };
-      if (Object.keys(callOptions).length > 0) args.push(callOptions);
+      if (Object.keys(step.options!).length > 0) args.push(step.options);
       const result = await (document[method] as (...args: unknown[]) => Promise<unknown>)(...args);
       expect(result).to.deep.equal(step.returns);
       return client.get(bucket, name);
@@ -126,6 +122,14 @@ async function runStep(
         : client.items(bucket, key).get(sort, step.options);
     case "put":
       return client.put(target!, value, options);
+    case "putKey":
+      return client.put(bucket, name, value, options);
+    case "batchPut": {
+      const { key: itsKey, context } = target!;
+      const [result] = await client.batch([{ op: "put", bucket, key: itsKey, context, value }]);
+      if (result!.error !== undefined) throw result!.error;
+      return result!.entry!;
+    }
     case "putBlind":
       return client.putBlind(bucket, name, value, options);
     case "delete":
@@ -152,7 +156,7 @@ async function runStep(
       const puts = await client.batch(
         items.map((item) => ({ op: "put", ...at(item), value: item, ...options })),
       );
-      for (const { error } of puts) expect(error).to.equal(undefined);
+      for (const { error } of puts) if (error !== undefined) throw error;
       const gets = items.map((item) => ({ op: "get", ...at(item) }) as const);
       const read = await client.batch([...gets, { op: "renew", bucket, key, ttlSeconds: 60 }]);
       expect(read.pop()!.error!.code).to.equal("key_not_found");

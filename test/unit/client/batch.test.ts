@@ -38,7 +38,7 @@ describe("DynamoClient.batch", () => {
     const results = await client.batch([
       { op: "get", ...at("a/b") },
       { op: "put", ...at("p"), value: { x: 1 }, context: "before", ttlSeconds: 5 },
-      { op: "delete", ...at("d"), context: "" },
+      { op: "delete", ...at("d"), context: "none" },
       { op: "renew", ...at("r"), ttlSeconds: 5 },
     ]);
     const [request] = server.requests;

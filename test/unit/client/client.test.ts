@@ -98,15 +98,15 @@ describe("DynamoClient", () => {
         (...args: unknown[]) => Promise<unknown>
       >;
       for (const [method, args, expected] of [
-        ["put", ["sessions", "s1", "v"], "putBlind(bucket, key, value)"],
+        ["put", ["sessions", "v"], "undefined cannot be stored"],
         ["putBlind", ["sessions", "s1", "v", { ttl: 60 }], "ttlSeconds"],
         ["renew", ["sessions", "s1", { ttl: 60 }], "ttlSeconds"],
         ["putBlind", ["sessions", "s1", "v", 60], "as an object"],
         ["renew", ["sessions", "s1", { maxAgeSeconds: 60 }], 'renew has no option "maxAgeSeconds"'],
         ["get", ["sessions", "s1", { ttlSeconds: 60 }], 'get has no option "ttlSeconds"'],
         ["delete", ["sessions", "s1", { context: "seen" }], 'delete has no option "context"'],
-        ["delete", [{ bucket: "sessions", key: "s1" }], "no context"],
-        ["put", [{ bucket: "sessions", key: "s1" }, "v"], "no context"],
+        ["delete", [{ bucket: "sessions", key: "s1" }], "context is missing"],
+        ["put", [{ bucket: "sessions", key: "s1" }, "v"], "context is missing"],
         ["update", ["sessions", "s1", () => 1, { requestId: "a" }], 'update has no option "requestId"'],
         ["batch", [[], { ttlSeconds: 60 }], 'batch has no option "ttlSeconds"'],
         ["scan", [{ prefix: "a" }], 'scan has no option "prefix"'],
@@ -189,10 +189,31 @@ describe("DynamoClient", () => {
       expect(first.json()).to.deep.equal(["book"]);
     });
 
-    it("sends no context with a blind put", async () => {
+    it("sends no context with a put by name, and that of a missing key with a blind put or an update", async () => {
+      const server = await serve((request) => (request.method === "GET" ? noValue() : written));
+      const carts = connect({}, server).bucket("carts");
+      await carts.put("alice", "x");
+      await carts.putBlind("alice", "x");
+      await carts.update("alice", () => "x");
+      const puts = server.requests.filter(({ method }) => method === "PUT");
+      expect(puts.map(({ headers }) => headers["x-dynamo-context"])).to.deep.equal([
+        undefined,
+        "none",
+        "none",
+      ]);
+    });
+
+    it("refuses a condition or a context on a document, instead of ignoring it", async () => {
       const server = await serve(() => written);
-      await connect({}, server).putBlind("carts", "alice", "x");
-      expect(server.requests[0]?.headers).not.to.have.property("x-dynamo-context");
+      const cart = connect({}, server).document("carts.doc", "alice");
+      for (const options of [{ ifMatch: "*" }, { ifAbsent: true }, { context: "seen" }] as object[])
+        for (const call of [
+          () => cart.put({}, options),
+          () => cart.unset("a", options),
+          () => cart.delete(options),
+        ])
+          expect((await expectError(call())).code).to.equal("wrong_bucket_kind");
+      expect(server.requests).to.deep.equal([]);
     });
 
     it("stores bytes, text and JSON with the matching content types", async () => {

@@ -101,19 +101,6 @@ describe("DynamoClient: retries", () => {
     ]);
   });
 
-  it("sends the context from a failed attempt in a separate header of the retry", async () => {
-    const script: Script = (_, count) => {
-      const context = { "X-Dynamo-Context": `after-attempt-${count}` };
-      const failed = { code: "quorum_unreachable", maybeApplied: true };
-      return count < 3 ? errorResponse(503, failed, count < 2 ? {} : context) : written;
-    };
-    const server = await serve(script);
-    await connect({}, server.endpoint).delete("b", "k");
-    const sent = (name: string): unknown[] => server.requests.map(({ headers }) => headers[name]);
-    expect(sent("x-dynamo-context")).to.deep.equal([undefined, undefined, undefined]);
-    expect(sent("x-dynamo-failed-context")).to.deep.equal([undefined, undefined, "after-attempt-2"]);
-  });
-
   it("retries on another node if the connection closes mid-request", async () => {
     let hungUp = 0;
     const script: Script = () => (hungUp++ === 0 ? "hang_up" : written);
@@ -232,7 +219,9 @@ describe("DynamoClient: retries", () => {
   it("reports that a write which the application repeats may have been applied, even if this call was not", async () => {
     const client = connect({ retries: 0 }, await refusedEndpoint());
     const retry = { requestId: "mine", firstSentMs: 5 };
-    const error = await expectError(client.document("b", "k").increment("n", 1, { ...retry, attempt: 2 }));
+    const error = await expectError(
+      client.document("b.doc", "k").increment("n", 1, { ...retry, attempt: 2 }),
+    );
     expect(error).to.include({ code: "unreachable", maybeApplied: true, ...retry });
   });
 

@@ -107,7 +107,7 @@ export function severalValues(...texts: string[]): ScriptedResponse {
   };
 }
 
-export function noValue(context = ""): ScriptedResponse {
-  const headers = { "X-Dynamo-Owners": "3/3", ...(context === "" ? {} : { "X-Dynamo-Context": context }) };
+export function noValue(context = "none"): ScriptedResponse {
+  const headers = { "X-Dynamo-Owners": "3/3", "X-Dynamo-Context": context };
   return errorResponse(404, { code: "key_not_found" }, headers);
 }

@@ -72,7 +72,7 @@ describe("DynamoClient: watch", () => {
     const controller = new AbortController();
     const watches = [
       client.watch("config", "a", { signal: controller.signal }),
-      client.document("config", "b").watch(),
+      client.document("config.doc", "b").watch(),
       client.watch("config", "c"),
     ];
     for (const watch of watches) await watch.next();
