@@ -1,0 +1,413 @@
+import { isDeepStrictEqual } from "node:util";
+import { expect } from "chai";
+import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
+import { sameKey } from "../../../../../../node/core/storage/rows.ts";
+import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
+import { stripSuperseded } from "../../../../../../node/core/version/superseded.ts";
+import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
+import { requestOf } from "../../rpc/rpc-fixtures.ts";
+import { add, increment, remove, set } from "../document-writes.ts";
+import { anyRequest } from "./healthy-cluster.ts";
+import {
+  BUCKETS,
+  DOCUMENTS,
+  type Fields,
+  forEachKey,
+  NONE,
+  type Request,
+  startNodes,
+  storedRows,
+  TestKey,
+  VALUES,
+} from "./test-key.ts";
+
+/**
+ * Sends random requests, about half of them retries, to a cluster with a fault. Apart from the laws of `merge`, the
+ * checks use only what clients have sent and read, so they share no rule with the nodes.
+ *
+ * Request i of a key writes the token "wi", or adds 4^i to the counter n. A read thus shows whose effects it has, and
+ * how often.
+ */
+
+interface Workload {
+  readonly name: string;
+  readonly buckets: readonly string[];
+  readonly request: (token: string, i: number, key: TestKey) => Request & { readonly readsFirst?: true };
+  /** Each check returns what the clients saw go wrong, if anything. */
+  readonly checks: readonly ((key: FaultyKey) => string | false)[];
+}
+
+interface Sent {
+  readonly token: string;
+  readonly request: ReturnType<Workload["request"]>;
+  /** The steps of its first and last attempt. */
+  readonly firstStep: number;
+  lastStep: number;
+}
+
+class FaultyKey extends TestKey {
+  readonly workload: Workload;
+  readonly fault: Fault;
+  readonly sent: Sent[] = [];
+  /** The tokens that a client has replaced with a context, or has seen disappear with its request. */
+  readonly removed = new Set<string>();
+  /** The tokens that a request may have removed whose node then crashed. */
+  readonly maybeRemoved = new Set<string>();
+  /** What the last read during the fault returned, and the read of all owners after it. */
+  lastValues: Fields[] = [];
+  finalValues: Fields[] = [];
+  /** Every record that a node has stored or replicated, by its encoding. */
+  readonly records = new Map<string, KeyRecord>();
+
+  constructor(cluster: ClusterHarness, bucket: string, seed: number, workload: Workload, fault: Fault) {
+    super(cluster, bucket, seed);
+    this.workload = workload;
+    this.fault = fault;
+  }
+
+  get finalTokens(): string[] {
+    return tokensOf(this.finalValues);
+  }
+
+  get acknowledged(): Sent[] {
+    return this.sent.filter(({ request }) => request.isAcknowledged);
+  }
+
+  newRequest(step: number): Sent {
+    const token = `w${this.sent.length}`;
+    const request = this.workload.request(token, this.sent.length, this);
+    this.sent.push({ token, request, firstStep: step, lastStep: Infinity });
+    return this.sent.at(-1)!;
+  }
+
+  /** Sends a new request or a retry, between two reads on the same node. */
+  async step(step: number, nodes: readonly TestNode[]): Promise<void> {
+    const retriable = this.sent.filter(({ request }) => request.attempts! < 3).slice(-3);
+    const sent =
+      retriable.length > 0 && this.random.below(2) === 0 ? this.pick(retriable) : this.newRequest(step);
+    const node = this.pick(nodes);
+    const before = await this.get(node);
+    const sendsContext = sent.request.readsFirst && sent.request.attempts === undefined;
+    if (sendsContext) sent.request.context = before.context;
+    await this.send(sent.request, node);
+    sent.lastStep = step;
+    this.lastValues = (await this.get(node)).values;
+    const after = tokensOf(this.lastValues);
+    for (const token of tokensOf(before.values))
+      if (sendsContext || !after.includes(token)) this.removed.add(token);
+  }
+}
+
+function tokensOf(values: readonly Fields[]): string[] {
+  const counter = values[0]?.["n"];
+  const digits = typeof counter === "number" ? counter.toString(4).split("").reverse() : [];
+  const increments = digits.flatMap((digit, i) => Array.from({ length: Number(digit) }, () => `w${i}`));
+  return [...(JSON.stringify(values).match(/w\d+/g) ?? []), ...increments];
+}
+
+function countsOnce({ finalTokens }: FaultyKey): string | false {
+  return new Set(finalTokens).size < finalTokens.length && "a request has counted twice";
+}
+
+function hasFields(...names: string[]) {
+  return ({ finalValues: [fields = {}] }: FaultyKey): string | false =>
+    (Object.keys(fields).length === 0 || names.some((name) => !(name in fields))) &&
+    "a field is lost, although nobody removed it";
+}
+
+function keepsOnePut({ acknowledged, finalValues: [fields = {}] }: FaultyKey): string | false {
+  return acknowledged.some(({ request }) => request.put) && !("text" in fields) && "every put is lost";
+}
+
+/** An acknowledged write never loses to one that had finished before it began. With siblings, nothing loses. */
+function latestWins({ bucket, sent, acknowledged, finalTokens }: FaultyKey): string | false {
+  if (bucket === VALUES) return false;
+  const isDelete = ({ request }: Sent): boolean => request.put === undefined && request.update === undefined;
+  const winners = sent.filter((each) =>
+    finalTokens.length > 0 ? finalTokens.includes(each.token) : isDelete(each),
+  );
+  const isLatest = ({ lastStep }: Sent): boolean =>
+    acknowledged.every(({ firstStep }) => firstStep <= lastStep);
+  return !winners.some(isLatest) && "a write has lost to an earlier one";
+}
+
+/** Applies to siblings, members and increments. */
+function keepsWhatNobodyRemoved({
+  bucket,
+  acknowledged,
+  removed,
+  maybeRemoved,
+  finalTokens,
+}: FaultyKey): string | false {
+  const adds = ({ put, update }: Request): boolean =>
+    update === undefined ? put !== undefined && bucket === VALUES : update[0]!.op !== "remove";
+  const lost = acknowledged.find(
+    ({ token, request }) => adds(request) && ![...removed, ...maybeRemoved, ...finalTokens].includes(token),
+  );
+  return lost !== undefined && `${lost.token} is lost, although nobody removed it`;
+}
+
+function nothingComesBack({ removed, finalTokens }: FaultyKey): string | false {
+  const token = finalTokens.find((each) => removed.has(each));
+  return token !== undefined && `${token} is back`;
+}
+
+/** Across a network partition, the retry of an overwrite may act as a new request (the first exception). */
+function onlyRetriesComeBack(key: FaultyKey): string | false {
+  if (!key.fault.isPartition) return nothingComesBack(key);
+  const back = key.sent.find(
+    ({ token, request }) =>
+      request.attempts === 1 && key.removed.has(token) && key.finalTokens.includes(token),
+  );
+  return back !== undefined && `${back.token} is back`;
+}
+
+/** Without a network partition, the faulty node has nothing but first attempts of requests that succeeded elsewhere. */
+function staysAfterTheFault({
+  fault,
+  sent,
+  acknowledged,
+  lastValues,
+  finalValues,
+}: FaultyKey): string | false {
+  const applies = !fault.isPartition && acknowledged.length === sent.length;
+  return (
+    applies && !isDeepStrictEqual(lastValues, finalValues) && "the value has changed when the fault ended"
+  );
+}
+
+const ALWAYS = [countsOnce, staysAfterTheFault];
+
+const WORKLOADS: readonly Workload[] = [
+  {
+    name: "puts",
+    buckets: BUCKETS,
+    request: (text) => ({ put: { text } }),
+    checks: [...ALWAYS, hasFields("text"), latestWins, keepsWhatNobodyRemoved, onlyRetriesComeBack],
+  },
+  {
+    name: "puts and deletes",
+    buckets: BUCKETS,
+    request: (text, _, key) => (key.random.below(3) > 0 ? { put: { text } } : {}),
+    checks: [...ALWAYS, latestWins, keepsWhatNobodyRemoved, onlyRetriesComeBack],
+  },
+  {
+    name: "puts and deletes with contexts",
+    buckets: [VALUES],
+    request: (text, _, key) =>
+      key.pick([{ put: { text }, context: NONE }, { put: { text }, readsFirst: true }, { readsFirst: true }]),
+    checks: [...ALWAYS, keepsWhatNobodyRemoved, nothingComesBack],
+  },
+  {
+    name: "overwrites of a field",
+    buckets: [DOCUMENTS],
+    request: (text) => ({ update: [set(["text"], text), add(["tags"], "all")] }),
+    checks: [...ALWAYS, hasFields("text", "tags"), latestWins, onlyRetriesComeBack],
+  },
+  {
+    name: "overwrites of the root",
+    buckets: [DOCUMENTS],
+    request: (token) => ({ update: [set([], { [token]: 1 })] }),
+    checks: [...ALWAYS, hasFields(), latestWins, onlyRetriesComeBack],
+  },
+  {
+    name: "members",
+    buckets: [DOCUMENTS],
+    request: (token, i, key) => {
+      const removes = [remove(["tags"], [`w${key.random.below(i + 1)}`]), remove(["tags"])];
+      return {
+        update: [key.random.below(2) === 0 ? add(["tags"], token) : key.pick(removes), set(["last"], i)],
+      };
+    },
+    checks: [...ALWAYS, keepsWhatNobodyRemoved, nothingComesBack],
+  },
+  {
+    name: "counters",
+    buckets: [DOCUMENTS],
+    request: (_, i, key) => ({
+      update: [key.random.below(4) > 0 ? increment(["n"], 4n ** BigInt(i)) : remove(["n"])],
+    }),
+    checks: [...ALWAYS, keepsWhatNobodyRemoved, nothingComesBack],
+  },
+  {
+    name: "puts and updates",
+    buckets: [DOCUMENTS],
+    request: (text, i, key) =>
+      key.pick([
+        { put: { text } },
+        { update: [add(["tags"], text)] },
+        { update: [increment(["n"], 4n ** BigInt(i))] },
+      ]),
+    checks: [...ALWAYS, keepsOnePut, onlyRetriesComeBack],
+  },
+];
+
+/** It serves only the laws of `merge`, because its results have no tokens. */
+const ANY_REQUESTS: Workload = {
+  name: "any requests",
+  buckets: BUCKETS,
+  request: (_token, _i, key) => {
+    const request = anyRequest(key, 10_000);
+    if (key.bucket === DOCUMENTS) return request;
+    return key.pick([
+      request,
+      request,
+      { ...request, readsFirst: true },
+      { ...request, precondition: { kind: "present" } },
+    ]);
+  },
+  checks: [],
+};
+
+interface Fault {
+  readonly name: string;
+  readonly nodes: number;
+  readonly isPartition: boolean;
+  /** Returns the nodes that clients can reach, and a function that ends the fault. */
+  readonly begin: (
+    cluster: ClusterHarness,
+    keys: readonly FaultyKey[],
+  ) => Promise<{ readonly reachable: readonly TestNode[]; readonly end: () => unknown }>;
+}
+
+function partitionInto(...sizes: number[]): Fault {
+  return {
+    name: `a network partition into ${sizes.join(" and ")} nodes`,
+    nodes: sizes.reduce((sum, size) => sum + size),
+    isPartition: true,
+    async begin(cluster) {
+      const rest = [...cluster.nodes];
+      for (const size of sizes) for (const node of rest.splice(0, size)) await cluster.partition(node, rest);
+      return { reachable: cluster.nodes, end: () => cluster.heal() };
+    },
+  };
+}
+
+const CRASH: Fault = {
+  name: "the crash of a node that has stored three requests and replicated none",
+  nodes: 3,
+  isPartition: false,
+  async begin(cluster, keys) {
+    const [node, ...reachable] = cluster.nodes as [TestNode, ...TestNode[]];
+    const undo = cluster.drop(({ from, endpoint }) => from === node && endpoint === "replicate");
+    for (let i = 0; i < 3; i++)
+      for (const key of keys) {
+        const { token, request } = key.newRequest(-1);
+        key.maybeRemoved.add(token);
+        void key.send(request, node);
+      }
+    await cluster.advance(40);
+    node.crash();
+    await cluster.settle();
+    undo();
+    return { reachable, end: () => node.restart() };
+  },
+};
+
+const FAILOVER: Fault = {
+  name: "failovers from a node that executes requests but neither replicates nor responds",
+  nodes: 5,
+  isPartition: false,
+  async begin(cluster) {
+    const [node, ...reachable] = cluster.nodes as [TestNode, ...TestNode[]];
+    let unreplicated = 0;
+    const undo = cluster.drop(({ from, endpoint, isResponse }) => {
+      if (from !== node) return false;
+      if (endpoint === "replicate" && !isResponse) return ++unreplicated > 0;
+      return isResponse && (endpoint === "forward" || endpoint === "read");
+    });
+    const end = (): void => {
+      undo();
+      expect(unreplicated, "writes that the faulty node has executed").to.be.above(0);
+    };
+    return { reachable, end };
+  },
+};
+
+async function runWithFault(fault: Fault, seeds: readonly number[]): Promise<FaultyKey[]> {
+  const cluster = await startNodes(fault.nodes);
+  const keys = [...WORKLOADS, ANY_REQUESTS].flatMap((workload, i) =>
+    workload.buckets.flatMap((bucket) =>
+      seeds.map((seed) => new FaultyKey(cluster, bucket, 100 * seed + i, workload, fault)),
+    ),
+  );
+  const seen = new Set<string>();
+  const collect = (bytes: Uint8Array): void => {
+    const text = Buffer.from(bytes).toString("latin1");
+    if (seen.has(text)) return;
+    seen.add(text);
+    // What a hint carries for its owners' tables is no part of the record, and is never merged.
+    const record = stripSuperseded(decodeRecord(bytes));
+    keys.find(({ name }) => sameKey(name, record))!.records.set(encoded(record), record);
+  };
+  cluster.observe(({ endpoint, isResponse, bytes }) => {
+    if (endpoint === "replicate" && !isResponse) collect(requestOf(REPLICATE, bytes).body.record);
+  });
+
+  const { reachable, end } = await fault.begin(cluster, keys);
+  for (let step = 0; step < 10; step++) {
+    await forEachKey(keys, (key) => key.step(step, reachable));
+    await cluster.advance(300);
+    storedRows(cluster).forEach(collect);
+  }
+  await end();
+  // Hints are delivered in this time.
+  await cluster.advance(25_000);
+  await forEachKey(
+    keys,
+    async (key) => (key.finalValues = (await key.get(reachable[0], { r: 3, pr: 3 })).values),
+  );
+  storedRows(cluster).forEach(collect);
+  return keys;
+}
+
+function encoded(record: KeyRecord): string {
+  return Buffer.from(encodeRecord(record)).toString("latin1");
+}
+
+const TRIPLES_PER_KEY = 100;
+
+function checkMergeLaws(key: FaultyKey): void {
+  const records = [...key.records.values()];
+  const expectEqual = (law: string, left: KeyRecord, right: KeyRecord): void => {
+    if (encoded(left) !== encoded(right)) key.fail(`the merge is not ${law}`);
+  };
+  for (const each of records) expectEqual("idempotent", merge(each, each), each);
+  for (let i = 0; i < TRIPLES_PER_KEY && records.length > 0; i++) {
+    const [a, b, c] = [key.pick(records), key.pick(records), key.pick(records)];
+    const both = merge(a, b);
+    expectEqual("commutative", both, merge(b, a));
+    expectEqual("associative", merge(both, c), merge(a, merge(b, c)));
+    expectEqual("idempotent", merge(both, b), both);
+  }
+}
+
+/** Each seed adds a key for every workload and bucket. */
+export function describeFaultyCluster(seeds: readonly number[]): void {
+  for (const fault of [CRASH, FAILOVER, partitionInto(2, 3), partitionInto(2, 2, 2)])
+    describe(`${fault.name}, with seeds ${seeds[0]} to ${seeds.at(-1)}`, () => {
+      let keys: FaultyKey[];
+      before(async () => (keys = await runWithFault(fault, seeds)));
+      after(() => (keys = []));
+
+      for (const bucket of BUCKETS) {
+        for (const workload of WORKLOADS.filter(({ buckets }) => buckets.includes(bucket)))
+          it(`loses and resurrects nothing of ${workload.name} in ${bucket}`, () => {
+            for (const key of keys.filter((each) => each.workload === workload && each.bucket === bucket)) {
+              for (const violation of workload.checks.map((check) => check(key)))
+                if (violation) key.fail(violation);
+            }
+          });
+
+        it(`leaves records in ${bucket} whose merge is commutative, associative and idempotent`, () => {
+          const inBucket = keys.filter((each) => each.bucket === bucket);
+          expect(
+            inBucket.some(({ records }) => records.size > 5),
+            "the nodes have diverged",
+          ).to.equal(true);
+          inBucket.forEach(checkMergeLaws);
+        });
+      }
+    });
+}
