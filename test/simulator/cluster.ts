@@ -1,5 +1,4 @@
 import { FORWARD } from "../../node/core/coordinator/forward.ts";
-import { identifyWrite } from "../../node/core/coordinator/prepare-write.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
 import { DynamoNode, type NodePorts } from "../../node/core/node.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
@@ -17,6 +16,7 @@ import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts"
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
 import { ClockReadings } from "./checkers/clock-readings.ts";
+import { ExecutionChecker } from "./checkers/executions.ts";
 import { Exemptions } from "./checkers/exemptions.ts";
 import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
 import { DroppedRowChecker } from "./checkers/dropped-rows.ts";
@@ -25,6 +25,7 @@ import { ExpiryChecker } from "./checkers/expiry.ts";
 import { ClaimChecker } from "./checkers/false-claims.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
 import { HintChecker } from "./checkers/hints.ts";
+import { MergeLawChecker } from "./checkers/merge-laws.ts";
 import { SiblingLimitChecker } from "./checkers/sibling-limit.ts";
 import { DataLossChecker } from "./checkers/data-loss.ts";
 import { RingChangeChecker } from "./checkers/ring-changes.ts";
@@ -104,6 +105,8 @@ export class Cluster {
     msSinceDataLoss: ({ id }) => this.loop.nowMs - (this.#lastDataLossMs.get(id) ?? -Infinity),
     onWriteAfterPurge: () => this.marks.hit("key written after a purge"),
   });
+  readonly executions: ExecutionChecker = new ExecutionChecker(this);
+  readonly mergeLaws = new MergeLawChecker();
   readonly rings = new RingChecker();
   readonly ringChanges: RingChangeChecker;
   readonly #droppedRows = new DroppedRowChecker({
@@ -411,6 +414,7 @@ export class Cluster {
           if (record === undefined) return;
           registry.onStore(record);
           this.#siblingLimit.onWrite(record);
+          this.mergeLaws.onWrite(record);
         },
         onCommitStart: (durationMs) => {
           trace.line(loop.nowMs, `${id.slice(-2)} commits for ${durationMs.toFixed(3)} ms`);
@@ -427,6 +431,7 @@ export class Cluster {
       if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
       this.expiry.onDataCommit(host, changes);
       this.losses.onDataCommit(host);
+      this.executions.onDataCommit(host, changes);
       this.#droppedRows.onDataCommit(host, changes);
       this.hints.onDataCommit(host, changes, loop.nowMs);
       this.#antiEntropy.onDataCommit(host, changes, loop.nowMs);
@@ -458,7 +463,7 @@ export class Cluster {
       ports.quarantineData(parts, reason);
     };
     const node = new DynamoNode({ ...ports, quarantineData });
-    this.#observeWrites(node);
+    this.executions.observe(node, ports);
     if (this.scenario.conditional === undefined) return node;
     const readClock = node.clusterClock.nowMs.bind(node.clusterClock);
     node.clusterClock.nowMs = () => {
@@ -467,23 +472,6 @@ export class Cluster {
       return readingMs;
     };
     return node;
-  }
-
-  /** A record has only the hash of a request, so the checkers need to learn which ID it stands for. */
-  #observeWrites(node: DynamoNode): void {
-    const [put, remove] = [node.put.bind(node), node.delete.bind(node)];
-    node.put = (request) => {
-      this.registry.onRequest(
-        identifyWrite({ ...request, tombstone: false }, simulatedHash),
-        request.requestId,
-      );
-      return put(request);
-    };
-    node.delete = (request) => {
-      const write = { ...request, tombstone: true, value: new Uint8Array(0), contentType: "" };
-      this.registry.onRequest(identifyWrite(write, simulatedHash), request.requestId);
-      return remove(request);
-    };
   }
 
   #onCorruptDatabaseReplaced(host: SimulatedHost, isData: boolean): void {
@@ -503,6 +491,7 @@ export class Cluster {
     if (message[0] !== KIND.response && message[0] !== KIND.error)
       this.#failureDetection.onRequest(this.host(from), to);
     this.registry.onSend(message);
+    this.executions.onSend(this.host(from), message);
     this.rounds.onSend(from, to, message);
     if (this.changesRing) this.#changeRoles.onSend(this.host(from), message, this.loop.nowMs);
     if (this.hasTombstoneGc && this.tombstoneGc.onSend(message)) this.#purgeDelayer.onPurgeRequest(from, to);

@@ -197,7 +197,7 @@ export interface Scenario {
   readonly snapshotAtMs?: number;
   /** The maximum padding of a value, in bytes. */
   readonly maxPadding: number;
-  /** The probabilities that a client omits its context, and that it sends a stale one. */
+  /** The probabilities that a client sends no context or `none`, and that it sends a stale one. */
   readonly dropsContext: number;
   readonly replaysContext: number;
   readonly networkConditions: NetworkConditions;
@@ -288,7 +288,7 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
     operationsPerClient: overrides?.operationsPerClient ?? 15 + clients.below(45),
     maxThinkMs: overrides?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
     maxPadding: clients.pick([0, 20, 20, 200, 3_000]),
-    dropsContext: clients.pick([0, 0.1, 0.5]),
+    dropsContext: clients.pick([0, 0.2, 0.7]),
     replaysContext: clients.pick([0, 0, 0.1, 0.3]),
     networkConditions: {
       ...generateNetworkConditions(random.fork("weather")),

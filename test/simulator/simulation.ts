@@ -148,6 +148,7 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
   await cluster.complete("the final checks", allOf(workloads).check());
   await checkServes(cluster);
   for (const name of scenario.phases) if (cluster.violations.length === 0) await PHASES[name](cluster);
+  cluster.mergeLaws.check(cluster);
   return convergedMs;
 }
 

@@ -45,10 +45,8 @@ export type ViolationKind =
   | "page_missed_durable_item"
   /** A scan or range misses a key that N-R+1 owners had throughout, regardless of membership changes. */
   | "scan_missed_key"
-  /**
-   * A delete was acknowledged without writing anything, although N-R+1 owners had a value when it started.
-   */
-  | "delete_missed_durable_write"
+  /** A put or delete without a context did not replace a write that its read had to find. */
+  | "write_missed_durable_write"
   /** A "not found" from a fallback node was counted although owners were available. */
   | "not_found_too_early"
   /** I5: a hint was deleted before its owner had everything that it contained. */

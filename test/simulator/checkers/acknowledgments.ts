@@ -1,35 +1,31 @@
 import type { KeyRecord } from "../../../node/core/version/record.ts";
-import { covers, includes, isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
+import { covers } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
 import { checkWriteContext } from "./contexts.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
-import { checkNoOpDelete, type ReadGuarantee } from "./reads.ts";
 
 /**
  * Checks a write when its acknowledgment reaches the client. W nodes must have persisted the write or one
- * that superseded it, and the returned context must cover exactly the expected dots. For a delete without a
- * context, `guarantee` is what the implicit read of the acknowledged attempt had to find.
+ * that superseded it, and the returned context must cover exactly the expected dots. `isRepeat` tells
+ * that another attempt was acknowledged before.
  */
 export function checkAcknowledgment(
   cluster: Cluster,
   operation: WriteOperation,
-  { w, guarantee }: { w: number; guarantee: ReadGuarantee | undefined },
+  { w, isRepeat }: { w: number; isRepeat: boolean },
 ): void {
   checkWriteContext(cluster, operation);
   const { ackContext, id, key } = operation;
   if (ackContext === undefined) return;
   if (operation.observedIds.length > 1) cluster.marks.hit("siblings reconciled");
-  if (operation.attempts > 1 && cluster.registry.dotsOf(id).length === 1)
-    cluster.marks.hit("retry reused its dot");
-  const ownDots = cluster.registry.dotsOf(id).filter(({ dot }) => covers(ackContext, dot));
-  const wroteNothing = ownDots.length === 0 && operation.kind === "delete";
-  if (wroteNothing && guarantee !== undefined) checkNoOpDelete(cluster, { id, key, ackContext, guarantee });
-  if (wroteNothing && isEmptyVectorClock(ackContext)) return;
-  // If a delete found only tombstones, those tombstones must be durable.
+  const dots = cluster.registry.dotsOf(id);
+  if (isRepeat && dots.length === 1) cluster.marks.hit("retry found its first attempt");
+  if (dots.length > 1) cluster.marks.hit("request executed twice");
+  const ownDots = dots.filter(({ dot }) => covers(ackContext, dot));
   const containsWrite = ({ vectorClock }: KeyRecord): boolean =>
-    wroteNothing ? includes(vectorClock, ackContext) : ownDots.some(({ dot }) => covers(vectorClock, dot));
+    ownDots.some(({ dot }) => covers(vectorClock, dot));
   if (
     cluster.changesRing &&
     w >= cluster.scenario.writeQuorum &&

@@ -22,7 +22,6 @@ function write(n: number, overrides: Partial<WriteOperation> = {}): WriteOperati
   const base = {
     key: "k",
     invokedMs: n,
-    settledMs: n,
     sentContext: upTo(0),
     observedIds: [],
     attempts: 1,
@@ -34,8 +33,8 @@ function write(n: number, overrides: Partial<WriteOperation> = {}): WriteOperati
 
 function sibling(n: number, tombstone = false): Sibling {
   const bytes = new Uint8Array(0);
-  const meta = { contentType: "", modifiedMs: 0, lifetime: NO_EXPIRY, unknownFields: [] };
-  return { dot: dot(n), tombstone, value: bytes, requestId: `w${n}`, ...meta };
+  const meta = { contentType: "", modifiedMs: 0, replacedMs: 0, lifetime: NO_EXPIRY, unknownFields: [] };
+  return { dot: dot(n), tombstone, value: bytes, requestHash: `w${n}`, ...meta };
 }
 
 function state(writes: WriteOperation[], siblings: Sibling[], dots: Record<string, number[]> = {}) {
@@ -43,9 +42,11 @@ function state(writes: WriteOperation[], siblings: Sibling[], dots: Record<strin
   const record: KeyRecord = { bucket: bytes, key: bytes, vectorClock: upTo(9), siblings, unknownFields: [] };
   const dotsOf = (writeId: string): KnownDot[] =>
     (dots[writeId] ?? [Number(writeId.slice(1))]).map((n) => {
-      return { dot: dot(n), writeId, tombstone: false, fingerprint: "", firstSeenMs: n };
+      return { dot: dot(n), writeId, tombstone: false, modifiedMs: n, fingerprint: "", firstSeenMs: n };
     });
-  return { key: "k", record, history: { writesOf: () => writes }, registry: { dotsOf } };
+  const registry = { dotsOf, writeIdOf: ({ requestHash }: Pick<Sibling, "requestHash">) => requestHash };
+  const history = { writesOf: () => writes };
+  return { key: "k", record, history, registry, foundBy: () => upTo(0), isRemembered: () => true };
 }
 
 const kinds = (violations: readonly { kind: string; detail: string }[]): string[] =>
@@ -69,31 +70,10 @@ describe("simulator: final state checkers", () => {
     expect(findLostWrites(state(chain, [sibling(3)]))).to.deep.equal([]);
   });
 
-  it("accept that a delete that found nothing leaves no tombstone, even if an earlier attempt wrote one", () => {
-    const deletion = write(1, { kind: "delete", sentContext: undefined, attempts: 2 });
-    expect(findLostWrites(state([{ ...deletion, ackContext: upTo(0) }], []))).to.deep.equal([]);
-    expect(kinds(findLostWrites(state([deletion], [])))).to.deep.equal(["acknowledged_write_lost"]);
-  });
-
-  it("accept that a delete that found another delete's tombstone leaves none of its own, even after a failed attempt", () => {
-    const [first, deletion] = [
-      write(1, { kind: "delete" }),
-      write(2, { kind: "delete", ackContext: upTo(1) }),
-    ];
-    expect(findLostWrites(state([first, deletion], [sibling(1, true)]))).to.deep.equal([]);
-    const violations = findLostWrites(
-      state([first, { ...deletion, ackContext: upTo(2) }], [sibling(1, true)]),
-    );
-    expect(kinds(violations)).to.deep.equal(["acknowledged_write_lost"]);
-  });
-
-  it("accept that a slow attempt of a delete reads a value written after another attempt was acknowledged", () => {
-    const deletion = write(1, { kind: "delete", sentContext: undefined, attempts: 2 });
-    const later = write(2);
-    const lateDots = { w1: [1, 3] };
-    expect(findLostWrites(state([deletion, later], [sibling(1, true)], lateDots))).to.deep.equal([]);
-    const violations = findLostWrites(state([deletion, later], [sibling(1, true)]));
-    expect(kinds(violations)).to.deep.equal(["acknowledged_write_lost"]);
+  it("accept that a write without a context replaces what it found, and nothing else", () => {
+    const replaced = state([write(1), write(2, { sentContext: undefined })], [sibling(2)]);
+    expect(findLostWrites({ ...replaced, foundBy: () => upTo(1) })).to.deep.equal([]);
+    expect(kinds(findLostWrites(replaced))).to.deep.equal(["acknowledged_write_lost"]);
   });
 
   it("report a write whose superseding write was never applied", () => {
@@ -110,17 +90,10 @@ describe("simulator: final state checkers", () => {
     expect(findLostWrites(state(writes, []))).to.deep.equal([]);
   });
 
-  it("track deletes, which reads do not return, through the contexts of later writes", () => {
-    const deleted = write(2, { kind: "delete", observedIds: ["w1"], sentContext: upTo(1) });
-    expect(findLostWrites(state([write(1), deleted], [sibling(2, true)]))).to.deep.equal([]);
-    expect(
-      findLostWrites(state([write(1), deleted, write(3, { sentContext: upTo(2) })], [sibling(3)])),
-    ).to.deep.equal([]);
-    const blind = state([write(1), deleted, write(3)], [sibling(3)]);
-    expect(kinds(findLostWrites(blind))).to.deep.equal([
-      "acknowledged_write_lost",
-      "acknowledged_write_lost",
-    ]);
+  it("accept a delete without a tombstone only if the vector clock covers it", () => {
+    const deletion = (n: number) => write(n, { kind: "delete", observedIds: ["w1"], sentContext: upTo(1) });
+    expect(findLostWrites(state([write(1), deletion(2), write(3)], [sibling(3)]))).to.deep.equal([]);
+    expect(findLostWrites(state([write(1), deletion(10), write(3)], [sibling(3)]))).to.have.length(2);
   });
 
   it("report a value that survives a write that had observed it", () => {
@@ -151,33 +124,17 @@ describe("simulator: final state checkers", () => {
     expect(findResurrectedWrites(state(writes, [sibling(1)]))).to.deep.equal([]);
   });
 
-  it("accept a second dot of a retried write until a later writer has observed the acknowledged dot", () => {
-    const secondDot = { ...sibling(1), dot: dot(5) };
-    const check = (first: Partial<WriteOperation>): string[] => {
-      const writes = [write(1, first), write(2, { observedIds: ["w1"], sentContext: upTo(1) })];
-      return kinds(findResurrectedWrites(state(writes, [sibling(2), secondDot], { w1: [1, 5], w2: [2] })));
-    };
-    const onlyOther: VectorClock = { vector: new Map(), dotCloud: new Map([[ACTOR, [5]]]) };
-    expect(check({ attempts: 2, ackContext: onlyOther })).to.deep.equal([]);
-    expect(check({ attempts: 2, ackContext: upTo(1) })).to.deep.equal(["superseded_value_resurrected"]);
-    expect(check({ attempts: 1, ackContext: onlyOther })).to.deep.equal(["superseded_value_resurrected"]);
-  });
-
-  it("evaluate a second dot by when the value itself was read, not by later reads in the chain", () => {
-    const secondDot = { ...sibling(1), dot: dot(5) };
-    const ackContext: VectorClock = { vector: new Map(), dotCloud: new Map([[ACTOR, [5]]]) };
-    const check = (readMs: number): string[] => {
+  it("accept a second execution of a replaced write only if it replaced something later, or the first is forgotten", () => {
+    const check = (sentContext: VectorClock | undefined, replacedMs: number, isRemembered = true): number => {
       const writes = [
-        write(1, { attempts: 2, ackContext, ackedMs: 10 }),
-        write(2, { observedIds: ["w1"], sentContext: upTo(1), readMs, status: "unknown" }),
-        write(3, { observedIds: ["w2"], sentContext: upTo(2), readMs: 20 }),
+        write(1, { attempts: 2, sentContext }),
+        write(2, { observedIds: ["w1"], sentContext: upTo(1) }),
       ];
-      return kinds(
-        findResurrectedWrites(state(writes, [sibling(3), secondDot], { w1: [1, 5], w2: [2], w3: [3] })),
-      );
+      const final = state(writes, [sibling(2), { ...sibling(1), dot: dot(5), replacedMs }], { w1: [1, 5] });
+      return findResurrectedWrites({ ...final, isRemembered: () => isRemembered }).length;
     };
-    expect(check(5)).to.deep.equal([]);
-    expect(check(15)).to.deep.equal(["superseded_value_resurrected"]);
+    expect([check(undefined, 3), check(undefined, 0, false)]).to.deep.equal([0, 0]);
+    expect([check(undefined, 0), check(upTo(0), 3)]).to.deep.equal([1, 1]);
   });
 
   it("report a rejected write that was applied", () => {

@@ -1,8 +1,8 @@
-import { covers, includes } from "../../../node/core/version/vector-clock.ts";
-import type { KeyRecord } from "../../../node/core/version/record.ts";
+import { type KeyRecord, type Sibling, withoutDuplicates } from "../../../node/core/version/record.ts";
+import { covers, maxCounter, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
-import { type DotRegistry, formatDot } from "../workload/dot-registry.ts";
+import { type DotRegistry, formatDot, type KnownDot } from "../workload/dot-registry.ts";
 import type { Violation } from "../violation.ts";
 import { mergeAllReplicas } from "./durable-records.ts";
 
@@ -17,6 +17,12 @@ export interface FinalState {
   readonly record: KeyRecord | undefined;
   readonly history: Pick<History, "writesOf">;
   readonly registry: Pick<DotRegistry, "dotsOf" | "writeIdOf">;
+  /** The versions that the nodes have found for a write without a context. */
+  readonly foundBy: (writeId: string) => VectorClock;
+  /** Whether an owner remembers this version, even if it has been replaced. */
+  readonly isRemembered: (version: KnownDot) => boolean;
+  /** Whether tombstone GC may have pruned the vector clock. */
+  readonly mayBePruned?: boolean;
   /** The IDs of writes that were present until they were purged. */
   readonly purgedIds?: ReadonlySet<string>;
   /** Cluster time. A superseded value that has expired by then is harmless. */
@@ -26,12 +32,23 @@ export interface FinalState {
 type UntimedViolation = Omit<Violation, "atMs">;
 
 export function checkFinalStates(cluster: Cluster, keys: readonly string[]): void {
-  const { history, registry, expiry } = cluster;
+  const { history, registry, executions, expiry } = cluster;
   for (const key of keys) {
     const { writes: purgedIds } = cluster.purgedWrites(key);
     for (const { id } of history.writesOf(key)) if (expiry.mayHaveExpired(id)) purgedIds.add(id);
     const record = mergeAllReplicas(cluster.hosts, key);
-    const state = { key, record, history, registry, purgedIds, nowMs: expiry.timeMs };
+    const state: FinalState = {
+      key,
+      record,
+      history,
+      registry,
+      purgedIds,
+      nowMs: expiry.timeMs,
+      foundBy: (id) => executions.of(id).seen,
+      isRemembered: ({ dot, writeId }) =>
+        !expiry.mayHaveExpired(writeId) && executions.ownersRemembering(key, dot).length > 0,
+      mayBePruned: cluster.hasTombstoneGc,
+    };
     const violations = [...findLostWrites(state), ...findResurrectedWrites(state)];
     if (expiry.areClocksValid) violations.push(...findEarlyExpiries(state));
     for (const { kind, detail } of violations) cluster.reportViolation(kind, detail);
@@ -44,7 +61,7 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
  */
 function findEarlyExpiries({ key, record, history, registry }: FinalState): UntimedViolation[] {
   const expiriesMs = new Map<string, number>();
-  for (const sibling of record?.siblings ?? []) {
+  for (const sibling of currentVersions(record)) {
     const id = registry.writeIdOf(sibling);
     expiriesMs.set(id, Math.max(sibling.lifetime.expiresAtMs, expiriesMs.get(id) ?? 0));
   }
@@ -60,68 +77,50 @@ function findEarlyExpiries({ key, record, history, registry }: FinalState): Unti
  * I1: every acknowledged write must lead to a write that is still present, through a chain in which each
  * write observed the previous one.
  */
-export function findLostWrites({
-  key,
-  record,
-  history,
-  registry,
-  purgedIds = new Set(),
-}: FinalState): UntimedViolation[] {
+export function findLostWrites(state: FinalState): UntimedViolation[] {
+  const { key, record, history, registry, purgedIds = new Set(), mayBePruned } = state;
   const writes = history.writesOf(key);
   const presentIds = new Set([
     ...purgedIds,
-    ...(record?.siblings.map((each) => registry.writeIdOf(each)) ?? []),
+    ...currentVersions(record).map((each) => registry.writeIdOf(each)),
   ]);
-  const supersededBy = findSupersedingWrites(writes, registry);
-  const violations: UntimedViolation[] = [];
-  for (const write of writes) {
-    // A delete that found nothing, or only tombstones, wrote nothing, so its returned context covers none of
-    // its own dots. An earlier attempt may have allocated a dot, which is allowed to be lost.
-    const { ackContext } = write;
-    const ownDots = registry.dotsOf(write.id);
-    const nothingWritten =
-      write.kind === "delete" &&
-      !ownDots.some(({ dot }) => ackContext === undefined || covers(ackContext, dot));
-    if (write.status !== "ok" || nothingWritten || reachesAny(write.id, presentIds, supersededBy)) continue;
-    violations.push({
+  // A tombstone hides nothing, so a write may drop one that it has not seen. The vector clock still has its effect.
+  const hasEffect = ({ dot }: KnownDot): boolean =>
+    record !== undefined &&
+    (covers(record.vectorClock, dot) ||
+      (mayBePruned === true && maxCounter(record.vectorClock, dot.actor) === 0));
+  for (const { kind, id } of writes)
+    if (kind === "delete" && registry.dotsOf(id).some(hasEffect)) presentIds.add(id);
+  const supersededBy = new Map(
+    writes.map((write) => [write.id, writes.filter((each) => hasObserved(state, each, write))]),
+  );
+  return writes
+    .filter(({ id, status }) => status === "ok" && !reachesAny(id, presentIds, supersededBy))
+    .map(({ kind, id }) => ({
       kind: "acknowledged_write_lost",
-      detail: `${write.kind} ${write.id} of ${key} is missing and was not superseded`,
-    });
-  }
-  return violations;
+      detail: `${kind} ${id} of ${key} is missing and was not superseded`,
+    }));
+}
+
+/** The siblings that count. */
+function currentVersions(record: KeyRecord | undefined): readonly Sibling[] {
+  return record === undefined ? [] : withoutDuplicates(record);
 }
 
 /**
- * Maps each write to the writes whose clients had observed it. Reads do not return deletes, so the context of
- * a later write determines whether its client had observed a delete.
+ * Reads do not return deletes, so the context of a write determines whether its client had observed one. A write
+ * without a context has observed what its nodes found.
  */
-function findSupersedingWrites(
-  writes: readonly WriteOperation[],
-  registry: Pick<DotRegistry, "dotsOf">,
-): Map<string, WriteOperation[]> {
-  const result = new Map<string, WriteOperation[]>();
-  const add = (id: string, successor: WriteOperation): void => {
-    const list = result.get(id);
-    if (list === undefined) result.set(id, [successor]);
-    else list.push(successor);
-  };
-  const deletes = writes.filter(({ kind }) => kind === "delete");
-  for (const write of writes) {
-    for (const id of write.observedIds) add(id, write);
-    const { sentContext } = write;
-    if (sentContext !== undefined) {
-      for (const { id } of deletes)
-        if (registry.dotsOf(id).some(({ dot }) => covers(sentContext, dot))) add(id, write);
-    } else if (registry.dotsOf(write.id).length > 0) {
-      // A delete without a context may have observed any write that started before it was acknowledged, but
-      // no later one. If it was never acknowledged, a paused node may still apply it after the client has
-      // given up.
-      const dotTimesMs = registry.dotsOf(write.id).map(({ firstSeenMs }) => firstSeenMs);
-      const untilMs = write.ackedMs ?? Math.max(write.settledMs, ...dotTimesMs);
-      for (const other of writes) if (other !== write && other.invokedMs <= untilMs) add(other.id, write);
-    }
-  }
-  return result;
+function hasObserved(
+  { registry, foundBy }: FinalState,
+  write: WriteOperation,
+  other: WriteOperation,
+): boolean {
+  const { id, observedIds, sentContext } = write;
+  if (observedIds.includes(other.id)) return true;
+  if (sentContext !== undefined && other.kind === "put") return false;
+  const seen = sentContext ?? foundBy(id);
+  return registry.dotsOf(other.id).some(({ dot }) => covers(seen, dot));
 }
 
 function reachesAny(
@@ -145,62 +144,52 @@ function reachesAny(
  * I3, I7: a value must not survive a write that observed it, provided that this write was acknowledged or is
  * still present. The write may have observed the value directly or through a chain of other writes.
  */
-export function findResurrectedWrites({
-  key,
-  record,
-  history,
-  registry,
-  nowMs = 0,
-}: FinalState): UntimedViolation[] {
-  if (record === undefined) return [];
-  const presentIds = new Set(record.siblings.map((each) => registry.writeIdOf(each)));
+export function findResurrectedWrites(state: FinalState): UntimedViolation[] {
+  const { key, record, history, registry, foundBy, nowMs = 0 } = state;
+  const writes = history.writesOf(key);
+  const versions = currentVersions(record);
+  const presentIds = new Set(versions.map((each) => registry.writeIdOf(each)));
+  const observedByWrite = computeObservedClosure(writes);
   const violations: UntimedViolation[] = [];
-  const observedByWrite = computeObservedClosure(history.writesOf(key));
-  for (const sibling of record.siblings) {
-    if (!sibling.tombstone && sibling.lifetime.expiresAtMs <= nowMs) continue;
-    const operation = history.writesOf(key).find(({ id }) => id === registry.writeIdOf(sibling));
-    const readers = history
-      .writesOf(key)
-      .filter(
-        (write) =>
-          write.observedIds.includes(registry.writeIdOf(sibling)) && !mayHaveOtherDot(operation, write),
+  for (const sibling of versions) {
+    const operation = writes.find(({ id }) => id === registry.writeIdOf(sibling));
+    if (operation === undefined || (!sibling.tombstone && sibling.lifetime.expiresAtMs <= nowMs)) continue;
+    const { id, status } = operation;
+    const dots = registry.dotsOf(id);
+    for (const write of writes) {
+      if (write.id === id || !(write.status === "ok" || presentIds.has(write.id))) continue;
+      // Of several executions of that write, only some may have taken effect.
+      const seen = write.sentContext ?? (write.attempts === 1 ? foundBy(write.id) : write.ackContext);
+      const isReplaced = dots.some(
+        (each) =>
+          seen !== undefined && covers(seen, each.dot) && !maySurvive(state, operation, sibling, each),
       );
-    for (const write of history.writesOf(key)) {
-      if (write.id === registry.writeIdOf(sibling) || !(write.status === "ok" || presentIds.has(write.id)))
-        continue;
-      const observedDot = write.sentContext !== undefined && covers(write.sentContext, sibling.dot);
-      // What matters is when the value itself was read, possibly by an earlier writer in the chain.
-      const chain = observedByWrite.get(write.id)!;
-      const observedValue = readers.some(({ id }) => id === write.id || chain.has(id));
-      if (!observedDot && !observedValue) continue;
-      const detail =
-        `${key}: ${registry.writeIdOf(sibling)} (${formatDot(sibling.dot)}) is still present although ${write.id} ` +
-        "observed it";
+      if (!isReplaced && !(dots.length === 1 && observedByWrite.get(write.id)!.has(id))) continue;
+      const detail = `${key}: ${id} (${formatDot(sibling.dot)}) is still present although ${write.id} observed it`;
       violations.push({ kind: "superseded_value_resurrected", detail });
     }
-    if (operation?.status === "rejected") {
+    if (status === "rejected")
       violations.push({
         kind: "rejected_write_applied",
-        detail: `${key}: ${operation.id} was rejected but is present`,
+        detail: `${key}: ${id} was rejected but is present`,
       });
-    }
   }
   return violations;
 }
 
 /**
- * A retried write may have two dots. A client that read it early may have observed only one of them, in which
- * case the other survives. A client that reads it after it was acknowledged supersedes both.
+ * Whether one execution of a request may stay although another has been replaced. That takes an attempt that could not
+ * find the other (executions.ts), and that either replaced something later, or met no owner that remembers the other.
  */
-function mayHaveOtherDot(
-  observed: WriteOperation | undefined,
-  { sentContext, readMs }: WriteOperation,
+function maySurvive(
+  { isRemembered }: FinalState,
+  { sentContext }: WriteOperation,
+  survivor: Sibling,
+  replaced: KnownDot,
 ): boolean {
-  if (observed === undefined || observed.attempts === 1) return false;
-  if (readMs !== undefined && readMs > (observed.ackedMs ?? Infinity)) return false;
-  const { ackContext } = observed;
-  if (ackContext === undefined || sentContext === undefined) return true;
-  return !includes(sentContext, ackContext);
+  if (sameDot(survivor.dot, replaced.dot)) return false;
+  const hasReplacedLater = sentContext === undefined && survivor.replacedMs >= replaced.modifiedMs;
+  return survivor.tombstone || hasReplacedLater || !isRemembered(replaced);
 }
 
 /** Maps each write to the transitive closure of the writes that its client had observed. */

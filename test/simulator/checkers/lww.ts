@@ -26,8 +26,8 @@ export interface LwwWrite {
   /** Infinity if it was never acknowledged. */
   ackedMs: number;
   /**
-   * When its last attempt finished. An attempt that the client abandoned can reach a paused node after
-   * `ackedMs`.
+   * When a node last executed it. That can be after `ackedMs`, if an attempt could not find the others
+   * (executions.ts).
    */
   lastRunMs: number;
 }
@@ -73,18 +73,9 @@ export function checkLwwKey(
     winner === undefined
       ? writes.filter(({ kind, ttlMs }) => kind === "delete" || ttlMs !== undefined)
       : [winner];
-  // An attempt that is delayed beyond its acknowledged retry, and cannot read that, replaces what it finds. Both are
-  // gone if the retry has been superseded (docs/concepts/guarantees.md).
-  const mayBeReplacedLate = (write: LwwWrite): boolean =>
-    !history.quorumsOverlap &&
-    writes.some(
-      ({ ackedMs, lastRunMs }) => ackedMs < write.ackedMs && ackedMs < lastRunMs && write.startMs < lastRunMs,
-    );
   const effectiveWrites = writes.filter(
     (write) =>
-      write.ackedMs < Infinity &&
-      (write.ttlMs === undefined || nowMs - write.startMs < MIN_RETENTION_MS) &&
-      !mayBeReplacedLate(write),
+      write.ackedMs < Infinity && (write.ttlMs === undefined || nowMs - write.startMs < MIN_RETENTION_MS),
   );
   const mayBeDeleted = (write: LwwWrite): boolean =>
     write.context !== undefined &&

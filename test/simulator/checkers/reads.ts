@@ -1,6 +1,12 @@
 import type { ReadResult } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { type VectorClock, covers, type Dot, join } from "../../../node/core/version/vector-clock.ts";
+import {
+  type VectorClock,
+  covers,
+  type Dot,
+  emptyVectorClock,
+  join,
+} from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { ReceivedContext } from "../workload/history.ts";
@@ -18,6 +24,8 @@ export interface ReadGuarantee {
   readonly atMs: number;
   /** Dots that are durable on enough owners that any R owners include one that has them. */
   readonly dots: readonly KnownDot[];
+  /** The owners that had this dot. */
+  holdersOf(dot: Dot): NodeId[];
   /** Dots that would be in `dots` if an owner had not lost its data. */
   readonly dotsBeforeLoss: readonly KnownDot[];
   /** Owners that every running node is connected to and considers up and fully recovered. */
@@ -33,13 +41,12 @@ export interface ReadGuarantee {
 export function captureReadGuarantee(cluster: Cluster, key: string, r: number): ReadGuarantee {
   const { owners } = cluster.preferenceList(key);
   const minHolders = requiredHolders(owners, r);
-  const isDurable = (ownerSet: readonly NodeId[], dot: Dot): boolean => {
-    const clocks = ownerSet.map((owner) => readDurableRecords(cluster.host(owner), key).data?.vectorClock);
-    return (
-      clocks.filter((clock) => clock !== undefined && covers(clock, dot)).length >=
-      requiredHolders(ownerSet, r)
-    );
-  };
+  const clocks = new Map(
+    cluster.hosts.map((host) => [host.id, readDurableRecords(host, key).data?.vectorClock]),
+  );
+  const clockOf = (owner: NodeId): VectorClock => clocks.get(owner) ?? emptyVectorClock;
+  const isDurable = (ownerSet: readonly NodeId[], dot: Dot): boolean =>
+    ownerSet.filter((owner) => covers(clockOf(owner), dot)).length >= requiredHolders(ownerSet, r);
   const rings = cluster.changesRing ? cluster.hostsByActiveRing() : [];
   const ownerSets =
     rings.length === 0 ? [owners] : rings.map((host) => cluster.routesAt(host, key).read.owners);
@@ -60,14 +67,15 @@ export function captureReadGuarantee(cluster: Cluster, key: string, r: number): 
   );
   const dotsBeforeLoss = cluster.losses.guaranteedDots(key, minHolders);
   const ringHashes = new Set(rings.map(({ node }) => node!.ring.hash()));
-  return { atMs: cluster.loop.nowMs, dots, dotsBeforeLoss, availableOwners, rings: ringHashes };
+  const holdersOf = (dot: Dot): NodeId[] => owners.filter((owner) => covers(clockOf(owner), dot));
+  return { atMs: cluster.loop.nowMs, dots, holdersOf, dotsBeforeLoss, availableOwners, rings: ringHashes };
 }
 
 function requiredHolders(owners: readonly NodeId[], r: number): number {
   return Math.max(1, owners.length - r + 1);
 }
 
-/** Runs all checks on the response to a get. Returns its context, or undefined if the context is empty. */
+/** Runs all checks on the response to a get. Returns its context, unless that is missing. */
 export function checkRead(
   cluster: Cluster,
   { key, r, result, guarantee }: { key: string; r: number; result: Read; guarantee: ReadGuarantee },
@@ -77,10 +85,14 @@ export function checkRead(
   const vectorClock = decodeContextClock(result.context);
   checkGuarantee(cluster, { key, r, result, guarantee });
   if (result.ownersResponded < r) checkWaitedForOwners(cluster, { key, result, guarantee });
+  if (result.context === undefined) {
+    cluster.reportViolation("context_covers_too_little", `${key}: a read of values has no context`);
+    return undefined;
+  }
   if (result.context.length === 0) {
     if (observedIds.length > 0)
-      cluster.reportViolation("context_covers_too_little", `${key}: values returned without a context`);
-    return undefined;
+      cluster.reportViolation("context_covers_too_little", `${key}: values returned with the context none`);
+    return { key, bytes: result.context, vectorClock, observedIds: [] };
   }
   const clusterId =
     cluster.hosts.find(({ node }) => node !== undefined)?.node?.ring.current()?.clusterId ?? "";
@@ -160,34 +172,12 @@ export function checkGuarantee(
     cluster.reportViolation("recovering_replica_counted", `${prefix}, one of which had lost ${lostNames}`);
 }
 
-/**
- * Checks a delete without a context that was acknowledged without writing anything. Its client assumes that
- * no value exists, so the delete must have observed as much as a read from R owners, even if fallback nodes
- * responded.
- */
-export function checkNoOpDelete(
-  cluster: Cluster,
-  {
-    id,
-    key,
-    ackContext,
-    guarantee,
-  }: { id: string; key: string; ackContext: VectorClock; guarantee: ReadGuarantee },
-): void {
-  if (hasOwnerLostData(cluster, key, guarantee) || hasNewRing(cluster, guarantee)) return;
-  if (guarantee.dots.length > 0) cluster.marks.hit("no-op delete checked");
-  const observedClock = join(ackContext, cluster.purgedWrites(key).vectorClock);
-  const names = listMissingWrites(guarantee.dots, observedClock);
-  if (names === "") return;
-  cluster.reportViolation("delete_missed_durable_write", `${id} of ${key} wrote nothing and missed ${names}`);
-}
-
 export function hasOwnerLostData(cluster: Cluster, key: string, { atMs }: ReadGuarantee): boolean {
   return cluster.preferenceList(key).owners.some((owner) => (cluster.dataLossMs(owner) ?? -1) >= atMs);
 }
 
 /** The guarantee applies only to the owners in the rings that were active when it was captured. */
-function hasNewRing(cluster: Cluster, { rings }: ReadGuarantee): boolean {
+export function hasNewRing(cluster: Cluster, { rings }: ReadGuarantee): boolean {
   if (!cluster.changesRing) return false;
   return cluster.hostsByActiveRing().some(({ node }) => !rings.has(node!.ring.hash()));
 }
@@ -215,11 +205,12 @@ function checkWaitedForOwners(
   const { owners } = cluster.preferenceList(key);
   // A record from a fallback node counts immediately, and this check cannot see which nodes formed the
   // quorum.
+  const hasFound = (result.context?.length ?? 0) > 0;
   const fallbackRecords = hosts
     .filter(({ id }) => !owners.includes(id))
     .map((host) => readDurableRecords(host, key));
-  if (result.context.length > 0 && fallbackRecords.some(({ hint }) => hint !== undefined)) return;
-  if (result.context.length > 0 && cluster.hints.removedSince(rowKeyFor(key), guarantee.atMs)) return;
+  if (hasFound && fallbackRecords.some(({ hint }) => hint !== undefined)) return;
+  if (hasFound && cluster.hints.removedSince(rowKeyFor(key), guarantee.atMs)) return;
   const availableOwners = owners.filter(
     (owner) =>
       guarantee.availableOwners.has(owner) &&

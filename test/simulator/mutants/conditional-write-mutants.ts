@@ -31,7 +31,9 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "no_request_log",
     breaks: "a repeated request is executed again",
-    edits: [requests("requests.find((each) => each.id === id)", "requests.find(() => false)")],
+    edits: [
+      requests("requests.find((each) => each.requestHash === requestHash)", "requests.find(() => false)"),
+    ],
   },
   {
     name: "repeat_not_logged",
@@ -72,18 +74,16 @@ const MUTANTS: readonly Mutant[] = [
     needs: ["spare_owner", "owner_races"],
     edits: [
       editing("version/context.ts")(
-        "const siblings = visibleValues(record, nowMs, policy);",
+        "const siblings = visibleValues(record, nowMs, hash);",
         "const proposal = record.consensus?.proposal;\n" +
-          "const siblings = visibleValues(proposal ? decodeRecord(proposal) : record, nowMs, policy);",
+          "const siblings = visibleValues(proposal ? decodeRecord(proposal) : record, nowMs, hash);",
       ),
     ],
   },
   {
     name: "plain_put_drops_consensus",
     breaks: "a plain put rebuilds the record without its consensus field",
-    edits: [
-      editing("version/record.ts")("unknownFields },\n    consensus,", "unknownFields },\n    undefined,"),
-    ],
+    edits: [editing("version/record.ts")("retry)), consensus);", "retry)), undefined);")],
   },
   {
     name: "bound_not_durable",

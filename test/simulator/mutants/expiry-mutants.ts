@@ -44,9 +44,8 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "(latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs),",
-        replace:
-          "(latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs || lifetime.retainUntilMs),",
+        search: "({ lifetime }) => lifetime.retainUntilMs),",
+        replace: "({ lifetime }) => lifetime.expiresAtMs || lifetime.retainUntilMs),",
       },
     ],
   },
@@ -56,8 +55,8 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "seenUntilMs: context.untilMs,",
-        replace: "seenUntilMs: 0,",
+        search: "Infinity : context.untilMs,",
+        replace: "Infinity : 0,",
       },
     ],
   },

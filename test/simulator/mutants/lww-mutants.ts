@@ -54,7 +54,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/last-write-wins.ts",
-        search: "each.modifiedMs >= originOf(value) &&",
+        search: "modifiedMs >= originOf(value) &&",
         replace: "",
       },
     ],
@@ -65,8 +65,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "isBlind || tombstone ? undefined : originMs",
-        replace: "undefined",
+        search: "given?.originMs : undefined",
+        replace: "undefined : undefined",
       },
     ],
   },
@@ -88,31 +88,17 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "!quorumsOverlap(plan, bucket) ? Infinity",
+        search: "!quorumsOverlap(plan, request) ? Infinity",
         replace: "false ? Infinity",
       },
     ],
   },
   {
-    name: "retried_puts_cancel_out",
-    breaks: "two retried puts that supersede each other on different nodes leave no value",
+    name: "hidden_value_never_collected",
+    breaks: "a value that a tombstone hides keeps its record from tombstone GC",
+    needs: ["last_write_wins", "idle"],
     edits: [
-      {
-        file: "node/core/version/record.ts",
-        search: "if (left.siblings.length === 0 || right.siblings.length === 0) return [];",
-        replace: "if (left.siblings.length >= 0) return [];",
-      },
-    ],
-  },
-  {
-    name: "delayed_first_attempt_applied",
-    breaks: "a first attempt that arrives after its retry overwrites later writes",
-    edits: [
-      {
-        file: "node/core/coordinator/retry.ts",
-        search: 'if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;',
-        replace: "",
-      },
+      { file: "node/core/version/kind.ts", search: "policyOf(record) === lastWriteWins", replace: "false" },
     ],
   },
   {

@@ -85,8 +85,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/range.ts",
-        search: "sort }), context, ...call",
-        replace: "sort }), context: undefined, ...call",
+        search: "sendsContext ? context : undefined",
+        replace: "undefined",
       },
     ],
   },

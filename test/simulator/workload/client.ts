@@ -1,7 +1,6 @@
 import { deleteRange } from "../../../node/core/coordinator/range.ts";
 import type {
   DeleteRequest,
-  PutRequest,
   RangeRequest,
   RangeResult,
   RequestError,
@@ -13,7 +12,7 @@ import type {
 import { requestError } from "../../../node/core/coordinator/plan.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { toStoredName } from "../../../node/core/version/item-name.ts";
-import { includes } from "../../../node/core/version/vector-clock.ts";
+import { emptyVectorClock, includes } from "../../../node/core/version/vector-clock.ts";
 import { checkAcknowledgment } from "../checkers/acknowledgments.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
 import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
@@ -29,9 +28,9 @@ import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./hist
 import type { Workload } from "./workload.ts";
 import { encodeValue } from "./written-value.ts";
 
-type Attempt = Pick<PutRequest, "attempt" | "previousAttemptContext">;
-
-const MAX_ATTEMPTS = 3;
+/** The order in which attempts arrive. A first attempt can be delayed in transit, for example by a proxy. */
+const ATTEMPTS = [1, 2, 3];
+const DELAYED_ATTEMPTS = [2, 1, 3];
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
 
 /** What the clients of each workload do, and to which of the scenario's keys. */
@@ -96,8 +95,8 @@ function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario):
 
 /**
  * A client that reads, writes and deletes a few hot keys through random nodes and retries with the same
- * request ID. Depending on the scenario, it sends back the contexts that it received, omits them or sends
- * stale ones. Its n-th operation depends only on the seed, the client and n.
+ * request ID. Depending on the scenario, it sends back the contexts that it received, omits them, or sends
+ * `none` or stale ones. Its n-th operation depends only on the seed, the client and n.
  */
 export class Client {
   readonly #cluster: Cluster;
@@ -164,7 +163,6 @@ export class Client {
     const options = this.#options(random, "get");
     const r = Math.max(options.r ?? scenario.readQuorum, options.pr ?? 0);
     const guarantee = captureReadGuarantee(this.#cluster, key, r);
-    const readStartMs = loop.nowMs;
     const request = { ...bucketAndKey(key), requestId: "", options };
     const response = await this.#call(random, "get", (node) => node.get(request));
     if (response.kind !== "response") return undefined;
@@ -181,9 +179,8 @@ export class Client {
     }
     const readContext = checkRead(this.#cluster, { key, r, result, guarantee });
     if (readContext !== undefined) {
-      const received = { ...readContext, readStartMs };
-      this.#contexts.set(key, received);
-      history.recordContext(received);
+      this.#contexts.set(key, readContext);
+      history.recordContext(readContext);
     }
     return result;
   }
@@ -287,7 +284,6 @@ export class Client {
   async #deleteRange(item: string, random: SeededRandom, id: string): Promise<void> {
     const { loop, marks, scenario } = this.#cluster;
     const { range, order } = this.#pickRange(item, random, false);
-    const readStartMs = loop.nowMs;
     let contexts = new Map<string, ReceivedContext>();
     const operations = {
       readRange: async (request: RangeRequest): Promise<RangeResult> => {
@@ -309,7 +305,7 @@ export class Client {
           const write = { random: random.fork(key), id: `${id}.${splitItem(key).sort}` };
           await this.#write("delete", key, {
             ...write,
-            fixed: { read: { ...read, readStartMs }, sent: request.context },
+            fixed: { read, sent: request.context },
           });
           marks.hit("item deleted by a range delete");
         }
@@ -342,21 +338,15 @@ export class Client {
     const ttlRatio = this.#cluster.random.fork("share that expires", key).pick(TTL_RATIOS);
     const expires = kind === "put" && expiry !== undefined && random.fork("expires").chance(ttlRatio);
     const timeToLive = expires ? generateTimeToLive(random.fork("life"), expiry) : undefined;
-    // A put without a context has observed nothing, whereas a delete without one makes the coordinator read
-    // first.
-    const sentContext =
-      context?.vectorClock ?? (kind === "put" ? { vector: new Map(), dotCloud: new Map() } : undefined);
     const operation: WriteOperation = {
       kind,
       id,
       key,
       invokedMs: loop.nowMs,
-      sentContext,
+      sentContext: context?.vectorClock,
       observedIds,
-      readMs: context?.readStartMs,
       attempts: 0,
       contactedNodes: new Set(),
-      settledMs: Infinity,
       status: "pending",
       ackContext: undefined,
       ttlMs: timeToLive?.ttlMs,
@@ -364,18 +354,17 @@ export class Client {
     history.recordWrite(operation);
     const value = encodeValue({ id, key, observedIds }, random.below(scenario.maxPadding + 1));
     const options = this.#options(random, "put");
-    const common = { ...bucketAndKey(key), requestId: id, options };
-    const invoke = (node: DynamoNode, attempt: Attempt): Promise<WriteResult> =>
+    const common = {
+      ...bucketAndKey(key),
+      requestId: id,
+      options,
+      context: fixed === undefined ? context?.bytes : fixed.sent,
+      firstSentMs: random.fork("stamp").chance(0.5) ? Math.floor(this.#cluster.expiry.timeMs) : undefined,
+    };
+    const invoke = (node: DynamoNode, attempt: number): Promise<WriteResult> =>
       kind === "delete"
-        ? node.delete({ ...common, ...attempt, context: fixed === undefined ? context?.bytes : fixed.sent })
-        : node.put({
-            ...common,
-            ...attempt,
-            context: context?.bytes ?? new Uint8Array(0),
-            value: value.slice(),
-            contentType: "text/plain",
-            timeToLive,
-          });
+        ? node.delete({ ...common, attempt })
+        : node.put({ ...common, attempt, value: value.slice(), contentType: "text/plain", timeToLive });
     await this.#attempt(operation, {
       random,
       invoke,
@@ -387,59 +376,56 @@ export class Client {
     operation: WriteOperation,
     call: {
       random: SeededRandom;
-      invoke: (node: DynamoNode, attempt: Attempt) => Promise<WriteResult>;
+      invoke: (node: DynamoNode, attempt: number) => Promise<WriteResult>;
       w: number;
     },
   ): Promise<void> {
-    const { history, loop, marks, scenario, trace } = this.#cluster;
+    const { history, loop, marks, trace } = this.#cluster;
     const { kind, id, key } = operation;
     let maybeApplied = false;
-    let previousAttemptContext: Uint8Array | undefined;
-    for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
+    const isDelayed = call.random.fork("delayed").chance(0.05);
+    for (const attempt of isDelayed ? DELAYED_ATTEMPTS : ATTEMPTS) {
       const random = call.random.fork("attempt", attempt);
       if (attempt > 1) {
         marks.hit("request retried");
         this.#cluster.registry.onRetry(id);
       }
       operation.attempts += 1;
-      // A delete without a context reads first.
-      const reads = operation.sentContext === undefined;
-      const guarantee = reads ? captureReadGuarantee(this.#cluster, key, scenario.readQuorum) : undefined;
-      const invoke = (node: DynamoNode): Promise<WriteResult> =>
-        call.invoke(node, { attempt, previousAttemptContext });
-      const response = await this.#call(random, `${kind} ${id}`, invoke, operation);
+      const response = await this.#call(
+        random,
+        `${kind} ${id}`,
+        (node) => call.invoke(node, attempt),
+        operation,
+      );
       const result = response.kind === "response" ? response.result : undefined;
-      trace.line(loop.nowMs, `${this.#name} ${kind} ${id} of ${key}: ${result?.kind ?? response.kind}`);
+      const label = `${this.#name} ${kind} ${id} of ${key}, attempt ${attempt}`;
+      trace.line(loop.nowMs, `${label}: ${result?.kind ?? response.kind}`);
       if (result?.kind === "written") {
-        operation.settledMs = loop.nowMs + scenario.requestTimeoutMs;
+        const isRepeat = operation.status === "ok";
+        if (!isRepeat) history.acknowledged += 1;
         operation.status = "ok";
-        operation.ackedMs = loop.nowMs;
-        history.acknowledged += 1;
         operation.ackContext = decodeContextClock(result.context);
-        operation.expiresAtMs = result.expiresAtMs;
-        checkAcknowledgment(this.#cluster, operation, { w: call.w, guarantee });
+        operation.expiresAtMs ??= result.expiresAtMs;
+        checkAcknowledgment(this.#cluster, operation, { w: call.w, isRepeat });
         this.#saveContext(operation, result.context);
-        return;
-      }
-      if (result?.kind === "failed") {
-        this.#checkErrorCode(result.code, `${kind} ${id}`);
-        if (result.context.length > 0) {
-          previousAttemptContext = result.context;
+        // The response may get lost on its way from the node, which has made its promise all the same.
+        if (!(isDelayed && attempt === 2) && !random.fork("lost").chance(0.12)) break;
+      } else {
+        if (result !== undefined) this.#checkErrorCode(result.code, `${kind} ${id}`);
+        if (result !== undefined && result.context.length > 0) {
           this.#cluster.registry.onFailedWrite(key, decodeContextClock(result.context));
+          if (random.chance(0.3)) this.#saveContext(operation, result.context);
         }
+        maybeApplied ||= result === undefined ? response.kind === "no_response" : result.maybeApplied;
+        if (random.chance(0.3)) break;
       }
-      maybeApplied ||= result === undefined ? response.kind === "no_response" : result.maybeApplied;
-      if (result !== undefined && result.context.length > 0 && random.chance(0.3))
-        this.#saveContext(operation, result.context);
-      if (random.chance(0.3)) break;
       await this.#cluster.sleep(random.skewed(1, 300));
     }
-    operation.settledMs = loop.nowMs + scenario.requestTimeoutMs;
-    operation.status = maybeApplied ? "unknown" : "rejected";
+    if (operation.status !== "ok") operation.status = maybeApplied ? "unknown" : "rejected";
   }
 
   /**
-   * Saves the context that a write returned, which covers the client's context and the write itself. A delete
+   * Saves the context that a write returned, which covers the client's context and the write itself. A write
    * without a context reads on the client's behalf, so a client that continues with its context counts as
    * having observed everything that it covers.
    */
@@ -462,7 +448,10 @@ export class Client {
 
   #contextFor(key: string, random: SeededRandom): ReceivedContext | undefined {
     const { dropsContext, replaysContext } = this.#cluster.scenario;
-    if (random.chance(dropsContext)) return undefined;
+    if (random.chance(dropsContext)) {
+      const none = { key, bytes: new Uint8Array(0), vectorClock: emptyVectorClock, observedIds: [] };
+      return random.fork("none").pick([undefined, none]);
+    }
     const pastContexts = random.chance(replaysContext) ? this.#cluster.history.contextsOf(key) : [];
     if (pastContexts.length === 0) return this.#contexts.get(key);
     this.#cluster.marks.hit("stale context sent");
@@ -483,7 +472,9 @@ export class Client {
         pr: requiresOwners ? optionsRandom.below(readQuorum + 1) : undefined,
       };
     const w = writeQuorum + optionsRandom.below(n - writeQuorum + 1);
-    return { ...options, w, pw: requiresOwners ? optionsRandom.below(w + 1) : undefined };
+    return requiresOwners
+      ? { ...options, w, pw: optionsRandom.below(w + 1), pr: readQuorum }
+      : { ...options, w };
   }
 
   #call<T>(

@@ -3,8 +3,8 @@ import { FIRST_RING_VERSION } from "../../../node/core/ring/ring.ts";
 import { encodeRequest } from "../../../node/core/rpc/messages.ts";
 import { REPLICATE } from "../../../node/core/rpc/replica-endpoints.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
-import { retryDot, emptyRecord, type KeyRecord, put } from "../../../node/core/version/record.ts";
-import { parseActorId, withDot } from "../../../node/core/version/vector-clock.ts";
+import { emptyRecord, type KeyRecord, put } from "../../../node/core/version/record.ts";
+import { parseActorId } from "../../../node/core/version/vector-clock.ts";
 import { DotRegistry } from "./dot-registry.ts";
 import { decodeValue, encodeValue } from "./written-value.ts";
 
@@ -19,7 +19,8 @@ function createRecord(requestId: string): KeyRecord {
     value: utf8.encode(requestId),
     contentType: "",
     modifiedMs: 1,
-    requestId,
+    replacedMs: 0,
+    requestHash: requestId.slice(1).padStart(16, "0"),
   };
   return put(empty, { seen: emptyClock, dot: { actor, n: 1 }, value });
 }
@@ -31,6 +32,7 @@ describe("simulator: dot registry", () => {
       () => 0,
       ({ kind }) => reported.push(kind),
     );
+    registry.onRequest("0000000000000001", "w1");
     registry.onStore(createRecord("w1"));
     registry.onStore(createRecord("w1"));
     expect(reported).to.deep.equal([]);
@@ -46,33 +48,11 @@ describe("simulator: dot registry", () => {
       () => 0,
       () => undefined,
     );
+    registry.onRequest("0000000000000001", "w1");
     registry.onStore(createRecord("w1"));
     const vectorClock = { vector: new Map([[actor, 2]]), dotCloud: new Map([[actor, [5]]]) };
     expect(registry.findUnallocated("k", vectorClock)).to.deep.equal([`${actor}:2`, `${actor}:5`]);
     expect(registry.covered("k", vectorClock).map(({ writeId }) => writeId)).to.deep.equal(["w1"]);
-    registry.onStore({ ...createRecord("w1"), vectorClock: { ...vectorClock, dotCloud: new Map() } }, actor);
-    expect(
-      registry.findUnallocated("k", vectorClock),
-      "the node allocated it, and it was superseded immediately",
-    ).to.deep.equal([`${actor}:5`]);
-  });
-
-  it("accepts the dot of a retry that no node stored once a record covers it (seed 1610)", () => {
-    const registry = new DotRegistry(
-      () => 0,
-      () => undefined,
-    );
-    const first = createRecord("w1");
-    const vectorClock = withDot(first.vectorClock, retryDot(first.siblings[0]!));
-    registry.onStore(first);
-    registry.onStore({ ...first, vectorClock });
-    expect(registry.findUnallocated("k", vectorClock), "no client has retried the write yet").to.have.length(
-      1,
-    );
-    registry.onRetry("w1");
-    registry.onStore({ ...first, vectorClock });
-    expect(registry.findUnallocated("k", vectorClock)).to.deep.equal([]);
-    expect(registry.dotsOf("w1")).to.have.length(2);
   });
 });
 

@@ -12,24 +12,15 @@ export interface WriteOperation {
   readonly key: string;
   readonly invokedMs: number;
   /**
-   * The vector clock of the context that was sent. Undefined for a delete without a context, where the
-   * coordinator reads first.
+   * The vector clock of the context that was sent. Undefined without a context, where the node reads
+   * first, and empty for `none`.
    */
   readonly sentContext: VectorClock | undefined;
   /** The IDs of the writes that the client received along with that context. Empty without a context. */
   readonly observedIds: readonly string[];
-  /** When the read that returned the context started. */
-  readonly readMs?: number | undefined;
   attempts: number;
   /** The nodes that the client sent the write to. */
   readonly contactedNodes: Set<NodeId>;
-  /**
-   * Until this time a node may still apply the write, even if the client has given up. Infinity while it is
-   * pending.
-   */
-  settledMs: number;
-  /** When the write was acknowledged. */
-  ackedMs?: number;
   /** "rejected" means definitely not applied. An "unknown" write may be applied at any later time. */
   status: "pending" | "ok" | "rejected" | "unknown";
   /** The vector clock of the context in the acknowledgment. */
@@ -46,8 +37,6 @@ export interface ReceivedContext {
   readonly bytes: Uint8Array;
   readonly vectorClock: VectorClock;
   readonly observedIds: readonly string[];
-  /** When the read that returned it started. Undefined if a write returned it. */
-  readonly readStartMs?: number;
 }
 
 export class History {

@@ -88,6 +88,7 @@ export class LwwClients {
     const result = await members[0]!.node!.get({ ...bucketAndKey(key), requestId: "", options });
     if (result.kind !== "read" || !expiry.areClocksValid) return;
     marks.hit("last-write-wins key checked");
+    for (const write of this.#history.writes) write.lastRunMs = this.#cluster.executions.of(write.id).lastMs;
     const valueId = result.siblings[0] && decodeValue(result.siblings[0].value)?.id;
     for (const { kind, detail } of checkLwwKey(this.#history, valueId, loop.nowMs))
       this.#cluster.reportViolation(kind, detail);
@@ -112,7 +113,7 @@ export class LwwClients {
     if (response.kind !== "response" || response.result.kind !== "read") return undefined;
     const { context: bytes, siblings } = response.result;
     const valueId = siblings[0] && decodeValue(siblings[0].value)?.id;
-    return { bytes, startMs, endMs: loop.nowMs, returned: writes.find(({ id }) => id === valueId) };
+    return { bytes: bytes!, startMs, endMs: loop.nowMs, returned: writes.find(({ id }) => id === valueId) };
   }
 
   async #write(fields: Pick<LwwWrite, "id" | "kind" | "context">, random: SeededRandom): Promise<void> {
@@ -122,32 +123,23 @@ export class LwwClients {
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
     const write: LwwWrite = { ...fields, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
     writes.push(write);
-    const send = async (
-      attempt: number,
-      previousAttemptContext?: Uint8Array,
-    ): Promise<WriteResult | undefined> => {
+    const none = random.fork("none").chance(0.3) ? new Uint8Array(0) : undefined;
+    const common = {
+      ...bucketAndKey(key),
+      requestId: id,
+      options: this.#options,
+      context: context?.bytes ?? none,
+    };
+    const body = {
+      value: encodeValue({ id, key, observedIds: [] }, 0),
+      contentType: "",
+      timeToLive: { ttlMs },
+    };
+    const send = async (attempt: number): Promise<WriteResult | undefined> => {
       if (attempt > 1) this.#cluster.registry.onRetry(id);
-      const request = {
-        ...bucketAndKey(key),
-        requestId: id,
-        options: this.#options,
-        attempt,
-        previousAttemptContext,
-      };
-      const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) => {
-        const result =
-          kind === "delete"
-            ? node.delete({ ...request, context: context?.bytes })
-            : node.put({
-                ...request,
-                context: context?.bytes ?? new Uint8Array(0),
-                value: encodeValue({ id, key, observedIds: [] }, 0),
-                contentType: "",
-                timeToLive: { ttlMs },
-              });
-        return result.finally(() => (write.lastRunMs = loop.nowMs));
-      });
-      write.lastRunMs = loop.nowMs;
+      const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) =>
+        kind === "delete" ? node.delete({ ...common, attempt }) : node.put({ ...common, ...body, attempt }),
+      );
       const result = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${kind} ${id}, attempt ${attempt}: ${result?.kind ?? response.kind}`);
       return result;
@@ -157,14 +149,13 @@ export class LwwClients {
     // retry.
     const isDelayed = random.fork("delayed").chance(0.25);
     const delayed = isDelayed && this.#cluster.sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
-    let previousAttemptContext: Uint8Array | undefined;
     for (let attempt = isDelayed ? 2 : 1; attempt <= MAX_ATTEMPTS; attempt++) {
-      const result = await send(attempt, previousAttemptContext);
-      if (result?.kind === "written") {
-        write.ackedMs = loop.nowMs;
-        break;
+      if ((await send(attempt))?.kind === "written") {
+        write.ackedMs = Math.min(write.ackedMs, loop.nowMs);
+        // The response may get lost on its way from the node, which has made its promise all the same.
+        if (!random.fork("lost", attempt).chance(0.2)) break;
+        await this.#cluster.sleep(random.between(0, MAX_DELAY_MS));
       }
-      if (result !== undefined && result.context.length > 0) previousAttemptContext = result.context;
       await this.#cluster.sleep(random.skewed(1, 300));
     }
     await delayed;

@@ -1,0 +1,224 @@
+import { FORWARD } from "../../../node/core/coordinator/forward.ts";
+import { identifyWrite, type WriteRequest } from "../../../node/core/coordinator/prepare-write.ts";
+import type { NodeId } from "../../../node/core/node-id.ts";
+import type { DynamoNode, NodePorts } from "../../../node/core/node.ts";
+import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
+import { ByteReader } from "../../../node/core/codec/bytes.ts";
+import { readVectorClock } from "../../../node/core/version/codec.ts";
+import { kindOf } from "../../../node/core/version/kind.ts";
+import {
+  covers,
+  type Dot,
+  emptyVectorClock,
+  isEmptyVectorClock,
+  join,
+  sameDot,
+  type VectorClock,
+} from "../../../node/core/version/vector-clock.ts";
+import type { Cluster } from "../cluster.ts";
+import { keyText } from "../workload/bucket.ts";
+import { formatDot, type KnownDot } from "../workload/dot-registry.ts";
+import type { Changes } from "../world/simulated-disk.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
+import { captureReadGuarantee, hasNewRing, type ReadGuarantee } from "./reads.ts";
+import { decodeValidRecord } from "./valid-record.ts";
+
+/** What all executions of a put or delete have done together. */
+export interface Executed {
+  /** The versions that they have replaced. */
+  readonly seen: VectorClock;
+  /** When the last one began, or 0 if there was none. */
+  readonly lastMs: number;
+}
+
+/** An attempt that has reached a node. */
+interface Attempt {
+  readonly node: NodeId;
+  readonly key: string;
+  readonly request: WriteRequest;
+  readonly requestHash: string;
+  readonly guarantee: ReadGuarantee;
+  /** The earlier executions of its request, each with the owners that remembered it when the attempt arrived. */
+  readonly earlier: readonly { readonly dot: Dot; readonly owners: readonly NodeId[] }[];
+}
+
+/** A put gives up on its read after a quarter of its timeout. */
+const READ_SHARE = 0.2;
+/** A replica looks a minute back for a first attempt. */
+const RETRY_WINDOW_MS = 50_000;
+
+/**
+ * Checks the read that precedes a retry, and a put or delete of values without a context. A node *executes* an attempt
+ * when it passes it on, to its store or to another node. It must not do so if the read had to find an earlier
+ * execution, and the write must replace all that the read had to find.
+ *
+ * A second execution that passes could not find the first, so the other checkers accept it as a new request
+ * (docs/concepts/data-model.md#retries).
+ */
+export class ExecutionChecker {
+  readonly #cluster: Cluster;
+  readonly #executed = new Map<string, Executed>();
+  /** By process. */
+  readonly #pending = new WeakMap<object, Set<Attempt>>();
+  /** By node and row key: the dots of all siblings that the row has had since it was created. */
+  readonly #storedDots = new Map<string, Set<string>>();
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+  }
+
+  of(writeId: string): Executed {
+    return this.#executed.get(writeId) ?? { seen: emptyVectorClock, lastMs: 0 };
+  }
+
+  /** The owners that have stored this version and have not lost or purged it, even if it has been replaced. */
+  ownersRemembering(key: string, dot: Dot): NodeId[] {
+    const cluster = this.#cluster;
+    const rowKey = rowKeyFor(key);
+    return cluster.preferenceList(key).owners.filter((id) => {
+      const row = cluster.host(id).disk.data.rows.get(rowKey);
+      const record = row && decodeValidRecord(row);
+      if (record === undefined || cluster.dataLossMs(id) !== undefined) return false;
+      return covers(record.vectorClock, dot) && this.#storedDots.get(id + rowKey)?.has(formatDot(dot));
+    });
+  }
+
+  /** Must be called for each new process. */
+  observe(node: DynamoNode, { self, store }: NodePorts): void {
+    const pending = new Set<Attempt>();
+    this.#pending.set(node, pending);
+    const track = <T>(request: WriteRequest, send: () => Promise<T>): Promise<T> => {
+      const attempt = this.#onArrival(self, request);
+      if (attempt === undefined) return send();
+      pending.add(attempt);
+      const result = send();
+      void Promise.allSettled([result]).then(() => pending.delete(attempt));
+      return result;
+    };
+    const [put, remove, coordinate] = [
+      node.put.bind(node),
+      node.delete.bind(node),
+      store.coordinate.bind(store),
+    ];
+    node.put = (request) => track({ ...request, tombstone: false }, () => put(request));
+    node.delete = (request) =>
+      track({ ...request, tombstone: true, value: new Uint8Array(0), contentType: "" }, () =>
+        remove(request),
+      );
+    store.coordinate = (write) => {
+      const { registry } = this.#cluster;
+      const { dot, requestHash, seen } = write;
+      // The registry knows the dot of a write that has been forwarded, which was its execution.
+      if (
+        dot === undefined ||
+        !registry.dotsOf(registry.writeIdOf(write)).some((each) => sameDot(each.dot, dot))
+      )
+        this.#onExecution(node, requestHash, readVectorClock(new ByteReader(seen)));
+      return coordinate(write);
+    };
+  }
+
+  onSend({ node }: SimulatedHost, message: Uint8Array): void {
+    if (message[0] !== KIND.forward) return;
+    const { operation, request } = decodeRequest(FORWARD, decodeEnvelope(message)).request.body;
+    if (operation === "write") this.#onExecution(node!, request.requestHash, request.seen);
+  }
+
+  onDataCommit({ id }: SimulatedHost, changes: Changes): void {
+    for (const [rowKey, row] of changes) {
+      const dots = (row && this.#storedDots.get(id + rowKey)) ?? new Set<string>();
+      for (const { dot } of (row && decodeValidRecord(row))?.siblings ?? []) dots.add(formatDot(dot));
+      this.#storedDots.set(id + rowKey, dots);
+    }
+  }
+
+  #onArrival(node: NodeId, request: WriteRequest): Attempt | undefined {
+    const cluster = this.#cluster;
+    if (kindOf(request) === "documents" || request.precondition !== undefined) return undefined;
+    const [key, requestHash] = [keyText(request), identifyWrite(request, simulatedHash)];
+    cluster.registry.onRequest(requestHash, request.requestId);
+    if (!cluster.keys.has(key)) return undefined;
+    const isRemembered = ({ firstSeenMs }: KnownDot): boolean =>
+      cluster.loop.nowMs - firstSeenMs < RETRY_WINDOW_MS && cluster.expiry.areClocksValid;
+    // A delayed first attempt looks for its retry only if it reads anyway.
+    const dots = request.attempt > 1 || isPlain(request) ? cluster.registry.dotsOf(request.requestId) : [];
+    const earlier = dots
+      .filter(isRemembered)
+      .map(({ dot }) => ({ dot, owners: this.ownersRemembering(key, dot) }));
+    const guarantee = captureReadGuarantee(cluster, key, this.#readQuorum(request));
+    return { node, key, request, requestHash, guarantee, earlier };
+  }
+
+  #onExecution(process: DynamoNode, requestHash: string, seen: VectorClock): void {
+    const cluster = this.#cluster;
+    const id = cluster.registry.writeIdOf({ requestHash });
+    this.#executed.set(id, { seen: join(this.of(id).seen, seen), lastMs: cluster.loop.nowMs });
+    const [attempt, other] = [...this.#pending.get(process)!].filter(
+      (each) => each.requestHash === requestHash,
+    );
+    if (attempt === undefined || other !== undefined || hasNewRing(cluster, attempt.guarantee)) return;
+    const { key, request, guarantee, earlier } = attempt;
+    const label = `${id} of ${key}, attempt ${request.attempt} on ${attempt.node.slice(-2)},`;
+    // A delete that finds nothing must have heard from R owners, or its client would be wrong to think the key is gone.
+    const needsOwners =
+      request.tombstone && isPlain(request) && kindOf(request) === "values" && isEmptyVectorClock(seen);
+    const pr = needsOwners ? this.#readQuorum(request) : (request.options.pr ?? 0);
+
+    for (const { dot, owners } of earlier) {
+      const remembering = this.ownersRemembering(key, dot).filter((each) => owners.includes(each));
+      if (this.#hasReadFrom(remembering, attempt, pr))
+        cluster.reportViolation(
+          "retry_applied_again",
+          `${label} ran although it could find ${formatDot(dot)}`,
+        );
+    }
+    if (!isPlain(request)) return;
+    const intactOwners = cluster
+      .preferenceList(key)
+      .owners.filter((each) => cluster.dataLossMs(each) === undefined);
+    const found = join(seen, cluster.purgedWrites(key).vectorClock);
+    if (this.#hasReadFrom(intactOwners, attempt, pr)) cluster.marks.hit("write without a context checked");
+    for (const { dot, writeId } of guarantee.dots.filter((each) => !covers(found, each.dot))) {
+      const holders = guarantee.holdersOf(dot).filter((each) => intactOwners.includes(each));
+      if (this.#hasReadFrom(holders, attempt, pr))
+        return cluster.reportViolation("write_missed_durable_write", `${label} did not replace ${writeId}`);
+    }
+  }
+
+  /**
+   * Whether the attempt's read must have had a response from one of these owners. That is so if it required `pr` owners
+   * and the others are too few, or if these alone were a healthy quorum and the others could not form one.
+   */
+  #hasReadFrom(holders: readonly NodeId[], { key, request, guarantee }: Attempt, pr: number): boolean {
+    const cluster = this.#cluster;
+    const { hosts, hints, loop, scenario } = cluster;
+    const { owners } = cluster.preferenceList(key);
+    if (holders.length === 0 || guarantee.rings.size > 1) return false;
+    if (owners.length - holders.length < pr) return true;
+    const timeoutMs = request.options.timeoutMs ?? scenario.requestTimeoutMs;
+    if (loop.nowMs - guarantee.atMs > READ_SHARE * timeoutMs || scenario.faults.has("failing_read"))
+      return false;
+    // The hint of a fallback node counts at once.
+    const hasHint = hosts.some((host) => !owners.includes(host.id) && readDurableRecords(host, key).hint);
+    if (hasHint || hints.removedSince(rowKeyFor(key), guarantee.atMs)) return false;
+    const healthy = holders.filter(
+      (id) =>
+        guarantee.availableOwners.has(id) &&
+        cluster.countsForQuorum(id) &&
+        cluster.isUndisruptedSince(id, guarantee.atMs),
+    );
+    const r = this.#readQuorum(request);
+    return healthy.length >= r && owners.length - healthy.length < r;
+  }
+
+  #readQuorum({ options }: WriteRequest): number {
+    return Math.max(options.r ?? this.#cluster.scenario.readQuorum, options.pr ?? 0);
+  }
+}
+
+/** Whether the write replaces what it finds. If the last write wins, so does one with the context `none`. */
+function isPlain(request: WriteRequest): boolean {
+  return request.context === undefined || (request.context.length === 0 && kindOf(request) !== "values");
+}

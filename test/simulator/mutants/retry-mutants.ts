@@ -1,0 +1,110 @@
+import type { Mutant } from "./mutant.ts";
+
+const RECORD = "node/core/version/record.ts";
+const PREPARE = "node/core/coordinator/prepare-write.ts";
+
+/** Mutants of the rules by which a put or delete of values takes effect once. */
+export const RETRY_MUTANTS: readonly Mutant[] = [
+  {
+    name: "duplicate_not_hidden",
+    breaks: "one execution of a request stays visible after another has been replaced",
+    edits: [
+      {
+        file: RECORD,
+        search: "if (attempts === undefined || siblings.length < 2)",
+        replace: "if (attempts === undefined || siblings.length > 0)",
+      },
+    ],
+  },
+  {
+    name: "duplicate_hidden_by_earlier_write",
+    breaks: "an execution is hidden although it has replaced something later than the other siblings have",
+    edits: [{ file: RECORD, search: "each.replacedMs === latestMs || ", replace: "" }],
+  },
+  {
+    name: "retry_does_not_read",
+    breaks: "a retry with a context is executed without looking for its first attempt",
+    edits: [
+      {
+        file: PREPARE,
+        search: "given !== undefined && firstSentMs === undefined",
+        replace: "given !== undefined",
+      },
+    ],
+  },
+  {
+    name: "retry_read_ignores_table",
+    breaks: "a replica answers the read of a retry without searching its table of replaced writes",
+    edits: [
+      {
+        file: "node/core/storage/reader/reader.ts",
+        search: "new SupersededLog(this.#deps.data.superseded).find(position, retry, merged.vectorClock)",
+        replace: "undefined",
+      },
+    ],
+  },
+  {
+    name: "arriving_retry_not_looked_up",
+    breaks: "an owner stores a retry from another node without searching its table of replaced writes",
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "if (first !== undefined) found.push(first);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "superseded_writes_not_persisted",
+    breaks: "an owner remembers a replaced write only during the batch that replaces it",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "    this.#supersededLog.flush();\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "retry_not_logged",
+    breaks: "a record does not log a retry, so its delayed first attempt brings back the value",
+    edits: [{ file: RECORD, search: "joinAttempts(attempts, retry)", replace: "joinAttempts(attempts)" }],
+  },
+  {
+    name: "empty_delete_not_stored",
+    breaks: "a delete that finds nothing stores nothing, so its retry removes a later value",
+    edits: [
+      {
+        file: PREPARE,
+        search: "  const found = read?.found?.decode();\n",
+        replace:
+          "  const found = read?.found?.decode();\n" +
+          '  if (tombstone && given === undefined && found === undefined) return { kind: "written", context: new Uint8Array(0) };\n',
+      },
+    ],
+  },
+  {
+    name: "found_retry_not_replicated",
+    breaks: "a retry that finds its first attempt is acknowledged although fewer than W nodes have that",
+    needs: ["registers", "three_replicas"],
+    edits: [
+      {
+        file: PREPARE,
+        search: "await storeAndReplicate(read!.found!.bytes, plan, deps)",
+        replace: "{ reached: true }",
+      },
+    ],
+  },
+  {
+    name: "merge_keeps_one_log",
+    breaks: "a merge keeps only one record's log of retries",
+    needs: ["registers"],
+    edits: [
+      {
+        file: RECORD,
+        search: "joinAttempts(left.attempts, right.attempts)",
+        replace: "left.attempts ?? right.attempts ?? []",
+      },
+    ],
+  },
+];
