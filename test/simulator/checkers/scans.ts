@@ -1,6 +1,6 @@
 import type { RangeItem } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
-import { compareBytes } from "../../../node/core/version/record.ts";
+import { compareBytes, withoutDuplicates } from "../../../node/core/version/record.ts";
 import { sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, keyText } from "../workload/bucket.ts";
@@ -123,8 +123,9 @@ export class ScanChecker {
     const cluster = this.#cluster;
     if (hasOwnerLostData(cluster, key, guarantee)) return "";
     const union = mergeAllReplicas(cluster.hosts, key);
+    const versions = union === undefined ? [] : withoutDuplicates(union);
     return dots
-      .filter(({ dot, tombstone }) => !tombstone && union?.siblings.some((each) => sameDot(each.dot, dot)))
+      .filter(({ dot, tombstone }) => !tombstone && versions.some((each) => sameDot(each.dot, dot)))
       .filter(({ writeId }) => !cluster.expiry.mayHaveExpired(writeId) && !this.#mayBeHidden(writeId))
       .map(({ writeId }) => writeId)
       .join(" ");

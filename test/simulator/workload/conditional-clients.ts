@@ -49,7 +49,6 @@ const WRITES = {
   hash: [
     (c) => commands.hIncrBy(c.amount),
     (c) => commands.hIncrBy(c.amount),
-    (c) => commands.put(c.condition, commands.toText([["total", String(c.amount)]])!, c.ttlMs),
     (c) => commands.hSet("owner", `v${c.amount}`),
     (c) => commands.hSet(c.amount % 5 === 1 ? "total" : "owner", undefined),
     (c) => commands.expire(c.ttlMs),

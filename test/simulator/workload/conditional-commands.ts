@@ -302,7 +302,7 @@ function toFields(text = "{}"): Map<string, string> {
 }
 
 /** A JSON object with sorted names and strings as values. Undefined without fields. */
-export function toText(fields: Iterable<readonly [string, string]>): string | undefined {
+function toText(fields: Iterable<readonly [string, string]>): string | undefined {
   const sorted = [...fields].sort(([a], [b]) => (a < b ? -1 : 1));
   return sorted.length === 0 ? undefined : JSON.stringify(Object.fromEntries(sorted));
 }
