@@ -41,7 +41,10 @@ export interface KeyRecord {
   /** Never empty, and in the order of `joinAttempts`. A document has none. */
   readonly attempts?: readonly Attempt[];
   readonly consensus?: Consensus;
-  /** Present only in hints, which carry it to their owners, and never empty. `merge` and `put` omit it. */
+  /**
+   * Replaced writes that a hint carries to its owners, or that the read of a retry has found. Never empty. `merge` and
+   * `put` omit it, and no owner stores it.
+   */
   readonly superseded?: readonly Attempt[];
   /** Fields written by a newer release, which are preserved and replicated unchanged. */
   readonly unknownFields: readonly UnknownField[];
@@ -354,13 +357,22 @@ export function withoutDuplicates({ siblings, attempts }: Versions): readonly Si
 }
 
 /** The dots of the executions of a request that the record knows, whether or not they have been replaced. */
-export function findAttempts({ siblings, attempts = [] }: Versions, requestHash: string): Dot[] {
+export function findAttempts(
+  { siblings, attempts = [], superseded = [] }: Versions & Pick<KeyRecord, "superseded">,
+  requestHash: string,
+): Dot[] {
   if (requestHash === "") return [];
-  return [...siblings, ...attempts].filter((each) => each.requestHash === requestHash).map(({ dot }) => dot);
+  return [...siblings, ...attempts, ...superseded]
+    .filter((each) => each.requestHash === requestHash)
+    .map(({ dot }) => dot);
 }
 
-/** A record remembers this many attempts, at about 25 bytes each. It must be the same on all nodes. */
-export const MAX_ATTEMPTS = 128;
+/**
+ * A record remembers this many attempts, at about 25 bytes each, until GC prunes them. It must be the same on all nodes.
+ * A node that crashes or stalls causes one for each write of the key that it has in flight, which can be hundreds, and
+ * its own attempts return as new writes if they have been forgotten by then.
+ */
+export const MAX_ATTEMPTS = 1_024;
 
 /** The latest `MAX_ATTEMPTS` of both lists, latest first. Commutative, associative and idempotent. */
 export function joinAttempts(

@@ -14,9 +14,14 @@ import {
  *
  * A record logs only retries, because a hot key replaces hundreds of writes in the time that a client waits for one
  * response. Owners log the replaced writes of all keys in a table instead (storage/superseded-log.ts), and fallback
- * nodes carry them to the owners in hints. When a node meets the retry of such a write, it copies the first attempt into
- * the record. It is enough for one node to know, because the others merge that record.
+ * nodes carry them to the owners in hints. The read of a retry gets its answer from these, and leaves the record's log
+ * alone, or lost responses would crowd out the retries that were executed. Only if a node finds such a retry among the
+ * siblings does it copy the first attempt into that log. It is enough for one node to know, because the others merge
+ * that record.
  */
+
+/** A hint carries this many replaced writes. */
+export const MAX_CARRIED_ATTEMPTS = 128;
 
 /** A client's retry, as a replica looks it up. */
 export interface Retry {
@@ -46,9 +51,11 @@ export function addAttempts(record: KeyRecord, attempts: readonly Attempt[]): Ke
   return attempts.length === 0 ? record : withAttempts(record, joinAttempts(record.attempts, attempts));
 }
 
-/** Attaches the latest of these replaced writes to a record that is stored as a hint. */
+/** Attaches the latest of these replaced writes to a hint, or to the result of a retry's read. */
 export function attachSuperseded(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
-  return attempts.length === 0 ? record : { ...record, superseded: joinAttempts([], attempts) };
+  return attempts.length === 0
+    ? record
+    : { ...record, superseded: joinAttempts([], attempts).slice(0, MAX_CARRIED_ATTEMPTS) };
 }
 
 /** Strips the replaced writes, which owners do not store in their records. */

@@ -17,7 +17,7 @@ import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
 import { visibleLifetimes } from "../../version/kind.ts";
 import { compareBytes, merge } from "../../version/record.ts";
-import { addAttempts, stripSuperseded } from "../../version/superseded.ts";
+import { attachSuperseded, stripSuperseded } from "../../version/superseded.ts";
 import {
   type BulkResponses,
   bulkResponseCodecs,
@@ -181,7 +181,7 @@ export class ReplicaReader {
   /**
    * Merges this node's replica and its hint, in that order, either of which may be missing. The hint's replaced writes
    * are omitted, or its digest would differ from the owners' and every get would repair it. For a retry, the record
-   * gains the first attempt if this node has seen it replaced (version/superseded.ts).
+   * carries the first attempt if this node has seen it replaced (version/superseded.ts).
    */
   #combine(rows: readonly StoredRow[], query: ReplicaQuery): ReplicaRead {
     const copies = tryDecode(() => rows.map(({ record }) => decodeRecord(record)));
@@ -192,7 +192,7 @@ export class ReplicaReader {
       const first =
         copies.at(-1)!.superseded?.find(({ requestHash }) => requestHash === retry.requestHash) ??
         new SupersededLog(this.#deps.data.superseded).find(position, retry, merged.vectorClock);
-      if (first !== undefined) merged = addAttempts(merged, [first]);
+      if (first !== undefined) merged = attachSuperseded(merged, [first]);
     }
     const record = encodeRecord(merged);
     return toReplicaRead({ ...rows.at(-1)!, record, digest: this.#deps.hash.md5(record) }, query);

@@ -1,224 +1,216 @@
 import { expect } from "chai";
-import type { AssignedWrite } from "../../../../../node/core/coordinator/put.ts";
-import { DotAllocator } from "../../../../../node/core/coordinator/retry.ts";
-import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { retryDot } from "../../../../../node/core/version/record.ts";
-import {
-  isRetryDot,
-  type VectorClock,
-  covers,
-  type Dot,
-  emptyVectorClock,
-  join,
-  parseActorId,
-  withDot,
-} from "../../../../../node/core/version/vector-clock.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, type SentRequest, replicaRead } from "./coordinator-harness.ts";
+import type { TestNode } from "../cluster-harness.ts";
+import { noOptions } from "./coordinator-harness.ts";
+import { connect, type KeyClient, NONE, type Write } from "./key-client.ts";
 
-/** The receiving node does not own the key, so it forwards the write and the test can read the dot. */
-const startNonOwner = (): CoordinatorHarness => new CoordinatorHarness({ at: 4, members: makeMembers(5) });
+/** The orders in which two attempts of one request can meet a later write. retry.long.test.ts has them under load. */
 
-function forwardedWrite(sent: readonly SentRequest[]): AssignedWrite {
-  const forwards = sent.flatMap(({ request }) => (request.kind === "forward" ? [request.body] : []));
-  expect(forwards).to.have.length(1);
-  const forwarded = forwards[0]!;
-  if (forwarded.operation !== "write") throw new Error("expected a forwarded write");
-  return forwarded.request;
+const ALONE = { ...noOptions, w: 1 };
+
+/** Has `node` store the write, and lose its connections before any other node does. */
+async function strand(client: KeyClient, write: Write, node: TestNode): Promise<void> {
+  const stop = client.cluster.drop(({ from, endpoint }) => from === node && endpoint === "replicate");
+  expect(await client.write({ ...write, options: ALONE }, node)).to.equal("ok");
+  await client.cluster.partition(node);
+  stop();
 }
 
-async function respondToReads(
-  harness: CoordinatorHarness,
-  reads: readonly SentRequest[],
-  stored: Parameters<typeof replicaRead>[0],
-): Promise<void> {
-  for (const read of reads) {
-    if (read.request.kind !== "read") throw new Error(`unexpected ${read.request.kind} request`);
-    await harness.respondToRead(read, replicaRead(stored, read.request.body.want));
-  }
+/** Checks the first read after healing, before any repair, and what each owner has after the repair. */
+async function expectEverywhere(client: KeyClient, values: readonly string[]): Promise<void> {
+  expect(await client.values(), "the first read").to.deep.equal(values);
+  await expectRepaired(client, values);
 }
 
-describe("a retried write", () => {
-  it("reuses the dot of its first attempt if R nodes return that attempt", async () => {
-    const harness = startNonOwner();
-    void harness.put("v", {}, { attempt: 2 });
-    const reads = await harness.sent();
-    expect(reads.map(({ request }) => request.kind)).to.include("read");
-    await respondToReads(harness, reads, { text: "v", contentType: "text/plain" });
-    const { assigned } = forwardedWrite(await harness.sent());
-    expect(assigned).to.deep.equal({ dot: { actor: "00000000000000bb#1", n: 1 }, modifiedMs: 1 });
-  });
+async function expectRepaired(client: KeyClient, values: readonly string[]): Promise<void> {
+  await client.cluster.advance(30_000);
+  await client.values();
+  await client.cluster.settle();
+  for (const owner of client.owners) expect((await client.get({ r: 1 }, owner)).values).to.deep.equal(values);
+}
 
-  it("reuses the dot from a failed attempt's context, on any node and for any number of retries", async () => {
-    const harness = startNonOwner();
-    const first = harness.put("v", { timeoutMs: 400 });
-    const { assigned } = forwardedWrite((await harness.sent()).slice(0, 1));
-    await harness.advance(400);
-    const failed = await first;
-    if (failed.kind !== "failed") throw new Error("written");
-    expect(failed.maybeApplied).to.equal(true);
-    const retry = { previousAttemptContext: failed.context };
-    for (const attempt of [2, 3, 4]) {
-      const next = startNonOwner();
-      void next.put("v", {}, { attempt, ...retry });
-      expect(forwardedWrite((await next.sent()).slice(0, 1)).assigned.dot).to.deep.equal(assigned.dot);
-    }
-  });
+for (const bucket of ["carts", "sessions.lww"])
+  describe(`a retry in the bucket ${bucket}`, () => {
+    for (const [operation, text, hasContext, laterText] of [
+      ["a plain put that is overwritten", "a", false, "b"],
+      ["a plain put that is deleted", "a", false, undefined],
+      ["a put with a context that is overwritten", "a", true, "b"],
+      ["a put with a context that is deleted", "a", true, undefined],
+      ["a plain delete that a put follows", undefined, false, "b"],
+      ["a delete with a context that a put follows", undefined, true, "b"],
+    ] as const)
+      describe(`of ${operation}`, () => {
+        const expected = laterText === undefined ? [] : [laterText];
 
-  it("uses the dot shared by all its retries if the first attempt is not found", async () => {
-    const [unseen, unresponsive, another] = [startNonOwner(), startNonOwner(), startNonOwner()];
-    void unseen.put("v", {}, { attempt: 2 });
-    for (const read of await unseen.sent()) await unseen.respondToRead(read, { status: "not_found" });
-    const dots = [forwardedWrite(await unseen.sent()).assigned.dot];
+        async function start(nodes = 3) {
+          const client = await connect(bucket, nodes);
+          await client.write({ text: "old" });
+          const context = hasContext ? (await client.get()).context : undefined;
+          const firstSentMs = Math.floor(client.owners[0].core.clusterClock.nowMs());
+          const first = { text, context, requestId: "retried", firstSentMs };
+          const replace = async (via = client.owners[0]): Promise<void> => {
+            const seen = hasContext ? (await client.get({}, via)).context : undefined;
+            expect(await client.write({ text: laterText, context: seen }, via)).to.equal("ok");
+          };
+          return { client, cluster: client.cluster, first, retry: { ...first, attempt: 2 }, replace };
+        }
 
-    // No replica responds to the read for the first attempt. The node gives up on that read long before the
-    // client's timeout.
-    void unresponsive.put("v", { timeoutMs: 1_000 }, { attempt: 2 });
-    await unresponsive.sent();
-    await unresponsive.advance(300);
-    const late = (await unresponsive.sent()).filter(({ request }) => request.kind === "forward");
-    dots.push(forwardedWrite(late.slice(0, 1)).assigned.dot);
+        it("changes nothing, on any node", async () => {
+          const { client, cluster, first, replace } = await start(5);
+          await client.write(first);
+          await replace();
+          for (const [i, node] of cluster.nodes.entries())
+            expect(await client.write({ ...first, attempt: 2 + i }, node)).to.equal("ok");
+          await expectEverywhere(client, expected);
+        });
 
-    // From the third attempt on, the node skips the read, because the second attempt may still be in flight.
-    void another.put("v", {}, { attempt: 3 });
-    dots.push(forwardedWrite(await another.sent()).assigned.dot);
+        it("changes nothing on an owner that was down during both writes", async () => {
+          const { client, cluster, first, retry, replace } = await start();
+          const stale = client.owners[2];
+          stale.crash();
+          await client.write(first);
+          await replace();
+          const stop = cluster.drop(
+            ({ to, endpoint, isResponse }) =>
+              to === stale && !isResponse && /replicate|handoff/.test(endpoint),
+          );
+          await stale.restart();
+          expect(await client.write(retry, stale)).to.equal("ok");
+          stop();
+          await cluster.advance(2_000);
+          await expectEverywhere(client, expected);
+        });
 
-    expect(dots[1]).to.deep.equal(dots[0]);
-    expect(dots[2]).to.deep.equal(dots[0]);
-    expect(isRetryDot(dots[0]!)).to.equal(true);
-  });
+        it("is undone if an owner that has missed both writes executes it alone", async () => {
+          const { client, cluster, first, retry, replace } = await start();
+          await cluster.partition(client.owners[2]);
+          await client.write(first);
+          await replace();
+          await client.write({ ...retry, options: { ...ALONE, r: 1 } }, client.owners[2]);
+          await cluster.heal();
+          await expectRepaired(client, expected);
+        });
 
-  it("is treated as a different write if the same request ID comes with a different value", async () => {
-    const harness = startNonOwner();
-    void harness.put("v", {}, { attempt: 2 });
-    await respondToReads(harness, await harness.sent(), {
-      text: "w",
-      requestId: "v",
-      contentType: "text/plain",
+        it("is undone if fallback nodes hold it while the first attempt is replaced", async () => {
+          const { client, cluster, first, retry, replace } = await start(5);
+          for (const node of client.fallbacks) await cluster.partition(node, client.owners);
+          await client.write(first);
+          await client.write(retry, client.fallbacks[0]);
+          await replace();
+          await cluster.heal();
+          await expectRepaired(client, expected);
+        });
+
+        it("is undone if an owner holds it while fallback nodes see the first attempt replaced", async () => {
+          const { client, cluster, first, retry, replace } = await start(5);
+          const [owner, isolated, down] = client.owners;
+          await cluster.partition(isolated);
+          down.crash();
+          await client.write(first);
+          await client.write({ ...retry, options: { ...ALONE, r: 1 } }, isolated);
+          await replace();
+          await owner.restart();
+          await down.restart();
+          await cluster.heal();
+          await expectRepaired(client, expected);
+        });
+
+        it("keeps the first attempt from returning with the owner that crashed after storing it", async () => {
+          const { client, cluster, first, retry, replace } = await start();
+          await strand(client, first, client.owners[2]);
+          client.owners[2].crash();
+          await client.write(retry);
+          await replace();
+          await client.owners[2].restart();
+          await cluster.heal();
+          await expectEverywhere(client, expected);
+        });
+
+        it("keeps an earlier retry from returning", async () => {
+          const { client, cluster, retry, replace } = await start();
+          await strand(client, retry, client.owners[2]);
+          await client.write({ ...retry, attempt: 3 });
+          await replace();
+          await cluster.heal();
+          await expectEverywhere(client, expected);
+        });
+
+        it("keeps a first attempt that arrives after it from taking effect, on any node", async () => {
+          const { client, cluster, first, retry, replace } = await start(5);
+          await client.write(retry);
+          await replace();
+          for (const node of cluster.nodes) await client.write(first, node);
+          await expectEverywhere(client, expected);
+        });
+
+        it("undoes a late first attempt on an owner that has missed everything", async () => {
+          const { client, cluster, first, retry, replace } = await start();
+          await cluster.partition(client.owners[2]);
+          await client.write(retry);
+          await replace();
+          await client.write({ ...first, options: { ...ALONE, r: 1 } }, client.owners[2]);
+          await cluster.heal();
+          await expectEverywhere(client, expected);
+        });
+      });
+
+    for (const seen of [0, 1])
+      it(`and its first attempt are one value, which the context of attempt ${seen + 1} replaces`, async () => {
+        const client = await connect(bucket);
+        const { cluster, owners } = client;
+        await cluster.partition(owners[1]);
+        const contexts = [];
+        for (const i of [0, 1]) {
+          const attempt = { text: "a", requestId: "retried", attempt: i + 1, options: ALONE };
+          contexts.push((await cluster.run(client.send(attempt, owners[i]))).context);
+        }
+        await cluster.heal();
+        await expectEverywhere(client, ["a"]);
+        await client.write({ text: "b", context: contexts[seen] });
+        await expectEverywhere(client, ["b"]);
+      });
+
+    it("returns a context that does not cover the delete or put that followed", async () => {
+      const client = await connect(bucket);
+      const first = { text: "a", requestId: "retried" };
+      await client.write(first);
+      await client.write(bucket === "carts" ? { text: "b" } : {});
+      const { context } = await client.cluster.run(client.send({ ...first, attempt: 2 }));
+      await client.write({ text: "c", context });
+      expect(await client.values()).to.deep.equal(bucket === "carts" ? ["b", "c"] : []);
     });
-    const write = forwardedWrite(await harness.sent());
-    expect(write.assigned.dot).to.deep.equal(retryDot(write));
+
+    it("is a new write if its value or its context differs", async () => {
+      const client = await connect(bucket);
+      await client.write({ text: "a", requestId: "reused" });
+      await client.write({ text: "b", requestId: "reused", attempt: 2 });
+      const { values, context } = await client.get();
+      expect(values).to.deep.equal(["b"]);
+      await client.write({ text: "a", requestId: "reused", attempt: 2, context });
+      expect(await client.values()).to.deep.equal(["a"]);
+    });
+
+    it("of a delete that found nothing spares a later put", async () => {
+      const client = await connect(bucket);
+      await client.write({ requestId: "retried" });
+      await client.write({ text: "a" });
+      expect(await client.write({ requestId: "retried", attempt: 2 })).to.equal("ok");
+      expect(await client.values()).to.deep.equal(["a"]);
+    });
+
+    it("is not acknowledged until W nodes have its first attempt", async () => {
+      const client = await connect(bucket);
+      const first = { text: "a", requestId: "retried", context: NONE };
+      await strand(client, first, client.owners[0]);
+      expect(await client.write({ ...first, attempt: 2 })).to.equal("quorum_unreachable");
+    });
+
+    it("leaves a value if two retried puts have replaced each other on different nodes", async () => {
+      const client = await connect(bucket);
+      const { cluster, owners } = client;
+      await cluster.partition(owners[2]);
+      for (const text of ["a", "b"]) await client.write({ text, requestId: text, options: ALONE }, owners[2]);
+      for (const text of ["b", "a"]) await client.write({ text, requestId: text, attempt: 2 });
+      await cluster.heal();
+      await expectRepaired(client, ["a"]);
+    });
   });
-
-  it("does not take its dot from a context that was returned for a different write", async () => {
-    const [nonOwner, owner] = [startNonOwner(), new CoordinatorHarness({ at: 0, members: makeMembers(5) })];
-    const failed = nonOwner.put("v", { timeoutMs: 400 });
-    await nonOwner.advance(400);
-    const written = owner.put("v");
-    for (const sent of await owner.sent()) await owner.ack(sent);
-    for (const { context } of [await failed, await written]) {
-      expect(context).to.not.have.length(0);
-      const next = startNonOwner();
-      void next.put("w", {}, { attempt: 3, previousAttemptContext: context });
-      const write = forwardedWrite(await next.sent());
-      expect(write.assigned.dot).to.deep.equal(retryDot(write));
-    }
-  });
-
-  it("supersedes its own retries if the application reuses the request ID with their context", async () => {
-    const nonOwner = startNonOwner();
-    const failed = nonOwner.put("v", { timeoutMs: 400 }, { attempt: 3 });
-    await nonOwner.advance(400);
-    const { context } = await failed;
-    const owner = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
-    void owner.put("v", {}, { attempt: 1, context });
-    const [sent] = await owner.sent();
-    if (sent?.request.kind !== "replicate") throw new Error(`unexpected ${sent?.request.kind} request`);
-    expect(decodeRecord(sent.request.body.record).siblings).to.have.length(1);
-  });
-
-  it("gets a new identity if its client has read the first attempt, so that it is not dropped as a delayed retry", async () => {
-    const first = { text: "v", requestId: "v", contentType: "text/plain" };
-    const reader = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
-    reader.localRead = async ({ want }) => replicaRead(first, want);
-    const read = await reader.get({ r: 1 });
-    if (read.kind !== "read") throw new Error(read.kind);
-    const { context } = read;
-    const dots = [];
-    for (const attempt of [2, 3]) {
-      const harness = startNonOwner();
-      void harness.put("v", {}, { attempt, context });
-      await respondToReads(harness, await harness.sent(), first);
-      const write = forwardedWrite(await harness.sent());
-      expect(write.assigned.dot).to.deep.equal(retryDot(write));
-      expect(write.assigned.dot).to.not.deep.equal(retryDot({ ...write, requestId: "v" }));
-      dots.push(write.assigned.dot);
-    }
-    expect(dots[1]).to.deep.equal(dots[0]);
-  });
-
-  it("uses the dot shared by all its retries on an owner too", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
-    const dots: unknown[] = [];
-    const { localWrite } = harness;
-    harness.localWrite = (write) => {
-      dots.push(write.dot);
-      return localWrite(write);
-    };
-    const put = harness.put("v", {}, { attempt: 3 });
-    for (const sent of await harness.sent()) await harness.ack(sent);
-    expect((await put).kind).to.equal("written");
-    const nonOwner = startNonOwner();
-    const same = nonOwner.put("v", {}, { attempt: 3 });
-    const [sent] = await nonOwner.sent();
-    expect(dots).to.deep.equal([forwardedWrite([sent!]).assigned.dot]);
-    await nonOwner.respondToForward(sent!, { kind: "written", context: new Uint8Array(0) });
-    expect((await same).kind).to.equal("written");
-  });
-});
-
-let randomCalls = 0;
-const random = { bytes: (length: number) => new Uint8Array(length).fill((randomCalls += 1)), below: () => 0 };
-const formatDot = ({ actor, n }: Dot): string => `${actor}:${n}`;
-
-describe("DotAllocator", () => {
-  it("continues from the dots that the client has seen, so that a key's vector clock stays small", () => {
-    const dots = new DotAllocator(random);
-    let seen = emptyVectorClock;
-    for (let i = 0; i < 50; i++) seen = withDot(seen, dots.next(seen));
-    expect([...seen.vector.values()]).to.deep.equal([50]);
-    expect(seen.dotCloud.size).to.equal(0);
-  });
-
-  it("starts a new actor after a read that lacks its latest dot, so that no counter continues from an old total", () => {
-    const dots = new DotAllocator(random);
-    const stale = withDot(emptyVectorClock, dots.next(emptyVectorClock));
-    const latest = dots.next(stale);
-    expect(dots.next(stale).actor).to.not.equal(latest.actor);
-  });
-
-  it("never allocates a dot twice, whatever contexts clients send", () => {
-    const dots = new DotAllocator(random);
-    const contexts: VectorClock[] = [emptyVectorClock];
-    const allocated = new Set<string>();
-    for (let i = 0; i < 5_000; i++) {
-      const [one, other] = [contexts[(i * 7) % contexts.length]!, contexts[(i * 13) % contexts.length]!];
-      const seen = i % 3 === 0 ? join(one, other) : one;
-      const dot = dots.next(seen);
-      expect(covers(seen, dot), formatDot(dot)).to.equal(false);
-      allocated.add(formatDot(dot));
-      contexts.push(withDot(seen, dot));
-      if (contexts.length > 40) contexts.splice(i % contexts.length, 1);
-    }
-    expect(allocated.size).to.equal(5_000);
-  });
-
-  it("starts a new actor if the dot came from another process or its latest counter is no longer tracked", () => {
-    const dots = new DotAllocator(random);
-    const foreignDot = { actor: parseActorId("00000000000000ff#1"), n: 4 };
-    expect(dots.next(withDot(emptyVectorClock, foreignDot)).n).to.equal(1);
-    const first = dots.next(emptyVectorClock);
-    for (let epoch = 0; epoch < 2 ** 20; epoch++) dots.next(emptyVectorClock);
-    expect(dots.next(withDot(emptyVectorClock, first))).to.include({ n: 1 });
-  });
-
-  it("keeps an actor that is in use, however many others begin", () => {
-    const dots = new DotAllocator(random);
-    let seen = emptyVectorClock;
-    for (let epoch = 0; epoch < 2 ** 20 + 2 ** 18; epoch++) {
-      if (epoch % 2 ** 17 === 0) seen = withDot(seen, dots.next(seen));
-      dots.next(emptyVectorClock);
-    }
-    expect(seen.vector.size).to.equal(1);
-  }).timeout(20_000);
-});

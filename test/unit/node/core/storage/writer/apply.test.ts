@@ -15,13 +15,13 @@ import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/
 import {
   findAttempts,
   keepSiblings,
-  MAX_ATTEMPTS,
   emptyRecord,
   type KeyRecord,
   merge,
   type NewValue,
   put,
 } from "../../../../../../node/core/version/record.ts";
+import { MAX_CARRIED_ATTEMPTS } from "../../../../../../node/core/version/superseded.ts";
 import {
   ActorAllocator,
   type Dot,
@@ -392,7 +392,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
       overwrites.push(recordWith(`new ${n}`, 300 + n, dotOf(2, n), { read: overwrites.at(-1)! }));
     const hint = (records: KeyRecord[]) => storeAll(new MemoryDatabase(), [...records, retry], [OWNER_A]);
     expect(visibleValues(await hint(overwrites.slice(0, -1)))).to.deep.equal(["new 128"]);
-    expect((await hint(overwrites)).superseded).to.have.lengthOf(MAX_ATTEMPTS);
+    expect((await hint(overwrites)).superseded).to.have.lengthOf(MAX_CARRIED_ATTEMPTS);
   });
 
   it("is listed only in hint deliveries, while reads and replication get the record as owners store it", async () => {

@@ -1,0 +1,103 @@
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import type {
+  BucketKey,
+  PutRequest,
+  ReadResult,
+  RenewResult,
+  RequestOptions,
+  UpdateRequest,
+  WriteResult,
+} from "../../../../../node/core/coordinator/types.ts";
+import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
+import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { noOptions } from "./coordinator-harness.ts";
+
+const PARTITIONS = 8;
+
+/** The context `none`. */
+export const NONE = new Uint8Array(0);
+
+/** A put, or a delete if `text` is undefined. */
+export interface Write extends Partial<PutRequest> {
+  readonly text?: string | undefined;
+}
+
+export async function connect(bucket: string, nodes = 3): Promise<KeyClient> {
+  const ring = makeRing({ members: makeMembers(nodes), partitions: PARTITIONS });
+  const cluster = await startCluster({ nodes, ring });
+  // A new node counts toward R only once its peers have checked it again.
+  await cluster.advance(2_000);
+  return new KeyClient(cluster, bucket);
+}
+
+/** A client of one key on complete nodes. Its requests go to the first owner, unless `via` is another node. */
+export class KeyClient {
+  readonly cluster: ClusterHarness;
+  readonly name: BucketKey;
+  readonly owners: readonly [TestNode, TestNode, TestNode];
+  readonly fallbacks: readonly TestNode[];
+  #requests = 0;
+
+  constructor(cluster: ClusterHarness, bucket: string) {
+    this.cluster = cluster;
+    this.name = { bucket: encodeUtf8(bucket), key: encodeUtf8("k") };
+    const { core, ports } = cluster.nodes[0]!;
+    const { read } = core.ring.routes(partitionOf(positionOf(this.name, ports.hash), PARTITIONS));
+    this.owners = read.owners.map((id) => cluster.node(id)) as [TestNode, TestNode, TestNode];
+    this.fallbacks = read.fallbacks.map((id) => cluster.node(id));
+  }
+
+  /** The fields of a new request's first attempt. */
+  request() {
+    return { ...this.name, requestId: `r${++this.#requests}`, attempt: 1, options: noOptions };
+  }
+
+  /** Sends a write without letting time pass. */
+  send({ text, ...fields }: Write, via = this.owners[0]): Promise<WriteResult> {
+    const request = { ...this.request(), context: undefined, ...fields };
+    if (text === undefined) return via.core.delete(request);
+    return via.core.put({ value: encodeUtf8(text), contentType: "application/json", ...request });
+  }
+
+  /** Returns "ok" or the error code, once all replicas have the write. So do `update` and `renew`. */
+  write(write: Write, via = this.owners[0]): Promise<string> {
+    return this.#finish(this.send(write, via));
+  }
+
+  update(
+    operation: DocumentOperation,
+    fields: Partial<UpdateRequest> = {},
+    via = this.owners[0],
+  ): Promise<string> {
+    return this.#finish(via.core.update({ ...this.request(), operations: [operation], ...fields }));
+  }
+
+  renew(ttlMs: number): Promise<string> {
+    return this.#finish(this.owners[0].core.renew({ ...this.request(), ttlMs }));
+  }
+
+  async get(options: Partial<RequestOptions> = {}, via = this.owners[0]) {
+    const result = await this.cluster.run(
+      via.core.get({ ...this.request(), options: { ...noOptions, ...options } }),
+    );
+    if (result.kind === "failed") throw new Error(result.message);
+    return { ...result, values: textsOf(result) };
+  }
+
+  /** What all owners have together. */
+  async values(): Promise<string[]> {
+    return (await this.get({ r: 3, pr: 3 })).values;
+  }
+
+  async #finish(pending: Promise<WriteResult | ReadResult | RenewResult>): Promise<string> {
+    const result = await this.cluster.run(pending);
+    await this.cluster.settle();
+    return result.kind === "failed" ? result.code : "ok";
+  }
+}
+
+export function textsOf({ siblings }: Extract<ReadResult, { kind: "read" }>): string[] {
+  return siblings.map(({ value }) => decodeUtf8(value)).sort();
+}
