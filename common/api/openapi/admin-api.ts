@@ -92,7 +92,7 @@ function keyWriteOperation(
   return {
     operationId,
     summary,
-    description: "Requires either a context or a condition.",
+    description: "Requires either a context or a condition, except for a document, which accepts neither.",
     parameters: [BUCKET, KEY, CONTEXT, ...conditions],
     responses: { 204: { description: "Success.", headers: NEW_ETAG } },
     errors: { 412: PRECONDITION_FAILED },
@@ -128,10 +128,15 @@ const keyOperations: Api["paths"][string] = {
     needsToken: true,
   },
   put: {
-    ...keyWriteOperation("replaceKey", "Replace the values covered by the context", [IF_MATCH, IF_ABSENT]),
+    ...keyWriteOperation("replaceKey", "Replace a document, or the values covered by the context", [
+      IF_MATCH,
+      IF_ABSENT,
+    ]),
     requestBody: { required: true, content: VALUE },
   },
-  delete: keyWriteOperation("deleteKey", "Delete the values covered by the context", [IF_MATCH]),
+  delete: keyWriteOperation("deleteKey", "Delete a document, or the values covered by the context", [
+    IF_MATCH,
+  ]),
 };
 
 const adminApi: Api = {

@@ -5,6 +5,7 @@ import { CONTEXT_HEADER, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
 import { findRoute } from "../../../common/api/routes.ts";
 import type { Principal } from "../../core/auth/acl.ts";
+import { kindOf } from "../../core/version/kind.ts";
 import { OverloadedError } from "../../server/admission.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
@@ -22,6 +23,7 @@ import {
 import { handleKv, isKvRequest, type KvDeps } from "../kv.ts";
 import type { HttpLimits, HttpObserver } from "../limits.ts";
 import { closeGracefully, createServer, listen, openPlaintextListener, type PortOptions } from "../listen.ts";
+import { isKvTarget, isRangeTarget, parseKvTarget } from "../params.ts";
 import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
 import { addAuditDetails, auditRequest } from "./audit.ts";
 import { AdminAuth } from "./auth.ts";
@@ -143,9 +145,10 @@ export class AdminServer {
     let principal: Principal;
     try {
       principal = this.#auth.requireAdministrator(request);
-      // This ensures that a console user replaces only the values that the page displayed.
+      // This ensures that a console user replaces only the values that the page displayed. A document has no context.
       const guards = ["x-dynamo-context", "if-match", "if-none-match"];
-      if (!isSafeMethod(ctx.method) && guards.every((name) => request.headers[name] === undefined))
+      const isGuarded = guards.some((name) => request.headers[name] !== undefined);
+      if (!isSafeMethod(ctx.method) && !isGuarded && !isDocumentTarget(request.url ?? ""))
         throw new HttpError(
           400,
           "invalid_context",
@@ -224,3 +227,8 @@ function addMetrics(app: Express, metrics: AdminServerOptions["metrics"]): void 
  * separate, higher limit.
  */
 const MAX_CONCURRENT_CLUSTER_READS = 128;
+
+/** @throws HttpError if the target has an invalid name. */
+function isDocumentTarget(url: string): boolean {
+  return isKvTarget(url) && !isRangeTarget(url) && kindOf(parseKvTarget(url)) === "documents";
+}

@@ -434,11 +434,21 @@ describe("admin port", () => {
     // A client that read only the first value does not replace the second.
     expect((await write("PUT", "editor", old, "third")).status).to.equal(204);
     expect((await read()).siblings.map(({ text }) => text)).to.have.members(["second", "third"]);
-    expect(errorCode(await write("PUT", "editor", [], "blind"))).to.equal("invalid_context");
+    expect(errorCode(await write("PUT", "editor", [], "unguarded"))).to.equal("invalid_context");
     expect(errorCode(await write("PUT", "viewer", await context(), "x"))).to.equal("forbidden");
     expect(errorCode(await write("DELETE", "viewer", await context()))).to.equal("forbidden");
     expect((await write("DELETE", "editor", await context())).status).to.equal(204);
     expect((await read()).siblings).to.deep.equal([]);
+  });
+
+  it("puts and deletes a document without a context, but deletes no range", async () => {
+    const headers = [bearer(SECRET), "Content-Type: application/json"];
+    const responses = [
+      await sendRequest(target, request("PUT", "/v1/items/carts.doc/k/s", headers, "1")),
+      await sendRequest(target, request("DELETE", "/v1/items/carts.doc/k?all=true", headers)),
+      await sendRequest(target, request("DELETE", "/v1/items/carts.doc/k/s", headers)),
+    ];
+    expect(responses.map(({ status }) => status)).to.deep.equal([204, 400, 204]);
   });
 
   it("cancels a repair when its client disconnects", async () => {
