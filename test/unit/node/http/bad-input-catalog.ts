@@ -33,8 +33,8 @@ export function describeBadInput(target: () => RawTarget): void {
   }
 
   afterEach("the node is still serving", async () => {
-    expect((await send(request("PUT", `${KEY_PREFIX}alive`, [], "x"))).status).to.be.oneOf([204, 409]);
-    expect((await send(request("GET", `${KEY_PREFIX}alive`))).status).to.be.oneOf([200, 300]);
+    expect((await send(request("PUT", `${KEY_PREFIX}alive`, [], "x"))).status).to.equal(204);
+    expect((await send(request("GET", `${KEY_PREFIX}alive`))).status).to.equal(200);
   });
 
   describeTargets(send, expectRejected);
@@ -53,7 +53,7 @@ type ExpectRejected = (data: string | Uint8Array, status: number, code?: string)
 
 function describeUpdates(expectRejected: ExpectRejected): void {
   const post = (body: string, headers: string[] = []): string =>
-    request("POST", `${KEY_PREFIX}document`, headers, body);
+    request("POST", "/v1/kv/bad-input.doc/k", headers, body);
 
   it("rejects an update whose operations are malformed or overlap", async () => {
     const increment = { op: "increment", path: ["a"] };
@@ -356,7 +356,7 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
         400,
         "invalid_attempt",
       );
-    for (const query of ["if_exists", "if_exists=yes", "keep_ttl=true&keep_ttl=true"])
+    for (const query of ["if_exists", "if_exists=yes", "if_exists=true&if_exists=true", "if_new=true"])
       await expectRejected(request("POST", `${KEY_PREFIX}k?${query}`, [], "{}"), 400, "invalid_query");
     await expectRejected(request("PUT", `${KEY_PREFIX}k?if_exists=true`, [], "v"), 400, "invalid_query");
   });
@@ -382,10 +382,6 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
     expect(
       (await send(request("PUT", `${KEY_PREFIX}k`, [id, "X-Dynamo-Attempt: 999"], "v"))).status,
     ).to.equal(204);
-    const failed = "X-Dynamo-Failed-Context: AAAA";
-    await expectRejected(request("PUT", `${KEY_PREFIX}k`, [id, failed], "v"), 400, "invalid_attempt");
-    const again = [id, "X-Dynamo-Attempt: 2", `${failed}=`];
-    await expectRejected(request("PUT", `${KEY_PREFIX}k`, again, "v"), 400, "invalid_context");
   });
 
   it("ignores an offer to upgrade to HTTP/2 and serves the request", async () => {
@@ -452,7 +448,7 @@ function describeContexts(send: Send, expectRejected: ExpectRejected): void {
 
   it("returns 409 beyond 100 siblings, which can then be resolved", async () => {
     const statuses: number[] = [];
-    for (let i = 0; i < 101; i++) statuses.push((await send(put("crowded", undefined, `v${i}`))).status);
+    for (let i = 0; i < 101; i++) statuses.push((await send(put("crowded", "none", `v${i}`))).status);
     expect(statuses.slice(0, 100).every((status) => status === 204)).to.equal(true);
     expect(statuses[100]).to.equal(409);
     const crowd = await send(request("GET", `${KEY_PREFIX}crowded?r=3`));

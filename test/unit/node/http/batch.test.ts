@@ -99,6 +99,21 @@ describe("POST /v1/batch", () => {
     expect(read!.siblings!.map(({ value }) => value)).to.deep.equal([base64("3")]);
   });
 
+  it("returns no context for a document, and puts one with ifNew only once", async () => {
+    const name = { bucket: "b.doc", key: "k" };
+    const put = { op: "put", ...name, value: base64("1"), contentType: "application/json", ifNew: true };
+    const results = [];
+    for (const operation of [put, put, { op: "get", ...name }, { op: "delete", ...name, context: "none" }])
+      results.push(...(await runBatch([operation])));
+    expect(results.map(({ status, error }) => error?.code ?? status)).to.deep.equal([
+      204,
+      "precondition_failed",
+      200,
+      "wrong_bucket_kind",
+    ]);
+    for (const result of results) expect(result).to.not.have.property("context");
+  });
+
   it("rejects a request that any web page could make a browser send", async () => {
     const put = [{ op: "put", ...at("k"), value: "" }];
     const origin = "Origin: https://evil.example";
@@ -151,6 +166,8 @@ describe("POST /v1/batch", () => {
       { ...put, value: "a*b=" },
       { ...put, value: base64(`{"dynamokv":"siblings"}`) },
       { ...put, context: "?" },
+      { ...put, context: "" },
+      { op: "delete", ...at("k"), context: "" },
       { ...put, ttlSecond: 1 },
       { ...put, ttlSeconds: 0.5 },
       { ...put, contentType: "text/\n" },
@@ -165,6 +182,8 @@ describe("POST /v1/batch", () => {
       "invalid_operation",
       "invalid_operation",
       "unmerged_siblings",
+      "invalid_context",
+      "invalid_context",
       "invalid_context",
       "invalid_operation",
       "invalid_ttl",

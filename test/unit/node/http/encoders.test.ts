@@ -74,7 +74,7 @@ describe("what ordinary HTTP libraries send", () => {
       ])
         expect(sortsOf(await json("GET", `/v1/items/b/k?${query}`))).to.deep.equal(SORTS.toReversed());
       const increment = JSON.stringify({ operations: [{ op: "increment", path: [] }] });
-      expect(errorCode(await send("POST", "/v1/kv/b/d?if_exists=True&", [], increment))).to.equal(
+      expect(errorCode(await send("POST", "/v1/kv/b.doc/d?if_exists=True&", [], increment))).to.equal(
         "key_not_found",
       );
     });
@@ -92,12 +92,12 @@ describe("what ordinary HTTP libraries send", () => {
       expect(await putInBatch({ sort: null, context: null, ttlSeconds: null, expires: null })).to.equal(204);
       const operations = [{ op: "set", path: ["a"], value: null, by: null, members: null }];
       const body = `\uFEFF${JSON.stringify({ operations })}`;
-      expect(await json("POST", "/v1/kv/b/d", body)).to.deep.equal({ a: null });
+      expect(await json("POST", "/v1/kv/b.doc/d", body)).to.deep.equal({ a: null });
     });
 
     it("accepts Go's nil slice as no members, and Java's double as an amount", async () => {
       const update = (...operations: string[]) =>
-        json("POST", "/v1/kv/b/d", `{"operations":[${operations.join()}]}`);
+        json("POST", "/v1/kv/b.doc/d", `{"operations":[${operations.join()}]}`);
       await update('{"op":"add","path":["s"],"members":["x"]}');
       const document = await update(
         '{"op":"remove","path":["s"],"members":null}',
@@ -106,7 +106,7 @@ describe("what ordinary HTTP libraries send", () => {
       );
       expect(document).to.deep.equal({ n: 12_500_000, s: ["x"] });
       const fraction = '{"operations":[{"op":"increment","path":["n"],"by":1.25E1}]}';
-      expect(errorCode(await send("POST", "/v1/kv/b/d", [], fraction))).to.equal("invalid_operation");
+      expect(errorCode(await send("POST", "/v1/kv/b.doc/d", [], fraction))).to.equal("invalid_operation");
     });
 
     it("accepts times as Go, Java and Python write them", async () => {

@@ -536,7 +536,7 @@ describe("FastResponse", () => {
   });
 
   async function storeLongValues(number = 1): Promise<void> {
-    const longPut = request("PUT", "/v1/kv/b/k?w=3", [], "v".repeat(VALUE_BYTES));
+    const longPut = request("PUT", "/v1/kv/b/k?w=3", ["X-Dynamo-Context: none"], "v".repeat(VALUE_BYTES));
     for (let i = 0; i < number; i++) expect((await sendRequest(harness, longPut)).status).to.equal(204);
   }
 

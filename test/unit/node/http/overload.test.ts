@@ -125,7 +125,9 @@ describe("client port: overload and slow clients", () => {
     const node = await start({ maxValueBytes: valueBytes }, 2 * valueBytes);
     const value = "v".repeat(valueBytes);
     for (let i = 0; i < 2; i++)
-      expect((await sendRequest(node, request("PUT", "/v1/kv/b/long", [], value))).status).to.equal(204);
+      expect(
+        (await sendRequest(node, request("PUT", "/v1/kv/b/long", ["X-Dynamo-Context: none"], value))).status,
+      ).to.equal(204);
     await until(() => node.admission.load().inflightBytes === 0);
     clock.freeze();
     node.limits.responseTimeoutMs = 500;
@@ -178,7 +180,10 @@ describe("client port: overload and slow clients", () => {
     const valueBytes = 4 * 1024 * 1024;
     const node = await start({ maxValueBytes: valueBytes }, 2 * valueBytes);
     for (let i = 0; i < 2; i++)
-      await sendRequest(node, request("PUT", "/v1/kv/b/long", [], "v".repeat(valueBytes)));
+      await sendRequest(
+        node,
+        request("PUT", "/v1/kv/b/long", ["X-Dynamo-Context: none"], "v".repeat(valueBytes)),
+      );
     await until(() => node.admission.load().inflightBytes === 0);
     // The first response exhausts the budget, after which a request would be rejected before its read.
     const open = blockStore(node);
@@ -196,7 +201,12 @@ describe("client port: overload and slow clients", () => {
     const valueBytes = 8 * 1024 * 1024;
     const node = await start({ maxValueBytes: valueBytes }, valueBytes);
     expect(
-      (await sendRequest(node, request("PUT", "/v1/kv/b/long", [], "v".repeat(valueBytes)))).status,
+      (
+        await sendRequest(
+          node,
+          request("PUT", "/v1/kv/b/long", ["X-Dynamo-Context: none"], "v".repeat(valueBytes)),
+        )
+      ).status,
     ).to.equal(204);
     node.limits.pressureIdleTimeoutMs = 300;
     const stalled = new RawConnection(node);
@@ -258,7 +268,8 @@ describe("client port: overload and slow clients", () => {
   it("streams siblings that are too large to buffer", async () => {
     const node = await start({});
     const value = "v".repeat(100_001);
-    for (let i = 0; i < 2; i++) await sendRequest(node, request("PUT", "/v1/kv/b/long", [], value));
+    for (let i = 0; i < 2; i++)
+      await sendRequest(node, request("PUT", "/v1/kv/b/long", ["X-Dynamo-Context: none"], value));
     const both = await sendRequest(node, request("GET", "/v1/kv/b/long"));
     const { siblings } = JSON.parse(both.body.toString()) as { siblings: { value: string }[] };
     expect(siblings.map((sibling) => atob(sibling.value) === value)).to.deep.equal([true, true]);

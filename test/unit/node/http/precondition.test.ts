@@ -17,7 +17,7 @@ describe("client port: conditional requests", () => {
   afterEach(() => node.stop());
 
   const grant = (...permissions: Permission[]): void => {
-    node.access = new Access(rulesFor([{ name: "names", permissions }]));
+    node.access = new Access(rulesFor(["names", "names.doc"].map((name) => ({ name, permissions }))));
   };
 
   for (const [parser, extra] of Object.entries(PARSERS))
@@ -38,6 +38,21 @@ describe("client port: conditional requests", () => {
       grant("read");
       expect(await statuses()).to.deep.equal([403, 200, 403, 403]);
       grant("read", "write");
-      expect(await statuses()).to.deep.equal([204, 300, 412, 412]);
+      expect(await statuses()).to.deep.equal([204, 200, 412, 412]);
     });
+
+  it("include if_new, which reveals whether a document exists", async () => {
+    const put = request(
+      "PUT",
+      "/v1/kv/names.doc/ada?if_new=true",
+      [SHOP, "Content-Type: application/json"],
+      "1",
+    );
+    const statuses = [];
+    for (const permissions of [["write"], ["read", "write"], ["read", "write"]] as const) {
+      grant(...permissions);
+      statuses.push((await sendRequest(node, put)).status);
+    }
+    expect(statuses).to.deep.equal([403, 204, 412]);
+  });
 });

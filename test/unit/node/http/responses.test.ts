@@ -15,6 +15,7 @@ interface SiblingsJson {
   readonly owners: { readonly responded: number; readonly total: number };
 }
 
+const NONE = "X-Dynamo-Context: none";
 const ACCEPT_SIBLINGS = `Accept: ${SIBLINGS_TYPE}`;
 
 describe("read responses", () => {
@@ -44,7 +45,7 @@ describe("read responses", () => {
     it("return zero, one or five values, always with a context that replaces exactly those", async () => {
       for (const count of [0, 1, 5]) {
         const key = `shape-${count}`;
-        for (let i = 0; i < count; i++) await put(key, `v${i}`);
+        for (let i = 0; i < count; i++) await put(key, `v${i}`, NONE);
         const { dynamokv, siblings, context, owners } = await getSiblings(key);
         expect([dynamokv, owners]).to.deep.equal(["siblings", { responded: 2, total: 3 }]);
         expect(siblings.map(({ text }) => text)).to.deep.equal(
@@ -82,7 +83,7 @@ describe("read responses", () => {
   });
 
   it("are rejected as values, however the client has serialized them", async () => {
-    for (const value of ["a", "b"]) await put("wrapper", value);
+    for (const value of ["a", "b"]) await put("wrapper", value, NONE);
     const conflict = await get("wrapper");
     const changed = { ...(JSON.parse(conflict.body.toString()) as SiblingsJson), milk: 1 };
     const texts = [
@@ -118,7 +119,7 @@ describe("read responses", () => {
   it("are 304 without a body if the client's ETag matches", async () => {
     for (const count of [0, 1, 2]) {
       const key = `known-${count}`;
-      for (let i = 0; i < count; i++) await put(key, "v");
+      for (let i = 0; i < count; i++) await put(key, "v", NONE);
       const first = await get(key);
       const tag = first.headers.get("etag")!;
       for (const ifNoneMatch of [tag, tag.slice(2), `"other", ${tag}`]) {
@@ -127,7 +128,7 @@ describe("read responses", () => {
         for (const name of ["etag", "x-dynamo-context", "vary", "cache-control"])
           expect(again.headers.get(name), name).to.equal(first.headers.get(name));
       }
-      await put(key, "new");
+      await put(key, "new", NONE);
       expect((await get(key, `If-None-Match: ${tag}`)).status).to.equal(count === 0 ? 200 : 300);
     }
   });

@@ -35,7 +35,7 @@ describe("client port", () => {
 
   it("keeps the numbers of an update as they were written, and increments only by an integer", async () => {
     const post = (operation: string) =>
-      send(request("POST", "/v1/kv/numbers/k", [], `{"operations":[${operation}]}`));
+      send(request("POST", "/v1/kv/numbers.doc/k", [], `{"operations":[${operation}]}`));
     const increment = (by: string) => post(`{"op":"increment","path":["n"],"by":${by}}`);
     await post('{"op":"set","path":["price"],"value":[1.0,-0]}');
     for (const by of ["1.5", "1.00000000000000000001", '"1"', "9007199254740992"])
@@ -139,9 +139,13 @@ describe("client port", () => {
     expect(await errorFor("/v1/scan", "PUT")).to.equal("method_not_allowed");
   });
 
-  it("returns two blind puts as siblings with one context, which a third put resolves", async () => {
-    await send(request("PUT", "/v1/kv/b/siblings", ["Content-Type: text/a"], "one"));
-    await send(request("PUT", "/v1/kv/b/siblings", ["Content-Type: text/b"], "two"));
+  it("returns two puts with the context none as siblings with one context, which a third put resolves", async () => {
+    await send(
+      request("PUT", "/v1/kv/b/siblings", ["Content-Type: text/a", "X-Dynamo-Context: none"], "one"),
+    );
+    await send(
+      request("PUT", "/v1/kv/b/siblings", ["Content-Type: text/b", "X-Dynamo-Context: none"], "two"),
+    );
     const both = await send(request("GET", "/v1/kv/b/siblings"));
     expect([both.status, both.headers.get("content-type")]).to.deep.equal([300, SIBLINGS_TYPE]);
     const modified = "2023-11-14T22:13:20.123Z";
@@ -162,7 +166,7 @@ describe("client port", () => {
     expect((await send(request("GET", "/v1/kv/b/siblings"))).body.toString()).to.equal("three");
   });
 
-  it("returns a context with the 204 and the later 404 of a delete, but none if the key never existed", async () => {
+  it("returns a context with the 204 and the later 404 of a delete, and none if the key never existed", async () => {
     await send(request("PUT", "/v1/kv/b/gone", [], "v"));
     const deleted = await send(request("DELETE", "/v1/kv/b/gone"));
     expect(deleted.status).to.equal(204);
@@ -171,17 +175,15 @@ describe("client port", () => {
     expect([missing.status, errorCode(missing)]).to.deep.equal([404, "key_not_found"]);
     expect(missing.headers.has("x-dynamo-context")).to.equal(true);
     expect(missing.headers.get("x-dynamo-owners")).to.equal("2/3");
-    const nothing = await send(request("DELETE", "/v1/kv/b/never-was"));
-    expect([nothing.status, nothing.headers.has("x-dynamo-context")]).to.deep.equal([204, false]);
-    expect((await send(request("GET", "/v1/kv/b/never-was"))).headers.has("x-dynamo-context")).to.equal(
-      false,
+    expect((await send(request("GET", "/v1/kv/b/never-was"))).headers.get("x-dynamo-context")).to.equal(
+      "none",
     );
   });
 
   it("accepts an original write time in modified_ms, and clamps a time in the future", async () => {
-    const context = (await send(request("PUT", "/v1/kv/b/old", [], "v"))).headers.get("x-dynamo-context");
+    const context = (await send(request("PUT", "/v1/kv/b.lww/old", [], "v"))).headers.get("x-dynamo-context");
     const put = (time: string, headers = [`X-Dynamo-Context: ${context}`]) =>
-      send(request("PUT", `/v1/kv/b/old?modified_ms=${time}`, headers, "v"));
+      send(request("PUT", `/v1/kv/b.lww/old?modified_ms=${time}`, headers, "v"));
     expect((await put("1000", [])).status, "without a context it would replace any value").to.equal(400);
     for (const time of ["1000", "999999999999999"]) await put(time);
     expect(harness.service.puts.slice(-2).map(({ timestampMs }) => timestampMs)).to.deep.equal([
@@ -201,7 +203,7 @@ describe("client port", () => {
       204,
       "2023-11-14T23:13:20.123Z",
     ]);
-    await send(request("PUT", "/v1/kv/b/session?ttl_s=0", [], "forever"));
+    await send(request("PUT", "/v1/kv/b/session?ttl_s=0", ["X-Dynamo-Context: none"], "forever"));
     const both = await send(request("GET", "/v1/kv/b/session"));
     expect([both.status, both.headers.get("x-dynamo-expires")]).to.deep.equal([
       300,
@@ -232,7 +234,7 @@ describe("client port", () => {
     const { bucket, key, options, requestId, contentType, context } = harness.service.puts.at(-1)!;
     expect([...bucket, ...key]).to.deep.equal([0xff, 0, 0x61, 0x2f, 0x62]);
     expect(options).to.deep.equal({ r: 1, w: 2, pr: 1, pw: 3, timeoutMs: 60_000 });
-    expect([requestId, contentType, context.length]).to.deep.equal(["mine", "application/octet-stream", 0]);
+    expect([requestId, contentType, context]).to.deep.equal(["mine", "application/octet-stream", undefined]);
     await send(request("DELETE", "/v1/kv/b/k"));
     expect(harness.service.deletes.at(-1)!.context).to.equal(undefined);
   });
@@ -255,11 +257,10 @@ describe("client port", () => {
       precondition_failed: 412,
       too_many_siblings: 409,
       key_collision: 409,
-      duplicate_request: 409,
+      wrong_bucket_kind: 400,
       not_renewable: 409,
       outcome_unknown: 409,
       stamp_refused: 409,
-      context_outdated: 409,
       wrong_type: 409,
       out_of_range: 409,
       quota_exceeded: 403,

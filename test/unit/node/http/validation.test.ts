@@ -36,7 +36,7 @@ describe("validation of request bodies", () => {
 
   it("describes an invalid operation by the variant that it names", () => {
     const cases: [object, string | RegExp][] = [
-      [{ op: "push" }, "operations[0].op must be one of set, unset, increment, add, remove"],
+      [{ op: "push" }, "operations[0].op must be one of set, unset, increment, take, add, remove"],
       [
         { op: "add", path: [], member: [] },
         'operations[0]: unknown field "member" for add; valid fields are op, path, members',

@@ -86,10 +86,15 @@ describe("HTTP authentication", () => {
   });
 
   it("requires both permissions for an update, because its response is the document", async () => {
-    const update = request("POST", "/v1/kv/carts/a", [SHOP], '{"operations":[{"op":"unset","path":["a"]}]}');
+    const update = request(
+      "POST",
+      "/v1/kv/carts.doc/a",
+      [SHOP],
+      '{"operations":[{"op":"unset","path":["a"]}]}',
+    );
     const statuses: number[] = [];
     for (const permissions of [["read"], ["write"], ["read", "write"]] as const) {
-      harness.access = new Access(rulesFor([{ name: "carts", permissions: [...permissions] }]));
+      harness.access = new Access(rulesFor([{ name: "carts.doc", permissions: [...permissions] }]));
       statuses.push((await send(update)).status);
     }
     expect(statuses).to.deep.equal([403, 403, 204]);

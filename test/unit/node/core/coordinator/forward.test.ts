@@ -6,7 +6,7 @@ import {
   QueueingDelayEstimator,
   type OperationResult,
 } from "../../../../../node/core/coordinator/forward.ts";
-import type { AssignedVersion } from "../../../../../node/core/coordinator/put.ts";
+import type { AssignedWrite } from "../../../../../node/core/coordinator/put.ts";
 import type { RequestError, RequestErrorCode } from "../../../../../node/core/coordinator/types.ts";
 import { isError } from "../../../../../node/core/errors.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
@@ -20,8 +20,6 @@ import {
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { verifyContext } from "../../../../../node/core/version/context.ts";
-import { lastWriteWins } from "../../../../../node/core/version/last-write-wins.ts";
-import { keepSiblings } from "../../../../../node/core/version/record.ts";
 import {
   covers,
   emptyVectorClock,
@@ -42,15 +40,13 @@ function forwards(sent: readonly SentRequest[]): SentRequest[] {
   return sent.filter(({ request }) => request.kind === "forward");
 }
 
-function requestIdOf({ request }: SentRequest): string {
-  if (request.kind !== "forward") throw new Error(`unexpected ${request.kind} request`);
-  return request.body.request.requestId;
-}
-
-function assignedVersionOf({ request }: SentRequest): AssignedVersion {
+function assignedVersionOf({
+  request,
+}: SentRequest): Pick<AssignedWrite, "dot" | "modifiedMs" | "requestHash"> {
   const body = request.kind === "forward" ? request.body : undefined;
   if (body?.operation !== "write") throw new Error(`unexpected ${request.kind} request`);
-  return body.request.assigned;
+  const { dot, modifiedMs, requestHash } = body.request;
+  return { dot, modifiedMs, requestHash };
 }
 
 /** The last of seven nodes (three owners, four fallbacks) receives the request. */
@@ -59,7 +55,7 @@ function startNonOwner(): CoordinatorHarness {
 }
 
 describe("failover", () => {
-  it("fails a write over to the next owner with the same request ID if the first owner does not respond", async () => {
+  it("fails a write over to the next owner if the first owner does not respond", async () => {
     const harness = startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
@@ -68,12 +64,11 @@ describe("failover", () => {
     await harness.advance(1);
     const [second] = await harness.sent();
     expect([first!.to, second!.to]).to.deep.equal([harness.node(0), harness.node(1)]);
-    expect(requestIdOf(second!)).to.equal(requestIdOf(first!));
     await harness.respondToForward(second!, written);
     expect((await put).kind).to.equal("written");
   });
 
-  it("sends the same dot and timestamp to every node that may execute a write", async () => {
+  it("sends the same dot, timestamp and request hash to every node that may execute a write", async () => {
     const harness = startNonOwner();
     void harness.put("v");
     const [first] = await harness.sent();
@@ -87,7 +82,7 @@ describe("failover", () => {
     const versions = [
       assignedVersionOf(first!),
       assignedVersionOf(second!),
-      { dot: sibling!.dot, modifiedMs: sibling!.modifiedMs },
+      { dot: sibling!.dot, modifiedMs: sibling!.modifiedMs, requestHash: sibling!.requestHash },
     ];
     expect(versions[1]).to.deep.equal(versions[0]);
     expect(versions[2]).to.deep.equal(versions[0]);
@@ -311,22 +306,22 @@ describe("failover", () => {
 
 const bytes = (text: string) => new Uint8Array(Buffer.from(text));
 const options = { r: undefined, w: 1, pr: 0, pw: undefined, timeoutMs: 1_500 };
-const common = { bucket: bytes("carts"), key: bytes("a/b\0"), requestId: "req-1", options };
+const common = { bucket: bytes("carts"), key: bytes("a/b\0"), options };
 
 const timing = { sentAtMs: 123_456_789_012, failoverAfterMs: 40 };
 
 const write = {
   ...common,
-  policy: keepSiblings,
-  replacesDocument: false,
-  sparesUpdates: false,
-  seenDeletes: undefined,
+  requestHash: "0123456789abcdef",
+  firstSentMs: undefined,
   seen: emptyVectorClock,
   seenUntilMs: 0,
-  timeToLive: undefined,
-  timestampMs: undefined,
+  expiry: undefined,
   originMs: undefined,
-  assigned: { dot: { actor: parseActorId("00000000000000aa#7"), n: 3 }, modifiedMs: 1_700_000_000_000 },
+  deletedMs: undefined,
+  dot: { actor: parseActorId("00000000000000aa#7"), n: 3 },
+  modifiedMs: 1_700_000_000_000,
+  replacedMs: 0,
   tombstone: false,
   contentType: "text/plain",
   value: bytes("v"),
@@ -334,13 +329,13 @@ const write = {
 const seen = withDot(emptyVectorClock, { actor: parseActorId("00000000000000bb#1"), n: 2 });
 
 const requests: ForwardedRequest[] = [
-  { operation: "get", request: { ...common, policy: keepSiblings } },
-  { operation: "renew", request: { ...common, policy: lastWriteWins, ttlMs: 1_800_000 } },
+  { operation: "get", request: { ...common, requestId: "req-1" } },
+  { operation: "renew", request: { ...common, requestId: "req-1", ttlMs: 1_800_000 } },
   { operation: "write", request: write },
-  { operation: "write", request: { ...write, timeToLive: { ttlMs: 60_000, maxAgeMs: 3_600_000 } } },
+  { operation: "write", request: { ...write, expiry: { expiresAtMs: 60_000, renewableUntilMs: 3_600_000 } } },
   {
     operation: "write",
-    request: { ...write, seen, seenUntilMs: Infinity, timestampMs: 1_700_000_000_001, originMs: 5 },
+    request: { ...write, seen, seenUntilMs: Infinity, firstSentMs: 1_699_999_999_000, originMs: 5 },
   },
   { operation: "write", request: { ...write, seen, contentType: "", value: bytes("") } },
   {
@@ -349,9 +344,8 @@ const requests: ForwardedRequest[] = [
       ...write,
       seen,
       tombstone: true,
-      replacesDocument: true,
-      sparesUpdates: true,
-      seenDeletes: { deletedMs: 4, clearedMs: 3 },
+      replacedMs: 6,
+      deletedMs: 4,
       contentType: "",
       value: bytes(""),
     },
@@ -389,6 +383,7 @@ describe("forwarded message codec", () => {
       { kind: "written" as const, context: bytes("ctx"), expiresAtMs: undefined, etag: undefined },
       { kind: "written" as const, context: bytes("ctx"), expiresAtMs: 1_700_000_060_000, etag: "a.1" },
       { kind: "renewed" as const, expiresAtMs: 1_700_000_060_000 },
+      { kind: "read" as const, context: undefined, siblings: [], ownersResponded: 1, ownersTotal: 3 },
       { kind: "read" as const, context: bytes(""), siblings: [], ownersResponded: 1, ownersTotal: 3 },
       {
         kind: "read" as const,

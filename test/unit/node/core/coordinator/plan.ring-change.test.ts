@@ -358,25 +358,6 @@ describe("a get during a ring change", () => {
   });
 });
 
-describe("a delete during a ring change", () => {
-  const deletion = { text: "", tombstone: true, requestId: "an earlier delete" };
-
-  it("writes a tombstone even if W old owners hold one, because the new owners may not", async () => {
-    for (const [ring, isWritten] of [
-      [stable, false],
-      [transfer, true],
-    ] as const) {
-      const harness = startAt(ring);
-      harness.localRead = async ({ want }) => replicaRead(deletion, want);
-      void harness.delete("mine");
-      const [digest] = await harness.sent();
-      await harness.respondToRead(digest!, replicaRead(deletion, "digest"));
-      const written = (await harness.sent()).filter(({ request }) => request.kind === "replicate");
-      expect(targetsOf(written).includes(JOINS)).to.equal(isWritten);
-    }
-  });
-});
-
 describe("the ring version of a request", () => {
   it("is sent with every request, including forwarded ones, and is epoch 1 after bootstrap", async () => {
     const harness = startAt(transfer, 4);

@@ -3,11 +3,11 @@ import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts"
 import { ACCEPT, PREPARE } from "../../../../../node/core/coordinator/acceptor.ts";
 import type { ClientKeyOperation } from "../../../../../node/core/coordinator/key-operations.ts";
 import type { Precondition, PutRequest } from "../../../../../node/core/coordinator/types.ts";
-import { partitionOf, positionOf, redisBucket, type Ring } from "../../../../../node/core/ring/ring.ts";
+import { partitionOf, positionOf, redisBucket } from "../../../../../node/core/ring/ring.ts";
 import type { NodeSettings } from "../../../../../node/core/settings.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { entityTag } from "../../../../../node/core/version/context.ts";
-import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, type Message, startCluster, type TestNode } from "../cluster-harness.ts";
@@ -16,7 +16,7 @@ import { noOptions } from "./coordinator-harness.ts";
 
 /** Schedules that random faults rarely produce. The simulator checks the protocol as a whole. */
 
-const [SIBLINGS, LWW, REDIS] = ["carts", "settings", redisBucket(0)];
+const [SIBLINGS, LWW, REDIS] = ["carts", "settings.lww", redisBucket(0)];
 const ABSENT: Precondition = { kind: "absent" };
 const PRESENT: Precondition = { kind: "present" };
 const INCR: ClientKeyOperation = { kind: "increment", type: "string", amount: "1" };
@@ -106,10 +106,7 @@ class Client {
   }
 }
 
-const RING: Ring = {
-  ...makeRing({ members: makeMembers(5), partitions: 8 }),
-  buckets: [{ name: LWW, conflicts: "last-write-wins" }],
-};
+const RING = makeRing({ members: makeMembers(5), partitions: 8 });
 
 async function connect(bucket: string, settings: Partial<NodeSettings> = {}, ring = RING): Promise<Client> {
   const nodes = ring.members.length;
@@ -141,7 +138,10 @@ describe("conditional requests", () => {
       ).to.deep.equal([undefined, undefined, undefined]);
       await client.put("a", {});
       await client.put("b", {});
-      const matches = { kind: "matches", etags: [entityTag((await client.get(false)).siblings)] } as const;
+      const matches = {
+        kind: "matches",
+        etags: [entityTag((await client.get(false)).siblings, client.other.ports.hash)],
+      } as const;
       expect(await client.put("c", { precondition: ABSENT })).to.equal("precondition_failed");
       expect(await client.put("d", { precondition: matches })).to.equal("ok");
       expect(await client.put("e", { precondition: matches })).to.equal("precondition_failed");
@@ -190,7 +190,7 @@ describe("conditional requests", () => {
       await client.cluster.partition(client.owners[2]);
       await client.get(true);
       expect(client.recordOn(client.owners[0])).to.have.property("consensus");
-      expect((await client.get(false)).context).to.have.length(unknown.context.length);
+      expect((await client.get(false)).context).to.have.length(unknown.context!.length);
     });
 
   it("replace a corrupt row if all owners are needed, and the others overlap with every majority", async () => {
@@ -380,46 +380,26 @@ describe("conditional requests", () => {
   });
 
   describe("in a Redis database", () => {
-    it("include updates, and keep the types of the fields that a command leaves alone", async () => {
+    it("keep the types of the fields that a command leaves alone", async () => {
       const client = await connect(REDIS);
-      const [first, second] = client.owners;
-      await client.cluster.partition(first, [second]);
-      const operations = [{ op: "set", path: ["nested"], value: '{"n":1}' } as const];
+      await client.put('{"nested":{"n":1}}', { contentType: DOCUMENT_CONTENT_TYPE });
       const elements = [{ name: "text", value: "2" }];
       const common = { type: "hash", timeToLive: undefined } as const;
-      await client.cluster.run(
-        Promise.all([
-          first.core.update({ ...client.request(), operations }),
-          client.apply({ ...common, kind: "putElements", elements, isIfAbsent: false }, second),
-        ]),
-      );
+      await client.cluster.run(client.apply({ ...common, kind: "putElements", elements, isIfAbsent: false }));
       await client.cluster.run(
         client.apply({ ...common, kind: "incrementField", name: "count", amount: "3" }),
       );
       expect((await client.get(false)).text).to.equal('{"count":3,"nested":{"n":1},"text":"2"}');
     });
 
-    it("include the updates of items", async () => {
-      const client = await connect(REDIS);
-      for (const node of client.owners.slice(1)) node.crash();
-      await client.cluster.settle();
-      const name = toStoredName({ ...client.name, sort: encodeUtf8("s") });
-      const operations = [{ op: "set", path: ["a"], value: "1" } as const];
-      const update = client.other.core.update({ ...client.request(), ...name, operations });
-      expect(await client.cluster.run(update)).to.include({ code: "quorum_unreachable" });
-    });
-
-    it("refuse the retry of a put only if it has not seen the counter that may contain it", async () => {
-      const client = await connect(REDIS);
-      await client.cluster.run(client.apply(INCR));
-      const { context } = await client.get(false);
-      expect(await client.put("7", { context, requestId: "restore", attempt: 3 })).to.equal("ok");
-      await client.cluster.run(client.apply(INCR));
-      expect(await client.put("7", { context, requestId: "restore", attempt: 4 })).to.equal(
-        "outcome_unknown?",
-      );
-      expect((await client.get(false)).text).to.equal("8");
-    });
+    for (const attempt of [1, 2])
+      it(`are not undone by the retry of a put whose attempt ${attempt} they have replaced`, async () => {
+        const client = await connect(REDIS);
+        await client.put("7", { requestId: "retried", attempt });
+        await client.cluster.run(client.apply(INCR));
+        expect(await client.put("7", { requestId: "retried", attempt: 3 })).to.equal("ok");
+        expect((await client.get(false)).text).to.equal("8");
+      });
 
     it("lose against a plain put that they have not seen, however busy a counter is", async () => {
       const client = await connect(REDIS);

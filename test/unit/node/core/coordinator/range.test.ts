@@ -33,9 +33,9 @@ const numbered = (from: number, to: number): string[] =>
 const bytesOf = (text: string): Uint8Array => Buffer.from(text, "latin1");
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 
-type ItemState = "live" | "large" | "expired" | "deleted" | "emptied";
+type ItemState = "live" | "large" | "expired" | "deleted";
 
-/** The record of an item after its put, or after the delete or update that follows it. */
+/** The record of an item after its put, or after the delete that follows it. */
 function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key): IncomingRecord {
   const name = toStoredName({ ...CART, key, sort: bytesOf(sort) });
   const value = {
@@ -43,14 +43,11 @@ function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key):
     value: state === "large" ? new Uint8Array(600_000) : bytesOf(sort),
     contentType: "",
     modifiedMs: NOW_MS,
-    requestId: "",
+    requestHash: "",
+    replacedMs: 0,
     expiry: state === "expired" ? { expiresAtMs: NOW_MS, renewableUntilMs: NOW_MS } : undefined,
   };
   let record = put(emptyRecord(name), { seen: emptyVectorClock, dot: { actor: ACTOR, n: 1 }, value });
-  if (state === "emptied") {
-    const head = { ...value, value: new Uint8Array(0), head: emptyVectorClock };
-    record = put(record, { seen: record.vectorClock, dot: { actor: ACTOR, n: 2 }, value: head });
-  }
   if (state === "deleted") {
     const tombstone = { ...value, tombstone: true, value: new Uint8Array(0) };
     record = put(record, { seen: record.vectorClock, dot: { actor: ACTOR, n: 2 }, value: tombstone });
@@ -254,11 +251,10 @@ describe("a range read", () => {
       return { sorts, rows: cluster.rowsRead };
     }
 
-    it("reads no more rows as deleted items and emptied documents pile up", async () => {
+    it("reads no more rows as deleted items pile up", async () => {
       await plant(numbered(0, 1_100), "live");
       const { rows } = await readHead();
-      await plant(numbered(0, 500), "deleted");
-      await plant(numbered(500, 1_000), "emptied");
+      await plant(numbered(0, 1_000), "deleted");
       expect(await readHead()).to.deep.equal({ sorts: numbered(1_000, 1_010), rows });
     });
 

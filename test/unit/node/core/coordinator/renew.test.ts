@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, NOW_MS, type SentRequest, replicaRead } from "./coordinator-harness.ts";
+import { makeMembers } from "../reconfig/ring-fixtures.ts";
+import { CoordinatorHarness, NOW_MS, type SentRequest, replicaRead, SESSION } from "./coordinator-harness.ts";
 
 const TTL_MS = 1_800_000;
 const MAX_MS = 12 * 3_600_000;
@@ -75,13 +75,9 @@ describe("renew", () => {
   });
 
   it("writes nothing in a last-write-wins bucket if only a hidden sibling could be extended", async () => {
-    const ring = {
-      ...makeRing({ members: makeMembers(5) }),
-      buckets: [{ name: "carts", conflicts: "last-write-wins" as const }],
-    };
-    const harness = new CoordinatorHarness({ at: 0, ring });
-    const hidden = { ...session(60_000), actor: "00000000000000cc" };
-    const visible = { ...session(60_000, 60_000), text: "newer", modifiedMs: 2 };
+    const harness = new CoordinatorHarness({ at: 0, name: SESSION, members: makeMembers(5) });
+    const hidden = { ...session(60_000), name: SESSION, actor: "00000000000000cc" };
+    const visible = { ...session(60_000, 60_000), name: SESSION, text: "newer", modifiedMs: 2 };
     harness.localRead = async ({ want }) => replicaRead(hidden, want);
     const renewal = harness.renew(TTL_MS);
     for (const want of ["digest", "record"] as const)

@@ -6,7 +6,7 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
 import type { PageRow } from "../../../../../node/core/ports/scan.ts";
-import type { BucketSettings } from "../../../../../node/core/ring/ring.ts";
+import { positionOf as positionOfKey } from "../../../../../node/core/ring/ring.ts";
 import { PAGE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { readPage } from "../../../../../node/core/storage/reader/reader.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
@@ -14,11 +14,18 @@ import { decodeRecord, encodeRecord } from "../../../../../node/core/version/cod
 import { compareBytes, merge } from "../../../../../node/core/version/record.ts";
 import { ActorAllocator } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../property-defaults.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { mulberry } from "../ring/seeded.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";
 import { keyNamed, writeOf } from "../storage/sample-writes.ts";
-import { CART, CoordinatorHarness, hash, noOptions, type SentRequest } from "./coordinator-harness.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  hash,
+  noOptions,
+  type SentRequest,
+  SESSION,
+} from "./coordinator-harness.ts";
 
 const clock = { monotonicMs: () => 0 };
 const NAMES = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -33,9 +40,9 @@ function rowOf(name: string, value: string, overrides: Partial<CoordinatedWrite>
     limits,
     hash,
     expiry: { expiredBeforeMs: 0 },
-    wasSuperseded: () => false,
+    findSuperseded: () => undefined,
   };
-  const write = writeOf(name, value, { requestId: value, ...overrides });
+  const write = writeOf(name, value, overrides);
   const result = applyCoordinated({ state: "absent" }, write, deps);
   if (result.kind === "failed") throw new Error(result.message);
   return result.row!;
@@ -49,8 +56,8 @@ class PageHarness extends CoordinatorHarness {
   readonly unresponsive = new Set<NodeId>();
   requests: SentRequest[] = [];
 
-  constructor(buckets: readonly BucketSettings[] = []) {
-    super({ at: 0, ring: { ...makeRing({ members: makeMembers(3) }), buckets } });
+  constructor(name = CART) {
+    super({ at: 0, name, members: makeMembers(3) });
     for (const at of [0, 1, 2]) this.disks.set(this.node(at), new MemoryDatabase());
     this.readPage = async (query) => this.#list(this.self, query);
     this.localRead = async (query) => this.#found(this.self, query.position);
@@ -162,10 +169,10 @@ describe("scan page", () => {
   });
 
   it("returns what a get returns in a last-write-wins bucket: one value, or none if a delete is concurrent", async () => {
-    harness = new PageHarness([{ name: "carts", conflicts: "last-write-wins" }]);
-    const cart = new TextDecoder().decode(CART.key);
+    harness = new PageHarness(SESSION);
+    const name = { ...SESSION, position: positionOfKey(SESSION, hash) };
     const rows = ["older", "newer", ""].map((text, i) =>
-      rowOf(cart, text, { tombstone: text === "", modifiedMs: i + 1 }),
+      rowOf("", text, { ...name, tombstone: text === "", modifiedMs: i + 1 }),
     );
     for (const [count, expected] of [
       [2, ["newer"]],
@@ -185,7 +192,7 @@ describe("scan page", () => {
         });
       const { siblings, context } = (await response) as Extract<ReadResult, { kind: "read" }>;
       expect(siblings.map(({ value }) => new TextDecoder().decode(value))).to.deep.equal(expected);
-      const expectedRecords = expected.length === 0 ? [] : [{ ...CART, siblings, context }];
+      const expectedRecords = expected.length === 0 ? [] : [{ ...SESSION, siblings, context }];
       expect(page).to.deep.include({ records: expectedRecords });
       expect(keysOf(await harness.page())).to.have.length(expected.length);
     }

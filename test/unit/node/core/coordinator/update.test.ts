@@ -4,7 +4,7 @@ import { requestError } from "../../../../../node/core/coordinator/plan.ts";
 import type { ReadResult, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { CART, CoordinatorHarness, noOptions } from "./coordinator-harness.ts";
+import { CoordinatorHarness, DOCUMENT, noOptions } from "./coordinator-harness.ts";
 
 const INCREMENT: DocumentOperation = { op: "increment", path: [], by: 1n };
 
@@ -15,7 +15,7 @@ function update(
   options: Partial<RequestOptions> = {},
 ) {
   return harness.coordinator.update({
-    ...CART,
+    ...DOCUMENT,
     requestId,
     attempt: 1,
     operations: [operation],
@@ -30,7 +30,7 @@ function summary(result: ReadResult): string {
 
 describe("update", () => {
   it("gives waiting updates one read and one write, but each its own result", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
+    const harness = new CoordinatorHarness({ at: 0, name: DOCUMENT, members: makeMembers(5) });
     const add: DocumentOperation = { op: "add", path: [], members: ["a"] };
     const results = [
       update(harness, "a"),
@@ -53,7 +53,7 @@ describe("update", () => {
   });
 
   it("fails as a put does, without writing anything, if the disks are full", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
+    const harness = new CoordinatorHarness({ at: 0, name: DOCUMENT, members: makeMembers(3) });
     harness.diskError = { kind: "failed", code: "read_only", message: "the disk is full" };
     const result = update(harness, "a");
     for (const _ of [1, 2]) {
@@ -64,7 +64,7 @@ describe("update", () => {
   });
 
   it("does not apply an update whose timeout passes before the read returns", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
+    const harness = new CoordinatorHarness({ at: 0, name: DOCUMENT, members: makeMembers(5) });
     const [late, patient] = [update(harness, "a", INCREMENT, { timeoutMs: 5 }), update(harness, "b")];
     const [read] = await harness.sent();
     await harness.advance(10);
@@ -75,7 +75,7 @@ describe("update", () => {
   });
 
   it("fails a remove that finds nothing without R owners, because the others may have the element", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
+    const harness = new CoordinatorHarness({ at: 0, name: DOCUMENT, members: makeMembers(5) });
     for (const i of [1, 2]) harness.unreachable.add(harness.node(i));
     const result = update(harness, "a", { op: "remove", path: ["milk"], members: undefined });
     await harness.respondToRead((await harness.sent())[0]!, { status: "not_found" });
@@ -84,7 +84,7 @@ describe("update", () => {
   });
 
   it("marks an update as a retry when it fails over", async () => {
-    const harness = new CoordinatorHarness({ at: 3, members: makeMembers(5) });
+    const harness = new CoordinatorHarness({ at: 3, name: DOCUMENT, members: makeMembers(5) });
     void update(harness, "a");
     await harness.advance(40);
     const forwarded = (await harness.sent()).map(

@@ -9,6 +9,7 @@ import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { noOptions } from "../coordinator/coordinator-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { idleRuntime } from "../rpc/rpc-fixtures.ts";
 
 const EMPTY = new Uint8Array(0);
 const CART = { bucket: encodeUtf8("carts"), key: encodeUtf8("k") };
@@ -158,7 +159,10 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
   it("does not let a second conditional write succeed with the same ETag", async () => {
     const key = await Key.start();
     await key.put("free", { precondition: { kind: "absent" } });
-    const precondition = { kind: "matches", etags: [entityTag((await key.read()).siblings)] } as const;
+    const precondition = {
+      kind: "matches",
+      etags: [entityTag((await key.read()).siblings, idleRuntime.hash)],
+    } as const;
     await key.loseWrite("ada", { precondition });
     await key.get();
     expect(await key.put("bob", { precondition })).to.equal(REFUSED);
