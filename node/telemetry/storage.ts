@@ -154,7 +154,7 @@ export function storageMetrics(registry: Registry) {
     ),
     droppedRetries: counter(
       "dynamokv_storage_dropped_retries_total",
-      "delayed retries dropped because their write had been superseded",
+      "values hidden because another attempt of their request had been replaced",
     ),
     expiredRows: counter("dynamokv_storage_expired_rows_total", "expired rows removed from data.db"),
     corruptRows: counter(

@@ -72,7 +72,11 @@ const booleanQuery = (name: string, description: string): Parameter => ({
   schema: Type.Boolean(),
 });
 
-export const BUCKET = path("bucket", "1 to 255 bytes.");
+export const BUCKET = path(
+  "bucket",
+  "1 to 255 bytes. A name that ends in `.doc` holds documents, one that ends in `.lww` last-write-wins values, " +
+    "and any other values with siblings.",
+);
 export const KEY = path("key", "1 to 1,024 bytes.");
 const SORT = path("sort", "The sort key: 1 to 1,024 bytes, compared as unsigned bytes.");
 const R = query(
@@ -120,7 +124,8 @@ const TTL = query("ttl_s", "Time to live in seconds, or 0 for no expiry. Default
 });
 const MAX_AGE = query(
   "max_age_s",
-  "Maximum lifetime in seconds from the put, which renewals cannot extend. Must be at least `ttl_s`.",
+  "Maximum lifetime in seconds, which renewals cannot extend. Must be at least `ttl_s`. Defaults to the bucket's " +
+    "setting, or else to `ttl_s` for a value and to no limit for a document.",
   {
     minimum: 1,
     maximum: MAX_TTL_SECONDS,
@@ -154,7 +159,8 @@ const REQUEST_ID: Parameter = {
 };
 export const CONTEXT = header(
   CONTEXT_HEADER,
-  "The context from the response that this write is based on. Without it, the write supersedes nothing.",
+  "The context from the response that this write is based on, which may be a 404. The write then replaces what that " +
+    "response showed. Without it, the write replaces what it finds. It must not be empty, and a document has none.",
 );
 const ATTEMPT: Parameter = {
   ...header(ATTEMPT_HEADER, "The attempt number of this write."),
@@ -168,7 +174,7 @@ const FIRST_SENT: Parameter = {
   schema: Type.Integer({ format: "int64", minimum: 1 }),
 };
 const CONDITIONAL =
-  "Needs a majority of the key's owners, and cannot be combined with a context or a quorum parameter.";
+  "Needs a majority of the key's owners, and cannot be combined with a context or a quorum parameter. Not for documents.";
 export const IF_MATCH = header(
   "If-Match",
   `Write only if a get would return this ETag, or with \`*\` if the key has a value. ${CONDITIONAL}`,
@@ -186,7 +192,10 @@ const WRITE_HEADERS = [CONTEXT, REQUEST_ID, ATTEMPT, FIRST_SENT];
 const responseHeader = (name: string, description: string): Required<OperationResponse>["headers"] => ({
   [name]: { description, schema: Type.String() },
 });
-const NEW_CONTEXT = responseHeader(CONTEXT_HEADER, "Send this context with the next write to the key.");
+const NEW_CONTEXT = responseHeader(
+  CONTEXT_HEADER,
+  "Send this context with the next write to the key. A document has none.",
+);
 const EXPIRES = responseHeader(
   EXPIRES_HEADER,
   "When the value, or the earliest of several, expires (ISO 8601). Omitted if it never expires.",
@@ -197,11 +206,18 @@ export const PRECONDITION_FAILED = {
     "`precondition_failed`: the condition is false. No attempt of this request has changed or will change the key.",
   headers: responseHeader("ETag", "The key's current ETag."),
 };
-const READ_HEADERS = {
-  ...NEW_CONTEXT,
+const DOCUMENT_HEADERS = {
   ...EXPIRES,
   ...responseHeader(OWNERS_HEADER, "`responded/total`: how many of the key's owners responded."),
   ...responseHeader("ETag", "Changes if and only if the returned values change."),
+};
+const READ_HEADERS = { ...NEW_CONTEXT, ...DOCUMENT_HEADERS };
+const VALUE_HEADERS = {
+  ...responseHeader(
+    RENEWABLE_UNTIL_HEADER,
+    "The latest time to which a renewal can extend the value (ISO 8601). Omitted if there is no limit.",
+  ),
+  ...responseHeader(MODIFIED_HEADER, "When the value was written (ISO 8601)."),
 };
 
 /** Older OpenAPI tools recognize this type as a file. */
@@ -241,14 +257,7 @@ const get: Operation = {
   responses: {
     200: {
       description: "The value, or all values in the `Siblings` format if the client requested it.",
-      headers: {
-        ...READ_HEADERS,
-        ...responseHeader(
-          RENEWABLE_UNTIL_HEADER,
-          "The latest time to which a renewal can extend the value (ISO 8601).",
-        ),
-        ...responseHeader(MODIFIED_HEADER, "When the value was written (ISO 8601)."),
-      },
+      headers: { ...READ_HEADERS, ...VALUE_HEADERS },
       content: VALUE,
     },
     300: {
@@ -258,8 +267,7 @@ const get: Operation = {
     },
     304: { description: "Not modified. After a wait, only the ETag is included.", headers: READ_HEADERS },
     404: {
-      description:
-        "The key has no value. The response includes a context if the key was deleted or has expired.",
+      description: "The key has no value. Except for a document, the response still has a context.",
       headers: READ_HEADERS,
       content: json(ClientError),
     },
@@ -272,27 +280,36 @@ const QUOTA_EXCEEDED =
 const OUTCOME_UNKNOWN =
   "`outcome_unknown`: a retry was not executed, because the key cannot tell whether an earlier attempt was.";
 const STAMP_ERRORS = `\`stamp_refused\`: \`${FIRST_SENT_HEADER}\` is too far from cluster time. ${OUTCOME_UNKNOWN}`;
-const REPLACEMENT_CONFLICT = `\`context_outdated\`: the write would discard updates that its context has not seen. ${STAMP_ERRORS}`;
+const WRONG_KIND =
+  "`wrong_bucket_kind`: the request does not fit the kind of the bucket. The message names the remedy.";
 const TIME = responseHeader(TIME_HEADER, `Cluster time in Unix milliseconds, for \`${FIRST_SENT_HEADER}\`.`);
 
 const put: Operation = {
   operationId: "put",
   summary: "Write a value",
   description:
-    "The put replaces the values that its context covers. Without a context, its value becomes a " +
-    "sibling of any existing values. With a condition, it replaces all values or none, and requires both the " +
-    "read and the write permission. The `Content-Type`, of up to 255 printable ASCII characters, " +
-    "is stored with the value and defaults to `application/octet-stream`.",
+    "Without a context, the put replaces what it finds. With one, it replaces the values that the context covers, " +
+    "and any others become its siblings, unless the last write wins. With a condition, it replaces all values or " +
+    "none, and requires both the read and the write permission. A document must be JSON with a JSON content type, " +
+    "and replaces everything earlier. The `Content-Type` of any other value, of up to 255 printable ASCII characters, " +
+    "is stored with it and defaults to `application/octet-stream`.",
   parameters: [
     BUCKET,
     KEY,
+    R,
     W,
+    PR,
     PW,
     TTL,
     MAX_AGE,
     EXPIRES_AT,
     RENEWABLE_UNTIL,
     MODIFIED,
+    booleanQuery(
+      "if_new",
+      "For documents only: set to `true` to fail with 412 if the key has a document, or still remembers a deleted or " +
+        "expired one. It is not atomic: concurrent writes merge. Requires both the read and the write permission.",
+    ),
     TIMEOUT,
     ...WRITE_HEADERS,
     IF_MATCH,
@@ -306,9 +323,10 @@ const put: Operation = {
     },
   },
   errors: {
+    400: WRONG_KIND,
     403: QUOTA_EXCEEDED,
     409: {
-      description: `\`too_many_siblings\`: the key has too many values. ${REPLACEMENT_CONFLICT}`,
+      description: `\`too_many_siblings\`: the key has too many values. ${STAMP_ERRORS}`,
       headers: TIME,
     },
     412: PRECONDITION_FAILED,
@@ -319,10 +337,11 @@ const update: Operation = {
   operationId: "update",
   summary: "Update a document",
   description:
-    "Applies the operations together or not at all, and responds as a get would afterwards. Concurrent " +
-    "updates merge, and a retry with the same request ID is applied once or fails. A plain JSON value is converted " +
-    "first. An existing document keeps its expiry and maximum age unless the request sets them. Requires both " +
-    "the read and the write permission. A request with an `Origin` must have the type `application/json`.",
+    "Only for a bucket whose name ends in `.doc`. Applies the operations together or not at all, and responds as a " +
+    "get would afterwards. Concurrent updates merge, and a retry with the same request ID is applied once or fails. " +
+    "The TTL parameters set the lifetime of a new document, and can only extend the expiry of an existing one, up to " +
+    "its maximum age. Requires both the read and the write permission. A request with an `Origin` must have the " +
+    "type `application/json`.",
   parameters: [
     BUCKET,
     KEY,
@@ -334,49 +353,37 @@ const update: Operation = {
     MAX_AGE,
     EXPIRES_AT,
     RENEWABLE_UNTIL,
-    booleanQuery(
-      "keep_ttl",
-      "Set to `true` to apply the TTL parameters only if the update creates the document.",
-    ),
     booleanQuery("if_exists", "Set to `true` to fail with 404 instead of creating the document."),
     TIMEOUT,
-    header(CONTEXT_HEADER, "The context of a response that had a value implies `if_exists=true`."),
     REQUEST_ID,
     ATTEMPT,
     FIRST_SENT,
-    IF_MATCH,
-    IF_ABSENT,
   ],
   requestBody: { required: true, content: json(UpdateRequest) },
   responses: {
     200: {
       ...get.responses[200]!,
-      description: "The new document, or all values in the siblings format if the client requested it.",
-      headers: { ...get.responses[200]!.headers, ...TIME },
+      description: "The new document, in the siblings format if the client requested it.",
+      headers: { ...DOCUMENT_HEADERS, ...VALUE_HEADERS, ...TIME },
       content: {
         "application/vnd.dynamokv.document+json": { schema: Type.Unknown({ description: "The document." }) },
       },
     },
     204: {
       description: "The update was applied, and nothing is left.",
-      headers: { ...READ_HEADERS, ...TIME },
-    },
-    300: {
-      ...get.responses[300]!,
-      description:
-        "The update was applied, and the key also has a value that cannot merge into the document.",
+      headers: { ...DOCUMENT_HEADERS, ...TIME },
     },
   },
   errors: {
+    400: WRONG_KIND,
     403: QUOTA_EXCEEDED,
     404: "`key_not_found`: the update may not create the document, and the key has no value.",
     409: {
       description:
-        "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed " +
+        "`wrong_type`: a path holds another type. `out_of_range`: a counter would exceed " +
         `64 bits. ${STAMP_ERRORS}`,
       headers: TIME,
     },
-    412: PRECONDITION_FAILED,
     413: "`record_too_large`: the document would grow beyond its limits.",
   },
 };
@@ -393,7 +400,7 @@ const renew: Operation = {
   responses: {
     204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
   },
-  errors: { 409: "`not_renewable`: the value was put without `max_age_s`, or has reached that age." },
+  errors: { 409: "`not_renewable`: the value has reached its maximum age, which by default is its TTL." },
 };
 
 const remove: Operation = {
@@ -401,9 +408,8 @@ const remove: Operation = {
   summary: "Delete a key",
   description:
     "With a context, deletes only the values that the context covers. Without one, the node reads " +
-    "the key and deletes what it finds, so a retry may delete a newer value unless it sends " +
-    "`X-Dynamo-Failed-Context`. If that read finds nothing but reached fewer than R owners, the " +
-    "delete fails with 503 `quorum_unreachable`, except in a last-write-wins bucket. With `If-Match`, it " +
+    "the key and deletes what it finds, and in a `.lww` or `.doc` bucket everything else that is earlier. In any other " +
+    "bucket, it fails with 503 `quorum_unreachable` if that read finds nothing but reached fewer than R owners. With `If-Match`, it " +
     "deletes all values or none, and requires both the read and the write permission.",
   parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...WRITE_HEADERS, IF_MATCH],
   responses: {
@@ -412,7 +418,7 @@ const remove: Operation = {
       headers: { ...NEW_CONTEXT, ...NEW_ETAG },
     },
   },
-  errors: { 409: { description: REPLACEMENT_CONFLICT, headers: TIME }, 412: PRECONDITION_FAILED },
+  errors: { 400: WRONG_KIND, 409: { description: STAMP_ERRORS, headers: TIME }, 412: PRECONDITION_FAILED },
 };
 
 const AFTER = stringQuery("after", "The `next` cursor from the previous page.");
@@ -518,7 +524,7 @@ const deleteRange: Operation = {
   operationId: "deleteRange",
   summary: "Delete a range of items",
   description:
-    "Reads one page and deletes each item with the context that was read. Repeat with `after` until " +
+    "Reads one page and deletes its items. In a bucket with siblings, values written since that read stay. Repeat with `after` until " +
     "`next` is absent. It is not atomic: after an error, some items may have been deleted, and a retry " +
     "deletes what the range holds at that time. Requires both the read and the write permission.",
   parameters: [

@@ -31,9 +31,17 @@ const Sibling = Type.Object(
     contentType: Type.String(),
     modified: time("When the value was written."),
     expires: Type.Optional(time("When the value expires. Omitted if it never expires.")),
-    renewableUntil: Type.Optional(time("The latest time to which a renewal can extend `expires`.")),
+    renewableUntil: Type.Optional(
+      time("The latest time to which a renewal can extend `expires`. Omitted if there is no limit."),
+    ),
   },
   { title: "Sibling" },
+);
+
+const context = Type.Optional(
+  Type.String({
+    description: "Send this context with a write that is based on this response. A document has none.",
+  }),
 );
 
 export const Siblings = Type.Object(
@@ -45,7 +53,7 @@ export const Siblings = Type.Object(
       }),
     ),
     siblings: Type.Array(Sibling, { description: "Empty if the key does not exist." }),
-    context: Type.String({ description: "Send this context with a write that is based on this response." }),
+    context,
     owners: Type.Object(
       { responded: Type.Integer(), total: Type.Integer() },
       { description: "How many of the key's owners responded." },
@@ -77,7 +85,7 @@ export const ScanPage = Type.Object(
           bucket: Type.String(),
           key: Type.String(),
           sort: Type.Optional(Type.String({ description: "The sort key, if the record is an item." })),
-          context: Type.String(),
+          context,
           siblings: Type.Array(Sibling),
         },
         { title: "ScanRecord" },
@@ -94,7 +102,7 @@ export const RangePage = Type.Object(
       Type.Object(
         {
           sort: Type.String({ description: "Percent-encoded as in a URL path." }),
-          context: Type.String(),
+          context,
           siblings: Type.Array(Sibling),
         },
         { title: "Item" },
@@ -122,7 +130,7 @@ const BatchResult = Type.Object(
     siblings: Type.Optional(
       Type.Array(Sibling, { description: "Of a get. Empty if the key does not exist." }),
     ),
-    context: Type.Optional(Siblings.properties.context),
+    context,
     owners: Type.Optional(Siblings.properties.owners),
     expires: Type.Optional(time("Of a put or renewal: when the value expires.")),
     error: Type.Optional(

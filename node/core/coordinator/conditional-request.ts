@@ -202,7 +202,7 @@ export function applyRequests(
  * In a last-write-wins bucket, how a version competes with the plain writes that it has not seen
  * (version/last-write-wins.ts):
  *
- * - "new" begins a history at the current time, like a blind put or delete.
+ * - "new" begins a history at the current time, like a put or delete without a context.
  * - "continued" has the current time, but loses against a concurrent delete, like a put with a context.
  * - "derived" has exactly the timestamp of the value that it was computed from. It thus loses against every later
  *   write, and a busy counter cannot overtake the clock.

@@ -307,9 +307,7 @@ export type LossReason =
   "new_database" | "replaced_database" | "rolled_back" | "ring_state_lost" | "restarted";
 
 export type StorageEvent =
-  /**
-   * Delayed retries were dropped because their first attempts had been superseded (version/superseded.ts).
-   */
+  /** Siblings were found to be duplicates of writes that had been replaced (version/superseded.ts). */
   | { readonly kind: "retries_dropped"; readonly count: number }
   /** An expiry sweep deleted rows from data.db. */
   | { readonly kind: "rows_expired"; readonly rows: number }
