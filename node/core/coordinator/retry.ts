@@ -1,19 +1,8 @@
-import { type Codec, optional, struct, varint } from "../codec/codec.ts";
-import { timeCodec } from "../version/record.ts";
 import { isPlausibleStamp, mayHaveDropped, type Stamp, type TrimTimes } from "../version/request-log.ts";
 import { requestError } from "./plan.ts";
-import type { RequestedTimeToLive, RequestError } from "./types.ts";
+import type { RequestError } from "./types.ts";
 
 /** What puts, updates and conditional writes share in recognizing retries (docs/contributing/decisions/0002-one-write-one-dot.md). */
-
-/** The TTL as the client sent it is part of a request's identity. What a node resolves it to is not. */
-export const requestedTtlCodec = optional(
-  struct({
-    ttlMs: optional(varint),
-    maxAgeMs: optional(varint),
-    expiry: optional(struct({ expiresAtMs: timeCodec, renewableUntilMs: optional(timeCodec) })),
-  }),
-) as Codec<RequestedTimeToLive | undefined>;
 
 /** Returns an error unless a request that is not in the log is certainly new (version/request-log.ts). */
 export function checkStamp(log: TrimTimes, stamp: Stamp, nowMs: number): RequestError | undefined {

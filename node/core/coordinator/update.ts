@@ -40,7 +40,7 @@ import {
 } from "./plan.ts";
 import type { WriteRequest } from "./prepare-write.ts";
 import { checkDisk, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
-import { checkStamp, requestedTtlCodec } from "./retry.ts";
+import { checkStamp } from "./retry.ts";
 import type {
   BucketKey,
   ReadResult,
@@ -97,17 +97,17 @@ export function prepareUpdate(
     options,
     ...change,
     ...toStamp(request, deps.clusterTimeMs()),
-    requestHash: hashRequest(encode(identityCodec, { requestId, ...change, requested }), deps.hash),
+    requestHash: hashRequest(encode(identityCodec, { requestId, ...change }), deps.hash),
     timeToLive,
     renews: (requested?.expiry ?? requested?.ttlMs) !== undefined,
   };
 }
 
+/** The TTL is left out, as for values (prepare-write.ts). */
 const identityCodec = struct({
   requestId: text(Infinity),
   mode: modeCodec,
   operations: operationsCodec,
-  requested: requestedTtlCodec,
 });
 
 function toChange(request: UpdateRequest | WriteRequest): Pick<Update, "mode" | "operations"> | RequestError {
