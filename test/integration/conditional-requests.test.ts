@@ -31,13 +31,7 @@ describe("cluster: conditional requests on four nodes", () => {
     readonly error: { readonly code: string; readonly etag?: string };
   }
 
-  const increment = JSON.stringify({ operations: [{ op: "increment", path: [] }] });
-
-  before(async () => {
-    expectCode(await run("bucket", "set", "cas-latest", "--conflicts", "last-write-wins"), 0);
-  });
-
-  for (const target of ["kv/cas/k", "items/cas/k/1", "kv/cas-latest/k", "kv/redis.11/cas"])
+  for (const target of ["kv/cas/k", "items/cas/k/1", "kv/cas.lww/k", "kv/redis.11/cas"])
     it(`creates, replaces and deletes ${target} only while the condition holds`, async () => {
       expect(await send("PUT", target, { "If-Match": "*" }, "a")).to.include({
         status: 412,
@@ -74,22 +68,19 @@ describe("cluster: conditional requests on four nodes", () => {
       expect(await send("PUT", target, { "If-Match": 'W/"none"' }, "again")).to.include({ status: 204 });
     });
 
-  it("updates a document only while the condition holds", async () => {
-    const target = "kv/cas/document";
-    expect(await send("POST", `${target}?if_exists=true`, { "If-Match": 'W/"none"' }, increment)).to.include({
-      status: 404,
-    });
-    const created = await send("POST", target, ABSENT, increment);
-    expect(created).to.include({ status: 200, text: "1" });
-    expect(await send("POST", target, ABSENT, increment)).to.include({ status: 412, etag: created.etag });
-    const updates = await Promise.all(
-      nodes.map(() => send("POST", target, { "If-Match": created.etag }, increment)),
-    );
-    expect(updates.map(({ status }) => status)).to.have.members([200, 412, 412, 412]);
-    const { etag } = updates.find(({ status }) => status === 200)!;
-    expect(await send("GET", `${target}?consistent=true`)).to.include({ text: "2", etag });
-    expect(await send("PUT", target, { "If-Match": etag }, "plain")).to.include({ status: 204 });
-    expect(await send("GET", target)).to.include({ status: 200, text: "plain" });
+  it("are refused for a document, and change nothing", async () => {
+    const target = "kv/cas.doc/k";
+    const increment = JSON.stringify({ operations: [{ op: "increment", path: [] }] });
+    const { etag } = await send("POST", target, {}, increment);
+    const condition = { "If-Match": etag, "Content-Type": "application/json" };
+    for (const response of [
+      await send("POST", target, condition, increment),
+      await send("PUT", target, condition, "5"),
+      await send("DELETE", target, condition),
+      await send("GET", `${target}?consistent=true`),
+    ])
+      expect(response).to.include({ status: 400, code: "wrong_bucket_kind" });
+    expect(await send("GET", target)).to.include({ text: "1", etag });
   });
 
   it("grants an expired lease to the next client, and no longer extends it for the first", async () => {
@@ -121,7 +112,6 @@ describe("cluster: conditional requests on four nodes", () => {
     const old = { "If-Match": 'W/"none"', "X-Dynamo-Request-Id": "old", "X-Dynamo-First-Sent-Ms": "1" };
     for (const [method, body] of [
       ["PUT", "v"],
-      ["POST", increment],
       ["DELETE", undefined],
     ] as const)
       for (const [attempt, code] of [
@@ -154,9 +144,6 @@ describe("cluster: conditional requests on four nodes", () => {
     expectCode(await run("put", "cas", "cli", "b", "--if-match", etag), 0);
     expectCode(await run("delete", "cas", "cli", "--if-match", etag), 9);
     expectCode(await run("delete", "cas", "cli", "--if-match", ""), 2);
-    expectCode(await run("put", "cas", "cli", "c", "--if-match", "*", "--resolve"), 2);
     expectCode(await run("delete", "cas", "cli", "--if-match", "*"), 0);
-    expectCode(await run("doc", "increment", "cas", "cli", "/", "--if-absent"), 0);
-    expectCode(await run("doc", "increment", "cas", "cli", "/", "--if-match", etag), 9);
   });
 });

@@ -77,22 +77,14 @@ describe("cluster: values with a TTL", () => {
   });
 
   it("have no visible siblings in a last-write-wins bucket, however many clients write concurrently", async () => {
-    expectCode(
-      await harness.cli(3, ["bucket", "set", "contended", "--conflicts", "last-write-wins", "--ttl", "1h"]),
-      0,
-    );
     const at = (node: number, method: string, headers: Record<string, string> = {}) =>
-      fetch(`http://${nodes[node]!.client}/v1/kv/contended/hot`, {
+      fetch(`http://${nodes[node]!.client}/v1/kv/contended.lww/hot`, {
         method,
         headers,
         ...(method === "PUT" ? { body: `by ${node}` } : {}),
       });
     const all = async (method: string): Promise<number[]> =>
       (await Promise.all(nodes.map((_, node) => at(node, method)))).map(({ status }) => status);
-    // The other nodes learn the setting slightly later. From then on, every response for this bucket has a
-    // context.
-    for (const node of [0, 1, 2])
-      while (!(await at(node, "GET")).headers.has("x-dynamo-context")) await pause(50);
     const puts = await Promise.all(Array.from({ length: 60 }, (_, i) => at(i % 3, "PUT")));
     expect(new Set(puts.map(({ status }) => status))).to.deep.equal(new Set([204]));
     expect(await all("GET")).to.deep.equal([200, 200, 200]);
@@ -102,12 +94,12 @@ describe("cluster: values with a TTL", () => {
     expect(await all("GET"), "a write with a context from before the delete is ignored").to.deep.equal([
       404, 404, 404,
     ]);
-    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/contended`);
+    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/contended.lww`);
     expect(await list.json(), "the key is not listed")
       .to.include({ progress: 1 })
       .and.deep.include({ keys: [] });
     expect((await at(1, "PUT")).status).to.equal(204);
-    expect(await all("GET"), "a new blind put is visible").to.deep.equal([200, 200, 200]);
+    expect(await all("GET"), "a put without a context is visible").to.deep.equal([200, 200, 200]);
   });
 
   it("stay deleted if a renewal follows the delete", async () => {

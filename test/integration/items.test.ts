@@ -119,7 +119,8 @@ describe("cluster: items on four real nodes", () => {
     const item = (sort: string): string[] => ["cli", "k", "--sort", sort];
     await run("put", "cli", "k", "plain");
     await run("put", ...item("a"), "one", "--ttl", "1h", "--max-age", "2h");
-    await fill("cli/k", ["b%20c", "d", "d"]);
+    await fill("cli/k", ["b%20c", "d"]);
+    await send("PUT", "items/cli/k/d", { body: "sibling", headers: { "X-Dynamo-Context": "none" } });
     await run("renew", ...item("a"), "--ttl", "90m");
     expect(await run("get", ...item("a"))).to.equal("one");
     expect(await run("items", "cli", "k", "--reverse", "--limit", "2")).to.equal("d\nb c\n");
@@ -158,13 +159,13 @@ describe("cluster: items on four real nodes", () => {
     expect(await run("get", "cli", "k")).to.equal("plain");
   });
 
-  it("follow the settings of their bucket", async () => {
-    await run("bucket", "set", "newest", "--conflicts", "last-write-wins", "--ttl", "1h");
-    const hasSettings = async (): Promise<boolean> =>
-      (await send("GET", "items/newest/k/a")).headers.has("x-dynamo-context");
-    for (let confirmed = 0; confirmed < nodes.length;) confirmed = (await hasSettings()) ? confirmed + 1 : 0;
-    await fill("newest/k", ["a", "a"]);
-    const { siblings } = (await send("GET", "items/newest/k")).body.items[0]!;
+  it("follow the kind and the settings of their bucket", async () => {
+    await run("bucket", "set", "newest.lww", "--ttl", "1h");
+    const write = () =>
+      send("PUT", "items/newest.lww/k/a", { body: "v", headers: { "X-Dynamo-Context": "none" } });
+    for (let confirmed = 0; confirmed < nodes.length;)
+      confirmed = (await write()).headers.has("x-dynamo-expires") ? confirmed + 1 : 0;
+    const { siblings } = (await send("GET", "items/newest.lww/k")).body.items[0]!;
     expect(siblings.map(({ expires }) => typeof expires)).to.deep.equal(["string"]);
   });
 

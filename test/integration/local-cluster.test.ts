@@ -58,9 +58,10 @@ describe("local cluster of three nodes", () => {
     }
   });
 
-  it("two blind puts become siblings, which a third put with their context resolves", async () => {
-    await sendRequest(first, "conflict", { method: "PUT", body: "red" });
-    await sendRequest(second, "conflict", { method: "PUT", body: "blue" });
+  it("two puts with the same context become siblings, which a third put with their context resolves", async () => {
+    const context = (await sendRequest(third, "conflict")).context!;
+    await sendRequest(first, "conflict", { method: "PUT", body: "red", context });
+    await sendRequest(second, "conflict", { method: "PUT", body: "blue", context });
     const conflict = await sendRequest(third, "conflict");
     expect(conflict.status).to.equal(300);
     const { siblings } = JSON.parse(conflict.body) as { siblings: { value: string; contentType: string }[] };
@@ -172,7 +173,7 @@ describe("local cluster of three nodes", () => {
   it("puts and deletes with --w 1 while two nodes are stopped", async () => {
     for (const name of ["node-2", "node-3"]) expectCode(await harness.local("stop", name), 0);
     try {
-      expectCode(await harness.cli(1, ["put", "carts", "alone", "x", "--resolve", "--w", "1"]), 0);
+      expectCode(await harness.cli(1, ["put", "carts", "alone", "x", "--w", "1"]), 0);
       expectCode(await harness.cli(1, ["delete", "carts", "alone", "--w", "1"]), 0);
       expectCode(await harness.cli(1, ["get", "carts", "alone", "--r", "1"]), 3);
     } finally {

@@ -22,18 +22,29 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   await api.request(["put", KEY], { target: `${target}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
   await api.request(["get", KEY], { target, status: 200 });
   await api.request(["patch", KEY], { target: `${target}?ttl_s=1200`, status: 204 });
-  await api.request(["put", KEY], { target, status: 204, body: "two" });
+  await api.request(["put", KEY], {
+    target,
+    status: 204,
+    body: "two",
+    headers: { "X-Dynamo-Context": "none" },
+  });
   await api.request(["get", KEY], { target, status: 300 });
   const document = await api.request(["get", KEY], { target, status: 200, ...acceptSiblings });
   expect(document).to.have.nested.property("siblings.length", 2);
   await api.request(["get", KEY], { target: `${target}?w=x`, status: 400 });
   const operation = (op: string) => JSON.stringify({ operations: [{ op, path: ["n"] }] });
   await api.request(["post", KEY], {
-    target: "/v1/kv/documented/n",
+    target: "/v1/kv/documented.doc/n",
     status: 200,
     body: operation("increment"),
   });
-  await api.request(["post", ITEM], { target: `${range}/n`, status: 204, body: operation("unset") });
+  await api.request(["post", ITEM], {
+    target: "/v1/items/documented.doc/c/n",
+    status: 204,
+    body: operation("unset"),
+  });
+  await api.request(["get", KEY], { target: "/v1/kv/documented.doc/n", status: 200, ...acceptSiblings });
+  await api.request(["get", "/v1/scan"], { target: "/v1/scan?bucket=documented.doc", status: 200 });
   await api.request(["put", ITEM], { target: `${item}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
   await api.request(["put", ITEM], { target: `${range}/2`, status: 204, body: "two" });
   await api.request(["get", ITEM], { target: item, status: 200 });

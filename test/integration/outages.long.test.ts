@@ -46,7 +46,7 @@ describe("cluster: features while nodes of three are down", () => {
     for (const node of on)
       await eventually(async () => {
         const { buckets } = await fetchAdmin<AdminQuotas>(node, "quotas");
-        expect(buckets[0]).to.include({ name: "small", complete: true, keys });
+        expect(buckets[0]).to.include({ name: "small.doc", complete: true, keys });
       });
   }
 
@@ -62,16 +62,16 @@ describe("cluster: features while nodes of three are down", () => {
   });
 
   it("a full bucket allows deletes, accepts writes after them, and is counted again after a restart", async () => {
-    await client.putBlind("small", "key", "value");
-    await client.items("small", "inbox").putBlind("1", "value");
-    await client.document("small", "cart").set("milk", 1);
-    await run("bucket", "set", "small", "--quota-keys", "3");
+    await client.put("small.doc", "key", { milk: 1 });
+    await client.items("small.doc", "inbox").put("1", { milk: 1 });
+    await client.document("small.doc", "cart").set("milk", 1);
+    await run("bucket", "set", "small.doc", "--quota-keys", "3");
     await awaitUsage(3, nodes);
     expectCode(await harness.local("stop", "node-3"), 0);
-    await client.document("small", "cart").unset("milk");
-    await client.delete("small", "key");
+    await client.document("small.doc", "cart").unset("milk");
+    await client.delete("small.doc", "key");
     await awaitUsage(1, [first, second]);
-    await client.putBlind("small", "more", "value");
+    await client.put("small.doc", "more", { milk: 1 });
     await startAll();
     await awaitUsage(2, nodes);
   });

@@ -38,13 +38,13 @@ describe("cluster: bucket quotas", () => {
   it("rejects every write that adds to a full bucket, but none in other buckets", async () => {
     await client.putBlind("small", "key", "value");
     await client.items("small", "inbox").putBlind("1", "value");
-    await client.document("small", "cart").set("milk", 1);
+    await client.put("small", "cart", "milk");
     await awaitUsage("small", { keys: 4, usedRatio: 1 });
     const error = await errorOf(client.putBlind("small", "more", "value"));
     expect(error).to.include(EXCEEDED);
     expect(String(error)).to.include('bucket "small" has reached its quota of 4 keys');
     expect(await errorOf(client.items("small", "inbox").putBlind("2", "value"))).to.include(EXCEEDED);
-    expect(await errorOf(client.document("small", "cart").increment("milk"))).to.include(EXCEEDED);
+    expect(await errorOf(client.put("small", "cart", "tea"))).to.include(EXCEEDED);
     const [rejected, stored] = await client.batch(
       ["small", "roomy"].map((bucket) => ({ op: "put", bucket, key: "batch", value: "v" })),
     );
@@ -53,22 +53,30 @@ describe("cluster: bucket quotas", () => {
     expect((await client.get("small", "more")).exists).to.equal(false);
   });
 
-  it("counts neither a save after a logout nor an expired value, under the bucket's current policy", async () => {
-    expectCode(
-      await run("bucket", "set", "logouts", "--quota-keys", "100", "--conflicts", "last-write-wins"),
-      0,
-    );
-    await awaitUsage("logouts", { keys: 0 });
+  it("lets a full bucket of documents shrink, but not grow", async () => {
+    const cart = client.document("full.doc", "cart");
+    await cart.put({ milk: 3, tea: 1 });
+    expectCode(await run("bucket", "set", "full.doc", "--quota-keys", "1"), 0);
+    await awaitUsage("full.doc", { keys: 1 });
+    expect(await errorOf(cart.increment("milk"))).to.include(EXCEEDED);
+    expect(await errorOf(cart.put({ jam: 1 }))).to.include(EXCEEDED);
+    expect(await cart.take("milk")).to.deep.equal({ milk: 2, tea: 1 });
+    expect(await cart.unset("tea")).to.deep.equal({ milk: 2 });
+    await cart.delete();
+    await awaitUsage("full.doc", { keys: 0 });
+  });
+
+  it("counts neither a save after a logout nor an expired value", async () => {
+    expectCode(await run("bucket", "set", "logouts.lww", "--quota-keys", "100"), 0);
+    await awaitUsage("logouts.lww", { keys: 0 });
     for (let i = 0; i < 10; i++) {
-      const session = await client.putBlind("logouts", `user-${i}`, "login");
-      await client.delete("logouts", `user-${i}`);
+      const session = await client.put("logouts.lww", `user-${i}`, "login");
+      await client.delete("logouts.lww", `user-${i}`);
       await client.put(session, "saved");
     }
-    await client.putBlind("logouts", "expired", "login", { ttlSeconds: 1, maxAgeSeconds: 3_600 });
-    await client.putBlind("logouts", "live", "login");
-    await awaitUsage("logouts", { keys: 1 }, [first]);
-    expectCode(await run("bucket", "set", "logouts", "--conflicts", "siblings"), 0);
-    await awaitUsage("logouts", { keys: 11 }, [first]);
+    await client.put("logouts.lww", "expired", "login", { ttlSeconds: 1, maxAgeSeconds: 3_600 });
+    await client.put("logouts.lww", "live", "login");
+    await awaitUsage("logouts.lww", { keys: 1 }, [first]);
   });
 
   it("shows the usage in the CLI and in the metrics", async () => {

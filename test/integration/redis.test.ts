@@ -52,21 +52,17 @@ describe("Redis clients", () => {
       await client.close();
     });
 
-  it("share hashes, sets and counters with HTTP clients as documents, and can store any bytes", async () => {
+  it("share hashes, sets and counters with HTTP clients as JSON, and can store any bytes", async () => {
     const client = connect(portOf(1), { db: 7 });
     const url = (key: string): string => `http://${harness.nodes(2)[1]!.client}/v1/kv/redis.7/${key}`;
     const binary = Buffer.from([0xac, 0xed, 0]);
     await client.hset("cart", "tea", "2", binary, binary);
-    const operations = [
-      { op: "increment", path: ["tea"] },
-      { op: "set", path: ["address"], value: { city: "Rome" } },
-    ];
-    const response = await fetch(url("cart"), {
-      method: "POST",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ operations }),
-    });
-    expect(await response.json()).to.deep.equal({ "\0rO0A": "\0rO0A", address: { city: "Rome" }, tea: 3 });
+    const read = await fetch(url("cart"));
+    const cart = (await read.json()) as object;
+    expect(cart).to.deep.equal({ "\0rO0A": "\0rO0A", tea: "2" });
+    const headers = { "content-type": read.headers.get("content-type")! };
+    const body = JSON.stringify({ ...cart, tea: 3, address: { city: "Rome" } });
+    await fetch(url("cart"), { method: "PUT", headers, body });
     expect(await client.hmget("cart", "tea", "address")).to.deep.equal(["3", '{"city":"Rome"}']);
     expect(await client.hgetBuffer("cart", binary)).to.deep.equal(binary);
     await client.sadd("tags", "b", "a");
@@ -75,11 +71,11 @@ describe("Redis clients", () => {
       expect(await (await fetch(url(key))).json()).to.deep.equal(json);
   });
 
-  it("can read and remove any member that an HTTP client has added, and get back their own", async () => {
+  it("can read and remove any member that an HTTP client has written, and get back their own", async () => {
     const client = connect(portOf(1), { db: 7 });
-    const operations = [{ op: "add", path: [], members: ["\0", "\0!!", "\0dGVh"] }];
+    const headers = { "content-type": "application/vnd.dynamokv.document+json" };
     const url = `http://${harness.nodes(2)[1]!.client}/v1/kv/redis.7/odd`;
-    await fetch(url, { method: "POST", body: JSON.stringify({ operations }) });
+    await fetch(url, { method: "PUT", headers, body: JSON.stringify(["\0", "\0!!", "\0dGVh"]) });
     await client.sadd("odd", "\0rO0A");
     const members = await client.smembers("odd");
     expect(members).to.have.members(["\0", "\0!!", "\0dGVh", "\0rO0A"]);
