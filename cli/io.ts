@@ -111,7 +111,7 @@ function hintForError(error: DynamoError): string {
     case "no_ring":
       return "If the cluster is new, bootstrap it: `dynamokv ring bootstrap --cluster-id NAME`.";
     case "too_many_siblings":
-      return "Resolve the siblings first: `dynamokv put BUCKET KEY VALUE --resolve`.";
+      return "Replace the siblings first: `dynamokv get BUCKET KEY` shows them, and a put without --context overwrites them.";
     case "change_in_progress":
       return "Check its progress with `dynamokv ring show`, or roll it back with `dynamokv ring cancel`.";
     case "stale_epoch":

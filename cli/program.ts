@@ -165,7 +165,7 @@ const COMMANDS = {
 
 const examples = `Examples:
   dynamokv local up --nodes 3
-  dynamokv put carts alice '["book"]' --resolve
+  dynamokv put carts alice '["book"]'
   dynamokv get carts alice
   dynamokv get carts alice --output json --endpoint http://10.0.0.7:8080
   dynamokv list carts

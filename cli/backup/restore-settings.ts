@@ -23,8 +23,7 @@ interface Target {
 }
 
 /**
- * Applies the backup's settings to buckets that have none. This must precede the keys, because a bucket's
- * conflict policy determines how they are written. Counts the buckets whose settings were applied, and
+ * Applies the backup's settings to buckets that have none. Counts the buckets whose settings were applied, and
  * those that still differ from the backup.
  *
  * Call `restoreQuotas` after the keys are written. A full bucket holds more than its quota, so it would reject
@@ -82,10 +81,10 @@ function withoutQuotas(buckets: readonly BucketSettings[]): BucketSettings[] {
 
 /** Serializes a bucket's settings for comparison. A bucket that is not in the list has none. */
 function settingsOf(buckets: readonly BucketSettings[], name: string): string {
-  const { ttlSeconds, maxAgeSeconds, conflicts, quotaBytes, quotaKeys } = buckets.find(
-    (each) => each.name === name,
-  ) ?? { name };
-  return JSON.stringify([ttlSeconds, maxAgeSeconds, conflicts, quotaBytes, quotaKeys]);
+  const { ttlSeconds, maxAgeSeconds, quotaBytes, quotaKeys } = buckets.find((each) => each.name === name) ?? {
+    name,
+  };
+  return JSON.stringify([ttlSeconds, maxAgeSeconds, quotaBytes, quotaKeys]);
 }
 
 /** Waits until every member that responds has the latest ring, which holds the bucket settings. */

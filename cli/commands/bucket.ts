@@ -1,6 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { callAnyMember } from "../../client/admin.ts";
 import type { AdminQuotas, BucketSettings } from "../../common/api/admin.ts";
+import { bucketKind } from "../../common/api/http.ts";
 import { formatBytes } from "../../common/format.ts";
 import { formatExactDuration, parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
@@ -8,7 +9,7 @@ import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.
 import { formatTable } from "../output.ts";
 import { updateBuckets, latestRing } from "../ring.ts";
 
-/** `dynamokv bucket`: manages per-bucket settings: write defaults, the conflict policy and quotas. */
+/** `dynamokv bucket`: manages per-bucket settings: write defaults and quotas. */
 export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const bucket = program.command("bucket").description("show and change bucket settings and quotas");
   const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions, usage?: Usage): void => {
@@ -49,12 +50,6 @@ With --output json, "buckets" has the settings, and "usage" has the usage of tho
         parseSeconds,
       ),
     )
-    .addOption(
-      new Option("--conflicts <policy>", "how concurrent writes are resolved").choices([
-        "last-write-wins",
-        "siblings",
-      ]),
-    )
     .option("--quota-bytes <size>", "approximate limit on the size, such as 10GiB, or none", parseQuotaBytes)
     .option("--quota-keys <count>", "approximate limit on the keys and items, or none", parseQuotaKeys)
     .addHelpText("after", setHelp)
@@ -74,7 +69,7 @@ With --output json, "buckets" has the settings, and "usage" has the usage of tho
     .command("reset")
     .description("remove all settings of a bucket; its data is not affected")
     .argument("<bucket>")
-    .addHelpText("after", "\nExample:\n  dynamokv bucket reset sessions")
+    .addHelpText("after", "\nExample:\n  dynamokv bucket reset sessions.lww")
     .action(async (name: string, _: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options, await readAdminToken(options));
@@ -107,7 +102,6 @@ function parseQuotaKeys(text: string): number {
 interface SetOptions {
   readonly ttl?: number;
   readonly maxAge?: number;
-  readonly conflicts?: "last-write-wins" | "siblings";
   readonly quotaBytes?: number;
   readonly quotaKeys?: number;
 }
@@ -119,7 +113,7 @@ function withSettings(
   flags: SetOptions,
 ): readonly BucketSettings[] {
   const index = buckets.findIndex((each) => each.name === name);
-  const { ttlSeconds = 0, maxAgeSeconds, conflicts = "siblings" } = buckets[index] ?? { name };
+  const { ttlSeconds = 0, maxAgeSeconds } = buckets[index] ?? { name };
   const { ttl, maxAge } = flags;
   const { quotaBytes = 0, quotaKeys = 0 } = { ...buckets[index], ...flags };
   const expiry = { ttl: ttl ?? ttlSeconds, maxAge: ttl === 0 ? maxAge : (maxAge ?? maxAgeSeconds) };
@@ -131,7 +125,6 @@ function withSettings(
     name,
     ...(expiry.ttl === 0 ? {} : { ttlSeconds: expiry.ttl }),
     ...(expiry.maxAge === undefined ? {} : { maxAgeSeconds: expiry.maxAge }),
-    ...((flags.conflicts ?? conflicts) === "last-write-wins" ? { conflicts: "last-write-wins" } : {}),
     ...(quotaBytes === 0 ? {} : { quotaBytes }),
     ...(quotaKeys === 0 ? {} : { quotaKeys }),
   };
@@ -145,15 +138,15 @@ function bucketTable(buckets: readonly BucketSettings[], usage: Usage = []): str
     return "no bucket has settings; `dynamokv count --by-bucket` lists those that have keys\n";
   const format = (seconds: number | undefined, fallback: string): string =>
     seconds === undefined ? fallback : formatExactDuration(seconds);
-  const rows = buckets.map(({ name, ttlSeconds, maxAgeSeconds, conflicts = "siblings", ...quotas }) => [
+  const rows = buckets.map(({ name, ttlSeconds, maxAgeSeconds, ...quotas }) => [
     name,
+    bucketKind(name),
     format(ttlSeconds, "never"),
-    format(maxAgeSeconds ?? ttlSeconds, "-"),
-    conflicts,
+    format(maxAgeSeconds ?? (bucketKind(name) === "documents" ? undefined : ttlSeconds), "-"),
     formatQuotas(quotas),
     formatUsage(usage.find((each) => each.name === name)),
   ]);
-  const columns = ["BUCKET", "TTL", "MAX AGE", "CONFLICTS", "QUOTA", ...(usage.length > 0 ? ["USED"] : [])];
+  const columns = ["BUCKET", "KIND", "TTL", "MAX AGE", "QUOTA", ...(usage.length > 0 ? ["USED"] : [])];
   return formatTable(
     columns,
     rows.map((row) => row.slice(0, columns.length)),
@@ -175,10 +168,11 @@ function formatQuotas({ quotaBytes, quotaKeys }: Pick<BucketSettings, "quotaByte
 const setHelp = `
 Settings apply to future puts, which can override --ttl and --max-age. Existing values are not changed.
 On Kubernetes, set spec.buckets of the DynamoCluster instead, because the operator reverts other changes.
---conflicts last-write-wins is for caches and sessions: reads return one value, but an acknowledged write can be lost.
+A bucket's kind is no setting, but follows from its name: NAME.doc has documents, NAME.lww and redis.N have
+last-write-wins values, and any other has values with siblings. To change it, see \`dynamokv import --help\`.
 A bucket that has reached a quota rejects writes that add data, but still accepts deletes.
 
 Examples:
-  dynamokv bucket set sessions --ttl 30m --max-age 12h --conflicts last-write-wins
-  dynamokv bucket set sessions --ttl never
+  dynamokv bucket set sessions.lww --ttl 30m --max-age 12h
+  dynamokv bucket set sessions.lww --ttl never
   dynamokv bucket set uploads --quota-bytes 10GiB --quota-keys 1000000`;

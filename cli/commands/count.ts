@@ -2,6 +2,7 @@ import { type Command, Option } from "commander";
 import { decodeName } from "../../client/entry.ts";
 import { pathSegment } from "../../client/http.ts";
 import type { BucketKey } from "../../client/options.ts";
+import { bucketKind } from "../../common/api/http.ts";
 import { scanProgress, initialCursors, scanSegments } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
@@ -16,15 +17,17 @@ export function addCountCommand(program: Command, io: CliIo, exit: (code: ExitCo
     .description("count the keys in the store, in one bucket or in each")
     .option("--bucket <bucket>", "count only this bucket")
     .addOption(
-      new Option("--by-bucket", "list every bucket that has keys, with its count").conflicts("bucket"),
+      new Option("--by-bucket", "list every bucket that has keys, with its kind and count").conflicts(
+        "bucket",
+      ),
     )
     .addHelpText(
       "after",
       `${SCAN_COST_HELP}
 Each item counts as a key.
 
-With --output json: {"keys": 42}. --by-bucket adds "buckets": [{"name": "carts", "keys": 42}], with percent-encoded
-names.
+With --output json: {"keys": 42}. --by-bucket adds "buckets": [{"name": "carts", "kind": "values", "keys": 42}], with
+percent-encoded names.
 
 Examples:
   dynamokv count
@@ -45,12 +48,12 @@ Examples:
         ...(flags.byBucket && { onPage: countByBucket }),
       });
       const buckets = [...counts]
-        .map(([name, keys]) => ({ name, keys }))
+        .map(([name, keys]) => ({ name, kind: bucketKind(name), keys }))
         .sort((a, b) => (a.name < b.name ? -1 : 1));
-      const rows = buckets.map(({ name, keys }) => [displayName(name), String(keys)]);
+      const rows = buckets.map(({ name, kind, keys }) => [displayName(name), kind, String(keys)]);
       if (options.output === "json")
         io.out(`${JSON.stringify({ keys: total, ...(flags.byBucket && { buckets }) })}\n`);
-      else io.out(flags.byBucket ? formatTable(["BUCKET", "KEYS"], rows) : `${total}\n`);
+      else io.out(flags.byBucket ? formatTable(["BUCKET", "KIND", "KEYS"], rows) : `${total}\n`);
       const unlisted = buckets.reduce((rest, { keys }) => rest - keys, total);
       if (flags.byBucket && unlisted > 0)
         io.err(`Only ${MAX_BUCKETS} buckets are shown; the remaining buckets have ${unlisted} keys.\n`);

@@ -3,9 +3,9 @@ import type { Entry } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { keyOf } from "../../client/options.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { parseQuorum, sortOption } from "./get.ts";
-import { formatWriteResult, ifMatchOption } from "./put.ts";
+import { contextOption, formatWriteResult, ifMatchOption } from "./put.ts";
 
 /** `dynamokv delete`: deletes the values that a context covers, or else the current values. */
 
@@ -24,10 +24,7 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
     .argument("<bucket>")
     .argument("<key>")
     .addOption(sortOption())
-    .option(
-      "--context <context>",
-      "delete only the values read with this context (default: the current values)",
-    )
+    .addOption(contextOption("delete only the values read with this context (default: the current values)"))
     .addOption(ifMatchOption())
     .addOption(new Option("--w <n>", "write quorum: replicas that must acknowledge").argParser(parseQuorum))
     .addOption(
@@ -38,6 +35,7 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
       `
 Exits with 3 if the key has no value, and with 4 if a value remains that --context does not cover.
 With --if-match, it needs a majority of the key's owners, and exits with 9 if the ETag differs.
+A .doc bucket accepts neither option; to spare concurrent changes, see \`dynamokv doc\`.
 The items of the key are not deleted; see \`dynamokv items --delete\`.
 
 Example:
@@ -46,26 +44,24 @@ Example:
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<DeleteOptions>() };
       const { sort, context, ifMatch, w, pw } = options;
-      // Probably an unset shell variable. Treating it as no context would delete values that were never read.
-      if (context === "")
-        throw new UsageError("--context is empty; omit it to delete the current values, whatever they are");
       const client = openClient(options);
-      // A delete succeeds whether or not it removes anything, so only a read can tell. The read must not
-      // need more replicas than the delete does.
-      const read = (): Promise<Entry> =>
-        client.get(bucket, keyOf({ key, sort }), w === undefined ? {} : { r: w });
+      const name = keyOf({ key, sort });
+      const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
+      // A read, including the node's own before a delete without a context, must not need more replicas than the write.
+      const readQuorum = w === undefined ? {} : { r: w };
+      // A delete succeeds whether or not it removes anything, so only a read can tell.
+      const read = (): Promise<Entry> => client.get(bucket, name, readQuorum);
       try {
         if (ifMatch !== undefined) {
-          const result = await client.delete(bucket, keyOf({ key, sort }), { ifMatch });
+          const result = await client.delete(bucket, name, { ifMatch });
           io.out(formatWriteResult("deleted", result, options.output));
           return exit(EXIT.ok);
         }
         const before = await read();
-        const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
-        const result = await client.delete(
-          context === undefined ? before : { bucket, key, sort, context },
-          quorums,
-        );
+        const result =
+          context === undefined
+            ? await client.delete(bucket, name, { ...readQuorum, ...quorums })
+            : await client.delete({ bucket, key, sort, context }, quorums);
         if (!before.exists) throw new DynamoError("no such key", { code: "key_not_found" });
         if (context !== undefined && (await read()).exists) {
           io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");

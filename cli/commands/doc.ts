@@ -1,17 +1,16 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { DocumentOperation } from "../../client/client.ts";
-import { type Condition, keyOf } from "../../client/options.ts";
+import { keyOf } from "../../client/options.ts";
 import { findRoundedNumber } from "../../client/value.ts";
-import { parseTtl } from "../duration.ts";
+import { parseSeconds, parseTtl } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { parseExactJson, parseQuorum, sortOption } from "./get.ts";
-import { conditionOf, ifAbsentOption, ifMatchOption } from "./put.ts";
 
-interface DocOptions extends Condition {
+interface DocOptions {
   readonly sort?: string;
   readonly ttl?: number;
-  readonly keepTtl?: boolean;
+  readonly maxAge?: number;
   readonly ifExists?: boolean;
   readonly w?: number;
 }
@@ -32,17 +31,19 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
     doc
       .command(op)
       .description(description)
-      .argument("<bucket>")
+      .argument("<bucket>", "a bucket whose name ends in .doc")
       .argument("<key>")
       .argument("<path>", "names separated by slashes, such as items/milk", parsePath)
       .addOption(sortOption())
       .addOption(
-        new Option("--ttl <duration>", "new time to live, such as 30m, 7d or never").argParser(parseTtl),
+        new Option("--ttl <duration>", "time to live from now, such as 30m, 7d or never").argParser(parseTtl),
       )
-      .option("--keep-ttl", "apply --ttl only if the update creates the document")
+      .addOption(
+        new Option("--max-age <duration>", "limit on the lifetime, if this creates the document").argParser(
+          parseSeconds,
+        ),
+      )
       .option("--if-exists", "exit with 3 instead of creating the document")
-      .addOption(ifMatchOption())
-      .addOption(ifAbsentOption())
       .addOption(
         new Option("--w <n>", "replicas that must respond to the read and the write").argParser(parseQuorum),
       )
@@ -54,19 +55,19 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
         path: string[],
         argument: Argument,
       ) {
-        const { sort, ttl, keepTtl, ifExists, w } = this.opts<DocOptions>();
+        const { sort, ttl, maxAge, ifExists, w } = this.opts<DocOptions>();
         const options = globalOptions(this);
         const client = openClient(options);
         try {
           const callOptions = {
-            keepTtl,
             ifExists,
             ...(ttl !== undefined && { ttlSeconds: ttl }),
+            ...(maxAge !== undefined && { maxAgeSeconds: maxAge }),
             ...(w !== undefined && { r: w, w }),
           };
           const document: unknown = await client
             .document(bucket, keyOf({ key, sort }), callOptions)
-            .apply([toOperation(path, argument)], conditionOf(this.opts<DocOptions>()));
+            .apply([toOperation(path, argument)]);
           if (document !== undefined || options.output === "json")
             io.out(`${JSON.stringify(document ?? null)}\n`);
           exit(EXIT.ok);
@@ -86,6 +87,11 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
     path,
     by,
   })).argument("[amount]", "an integer", parseAmount, 1);
+  addOperation("take", "subtract from a counter, and remove it at zero or below", (path, by: number) => ({
+    op: "take",
+    path,
+    by,
+  })).argument("[amount]", "a positive integer", parseAmount, 1);
   addOperation("add", "add members to a set", (path, members: string[]) => ({
     op: "add",
     path,
@@ -100,17 +106,18 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
 
 const HELP = `
 The path / is the whole document. In a name, write a slash as %2F and a percent sign as %25.
-Prints the new document. Read it with get, and delete it with delete.
+Prints the new document. Read it with get, replace it with put, and delete it with delete.
+The --ttl of an existing document can only extend its expiry, up to its maximum age.
 
 Examples:
-  dynamokv doc increment carts bob items/milk 2
-  dynamokv doc increment carts bob items/milk -1
-  dynamokv doc set carts bob address/city '"Rome"' --ttl 30d
-  dynamokv doc add carts bob coupons WELCOME SPRING
-  dynamokv doc remove carts bob coupons SPRING
-  dynamokv doc unset carts bob items/milk
-  dynamokv doc increment limits ada / --ttl 1m --keep-ttl
-  dynamokv doc increment views home /`;
+  dynamokv doc increment carts.doc bob items/milk 2
+  dynamokv doc take carts.doc bob items/milk 1
+  dynamokv doc set carts.doc bob address/city '"Rome"' --ttl 30d
+  dynamokv doc add carts.doc bob coupons WELCOME SPRING
+  dynamokv doc remove carts.doc bob coupons SPRING
+  dynamokv doc unset carts.doc bob items/milk
+  dynamokv doc increment limits.doc ada / --ttl 1m --max-age 1m
+  dynamokv doc increment views.doc home /`;
 
 function parsePath(text: string): string[] {
   if (text === "/") return [];

@@ -298,7 +298,8 @@ function checkTrends({ name, report }: ClusterNode): UnratedIssue[] {
       code: "sibling_explosion",
       nodes: [name],
       message: `Gets on ${name} are returning keys with more than ${MAX_SIBLINGS} siblings.`,
-      action: "Make the client that writes these keys read, merge and write back.",
+      action:
+        "Make the client that writes these keys send the context of a new read, or no context to overwrite.",
     });
   return issues;
 }

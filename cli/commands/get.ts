@@ -53,13 +53,16 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
 With --output json: {"siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil",
 "text" or "json"}], "context", "etag"}.
 
+Pass the context to put or delete with --context. A missing value has one too, which text output shows on stderr.
+Documents have none.
+
 With --watch, a newline follows each value, and JSON output has one line for each state of the key. A missing
 key, siblings and errors that are retried are reported on stderr, and the watch continues.
 
 Examples:
   dynamokv get carts alice
   dynamokv get carts alice --output json
-  dynamokv get config flags --watch
+  dynamokv get config.lww flags --watch
   dynamokv get mail ada --sort 2026-12-24
   dynamokv get images logo > logo.png`,
     )
@@ -100,7 +103,7 @@ export function parseQuorum(text: string): number {
 function showJson(entry: Entry, io: CliIo): ExitCode {
   const { siblings, context, etag, owners } = entry;
   io.out(
-    `${JSON.stringify({ siblings: siblings.map(siblingJson), context, etag: etag || undefined, ...(owners && { owners }) })}\n`,
+    `${JSON.stringify({ siblings: siblings.map(siblingJson), context: context || undefined, etag: etag || undefined, ...(owners && { owners }) })}\n`,
   );
   return entry.exists ? EXIT.ok : EXIT.notFound;
 }
@@ -136,13 +139,13 @@ export function parseExactJson(text: string): unknown {
 function showText(entry: Entry, { sibling: index, watch }: GetOptions, io: CliIo): ExitCode {
   const { siblings } = entry;
   if (siblings.length === 0) {
-    const { owners } = entry;
+    const { owners, context } = entry;
     // If no majority of the owners responded, the key may exist on the others.
     const quorumNote =
       owners !== undefined && owners.responded * 2 <= owners.total
         ? `; only ${owners.responded} of ${owners.total} owners responded`
         : "";
-    io.err(`dynamokv: no such key${quorumNote}\n`);
+    io.err(`dynamokv: no such key${quorumNote}\n${context && `context: ${context}\n`}`);
     return EXIT.notFound;
   }
   if (index === undefined && siblings.length > 1) {
@@ -157,7 +160,7 @@ function showText(entry: Entry, { sibling: index, watch }: GetOptions, io: CliIo
   return EXIT.ok;
 }
 
-function formatConflict({ bucket, key, sort, siblings }: Entry): string {
+function formatConflict({ bucket, key, sort, siblings, context }: Entry): string {
   const lines = siblings.map((sibling, i) => {
     const timestamp = sibling.modified === undefined ? "" : `  ${sibling.modified.toISOString()}`;
     return `  [${i + 1}]${timestamp}  ${preview(sibling)}`;
@@ -166,10 +169,10 @@ function formatConflict({ bucket, key, sort, siblings }: Entry): string {
     .map((part) => shellQuote(String(part)))
     .join(" ");
   return [
-    `dynamokv: the key has ${siblings.length} siblings, because it was written concurrently or without a context:`,
+    `dynamokv: the key has ${siblings.length} siblings, because their writers had not seen each other's values:`,
     ...lines,
     `Print one:  dynamokv get ${name} --sibling 1`,
-    `Resolve:    dynamokv put ${name} MERGED-VALUE --resolve`,
+    `Resolve:    dynamokv put ${name} MERGED-VALUE --context ${context}`,
     "",
   ].join("\n");
 }

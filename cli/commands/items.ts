@@ -46,7 +46,7 @@ export function addItemsCommand(program: Command, io: CliIo, exit: (code: ExitCo
       `
 Prints one sort key a line. To read or write one item, pass --sort to get, put, delete or renew.
 
-With --output json, each line is an item: {"sort" (percent-encoded), "siblings" (as in get), "context"}.
+With --output json, each line is an item: {"sort" (percent-encoded), "siblings" and "context" (as in get)}.
 With --delete and --output json: {"deleted": 42}.
 
 --watch covers the first --limit items (100 by default, at most 1,000), and warns if a listing ends early, as it
@@ -109,5 +109,9 @@ async function watchItems(
 }
 
 function itemJson({ sort, siblings, context }: Entry): object {
-  return { sort: pathSegment(sort!, "sort key"), siblings: siblings.map(siblingJson), context };
+  return {
+    sort: pathSegment(sort!, "sort key"),
+    siblings: siblings.map(siblingJson),
+    context: context || undefined,
+  };
 }

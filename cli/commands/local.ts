@@ -147,7 +147,7 @@ export async function formatWelcome(nodes: readonly LocalNode[], directory: stri
   return (
     `\nThe cluster is ready.\n\n${formatTable(["NODE", "HTTP", "REDIS", "ADMIN"], rows)}` +
     `\nWeb console: ${consoleUrl(`http://${first.admin}`, token)}\n\nTry:\n` +
-    `  ${CLI_COMMAND} put demo greeting hello --resolve${endpoint}\n` +
+    `  ${CLI_COMMAND} put demo greeting hello${endpoint}\n` +
     `  ${CLI_COMMAND} get demo greeting${endpoint}\n` +
     `  curl -i http://${last.client}/v1/kv/demo/greeting\n`
   );

@@ -1,22 +1,19 @@
 import { readFile } from "node:fs/promises";
-import { type Command, Option } from "commander";
+import { type Command, InvalidArgumentError, Option } from "commander";
 import type { Entry } from "../../client/entry.ts";
 import { type Condition, keyOf } from "../../client/options.ts";
+import { bucketKind } from "../../common/api/http.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, isStandardStream, UsageError } from "../io.ts";
 import { parseQuorum, sortOption } from "./get.ts";
 
-/**
- * `dynamokv put`. The value comes from an argument, a file or stdin, and the context from --context or a
- * fresh read.
- */
+/** `dynamokv put`. The value comes from an argument, a file or stdin. */
 
 interface PutOptions extends Condition {
   readonly sort?: string;
   readonly file?: string;
   readonly context?: string;
-  readonly resolve?: boolean;
   readonly contentType?: string;
   readonly ttl?: number;
   readonly maxAge?: number;
@@ -33,15 +30,14 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .argument("[value]")
     .addOption(sortOption())
     .option("-f, --file <path>", "read the value from a file, or - for stdin")
-    .addOption(new Option("--context <context>", "replace the values that were read with this context"))
-    .addOption(
-      new Option("--resolve", "read the key first and replace all its current values").conflicts("context"),
-    )
+    .addOption(contextOption("replace only the values that were read with this context"))
     .addOption(ifMatchOption())
-    .addOption(ifAbsentOption())
+    .addOption(
+      new Option("--if-absent", "only if the key has no value").conflicts([...UNCONDITIONAL, "ifMatch"]),
+    )
     .option(
       "--content-type <type>",
-      "content type (default: text/plain for an argument, otherwise application/octet-stream)",
+      "content type (default: JSON in a .doc bucket, text/plain for an argument, otherwise application/octet-stream)",
     )
     .addOption(
       new Option("--ttl <duration>", "time to live, such as 90s, 30m, 12h, 7d or never").argParser(parseTtl),
@@ -58,17 +54,18 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addHelpText(
       "after",
       `
-Without --context, --resolve or --if-match, nothing is replaced: the new value becomes a sibling of any existing one.
-With --resolve, --w is also the quorum of the read.
-With --resolve, the value keeps its expiry, maximum age and content type unless you pass new ones.
+A put overwrites the key's value, with its expiry, maximum age and content type. With --context, it replaces only what
+that get showed, and a value that was written since stays as a sibling; in a .lww bucket, the later one wins.
+A .doc bucket takes only JSON, and accepts neither a context nor a condition.
 Prints the new context, which covers this value and those it replaced.
 A put with a condition needs a majority of the key's owners. It also prints the new ETag, or exits with 9.
 
 Examples:
   dynamokv put carts alice '["book"]'
-  dynamokv put carts alice '["book","pen"]' --resolve
+  dynamokv put carts alice '["book","pen"]' --context "$CONTEXT"
+  dynamokv put carts.doc bob '{"items":{"milk":2}}'
   dynamokv put usernames ada 7 --if-absent
-  dynamokv put sessions s1 '{"user":7}' --ttl 30m --max-age 12h
+  dynamokv put sessions.lww s1 '{"user":7}' --ttl 30m --max-age 12h
   dynamokv put mail ada --sort 2026-12-24 'Merry Christmas'
   dynamokv put images logo --file logo.png --content-type image/png
   tar c src | dynamokv put backups src`,
@@ -78,20 +75,25 @@ Examples:
       const content = await readValue(value, options.file, io);
       const client = openClient(options);
       try {
+        const { context, ifMatch, ifAbsent } = options;
+        const isDocument = bucketKind(bucket) === "documents";
         const putOptions = {
-          ...conditionOf(options),
+          // The put of a document needs a read, which must not need more replicas than the write does.
+          ...(isDocument && options.w !== undefined && { r: options.w }),
+          ...(isDocument && { contentType: "application/json" }),
+          ...(ifMatch === undefined ? {} : { ifMatch }),
+          ...(ifAbsent === undefined ? {} : { ifAbsent }),
           ...(options.contentType === undefined ? {} : { contentType: options.contentType }),
           ...(options.ttl === undefined ? {} : { ttlSeconds: options.ttl }),
           ...(options.maxAge === undefined ? {} : { maxAgeSeconds: options.maxAge }),
           ...(options.w === undefined ? {} : { w: options.w }),
           ...(options.pw === undefined ? {} : { pw: options.pw }),
         };
-        // As in `delete`, the read must not need more replicas than the write does.
-        const readOptions = options.w === undefined ? {} : { r: options.w };
         const name = { key, sort: options.sort };
-        const result = options.resolve
-          ? await client.update(bucket, keyOf(name), () => content, { ...readOptions, ...putOptions })
-          : await client.put({ bucket, ...name, context: options.context ?? "" }, content, putOptions);
+        const result =
+          context === undefined
+            ? await client.put(bucket, keyOf(name), content, putOptions)
+            : await client.put({ bucket, ...name, context }, content, putOptions);
         io.out(formatWriteResult("stored", result, options.output));
         exit(EXIT.ok);
       } finally {
@@ -101,19 +103,21 @@ Examples:
 }
 
 /** The options that a conditional write does not take. */
-const UNCONDITIONAL = ["context", "resolve", "w", "pw"];
+const UNCONDITIONAL = ["context", "w", "pw"];
 
 export function ifMatchOption(): Option {
   const description = "only if the key has this ETag (see get --output json), or any value for '*'";
   return new Option("--if-match <etag>", description).conflicts(UNCONDITIONAL);
 }
 
-export function ifAbsentOption(): Option {
-  return new Option("--if-absent", "only if the key has no value").conflicts([...UNCONDITIONAL, "ifMatch"]);
-}
-
-export function conditionOf({ ifMatch, ifAbsent }: Condition): Condition {
-  return { ...(ifMatch !== undefined && { ifMatch }), ...(ifAbsent !== undefined && { ifAbsent }) };
+export function contextOption(description: string): Option {
+  return new Option("--context <context>", description).argParser((context) => {
+    if (context !== "") return context;
+    // Probably an unset shell variable. Treating it as no context would replace values that were never read.
+    throw new InvalidArgumentError(
+      "It is empty. Pass the context that get showed, or omit --context to replace whatever the key has.",
+    );
+  });
 }
 
 /** Formats the output of put and delete. */
@@ -122,7 +126,8 @@ export function formatWriteResult(
   { context, etag }: Entry,
   output: "text" | "json",
 ): string {
-  if (output === "json") return `${JSON.stringify({ context, etag: etag || undefined })}\n`;
+  if (output === "json")
+    return `${JSON.stringify({ context: context || undefined, etag: etag || undefined })}\n`;
   return `${verb}\n${context && `context: ${context}\n`}${etag && `etag: ${etag}\n`}`;
 }
 

@@ -23,10 +23,11 @@ export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCo
       "after",
       `
 The TTL can be extended only up to the --max-age of the put. A renewal never shortens a TTL or restores a deleted
-value. Prints the new expiry time, or fails if the value has no maximum age or has reached it.
+value. Prints the new expiry time, or fails if the value has reached its maximum age. By default, that is the TTL of
+its put, and unlimited for a document.
 
 Example:
-  dynamokv renew sessions s1 --ttl 30m`,
+  dynamokv renew sessions.lww s1 --ttl 30m`,
     )
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ sort?: string; ttl?: number }>() };

@@ -29,7 +29,13 @@ describe("cluster: many concurrent gets of a large record: N=3 W=2 R=2", functio
   it("stay within the memory limit, and the excess is rejected with 503", async () => {
     for (let i = 0; i < SIBLINGS; i++)
       expect(
-        (await fetch(largeUrl, { method: "PUT", body: new Uint8Array(1_000_000).fill(i) })).status,
+        (
+          await fetch(largeUrl, {
+            method: "PUT",
+            headers: { "X-Dynamo-Context": "none" },
+            body: new Uint8Array(1_000_000).fill(i),
+          })
+        ).status,
       ).to.equal(204);
     const statuses = await Promise.all(Array.from({ length: GETS }, () => fetchStatusCode(largeUrl)));
     expect(statuses.filter((status) => status !== 300 && status !== 503)).to.deep.equal([]);

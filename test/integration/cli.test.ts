@@ -23,7 +23,7 @@ describe("dynamokv on a real cluster", () => {
     expectCode(await run("put", "config", "flags", "off"), 0);
     let change: Promise<CommandRun> | undefined;
     const killWhen = (out: string): boolean => {
-      if (out !== "") change ??= run("put", "config", "flags", "on", "--resolve");
+      if (out !== "") change ??= run("put", "config", "flags", "on");
       return out.endsWith("on\n");
     };
     const watched = await harness.command(4, ["get", "config", "flags", "--watch"], { killWhen });
@@ -48,35 +48,57 @@ describe("dynamokv on a real cluster", () => {
     expectCode(await changes!, 0);
   });
 
-  it("shows siblings and resolves them with a context", async () => {
-    expectCode(await run("put", "baskets", "bob", "pen"), 0);
-    expectCode(await run("put", "baskets", "bob", "ink"), 0);
+  it("two puts with the context of a missing value leave siblings, which a put with their context resolves", async () => {
+    const [, missing] = /^context: (.*)$/m.exec(expectCode(await run("get", "baskets", "bob"), 3).err)!;
+    expectCode(await run("put", "baskets", "bob", "pen", "--context", missing!), 0);
+    expectCode(await run("put", "baskets", "bob", "ink", "--context", missing!), 0);
     const conflict = expectCode(await run("get", "baskets", "bob"), 4);
-    expect(conflict.err).to.include('"pen"').and.include('"ink"').and.include("--resolve");
+    expect(conflict.err).to.include('"pen"').and.include('"ink"');
     const { siblings, context } = JSON.parse((await run("get", "baskets", "bob", "-o", "json")).out) as {
       siblings: { text: string }[];
       context: string;
     };
     expect(siblings.map(({ text }) => text).sort()).to.deep.equal(["ink", "pen"]);
+    expect(conflict.err).to.include(`--context ${context}`);
     expectCode(await run("put", "baskets", "bob", "pen and ink", "--context", context), 0);
     expect((await run("get", "baskets", "bob")).out).to.equal("pen and ink");
   });
 
-  it("put --resolve keeps the expiry, the maximum age and the content type", async () => {
+  it("put overwrites the value, its lifetime and its content type", async () => {
     const read = async () =>
       (JSON.parse((await run("get", "tickets", "s", "-o", "json")).out) as RecordJson).siblings;
     const flags = ["--ttl", "10m", "--max-age", "1h", "--content-type", "application/json"];
     expectCode(await run("put", "tickets", "s", "1", ...flags), 0);
-    const { expires, renewableUntil, contentType } = (await read())[0]!;
+    const { expires, renewableUntil } = (await read())[0]!;
     expect(Date.parse(renewableUntil!) - Date.parse(expires!)).to.equal(50 * 60_000);
-    expectCode(await run("put", "tickets", "s", "2", "--resolve"), 0);
-    expect((await read())[0]).to.include({ json: 2, expires, renewableUntil, contentType });
+    expectCode(await run("put", "tickets", "s", "2"), 0);
+    const [value, ...others] = await read();
+    expect(others).to.deep.equal([]);
+    expect(value).to.include({ text: "2" }).and.not.to.have.property("expires");
+  });
+
+  it("puts, changes and deletes a document, which has no context", async () => {
+    const onCart = (command: string, ...args: string[]) =>
+      run(...command.split(" "), "baskets.doc", "ada", ...args);
+    expect(expectCode(await onCart("put", '{"milk":3,"tea":1}'), 0).out).to.equal("stored\n");
+    expect(expectCode(await onCart("doc take", "milk", "2"), 0).out).to.equal('{"milk":1,"tea":1}\n');
+    expect(expectCode(await onCart("doc take", "milk"), 0).out).to.equal('{"tea":1}\n');
+    expect(JSON.parse((await onCart("get", "-o", "json")).out)).to.have.keys("siblings", "etag", "owners");
+    for (const [command, ...args] of [
+      ["put", "not JSON"],
+      ["put", "{}", "--context", "none"],
+      ["delete", "--context", "none"],
+    ])
+      expect(expectCode(await onCart(command!, ...args), 1).err).to.include("wrong_bucket_kind");
+    expectCode(await onCart("delete"), 0);
+    expect(expectCode(await onCart("get"), 3).err).to.equal("dynamokv: no such key\n");
+    expect(expectCode(await run("doc", "take", "baskets", "ada", "milk"), 1).err).to.include("ends in .doc");
   });
 
   it("delete --context reports a value that was written after the context was read", async () => {
     const put = async (value: string): Promise<string> =>
       (
-        JSON.parse((await run("put", "baskets", "eve", value, "--resolve", "-o", "json")).out) as {
+        JSON.parse((await run("put", "baskets", "eve", value, "-o", "json")).out) as {
           context: string;
         }
       ).context;

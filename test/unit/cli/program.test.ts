@@ -86,7 +86,9 @@ describe("dynamokv", () => {
         ["get", "b", "k", "--output", "xml"],
         ["put", "b", "k"],
         ["put", "b", "k", "v", "--file", "f"],
-        ["put", "b", "k", "v", "--context", "c", "--resolve"],
+        ["put", "b", "k", "v", "--context", ""],
+        ["put", "b", "k", "v", "--context", "c", "--if-absent"],
+        ["import", "-", "--into", "b"],
         ["put", "b", "", "v"],
         ["put", "b", "k", "v", "--ttl", "30"],
         ["put", "b", "k", "v", "--ttl", "1h", "--ttl", "2h"],
@@ -119,11 +121,11 @@ describe("dynamokv", () => {
       expect(run).to.deep.equal({ code: 0, out: '{"a":1}', err: "" });
     });
 
-    it("exits with 3 for a missing key, and includes its context in JSON", async () => {
+    it("exits with 3 for a missing key, and shows its context", async () => {
       const server = await serve(() => noValue("of-tombstone"));
       const text = await cli(["get", "b", "k", "--endpoint", server.endpoint]);
       expect([text.code, text.out]).to.deep.equal([3, ""]);
-      expect(text.err).to.match(/no such key$/m);
+      expect(text.err).to.equal("dynamokv: no such key\ncontext: of-tombstone\n");
       const json = await cli(["get", "b", "k", "--endpoint", server.endpoint, "--output", "json"]);
       expect(json.code).to.equal(3);
       expect(JSON.parse(json.out)).to.deep.equal({
@@ -135,10 +137,10 @@ describe("dynamokv", () => {
 
     it("reports how many owners responded if a missing key may exist on the others", async () => {
       for (const [owners, expected] of [
-        ["2/3", "dynamokv: no such key\n"],
-        ["1/3", "dynamokv: no such key; only 1 of 3 owners responded\n"],
+        ["2/3", "dynamokv: no such key\ncontext: none\n"],
+        ["1/3", "dynamokv: no such key; only 1 of 3 owners responded\ncontext: none\n"],
       ] as const) {
-        const response = noValue();
+        const response = noValue("none");
         const server = await serve(() => ({
           ...response,
           headers: { ...response.headers, "X-Dynamo-Owners": owners },
@@ -153,7 +155,7 @@ describe("dynamokv", () => {
       expect([run.code, run.out]).to.deep.equal([4, ""]);
       expect(run.err)
         .to.include("[2]")
-        .and.include(String.raw`put b 'it'\''s' MERGED-VALUE --resolve`);
+        .and.include(String.raw`put b 'it'\''s' MERGED-VALUE --context of-all`);
       const one = await cli(["get", "b", "k", "--sibling", "2", "--endpoint", server.endpoint]);
       expect(one).to.deep.equal({ code: 0, out: '["b"]', err: "" });
       expect((await cli(["get", "b", "k", "--sibling", "3", "--endpoint", server.endpoint])).code).to.equal(
@@ -200,26 +202,6 @@ describe("dynamokv", () => {
         "text/plain; charset=utf-8",
         "text/css",
         "application/octet-stream",
-      ]);
-    });
-
-    it("--context sends the given context, and --resolve first reads one from --w replicas", async () => {
-      const server = await serve((request) =>
-        request.method === "GET" ? severalValues('["a"]', '["b"]') : written,
-      );
-      const to = ["--endpoint", server.endpoint, "--output", "json"];
-      const run = await cli(["put", "b", "k", "v", "--context", "mine", ...to]);
-      expect(JSON.parse(run.out)).to.deep.equal({ context: "after-write" });
-      await cli(["put", "b", "k", "v", "--resolve", "--w", "1", ...to]);
-      expect(server.requests[1]!.target).to.match(/[?&]r=1\b/);
-      const contexts = server.requests.map((request) => [
-        request.method,
-        request.headers["x-dynamo-context"],
-      ]);
-      expect(contexts).to.deep.equal([
-        ["PUT", "mine"],
-        ["GET", undefined],
-        ["PUT", "of-all"],
       ]);
     });
 

@@ -61,33 +61,24 @@ describe("dynamokv bucket", () => {
     cli(["bucket", ...args, "--admin", server.endpoint, "--secret-file", path.join(scratch, "secret")]);
 
   it("lists the settings with durations that set accepts", async () => {
-    expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +90m +90m +siblings +none\n$/);
+    expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +values +90m +90m +none\n$/);
+    fake.buckets = [{ name: "carts.doc", ttlSeconds: 5_400 }];
+    expect((await bucket()).out, "no maximum age").to.match(/\ncarts.doc +documents +90m +- +none\n$/);
     fake.buckets = [];
     expect((await bucket("list")).out).to.match(/^no bucket has settings/);
   });
 
   it("set changes only the given settings", async () => {
-    const run = await bucket(
-      "set",
-      "sessions",
-      "--ttl",
-      "30m",
-      "--max-age",
-      "12h",
-      "--conflicts",
-      "last-write-wins",
-    );
+    const run = await bucket("set", "sessions.lww", "--ttl", "30m", "--max-age", "12h");
     expect([run.code, run.err]).to.deep.equal([0, ""]);
-    expect(run.out).to.match(/\nsessions +30m +12h +last-write-wins +none\n$/);
-    await bucket("set", "sessions", "--ttl", "1h");
+    expect(run.out).to.match(/\nsessions.lww +last-write-wins +30m +12h +none\n$/);
+    await bucket("set", "sessions.lww", "--ttl", "1h");
     expect(fake.buckets).to.deep.equal([
       { name: "carts", ttlSeconds: 5_400 },
-      { name: "sessions", ttlSeconds: 3_600, maxAgeSeconds: 43_200, conflicts: "last-write-wins" },
+      { name: "sessions.lww", ttlSeconds: 3_600, maxAgeSeconds: 43_200 },
     ]);
-    await bucket("set", "sessions", "--ttl", "never");
-    expect(fake.buckets[1]).to.deep.equal({ name: "sessions", conflicts: "last-write-wins" });
-    await bucket("set", "sessions", "--conflicts", "siblings");
-    expect(fake.buckets[1]).to.deep.equal({ name: "sessions" });
+    await bucket("set", "sessions.lww", "--ttl", "never");
+    expect(fake.buckets[1]).to.deep.equal({ name: "sessions.lww" });
     expect((await bucket("set", "sessions")).code, "no setting given").to.equal(2);
   });
 

@@ -11,8 +11,9 @@ describe("dynamokv count", () => {
 
   async function twoBuckets(): ReturnType<TestStores["start"]> {
     const instance = await stores.start();
-    for (let i = 0; i < 20; i++) await instance.client.putBlind(i % 4 === 0 ? "carts" : "a b", `k${i}`, "v");
-    await instance.client.delete("carts", "k0");
+    for (let i = 0; i < 20; i++)
+      await instance.client.putBlind(i % 4 === 0 ? "carts.lww" : "a b", `k${i}`, "v");
+    await instance.client.delete("carts.lww", "k0");
     return instance;
   }
 
@@ -24,13 +25,15 @@ describe("dynamokv count", () => {
 
   it("--by-bucket counts the keys in each bucket", async () => {
     const { run } = await twoBuckets();
-    expect((await run("count", "--by-bucket")).out).to.equal("BUCKET  KEYS\na b     15\ncarts   4\n");
+    expect((await run("count", "--by-bucket")).out).to.equal(
+      "BUCKET     KIND             KEYS\na b        values           15\ncarts.lww  last-write-wins  4\n",
+    );
     const json = await run("count", "--by-bucket", "-o", "json");
     expect(JSON.parse(json.out)).to.deep.equal({
       keys: 19,
       buckets: [
-        { name: "a%20b", keys: 15 },
-        { name: "carts", keys: 4 },
+        { name: "a%20b", kind: "values", keys: 15 },
+        { name: "carts.lww", kind: "last-write-wins", keys: 4 },
       ],
     });
   });
