@@ -119,7 +119,8 @@ function missingKeyError({ id, encryption }: Manifest): DynamoError {
 const restoreHelp = `
 By default, only keys that are unknown to the store are written. Keys that have other values or were deleted are
 skipped, unless you pass --replace. Tombstones are purged after a few minutes, and a restore brings the deleted key
-back after that, so use --bucket if only one bucket is missing data.
+back after that, so use --bucket if only one bucket is missing data. A dry run cannot recognize a deleted document,
+and counts it as restored.
 
 Only backups that were signed with the cluster secret are used. For a backup of another cluster, pass the public key
 that \`dynamokv backup\` printed with --signed-by. If the latest backup is incomplete, untrusted, empty, or less than

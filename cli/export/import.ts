@@ -1,10 +1,12 @@
-import { createHash, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import type { BatchOperation, BatchOptions, BatchResult, DynamoClient } from "../../client/client.ts";
-import { type Entry, latestExpiry, parseEntry, type RecordJson, type Sibling } from "../../client/entry.ts";
+import { Entry, latestExpiry, parseEntry, type RecordJson, type Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
 import { keyOf } from "../../client/options.ts";
+import { type BucketKind, bucketKind, EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
 import { withRetries } from "../retry.ts";
 
 /**
@@ -27,6 +29,8 @@ export interface LineSource {
   /** The name of the source, for error messages. */
   readonly from: string;
   readonly progress: ImportProgress;
+  /** Imports only the keys of one bucket, and writes them to `into`. */
+  readonly only?: { readonly bucket: string; readonly into: string } | undefined;
 }
 
 export interface ImportOptions {
@@ -57,24 +61,26 @@ export async function importLines(
   source: LineSource,
   concurrentBatches = CONCURRENT_BATCHES,
 ): Promise<void> {
-  const inFlight = new Set<Promise<void>>();
+  const inFlight = new Map<Promise<void>, Batch>();
   const errors: unknown[] = [];
   try {
     for await (const batch of readBatches(source)) {
+      // If a file has a key twice, two concurrent batches would both find it missing, and write it.
+      for (const [other, keys] of inFlight) if ([...batch.keys()].some((name) => keys.has(name))) await other;
       const work = importer
-        .import(batch, source.progress)
+        .import([...batch.values()], source.progress)
         .catch((error: unknown) => void errors.push(error))
         .finally(() => inFlight.delete(work));
-      inFlight.add(work);
-      if (inFlight.size === concurrentBatches) await Promise.race(inFlight);
+      inFlight.set(work, batch);
+      if (inFlight.size === concurrentBatches) await Promise.race(inFlight.keys());
       if (errors.length > 0) break;
     }
   } catch (error) {
     // An earlier batch that fails takes precedence, because this error claims that all of them succeeded.
-    await Promise.all(inFlight);
+    await Promise.all(inFlight.keys());
     errors.push(error);
   }
-  await Promise.all(inFlight);
+  await Promise.all(inFlight.keys());
   if (errors.length > 0) throw errors[0];
 }
 
@@ -84,12 +90,15 @@ interface ParsedLine {
   readonly end: number;
 }
 
+/** Lines by the path of their key. */
+type Batch = ReadonlyMap<string, ParsedLine>;
+
 /** Groups lines into batches of distinct keys. Yields all lines that precede an error before throwing it. */
-async function* readBatches({ lines, from }: LineSource): AsyncGenerator<ParsedLine[], void, undefined> {
+async function* readBatches({ lines, from, only }: LineSource): AsyncGenerator<Batch, void, undefined> {
   const batch = new Map<string, ParsedLine>();
   let batchBytes = 0;
-  const take = (): ParsedLine[] => {
-    const taken = [...batch.values()];
+  const take = (): Batch => {
+    const taken = new Map(batch);
     batch.clear();
     batchBytes = 0;
     return taken;
@@ -98,7 +107,10 @@ async function* readBatches({ lines, from }: LineSource): AsyncGenerator<ParsedL
   try {
     for await (const { bytes, end } of lines) {
       lineNumber += 1;
-      const entry = parseLine(bytes, `${from}:${lineNumber}`);
+      const parsed = parseLine(bytes, `${from}:${lineNumber}`);
+      if (only !== undefined && parsed.bucket !== only.bucket) continue;
+      const { bucket, key, sort, siblings, context } = parsed;
+      const entry = new Entry({ bucket: only?.into ?? bucket, key, sort, siblings, context });
       const name = keyPath(entry);
       if (batch.has(name)) yield take();
       batch.set(name, { entry, end });
@@ -113,47 +125,63 @@ async function* readBatches({ lines, from }: LineSource): AsyncGenerator<ParsedL
 }
 
 type Get = BatchOperation & { readonly op: "get" };
-type Put = BatchOperation & {
-  readonly op: "put";
-  readonly value: Uint8Array;
-  readonly context: string;
-  readonly contentType: string;
-  readonly requestId: string;
-};
+type Put = Extract<BatchOperation, { op: "put" }> & { readonly value: Uint8Array };
 
 /** What to do with one key. There are puts only if the result is `stored`. */
 interface Decision {
   readonly result: EntryResult | DynamoError;
-  readonly puts: readonly Put[];
+  readonly puts?: readonly Put[];
   /** The exported values that a last-write-wins bucket has no room for. */
   readonly droppedSiblings?: number;
+  /** Set if the key may have one of these values more than once after the puts. */
+  readonly mayRepeat?: { readonly entry: Entry; readonly values: readonly Sibling[] } | undefined;
 }
+
+/** For how long after the start of a run the nodes may still be executing the puts of one that was killed. */
+const OVERLAP_MS = 60_000;
+
+/** How often a document is read and put before an unknown outcome counts as a rejection. */
+const MAX_ROUNDS = 3;
 
 /** Imports a batch of keys: reads them, decides what to write, and writes that. */
 export class BatchImporter {
   readonly #client: DynamoClient;
   readonly #options: ImportOptions;
-  readonly #buckets: BucketProbe;
+  readonly #tombstones: TombstoneProbe;
   readonly #startedMs = performance.now();
 
   constructor(client: DynamoClient, options: ImportOptions) {
     this.#client = client;
     this.#options = options;
-    this.#buckets = new BucketProbe(client);
+    this.#tombstones = new TombstoneProbe(client);
   }
 
   async import(batch: readonly ParsedLine[], progress: ImportProgress): Promise<void> {
     const { dryRun, onLine, onRejected } = this.#options;
-    const current = await this.#readFromOwners(batch.map(({ entry }) => entry));
-    const decisions = await Promise.all(batch.map(({ entry }, i) => this.#decide(entry, current[i]!)));
-    const rejections = await this.#write(dryRun ? [] : decisions.map(({ puts }) => puts));
-    for (const [i, { entry, end }] of batch.entries()) {
-      const { puts, result: decided, droppedSiblings = 0 } = decisions[i]!;
-      const result = puts.map((put) => rejections.get(put)).find(Boolean) ?? decided;
-      if (result instanceof DynamoError) onRejected(keyPath(entry), result);
-      progress.add(result instanceof DynamoError ? "rejected" : result, { end });
-      progress.counts.droppedSiblings += droppedSiblings;
-      onLine();
+    // A get does not show the tombstone of a document. Only the refusal of its put does.
+    const notNew = new Set<Entry>();
+    for (let round = 1, pending = batch; pending.length > 0; round++) {
+      const current = await this.#readFromOwners(pending.map(({ entry }) => entry));
+      const decisions = await Promise.all(
+        pending.map(({ entry }, i) => this.#decide(entry, current[i]!, notNew.has(entry))),
+      );
+      const rejections = dryRun ? [] : await this.#apply(decisions);
+      const undecided: ParsedLine[] = [];
+      for (const [i, { entry, end }] of pending.entries()) {
+        const { result: decided, droppedSiblings = 0 } = decisions[i]!;
+        const rejection = rejections[i];
+        if (rejection?.code === "precondition_failed") notNew.add(entry);
+        if (rejection !== undefined && NEEDS_NEW_READ.has(rejection.code) && round < MAX_ROUNDS) {
+          undecided.push({ entry, end });
+          continue;
+        }
+        const result = rejection ?? decided;
+        if (result instanceof DynamoError) onRejected(keyPath(entry), result);
+        progress.add(result instanceof DynamoError ? "rejected" : result, { end });
+        progress.counts.droppedSiblings += droppedSiblings;
+        onLine();
+      }
+      pending = undecided;
     }
   }
 
@@ -175,65 +203,126 @@ export class BatchImporter {
     return gets.map((get) => confirmed.get(get) ?? results.get(get)!);
   }
 
-  /** The exported values become siblings of each other. A last-write-wins bucket gets only the latest. */
-  async #decide(entry: Entry, { entry: current, error }: BatchResult): Promise<Decision> {
-    if (current === undefined) return { result: error!, puts: [] };
-    const { replace, admins } = this.#options;
+  async #decide(entry: Entry, { entry: current, error }: BatchResult, isKnown: boolean): Promise<Decision> {
+    if (current === undefined) return { result: error! };
     const nowMs = this.#clusterTimeMs();
-    const unexpired = entry.siblings.filter((sibling) => expiryMs(sibling) > nowMs);
-    if (unexpired.length === 0) return { result: "expired", puts: [] };
-    const isLww = await this.#buckets.isLww(entry);
-    const values = isLww ? [latestSibling(unexpired)] : unexpired;
-    const result = classifyEntry(values, current, {
-      replace,
-      isDeleted: await this.#buckets.isDeleted(current),
-    });
-    // An earlier import may have been interrupted between two siblings of this key.
-    const isPartialImport =
-      result === "changed" &&
-      current.siblings.length < values.length &&
-      isSubset(current.siblings, values) &&
-      (await withRetries(() =>
-        replicasHaveWrite(admins, entry, new Set(values.map((each) => deriveRequestId(entry, each)))),
-      ));
-    if (result !== "stored" && !isPartialImport) return { result, puts: [] };
-    // If the key was not found, send the read's context so that a concurrent delete wins over this write.
-    const context = replace || !current.exists ? current.context : "";
-    // With the current time as its timestamp, the old value would win over a client's write since the get.
-    const modified = isLww ? latestSibling([...values, ...current.siblings]).modified : undefined;
-    return {
-      result: "stored",
-      puts: values.map((sibling) => buildPut(entry, sibling, { context, modified })),
-      droppedSiblings: unexpired.length - values.length,
-    };
+    const values = entry.siblings.filter((sibling) => expiryMs(sibling) > nowMs);
+    if (values.length === 0) return { result: "expired" };
+    switch (kindOf(entry)) {
+      case "values":
+        return this.#decideSiblings(values, current);
+      case "last-write-wins":
+        return this.#decideLatest(values, current);
+      case "documents":
+        return this.#decideDocument(values, current, isKnown);
+    }
   }
 
-  /** Returns the puts that were rejected. A key may appear once per request, so its nth put goes in the nth. */
-  async #write(
-    putsByKey: readonly (readonly Put[])[],
-  ): Promise<Map<BatchOperation, DynamoError | undefined>> {
-    const rejections = new Map<BatchOperation, DynamoError | undefined>();
-    const isLarge = ({ value }: Put): boolean => value.length > MAX_BATCHED_VALUE_BYTES;
-    const requests: Put[][] = [];
-    for (const puts of putsByKey)
-      for (const [n, put] of puts.filter((each) => !isLarge(each)).entries()) (requests[n] ??= []).push(put);
-    const sent = requests.map((puts) => this.#run(puts, { attempt: CONTENT_ADDRESSED_ATTEMPT }));
-    for (const results of await Promise.all(sent))
-      for (const [put, { error }] of results) rejections.set(put, error);
-    for (const put of putsByKey.flat().filter(isLarge)) rejections.set(put, await this.#putLarge(put));
+  /** All puts have the same context, so that the values become siblings of each other and of a concurrent write. */
+  async #decideSiblings(values: readonly Sibling[], current: Entry): Promise<Decision> {
+    const { context, siblings } = current;
+    const mayRepeat = { entry: current, values };
+    const result = this.#classify(current, isSame(values, siblings), context !== EMPTY_CONTEXT_TOKEN);
+    if (result === "stored") {
+      const puts = values.map((each) => buildPut(current, each, { context }));
+      return performance.now() - this.#startedMs < OVERLAP_MS
+        ? { result, puts, mayRepeat }
+        : { result, puts };
+    }
+    if (result !== "changed" || !areCopies(siblings, values)) return { result };
+    // An earlier run has written a value twice, or was interrupted between two siblings.
+    const missing = difference(values, siblings);
+    if (missing.length > 0 && !(await withRetries(() => wasNeverOverwritten(this.#options.admins, current))))
+      return { result };
+    const puts = missing.map((each) => buildPut(current, each, { context: EMPTY_CONTEXT_TOKEN }));
+    return { result: "stored", puts, mayRepeat };
+  }
+
+  async #decideLatest(values: readonly Sibling[], current: Entry): Promise<Decision> {
+    const value = latestSibling(values);
+    const isDeleted = await this.#tombstones.isDeleted(current);
+    const result = this.#classify(current, isSame([value], current.siblings), isDeleted);
+    if (result !== "stored") return { result };
+    // With the current time as its timestamp, the old value would win over a client's write since the get. The
+    // context, even that of a missing key, lets a delete since then win too.
+    const { modified } = latestSibling([value, ...current.siblings]);
+    const puts = [buildPut(current, value, { context: current.context, modified })];
+    return { result, puts, droppedSiblings: values.length - 1 };
+  }
+
+  /** Any JSON fits, whatever its content type. */
+  #decideDocument(values: readonly Sibling[], current: Entry, isKnown: boolean): Decision {
+    if (values.length > 1)
+      return misfit(
+        `it has ${values.length} siblings, but a document is one value. Merge them and export again`,
+      );
+    const value = values[0]!;
+    const json = parseJson(value.bytes);
+    if (json === undefined) return misfit(`its value is not JSON, but ${value.contentType}`);
+    const [stored] = current.siblings;
+    const isEqual =
+      stored !== undefined &&
+      isDeepStrictEqual(json, parseJson(stored.bytes)) &&
+      !isExpiryChanged(value, stored);
+    const result = this.#classify(current, isEqual, isKnown);
+    if (result !== "stored") return { result };
+    const options = { contentType: "application/json", ...(!this.#options.replace && { ifNew: true }) };
+    return { result, puts: [buildPut(current, value, options)] };
+  }
+
+  /**
+   * By default only keys unknown to the store are written, so that values replaced or deleted since the export do not
+   * come back.
+   */
+  #classify(current: Entry, isEqual: boolean, isKnown: boolean): EntryResult {
+    if (isEqual) return "same";
+    if (this.#options.replace) return "stored";
+    if (current.exists) return "changed";
+    return isKnown ? "deleted" : "stored";
+  }
+
+  /** Returns the rejection of each key, if any. */
+  async #apply(decisions: readonly Decision[]): Promise<(DynamoError | undefined)[]> {
+    const rejections = await this.#write(decisions.map(({ puts = [] }) => puts));
+    const suspects = decisions.flatMap(({ mayRepeat }, i) =>
+      mayRepeat && !rejections[i] ? { ...mayRepeat, i } : [],
+    );
+    const current = await this.#readFromOwners(suspects.map(({ entry }) => entry));
+    const errors = await this.#write(
+      suspects.map(({ values }, n) => replaceCopies(values, current[n]!.entry)),
+    );
+    for (const [n, { i }] of suspects.entries()) rejections[i] = errors[n];
     return rejections;
+  }
+
+  /**
+   * Writes the puts of each key in order, up to the first that is rejected, and returns that error for each key. A key
+   * may appear once per request, so its nth put goes in the nth.
+   */
+  async #write(putsByKey: readonly (readonly Put[])[]): Promise<(DynamoError | undefined)[]> {
+    const rejections = putsByKey.map((): DynamoError | undefined => undefined);
+    const isLarge = ({ value }: Put): boolean => value.length > MAX_BATCHED_VALUE_BYTES;
+    for (let n = 0; ; n++) {
+      const next = putsByKey.flatMap(({ [n]: put }, i) => (put && !rejections[i] ? { put, i } : []));
+      if (next.length === 0) return rejections;
+      const batched = next.map(({ put }) => put).filter((put) => !isLarge(put));
+      const results = await this.#run(batched, {});
+      for (const { put, i } of next)
+        rejections[i] = isLarge(put) ? await this.#putLarge(put) : results.get(put)!.error;
+    }
   }
 
   /** Returns the error if the value was rejected. */
   async #putLarge(put: Put): Promise<DynamoError | undefined> {
-    const { op: _, bucket, key, sort, context, value, ...options } = put;
+    const { op: _, bucket, key, sort, context, value, ...fields } = put;
+    let attempt = 0;
     try {
-      await withRetries(() =>
-        this.#client.put({ bucket, key, sort, context }, value, {
-          ...options,
-          attempt: CONTENT_ADDRESSED_ATTEMPT,
-        }),
-      );
+      await withRetries(() => {
+        const options = { ...fields, attempt: ++attempt };
+        return context === undefined
+          ? this.#client.put(bucket, keyOf({ key, sort }), value, options)
+          : this.#client.put({ bucket, key, sort, context }, value, options);
+      });
       return undefined;
     } catch (error) {
       if (error instanceof DynamoError && isRejection(error)) return error;
@@ -250,10 +339,11 @@ export class BatchImporter {
     options: BatchOptions,
   ): Promise<Map<BatchOperation, BatchResult>> {
     const completed = new Map<BatchOperation, BatchResult>();
+    let attempt = 0;
     while (completed.size < operations.length)
       await withRetries(async () => {
         const pending = operations.filter((operation) => !completed.has(operation));
-        const results = await this.#client.batch(pending, options);
+        const results = await this.#client.batch(pending, { ...options, attempt: ++attempt });
         for (const [i, result] of results.entries())
           if (result.error === undefined || isRejection(result.error)) completed.set(pending[i]!, result);
         if (!pending.some((operation) => completed.has(operation))) throw results[0]!.error!;
@@ -266,25 +356,47 @@ export class BatchImporter {
   }
 }
 
-/**
- * Decides from the key's current state. By default only keys unknown to the store are written, so that values
- * replaced or deleted since the export do not come back.
- */
-function classifyEntry(
-  exported: readonly Sibling[],
-  current: Pick<Entry, "exists" | "siblings">,
-  { replace, isDeleted }: { replace: boolean; isDeleted: boolean },
-): EntryResult {
-  const isSame = exported.length === current.siblings.length && isSubset(exported, current.siblings);
-  if (isSame && !isExpiryChanged(exported, current.siblings)) return "same";
-  if (replace) return "stored";
-  if (current.exists) return "changed";
-  return isDeleted ? "deleted" : "stored";
+/** The errors after which only a read can tell what has become of a document. */
+const NEEDS_NEW_READ: ReadonlySet<string> = new Set([
+  "precondition_failed",
+  "outcome_unknown",
+  "stamp_refused",
+]);
+
+function kindOf({ bucket }: Entry): BucketKind {
+  return bucketKind(pathSegment(bucket, "bucket"));
 }
 
+function misfit(problem: string): Decision {
+  const message = `the key does not fit a bucket of documents: ${problem}`;
+  return { result: new DynamoError(message, { code: "wrong_bucket_kind" }) };
+}
+
+/**
+ * A run is killed while a node has its put of a value. The next run reads the key, finds nothing, and puts the value
+ * too. Both puts are executed. Returns the puts that rewrite such a key, or none if it has any other value.
+ */
+function replaceCopies(values: readonly Sibling[], current: Entry | undefined): Put[] {
+  if (current === undefined || current.siblings.length <= values.length) return [];
+  if (!areCopies(current.siblings, values) || !areCopies(values, current.siblings)) return [];
+  // Only the last put replaces the copies, so that an interruption loses no value.
+  return values.map((each, n) =>
+    buildPut(current, each, { context: n === values.length - 1 ? current.context : EMPTY_CONTEXT_TOKEN }),
+  );
+}
+
+function isSame(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
+  return (
+    exported.length === current.length &&
+    difference(exported, current).length === 0 &&
+    !isExpiryChanged(latestExpiry(exported), latestExpiry(current))
+  );
+}
+
+type Expiry = Pick<Sibling, "expires" | "renewableUntil">;
+
 /** Whether the key's TTL or maximum age has changed. A later expiry under the same limit is only a renewal. */
-function isExpiryChanged(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
-  const [before, after] = [latestExpiry(exported), latestExpiry(current)];
+function isExpiryChanged(before: Expiry, after: Expiry): boolean {
   return (
     before.renewableUntil?.getTime() !== after.renewableUntil?.getTime() || expiryMs(after) < expiryMs(before)
   );
@@ -294,17 +406,29 @@ function expiryMs({ expires }: Pick<Sibling, "expires">): number {
   return expires?.getTime() ?? Infinity;
 }
 
-/** Ignores expiry times, which renewals can change without changing the value. */
-function isSubset(subset: readonly Sibling[], superset: readonly Sibling[]): boolean {
-  const remaining = [...superset];
-  for (const { bytes, contentType } of subset) {
-    const index = remaining.findIndex(
-      (each) => each.contentType === contentType && Buffer.compare(each.bytes, bytes) === 0,
-    );
-    if (index < 0) return false;
-    remaining.splice(index, 1);
+/** The values of `left` that remain if each of `right` cancels one that equals it. */
+function difference(left: readonly Sibling[], right: readonly Sibling[]): Sibling[] {
+  const remaining = [...left];
+  for (const sibling of right) {
+    const index = remaining.findIndex((each) => isSameValue(each, sibling));
+    if (index >= 0) remaining.splice(index, 1);
   }
-  return true;
+  return remaining;
+}
+
+/** Whether each of the siblings equals one of the values, including its times. */
+function areCopies(siblings: readonly Sibling[], values: readonly Sibling[]): boolean {
+  return siblings.every((sibling) =>
+    values.some(
+      (each) =>
+        isSameValue(each, sibling) && isDeepStrictEqual(latestExpiry([each]), latestExpiry([sibling])),
+    ),
+  );
+}
+
+/** Ignores expiry times, which renewals can change without changing the value. */
+function isSameValue(left: Sibling, right: Sibling): boolean {
+  return left.contentType === right.contentType && Buffer.compare(left.bytes, right.bytes) === 0;
 }
 
 function latestSibling(siblings: readonly Sibling[]): Sibling {
@@ -313,38 +437,25 @@ function latestSibling(siblings: readonly Sibling[]): Sibling {
 }
 
 /**
- * Every import of the same value is an attempt of the same write. If the store has already seen it, nothing
- * changes, even if the value has been replaced since.
+ * The put has its own request ID, which it keeps when it is resent in another batch. An ID that a later run used again
+ * would make its put a retry, which the store could acknowledge without writing a value that has been lost since.
  */
 function buildPut(
-  entry: Entry,
-  sibling: Sibling,
-  { context, modified }: { context: string; modified: Date | undefined },
+  { bucket, key, sort }: Entry,
+  { bytes: value, contentType, expires, renewableUntil }: Sibling,
+  options: Pick<Put, "context" | "modified" | "contentType" | "ifNew">,
 ): Put {
-  const { bytes: value, contentType, expires, renewableUntil } = sibling;
   // Without an explicit 0, the bucket's default TTL would apply.
   const expiry = expires === undefined ? { ttlSeconds: 0 } : { expires, renewableUntil };
-  const requestId = deriveRequestId(entry, sibling);
-  const { bucket, key, sort } = entry;
-  return { op: "put", bucket, key, sort, value, contentType, context, modified, requestId, ...expiry };
+  return { op: "put", bucket, key, sort, value, contentType, requestId: randomUUID(), ...expiry, ...options };
 }
-
-function deriveRequestId(entry: Entry, sibling: Sibling): string {
-  const identity = `${keyPath(entry)}\n${sibling.contentType}\n${sibling.modified?.toISOString() ?? ""}\n`;
-  return createHash("sha256").update(identity).update(sibling.bytes).digest("base64url");
-}
-
-/**
- * From the third attempt on, the store identifies a write by its content alone
- * (docs/contributing/decisions/0002).
- */
-const CONTENT_ADDRESSED_ATTEMPT = 3;
 
 /**
  * Whether the node rejected this particular key or value, for example as too large, so that others may
  * succeed.
  */
 function isRejection({ status, code, retriable }: DynamoError): boolean {
+  if (NEEDS_NEW_READ.has(code)) return true;
   return status !== undefined && status < 500 && !retriable && code !== "invalid_response";
 }
 
@@ -429,11 +540,10 @@ export class ImportProgress {
 }
 
 /**
- * Infers a bucket's conflict policy from the contexts it returns, by reading one random key per bucket. Only
- * last-write-wins buckets return a context for a key that was never written. That context covers nothing, so
- * any context that covers a write is longer.
+ * Recognizes deleted keys in last-write-wins buckets, where even a key that was never written has a signed context. That
+ * context covers nothing, so any context that covers a write is longer. Reads one random key per bucket to learn its length.
  */
-class BucketProbe {
+class TombstoneProbe {
   readonly #client: DynamoClient;
   /** By bucket: the length of that empty context. */
   readonly #emptyContextLengths = new Map<string, Promise<number>>();
@@ -444,12 +554,7 @@ class BucketProbe {
 
   /** Whether the store still has a record that the key was deleted or has expired. */
   async isDeleted({ bucket, exists, context }: Entry): Promise<boolean> {
-    return !exists && context !== "" && context.length > (await this.#emptyContextLength(bucket));
-  }
-
-  /** False if the bucket returns siblings. */
-  async isLww({ bucket }: Pick<Entry, "bucket">): Promise<boolean> {
-    return (await this.#emptyContextLength(bucket)) > 0;
+    return !exists && context.length > (await this.#emptyContextLength(bucket));
   }
 
   #emptyContextLength(bucket: Entry["bucket"]): Promise<number> {
@@ -468,34 +573,29 @@ class BucketProbe {
 const MAX_BUCKETS = 10_000;
 
 /**
- * Whether any owner's replica of the key has a write with one of these request IDs. This distinguishes a
- * partially imported key from one whose conflict a client has resolved; both have a subset of the exported
- * values.
- *
- * A stale result is harmless: the store has already seen these writes, so repeating them changes nothing.
+ * Whether a majority of the key's owners confirm that no write has replaced a value. This distinguishes a partially
+ * imported key from one whose conflict a client has resolved; both have only some of the exported values.
  *
  * @param admins without any, the check is impossible and the result is false
  */
-async function replicasHaveWrite(
+async function wasNeverOverwritten(
   admins: readonly AdminClient[],
   { bucket, key, sort }: Entry,
-  requestIds: ReadonlySet<string>,
 ): Promise<boolean> {
   if (admins.length === 0) return false;
   const { owners } = await callAnyNode(admins, (admin) => admin.preferenceList(bucket, key));
+  const failures: unknown[] = [];
   for (const { id } of owners) {
     try {
       const { dots } = await callAnyNode(admins, (admin) => admin.replica(id, bucket, keyOf({ key, sort })));
-      if (dots.some(({ requestId }) => requestIds.has(requestId))) return true;
+      if (dots.some(({ overwrites, tombstone }) => overwrites || tombstone)) return false;
     } catch (error) {
-      // Another owner may have a replica and be reachable.
-      if (!(error instanceof DynamoError) || !SKIPPABLE_CODES.has(error.code)) throw error;
+      if (!(error instanceof DynamoError) || error.code !== "no_replica") failures.push(error);
     }
   }
-  return false;
+  if (2 * failures.length >= owners.length) throw failures[0];
+  return true;
 }
-
-const SKIPPABLE_CODES: ReadonlySet<string> = new Set(["no_replica", "members_unreachable"]);
 
 export interface Line {
   readonly bytes: Uint8Array;

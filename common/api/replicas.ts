@@ -42,6 +42,10 @@ export const AdminDot = Type.Object(
     requestHash: Type.String({
       description: "What all attempts of the write share. Empty in a document and after a conditional write.",
     }),
+    overwrites: Type.Boolean({
+      description:
+        "Whether the write replaced an earlier version. Meaningful only in a bucket with siblings.",
+    }),
   },
   { title: "AdminDot" },
 );

@@ -59,23 +59,10 @@ describe("cluster: disaster recovery from a backup", () => {
       fresh.upWith(env, "--nodes", "1"),
     ]))
       expectCode(run, 0);
-    expectCode(
-      await onLost([
-        "bucket",
-        "set",
-        "sessions",
-        "--ttl",
-        "30m",
-        "--max-age",
-        "12h",
-        "--conflicts",
-        "last-write-wins",
-      ]),
-      0,
-    );
+    expectCode(await onLost(["bucket", "set", "sessions.lww", "--ttl", "30m", "--max-age", "12h"]), 0);
     const client = connect(lost);
-    await client.putBlind("sessions", "token", "t", { ttlSeconds: 1_800, maxAgeSeconds: 1_800 });
-    await client.putBlind("sessions", "forever", "f", { ttlSeconds: 0 });
+    await client.put("sessions.lww", "token", "t", { ttlSeconds: 1_800, maxAgeSeconds: 1_800 });
+    await client.put("sessions.lww", "forever", "f", { ttlSeconds: 0 });
     await client.putBlind("plain", "session", "s", { ttlSeconds: 1_800, maxAgeSeconds: 43_200 });
     await client.putBlind("plain", "large", large, { ttlSeconds: 1_800, maxAgeSeconds: 7_200 });
     expectCode(await onLost(["bucket", "set", "plain", "--quota-keys", "1"]), 0);
@@ -112,7 +99,7 @@ describe("cluster: disaster recovery from a backup", () => {
     expect(out).to.equal("restored 2 keys\n2 already present\n");
     expect(err).to.match(/--users: user shop, anonymous access "none"/);
     expect(expectCode(await onFresh(["bucket", "list"]), 0).out)
-      .to.match(/^sessions +30m +12h +last-write-wins +none\b/m)
+      .to.match(/^sessions.lww +last-write-wins +30m +12h +none\b/m)
       .and.match(/^plain .* 1 keys /m);
     expectCode(await onFresh(["bucket", "set", "plain", "--quota-keys", "100"]), 0);
     const restored = await scanAll(connect(fresh));
@@ -128,7 +115,7 @@ describe("cluster: disaster recovery from a backup", () => {
 
   it("restore --replace undoes a changed TTL or maximum age of an unchanged value", async () => {
     const client = connect(fresh);
-    await client.putBlind("sessions", "forever", "f", { ttlSeconds: 600 });
+    await client.put("sessions.lww", "forever", "f", { ttlSeconds: 600 });
     await client.update("plain", "session", () => "s", { maxAgeSeconds: 86_400 });
     const skipped = await onFresh(["restore", "--from", location, "--signed-by", backup.signedBy]);
     expect(skipped.out).to.include("2 already present\n2 skipped");
@@ -137,7 +124,7 @@ describe("cluster: disaster recovery from a backup", () => {
       0,
     );
     expect(out).to.equal("restored 2 keys\n2 already present\n");
-    expect((await client.get("sessions", "forever")).current!.expires).to.equal(undefined);
+    expect((await client.get("sessions.lww", "forever")).current!.expires).to.equal(undefined);
     expect((await client.get("plain", "session")).current!.renewableUntil).to.deep.equal(
       original.get("session")!.renewableUntil,
     );

@@ -116,8 +116,8 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(out).to.equal("k/29\nk/291\nk/293\nk/295\nk/297\nk/299\n");
     expect(expectCode(await run("from", ["count"]), 0).out).to.equal(`${KEYS}\n`);
     expect(expectCode(await run("to", ["count", "--by-bucket"]), 0).out)
-      .to.match(/^even +151$/m)
-      .and.match(/^odd +149$/m);
+      .to.match(/^even +values +151$/m)
+      .and.match(/^odd +values +149$/m);
   });
 
   it("an import completes a partially imported key but does not reopen a resolved conflict", async () => {

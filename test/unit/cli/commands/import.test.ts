@@ -17,6 +17,10 @@ function putsTo({ server }: TestStore): Record<string, unknown>[] {
     .filter(({ op }) => op === "put");
 }
 
+function lineOf(bucket: string, key: string, text: string): string {
+  return `${JSON.stringify({ bucket, key, siblings: [{ value: btoa(text), contentType: "text/plain" }] })}\n`;
+}
+
 describe("dynamokv export and import", () => {
   let stores: TestStores;
   let file = "";
@@ -76,24 +80,110 @@ describe("dynamokv export and import", () => {
     expect(readdirSync(stores.directory)).to.deep.equal(["secret"]);
   });
 
-  it("import skips keys changed or deleted since the export, unless --replace is given", async () => {
-    const { store, client, run } = await stores.start();
-    for (const key of ["kept", "changed", "deleted"]) await client.putBlind("b", key, "old");
-    await run("export", file);
-    await client.update("b", "changed", () => "new");
-    await client.delete(await client.get("b", "deleted"));
-    const { out } = await run("import", file);
-    expect(out).to.match(
-      /^imported 0 keys\n1 already present\n1 skipped: different values.*\n1 skipped: deleted.*\n.*--replace/,
-    );
-    expect(store.liveValues()).to.deep.equal({ "b/changed": ["new"], "b/kept": ["old"] });
-    const replaced = await run("import", file, "--replace", "-o", "json");
-    expect(JSON.parse(replaced.out)).to.include({ stored: 2, same: 1 });
-    expect(store.liveValues()).to.deep.equal({
-      "b/changed": ["old"],
-      "b/deleted": ["old"],
-      "b/kept": ["old"],
+  for (const bucket of ["b", "b.lww", "b.doc"])
+    it(`import into ${bucket} skips keys changed or deleted since the export, unless --replace is given`, async () => {
+      const { store, client, run } = await stores.start();
+      for (const key of ["kept", "changed", "deleted", "lost"]) await client.put(bucket, key, ["old"]);
+      await run("export", file);
+      await client.put(bucket, "changed", ["new"]);
+      await client.delete(bucket, "deleted");
+      await store.lose(`${bucket}/lost`);
+      const read = (): Promise<unknown[]> =>
+        Promise.all(
+          ["changed", "deleted", "lost"].map(async (key) => (await client.get(bucket, key)).json()),
+        );
+      expect((await run("import", file)).out).to.match(
+        /^imported 1 keys\n1 already present\n1 skipped: different values.*\n1 skipped: deleted.*\n.*--replace/,
+      );
+      expect(await read()).to.deep.equal([["new"], undefined, ["old"]]);
+      const replaced = await run("import", file, "--replace", "-o", "json");
+      expect(JSON.parse(replaced.out)).to.include({ stored: 2, same: 2 });
+      expect(await read()).to.deep.equal([["old"], ["old"], ["old"]]);
     });
+
+  it("an imported document keeps its times, and its counters and sets can be updated", async () => {
+    const [from, to] = [await stores.start(), await stores.start()];
+    const lifetimes = {
+      limited: { ttlSeconds: 600, maxAgeSeconds: 900 },
+      open: { ttlSeconds: 600 },
+      forever: {},
+    };
+    for (const [key, lifetime] of Object.entries(lifetimes)) {
+      await from.client.document("b.doc", key, lifetime).increment("n", 2);
+      await from.client.document("b.doc", key).add("tags", ["a", "b"]);
+    }
+    await from.run("export", file);
+    await to.store.setBuckets([{ name: "b.doc", ttlSeconds: 60, maxAgeSeconds: 60 }]);
+    expect((await to.run("import", file)).out).to.equal("imported 3 keys\n");
+    for (const key of Object.keys(lifetimes)) {
+      const { expires, renewableUntil } = (await from.client.get("b.doc", key)).current!;
+      expect((await to.client.get("b.doc", key)).current, key).to.deep.include({ expires, renewableUntil });
+    }
+    await to.client.renew("b.doc", "open", { ttlSeconds: 6_000 });
+    expect((await to.run("import", file)).out).to.equal("imported 0 keys\n3 already present\n");
+    const updated = await to.client.document("b.doc", "open").apply([
+      { op: "increment", path: "n" },
+      { op: "remove", path: "tags", members: ["a"] },
+    ]);
+    expect(updated).to.deep.equal({ n: 3, tags: ["b"] });
+  });
+
+  it("import does not overwrite a document that is created after its read", async () => {
+    const { store, client, run } = await stores.start();
+    writeFileSync(file, lineOf("b.doc", "k", '{"old":1}'));
+    const { service } = store.node;
+    const { put } = service;
+    service.put = async (request) => {
+      await client.document("b.doc", "k").set("new", 1);
+      return put(request);
+    };
+    expect((await run("import", file)).out).to.match(/^imported 0 keys\n1 skipped: different values/);
+    expect((await client.get("b.doc", "k")).json()).to.deep.equal({ new: 1 });
+  });
+
+  it("import reads a document again if the outcome of its put is unknown, or its stamp was refused", async () => {
+    const { store, run } = await stores.start();
+    writeFileSync(file, ["applied", "dropped", "refused"].map((key) => lineOf("b.doc", key, "1")).join(""));
+    const { service } = store.node;
+    const { put } = service;
+    const firstIds = new Map<string, string>();
+    service.put = async (request) => {
+      const key = Buffer.from(request.key).toString();
+      if (!firstIds.has(key)) firstIds.set(key, request.requestId);
+      if (request.requestId !== firstIds.get(key)) return put(request);
+      if (key === "applied") await put(request);
+      return key === "refused"
+        ? failed("stamp_refused", "injected")
+        : failed("outcome_unknown", "injected", true);
+    };
+    expect(await run("import", file)).to.include({ code: 0, out: "imported 2 keys\n1 already present\n" });
+    expect(Object.values(store.liveValues())).to.deep.equal([["1"], ["1"], ["1"]]);
+  });
+
+  it("import --into copies a bucket to one of documents and back, and rejects each key that does not fit", async () => {
+    const { store, client, run } = await stores.start();
+    await client.put("b", "json", { z: 1, a: {} });
+    await client.put("b", "untyped", '{ "n": 1 }');
+    await client.put("b", "text", "hello");
+    for (const n of [1, 2]) await client.putBlind("b", "siblings", { n });
+    await client.put("other", "k", { n: 1 });
+    await run("export", file);
+    const command = ["import", file, "--bucket", "b", "--into", "b.doc"];
+    const { code, out, err } = await run(...command);
+    expect([code, out]).to.deep.equal([1, "imported 2 keys\n2 rejected\n"]);
+    expect(err)
+      .to.match(/b\.doc\/text: .*not JSON/)
+      .and.match(/b\.doc\/siblings: .*2 siblings/);
+    expect((await run(...command)).out).to.equal("imported 0 keys\n2 already present\n2 rejected\n");
+    await run("export", `${file}2`);
+    expect((await run("import", `${file}2`, "--bucket", "b.doc", "--into", "c")).code).to.equal(0);
+    expect(Object.entries(store.liveValues()).filter(([name]) => name.startsWith("c/"))).to.have.deep.members(
+      [
+        ["c/json", ['{"a":{},"z":1}']],
+        ["c/untyped", ['{"n":1}']],
+      ],
+    );
+    expect((await run("import", file, "--bucket", "misspelled", "--into", "c")).code).to.equal(2);
   });
 
   it("import into a last-write-wins bucket writes only the latest value and skips deleted keys", async () => {
@@ -102,18 +192,18 @@ describe("dynamokv export and import", () => {
     await pause(2);
     await from.client.putBlind("sessions", "in", "second");
     await from.run("export", file);
-    await to.store.setBuckets([{ name: "sessions", conflicts: "last-write-wins" }]);
-    await to.client.delete(await to.client.putBlind("sessions", "out", "here"));
-    expect((await to.run("import", file)).out).to.match(
+    await to.client.delete(await to.client.put("sessions.lww", "out", "here"));
+    const command = ["import", file, "--bucket", "sessions", "--into", "sessions.lww"];
+    expect((await to.run(...command)).out).to.match(
       /^imported 1 keys\n1 skipped: deleted.*\n1 older siblings dropped/,
     );
-    expect(to.store.liveValues()).to.deep.equal({ "sessions/in": ["second"] });
+    expect(to.store.liveValues()).to.deep.equal({ "sessions.lww/in": ["second"] });
     const put = putsTo(to.store).at(-1)!;
     expect(put["context"], "a concurrent delete wins").to.be.a("string").that.is.not.empty;
     const { siblings } = await from.client.get("sessions", "in");
     const { modified } = siblings.find((sibling) => sibling.text() === "second")!;
     expect(put["modified"], "a concurrent put wins").to.equal(modified!.toISOString());
-    expect((await to.run("import", file)).out).to.match(/^imported 0 keys\n1 already present/);
+    expect((await to.run(...command)).out).to.match(/^imported 0 keys\n1 already present/);
   });
 
   it("import completes a partially imported key, but does not reopen a resolved conflict", async () => {
@@ -132,11 +222,53 @@ describe("dynamokv export and import", () => {
     expect(to.store.liveValues()).to.deep.equal({ "b/conflict": ["one"] });
   });
 
+  it("import removes the copies that two concurrent imports have left, and loses no value if it is interrupted", async () => {
+    const { store, client, run } = await stores.start();
+    for (const value of ["one", "two"]) await client.putBlind("b", "k", value);
+    await run("export", file);
+    await client.putBlind("b", "k", "one");
+    let puts = 0;
+    store.intercept = ({ body }) =>
+      body.includes('"put"') && ++puts > 1 ? { status: 404, body: "not a node" } : undefined;
+    expect((await run("import", file)).code).to.equal(1);
+    expect(store.liveValues()["b/k"]).to.include.members(["one", "two"]);
+    store.intercept = () => undefined;
+    expect((await run("import", file)).out).to.equal("imported 1 keys\n");
+    expect(store.liveValues()).to.deep.equal({ "b/k": ["one", "two"] });
+  });
+
+  it("import stores a value once if the put of a killed import is executed after its read", async () => {
+    const { store, run } = await stores.start();
+    writeFileSync(file, lineOf("b", "k", "v"));
+    const { service } = store.node;
+    const { put } = service;
+    service.put = async (request) => {
+      service.put = put;
+      await put({ ...request, requestId: "of-the-killed-import" });
+      return put(request);
+    };
+    expect((await run("import", file)).out).to.equal("imported 1 keys\n");
+    expect(store.liveValues()).to.deep.equal({ "b/k": ["v"] });
+  });
+
+  it("import stores a value once if the response to its put is lost", async () => {
+    const { store, run } = await stores.start();
+    writeFileSync(file, lineOf("b", "k", "v"));
+    const { service } = store.node;
+    const { put } = service;
+    service.put = async (request) => {
+      service.put = put;
+      await put(request);
+      return failed("coordinator_lost", "injected", true);
+    };
+    expect((await run("import", file)).out).to.equal("imported 1 keys\n");
+    expect(store.liveValues()).to.deep.equal({ "b/k": ["v"] });
+  });
+
   it("import sends 100 keys per request, and resends only the operations that failed transiently", async () => {
     const { store, run } = await stores.start();
-    const siblings = [{ value: "dg==", contentType: "text/plain" }];
     const keys = [...Array.from({ length: 200 }, (_, i) => `k${i}`), "k199"];
-    writeFileSync(file, keys.map((key) => `${JSON.stringify({ bucket: "b", key, siblings })}\n`).join(""));
+    writeFileSync(file, keys.map((key) => lineOf("b", key, "v")).join(""));
     const failures = new Map([
       ["get k1", failed("overloaded", "injected")],
       ["get k2", failed("quorum_unreachable", "injected")],
@@ -153,7 +285,7 @@ describe("dynamokv export and import", () => {
     expect(Object.values(store.liveValues())).to.deep.equal(Array.from({ length: 200 }, () => ["v"]));
     const count = (key: string): number => putsTo(store).filter((put) => put["key"] === key).length;
     expect([failures.size, count("k3"), count("k4"), count("k5")]).to.deep.equal([0, 2, 2, 1]);
-    expect(store.server.requests.length).to.be.below(14);
+    expect(store.server.requests.length).to.be.below(17);
   });
 
   it("import rejects an unfinished export, and fields that it would ignore", async () => {
