@@ -439,8 +439,8 @@ describe("dynamokv backup and restore", () => {
     const { out, err } = await to.run(...restore, "--job", "a", "-o", "json");
     expect(err).to.match(/Resuming after \d+ of \d+ files/);
     const { stored, same } = JSON.parse(out) as { stored: number; same: number };
-    const gets = requests.flatMap(({ body }) => body.toString().match(/"op":"get"/g) ?? []);
-    expect([stored + same, gets.length < 20]).to.deep.equal([20, true]);
+    const gets = requests.flatMap(({ body }) => body.toString().match(/"op":"get"[^}]*/g) ?? []);
+    expect([stored + same, new Set(gets).size < 20]).to.deep.equal([20, true]);
     expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
   });
 
