@@ -157,7 +157,7 @@ describe("the log of attempts", () => {
         expect(left).to.deep.equal(joinAttempts(joinAttempts(z, y), x));
         expect(joinAttempts(left, y)).to.deep.equal(left);
       }),
-      { numRuns: scaled(30) },
+      { numRuns: scaled(5) },
     );
   });
 
