@@ -96,7 +96,7 @@ describe("peer handshake", () => {
         rejection: {
           code: "protocol",
           reason:
-            "no common protocol version: this node supports 2, you support 7–9; this node must be upgraded",
+            "no common protocol version: this node supports 3, you support 7–9; this node must be upgraded",
         },
       },
     ]);
@@ -292,8 +292,8 @@ function failureCount(node: TestNode, code: string): number {
 
 function hello(nodeId: NodeId = newNodeId(), incarnation = "by-hand"): Hello {
   return {
-    minProtocol: 2,
-    maxProtocol: 2,
+    minProtocol: 3,
+    maxProtocol: 3,
     features: 0,
     clusterId: "",
     nodeId,
