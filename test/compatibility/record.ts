@@ -13,13 +13,14 @@ import {
   RecordedCluster,
   type RecordedEntry,
   RELEASES,
+  retryPut,
   YEAR_SECONDS,
 } from "./recorded-cluster.ts";
 import { eventually } from "../unit/until.ts";
 
 const BUCKETS: BucketSettings[] = [
   { name: "limited", quotaBytes: 1_000_000, quotaKeys: 1 },
-  { name: "sessions", conflicts: "last-write-wins", ttlSeconds: 2 * YEAR_SECONDS },
+  { name: "sessions.lww", ttlSeconds: 2 * YEAR_SECONDS },
 ];
 /** Neither holds data, and a node creates both. */
 const OMITTED_FILES = new Set(["ballast", "lock.db"]);
@@ -63,7 +64,7 @@ async function recordCluster(): Promise<Contents> {
     await cluster.waitUntilSettled();
     await cluster.nodes[1]!.terminate();
     for (let i = 1; !Object.values((await first.status()).hints.pending).some((count) => count > 0); i++) {
-      await client.putBlind("hinted", `key-${i}`, "written while node-2 was down");
+      await client.put("hinted", `key-${i}`, "written while node-2 was down");
       entries.push(describeEntry(await client.get("hinted", `key-${i}`)));
     }
     const user = await cluster.run("user", "add", "shop", "--write", "plain", "--output", "json");
@@ -88,33 +89,39 @@ async function recordCluster(): Promise<Contents> {
 /** Writes one of each kind of record. Add to this when a release gains another. */
 async function writeEntries(client: DynamoClient): Promise<RecordedEntry[]> {
   const written: Pick<Entry, "bucket" | "key" | "sort">[] = [
-    await client.putBlind("plain", "text", "a value"),
-    await client.putBlind("plain", "binary", Uint8Array.of(0, 1, 128, 255)),
-    await client.put(await client.putBlind("plain", "overwritten", "old"), { json: "new" }),
-    await client.delete(await client.putBlind("plain", "deleted", "old")),
-    await client.putBlind("plain", "expires", "in two years", { ttlSeconds: 2 * YEAR_SECONDS }),
-    await client.putBlind("limited", "only", "fills the quota"),
+    await client.put("plain", "text", "a value"),
+    await client.put("plain", "binary", Uint8Array.of(0, 1, 128, 255)),
+    await client.put(await client.put("plain", "overwritten", "old"), { json: "new" }),
+    await client.delete(await client.put("plain", "deleted", "old")),
+    await client.put("plain", "expires", "in two years", { ttlSeconds: 2 * YEAR_SECONDS }),
+    await client.put("limited", "only", "fills the quota"),
   ];
-  for (const bucket of ["plain", "sessions"]) {
-    await client.putBlind(bucket, "concurrent", "first");
-    written.push(await client.putBlind(bucket, "concurrent", "second"));
+  for (const bucket of ["plain", "sessions.lww"]) {
+    const missing = await client.get(bucket, "concurrent");
+    await client.put(missing, "first");
+    written.push(await client.put(missing, "second"));
   }
+  await retryPut(client);
+  written.push(await client.put("plain", "retried", "replaces the retry"));
+  written.push(await client.put("plain", "conditional", "decided by Paxos", { ifAbsent: true }));
 
-  const cart = client.document("documents", "cart");
-  await cart.set("owner", "ada");
+  await client.put("carts.doc", "deleted", { json: { owner: "bob" } });
+  written.push(await client.delete("carts.doc", "deleted"));
+  await client.put("carts.doc", "cart", { json: { owner: "ada" } }, { ttlSeconds: 2 * YEAR_SECONDS });
+  const cart = client.document("carts.doc", "cart");
   await cart.increment("total", 5);
   await cart.increment("total", -2);
   await cart.add("tags", ["gift", "removed", "urgent"]);
   await cart.remove("tags", ["removed"]);
-  written.push({ bucket: "documents", key: "cart", sort: undefined });
+  written.push({ bucket: "carts.doc", key: "cart", sort: undefined });
 
   const inbox = client.items("mail", "inbox");
-  for (const sort of ["1", "3"]) written.push(await inbox.putBlind(sort, `message ${sort}`));
-  written.push(await client.delete(await inbox.putBlind("2", "deleted")));
+  for (const sort of ["1", "3"]) written.push(await inbox.put(sort, `message ${sort}`));
+  written.push(await client.delete(await inbox.put("2", "deleted")));
 
   const entries: RecordedEntry[] = [];
   for (const entry of written) entries.push(describeEntry(await client.get(entry.bucket, keyOf(entry))));
-  await client.putBlind("plain", "expired", "after a day", { ttlSeconds: 86_400 });
+  await client.put("plain", "expired", "after a day", { ttlSeconds: 86_400 });
   return [...entries, { bucket: "plain", key: "expired", values: [] }];
 }
 

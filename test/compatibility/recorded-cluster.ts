@@ -64,6 +64,11 @@ export function describeEntry({ bucket, key, sort, siblings }: Entry): RecordedE
   };
 }
 
+/** Sends the retry of a put that the fixtures contain, and whose value has been replaced there. */
+export async function retryPut(client: DynamoClient): Promise<void> {
+  await client.put("plain", "retried", "a retry", { requestId: "retried", attempt: 2 });
+}
+
 const TIMEOUT_MS = 30_000;
 
 /** Real nodes that share a cluster secret, and whose clocks start at a given time. */

@@ -24,6 +24,7 @@ import {
   RecordedCluster,
   recordedVersions,
   RELEASES,
+  retryPut,
   YEAR_SECONDS,
 } from "../compatibility/recorded-cluster.ts";
 import { SingleNode } from "./single-node.ts";
@@ -53,7 +54,7 @@ for (const version of recordedVersions())
       expect(items).to.deep.equal(
         entries.filter(({ bucket, values }) => bucket === "mail" && values.length > 0),
       );
-      expect(await client.document("documents", "cart").increment("total")).to.include({ total: 4 });
+      expect(await client.document("carts.doc", "cart").increment("total")).to.include({ total: 4 });
 
       const admin = await of.admin();
       expect((await admin.ring()).buckets).to.deep.equal(buckets);
@@ -72,6 +73,7 @@ for (const version of recordedVersions())
       cluster.copyFrom(directory);
       await cluster.spawn();
       await cluster.waitUntilSettled();
+      await retryPut(cluster.connect(credentials));
       await expectContents(cluster);
       const files = cluster.nodes.flatMap(({ dataDir }) => readdirSync(dataDir));
       expect(files.filter((name) => name.startsWith("quarantine-"))).to.deep.equal([]);
