@@ -25,7 +25,6 @@ import { MAX_CARRIED_ATTEMPTS } from "../../../../../../node/core/version/supers
 import {
   ActorAllocator,
   type Dot,
-  emptyVectorClock,
   parseActorId,
 } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
