@@ -70,7 +70,7 @@ export class Cluster {
   /** The keys whose replicas must converge, named as in workload/bucket.ts. Each workload adds its own. */
   readonly keys: Set<string>;
   /** By row key: called when a process passes an encoded record to its store. */
-  readonly storeObservers = new Map<string, (record: Uint8Array, process: object) => void>();
+  readonly storeObservers = new Map<string, (record: Uint8Array) => void>();
   readonly hints = new HintChecker({
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
@@ -143,7 +143,7 @@ export class Cluster {
   readonly corruptTrees = new Set<NodeId>();
   readonly violations: Violation[] = [];
   readonly exemptions: Exemptions = new Exemptions(this);
-  /** Recorded only in seeds with conditional writes. */
+  /** Recorded only in seeds with conditional writes or documents. */
   readonly clocks = new ClockReadings();
   readonly rounds = new RoundObserver();
   readonly #changeRoles = new ChangeRoleTracker();
@@ -448,7 +448,7 @@ export class Cluster {
   #createNode(ports: NodePorts): DynamoNode {
     const store = ports.store.store.bind(ports.store);
     ports.store.store = (incoming) => {
-      this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports);
+      this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record);
       return store(incoming);
     };
     // A node that is the only owner of a key purges it without sending a request.
@@ -464,7 +464,8 @@ export class Cluster {
     };
     const node = new DynamoNode({ ...ports, quarantineData });
     this.executions.observe(node, ports);
-    if (this.scenario.conditional === undefined) return node;
+    if (this.scenario.conditional === undefined && !this.scenario.workloads.includes("documents"))
+      return node;
     const readClock = node.clusterClock.nowMs.bind(node.clusterClock);
     node.clusterClock.nowMs = () => {
       const readingMs = readClock();

@@ -144,7 +144,6 @@ export const REQUIRED_MARKS = [
   "last-write-wins key written concurrently",
   "old values imported",
   "last-write-wins key checked",
-  "mixed writes checked",
   "update executed twice",
   "final document checked",
   "compacted counter checked",

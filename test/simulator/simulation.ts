@@ -8,6 +8,7 @@ import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.ts";
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
+import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkExpiry } from "./phases/expire.ts";
 import { checkGcRaces } from "./phases/gc-races.ts";
 import { checkLateRetries } from "./phases/late-retry.ts";
@@ -22,6 +23,7 @@ import type { Violation } from "./violation.ts";
 import { AclChanges, Quotas } from "./workload/administrators.ts";
 import { keyClients } from "./workload/client.ts";
 import { conditionalClients } from "./workload/conditional-clients.ts";
+import { documentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { lwwClients } from "./workload/lww-clients.ts";
 import { Watchers } from "./workload/watchers.ts";
@@ -38,7 +40,7 @@ const WORKLOADS: Record<WorkloadName, (cluster: Cluster, recorded: Recorded) => 
   expiry: (cluster, recorded) => keyClients(cluster, "expiry", recorded),
   scans: (cluster, recorded) => keyClients(cluster, "scans", recorded),
   last_write_wins: lwwClients,
-  documents: () => allOf([]),
+  documents: documentClients,
   conditional_writes: conditionalClients,
   watches: (cluster) => new Watchers(cluster),
   acl: (cluster) => new AclChanges(cluster),
@@ -54,7 +56,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   late_retries: checkLateRetries,
   availability: checkAvailability,
   watch_latency: checkWatches,
-  document_aging: () => Promise.resolve(),
+  document_aging: checkDocumentAging,
   acl_merge: checkAcl,
   owner_races: checkOwnerRaces,
   removal_races: checkRemovalRaces,

@@ -90,24 +90,21 @@ export type ViolationKind =
    * A write is hidden by one that was acknowledged before it started, although it carried no older context.
    */
   | "later_write_hidden"
-  /** In a last-write-wins bucket, a put with a context from before a delete resurrected the key. */
+  /**
+   * In a last-write-wins bucket, a put with a context from before a delete resurrected the key. Or a document shows
+   * something from before a put or delete.
+   */
   | "delete_undone"
   /** A counter's value differs from the number of acknowledged increments. */
   | "increment_lost"
   /** An increment counts twice, or a retry of an update was not recognized. */
   | "update_applied_twice"
-  /** A document shows a field, member or increment that a remove had observed. */
+  /** A document shows a field, member or increment that was removed, or had read as gone. */
   | "removed_element_resurrected"
-  /** A put beside an update left less of a document than both writers had kept. */
-  | "kept_content_lost"
-  /** A second attempt of a write to a document counted again, or undid a later write. */
-  | "retry_applied_again"
-  /** A renewal of a document did not hold, or an update changed its life or created it against the request. */
+  /** A document has less time than a write was told, or more than any has asked for. */
   | "lifetime_altered"
-  /** A list in a document does not read back as it was written. */
-  | "json_altered"
-  /** A put or delete with a context removed a part of a document that its read had not shown. */
-  | "unseen_write_replaced"
+  /** A write with `if_exists` created a document, or one with `if_new` replaced one. */
+  | "condition_ignored"
   /** The merge of a document's records is not commutative, associative and idempotent. */
   | "merge_depends_on_order"
   /** A counter has several cells after a quiet day. */

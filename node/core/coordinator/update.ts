@@ -84,7 +84,7 @@ export const updateFields = {
 export function prepareUpdate(
   request: UpdateRequest | WriteRequest,
   settings: BucketSettings | undefined,
-  deps: WriteDeps,
+  deps: Pick<WriteDeps, "hash" | "clusterTimeMs" | "ttlMarginMs">,
 ): Update | RequestError {
   const { bucket, key, options, requestId, timeToLive: requested } = request;
   const timeToLive = resolveTimeToLive(requested, settings, deps.ttlMarginMs(), true);

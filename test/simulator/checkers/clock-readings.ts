@@ -7,15 +7,24 @@ export class ClockReadings {
   maxMs = -Infinity;
   /** The readings that are lower than all later ones, in order. `atMs` is virtual time. */
   readonly #minima: { readonly atMs: number; readonly readingMs: number }[] = [];
+  /** Likewise those that are higher. */
+  readonly #maxima: { readonly atMs: number; readonly readingMs: number }[] = [];
 
   record(atMs: number, readingMs: number): void {
     this.maxMs = Math.max(this.maxMs, readingMs);
     while ((this.#minima.at(-1)?.readingMs ?? -Infinity) >= readingMs) this.#minima.pop();
     this.#minima.push({ atMs, readingMs });
+    while ((this.#maxima.at(-1)?.readingMs ?? Infinity) <= readingMs) this.#maxima.pop();
+    this.#maxima.push({ atMs, readingMs });
   }
 
   /** The lowest reading at or after this virtual time, or Infinity if there was none. */
   minSince(sinceMs: number): number {
     return this.#minima[this.#minima.findLastIndex(({ atMs }) => atMs < sinceMs) + 1]?.readingMs ?? Infinity;
+  }
+
+  /** The highest reading at or after this virtual time, or -Infinity if there was none. */
+  maxSince(sinceMs: number): number {
+    return this.#maxima.find(({ atMs }) => atMs >= sinceMs)?.readingMs ?? -Infinity;
   }
 }

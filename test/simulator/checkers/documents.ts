@@ -1,234 +1,333 @@
 import type { NodeSettings } from "../../../node/core/settings.ts";
+import { type Expiry, MAX_CLOCK_SKEW_MS } from "../../../node/core/version/record.ts";
 import type { Violation } from "../violation.ts";
 
 /**
- * The oracle for documents. It derives what a read must show, and must not show, from the requests in the
- * read's causal past. It knows nothing about cells, and excuses a difference only where the history shows that
- * one of the documented limits applied.
+ * The oracle for documents. It knows what clients sent, the JSON and the lifetime in each response, and which
+ * executions each had read. It knows nothing of cells or heads. A difference is excused only by one of the five
+ * exceptions of docs/concepts/data-model.md, and only for the writes that its cause has touched.
  */
 
 export interface DocumentRequest {
   readonly id: string;
-  /** A replacement is a put or a delete. */
-  readonly kind: "update" | "replacement";
-  /** The paths at and below which it removes or overwrites what it has observed, such as "/tags". */
+  readonly kind: "update" | "if_exists" | "put" | "if_new" | "delete" | "renewal";
+  /** The paths at and below which it removes or overwrites what it finds, such as "/tags/". */
   readonly removes: readonly string[];
-  readonly writes: readonly Write[];
-  /** Several if retries or failover reached coordinators that did not know of each other. */
-  readonly executions: Execution[];
-  /** Set for a replacement that its client retried. Like any such put, it may be stored as two versions. */
-  isRetried?: boolean;
-  /** Set for a put without a context in a last-write-wins bucket. It also replaces what its own read finds. */
-  readonly readsFirst?: boolean;
+  readonly effects: readonly Effect[];
+  readonly ttlMs?: number | undefined;
+  readonly maxAgeMs?: number | undefined;
+  /** Whether it lacks the time of its first attempt. */
+  readonly isUnstamped?: boolean;
 }
 
-/** An increment, a register value or a set member. */
-export interface Write {
+/** Something that a read can show. Every write has a *signature*: a field of its own, which nothing overwrites. */
+export interface Effect {
+  readonly kind: "signature" | "member" | "value" | "increment" | "take";
   readonly path: string;
-  readonly isIncrement: boolean;
-  /** How a read reveals it. Undefined for an increment by 0. Only the writes of one member share a token. */
-  readonly token: string | undefined;
+  /** Unique in its document. */
+  readonly token: string;
 }
 
-export interface Execution {
-  readonly request: DocumentRequest;
-  /** What its coordinator had read, or what the context of a replacement covered. */
-  readonly observed: Past;
-  /** The parts of `observed` that surely, and that possibly, had not expired at `atMs`. */
-  readonly unexpired: Past;
-  readonly maybeUnexpired: Past;
-  /** Itself, and the updates in `observed` that it did not know only from the context of a replacement. */
-  readonly logged: ReadonlySet<Execution>;
-  /** The process that coordinated it. */
-  readonly coordinator: object | undefined;
-  readonly isRetry: boolean;
-  /** The coordinator's cluster time. */
-  readonly atMs: number;
-  readonly expiresAtMs: number;
-  /** Executions with the same life share the latest of their expiry times, once they have merged. */
-  readonly life: string | undefined;
-}
-
-/** A set of executions that includes everything that they have observed. */
-export type Past = ReadonlySet<Execution>;
-
-export interface DocumentRead {
-  readonly past: Past;
-  /** How often each token is shown, by path. */
-  readonly shown: ReadonlyMap<string, ReadonlyMap<string, number>>;
-  /** Bounds of the cluster time of the read. */
+/** A response. Its cluster time is between `earliestMs` and `latestMs`. */
+export interface Read {
+  /** How often it shows each token. */
+  readonly shown: ReadonlyMap<string, number>;
+  /** Both are 0 if the document is missing. */
+  readonly lifetime: Expiry;
   readonly earliestMs: number;
   readonly latestMs: number;
 }
 
-type Rules = Pick<NodeSettings, "busyCounterIncrements" | "maxLoggedRequests" | "documentIdleMs"> & {
-  readonly isLww: boolean;
-};
+/** A request has several if it reached coordinators that did not know of each other. Its response may have been lost. */
+export interface Execution extends Read {
+  readonly request: DocumentRequest;
+  /** Itself and what it had read, transitively. */
+  readonly saw: ReadonlySet<Execution>;
+  /** Whether a wall clock had jumped, for which a node may lengthen TTLs (`ClusterClock.ttlMarginMs`). */
+  readonly hasTtlMargin: boolean;
+}
 
-/** Returns the violations of one read. */
-export function checkDocumentRead(read: DocumentRead, rules: Rules): Omit<Violation, "atMs">[] {
-  const { past, shown } = read;
-  const [maybeLive, surelyLive] = [maybeUnexpiredAt(past, read.earliestMs), unexpiredAt(past, read.latestMs)];
-  const executions = [...past];
-  const expiredOnce = new Set(executions.flatMap(({ observed, unexpired }) => expired(observed, unexpired)));
-  const mayHaveExpired = (each: Execution): boolean => !surelyLive.has(each) || expiredOnce.has(each);
-  // A context does not say which requests it covers, so a stale read cannot tell that one of them has a duplicate.
-  const latest = latestOf(past);
-  const isLogged = (each: Execution): boolean => latest.some(({ logged }) => logged.has(each));
-  const violations: Omit<Violation, "atMs">[] = [];
-  // By path and token: how often it may be shown, or else why it must not be.
-  const allowed = new Map<string, number>();
-  const forbidden = new Map<string, Violation["kind"]>();
+/** What a read certainly includes, and what it may include. */
+export interface Past {
+  readonly certain: readonly Execution[];
+  readonly possible: readonly Execution[];
+}
 
-  for (const request of new Set(executions.map((each) => each.request))) {
-    const copies = request.executions.filter((each) => past.has(each));
-    const isForgotten =
-      request.executions.length > 1 && copies.some((each) => isOutOfWindow(each, past, rules));
-    if (copies.some((each) => copies.some((other) => other !== each && each.logged.has(other))))
-      violations.push({
-        kind: "update_applied_twice",
-        detail: `${request.id} ran again after reading its result`,
-      });
-    for (const { path, token, isIncrement } of request.writes) {
-      if (token === undefined) continue;
-      const isRemoved = (each: Execution): boolean => isRemovedIn(past, each, path);
-      const carriers = isIncrement ? copies.flatMap((each) => findCarriers(each, path, rules)) : [];
-      const affecting = [...copies, ...carriers];
+type Rules = Pick<NodeSettings, "maxLoggedRequests" | "documentIdleMs">;
+type Finding = Omit<Violation, "atMs">;
 
-      const name = `${path} ${token}`;
-      if (isForgotten || request.isRetried === true) allowed.set(name, copies.length);
-      else if (copies.every(isRemoved) || copies.filter(isLogged).some(isRemoved))
-        forbidden.set(name, "removed_element_resurrected");
-      else if (!affecting.some((each) => maybeLive.has(each))) forbidden.set(name, "expired_value_returned");
-      else allowed.set(name, 1);
+export function signatureOf({ id }: Pick<DocumentRequest, "id">): string {
+  return `/by/${id}/ ${id}`;
+}
 
-      // Of concurrent values of a register, any one may be shown.
-      const tokens = [...(shown.get(path)?.keys() ?? [])];
-      if (isIncrement ? tokens.includes(token) : tokens.some((each) => !isIncrementToken(each))) continue;
-      if (affecting.some((each) => isRemoved(each) || mayHaveExpired(each))) continue;
-      if (path.startsWith("/tags/") && copies.some((each) => racesArray(each, past))) continue;
-      if (rules.isLww && copies.some((each) => racesReplacement(each, past))) continue;
-      const kind = isIncrement ? "increment_lost" : "acknowledged_write_lost";
-      violations.push({ kind, detail: `${name} of ${request.id} is missing, but nothing removed it` });
+export function checkDocumentRead(read: Read, past: Past, rules: Rules): Finding[] {
+  const findings: Finding[] = [];
+  const unexplained = new Set(read.shown.keys());
+  for (const [request, runs] of Map.groupBy(past.possible, (each) => each.request)) {
+    const isIncluded = runs.some((each) => past.certain.includes(each));
+    for (const effect of request.effects) {
+      const write = { effect, runs, read, past, rules };
+      const kind = unexplained.delete(effect.token) ? checkShown(write) : undefined;
+      const finding = kind ?? (isIncluded && isLost(write) ? lossOf(effect) : undefined);
+      if (finding === undefined) continue;
+      const detail = `${effect.token} is shown ${read.shown.get(effect.token) ?? 0} times`;
+      findings.push({ kind: finding, detail });
     }
   }
-
-  for (const [path, tokens] of shown)
-    for (const [token, times] of tokens) {
-      const name = `${path} ${token}`;
-      if (times <= (allowed.get(name) ?? 0)) continue;
-      const kind = allowed.has(name)
-        ? "update_applied_twice"
-        : (forbidden.get(name) ?? "corrupt_value_served");
-      violations.push({ kind, detail: `${name} is shown ${times} times` });
-    }
-  return violations;
+  for (const token of unexplained)
+    findings.push({ kind: "corrupt_value_served", detail: `${token} is shown` });
+  const wrongLifetime = read.shown.size === 0 ? undefined : findWrongLifetime(read, past);
+  if (wrongLifetime !== undefined) findings.push({ kind: "lifetime_altered", detail: wrongLifetime });
+  return findings;
 }
 
-/** The token of an increment by `4 ** exponent`. Other tokens are values. */
-export function incrementToken(exponent: number): string {
-  return `+4^${exponent}`;
+/** Checks that an execution has respected its request, given what it had read. */
+export function checkExecution(run: Execution, rules: Rules): Finding | undefined {
+  const { request, lifetime, earliestMs } = run;
+  const { id, kind, ttlMs, maxAgeMs = Infinity } = request;
+  const earlier = [...run.saw].filter((each) => each !== run);
+  // Exception 1: a forgotten request is refused because of its stamp, unless it has none or a clock was ahead.
+  const isUntimed =
+    request.isUnstamped === true ||
+    earlier.some(({ latestMs }) => latestMs > earliestMs + 2 * MAX_CLOCK_SKEW_MS);
+  const isRepeated = (first: Execution): boolean =>
+    first.request === request && !(isUntimed && forgotAttempt(first, run, earlier, rules));
+  if (kind !== "renewal" && earlier.some(isRepeated))
+    return { kind: "update_applied_twice", detail: `${id} ran again after reading its result` };
+  if (kind === "if_new" && earlier.length > 0)
+    return { kind: "condition_ignored", detail: `${id} was put although the key was not new` };
+  if (!shows(run, run)) return undefined;
+  const creates = basesOf(run).length === 0;
+  if (kind === "if_exists" && creates)
+    return { kind: "condition_ignored", detail: `${id} created the document` };
+  const { expiresAtMs, renewableUntilMs } = lifetime;
+  const dueMs = Math.min(earliestMs + (ttlMs ?? (creates ? Infinity : 0)), renewableUntilMs);
+  if (expiresAtMs < dueMs || (creates && renewableUntilMs < earliestMs + maxAgeMs))
+    return { kind: "expired_too_early", detail: `${id} got less than the lifetime that it asked for` };
+  return undefined;
 }
 
-function isIncrementToken(token: string): boolean {
-  return token.startsWith("+");
+/** One effect of a request, as one read has it. */
+interface Write {
+  readonly effect: Effect;
+  /** The executions of the request that the read may include. */
+  readonly runs: readonly Execution[];
+  readonly read: Read;
+  readonly past: Past;
+  readonly rules: Rules;
 }
 
-/** The given executions and everything that they have observed. They must be in chronological order. */
-export function pastOf(executions: readonly Execution[]): Past {
-  const past = new Set<Execution>();
-  for (const execution of executions.toReversed()) {
-    if (past.has(execution)) continue;
-    past.add(execution);
-    for (const each of execution.observed) past.add(each);
-  }
-  return past;
+function checkShown(write: Write): Finding["kind"] | undefined {
+  const { effect, runs, read, past } = write;
+  const isForgotten = runs.some((a) =>
+    runs.some((b) => a !== b && forgotAttempt(a, b, past.possible, write.rules)),
+  );
+  if (read.shown.get(effect.token)! > (isForgotten ? runs.length : 1)) return "update_applied_twice";
+
+  // What read as gone stays gone. A `take` that finds nothing leaves nothing.
+  const wrote = runs.filter((run) => effect.kind !== "take" || run.shown.has(effect.token));
+  const gone = wrote.filter((run) => past.certain.some((each) => hasDropped(each, run, effect)));
+  const stays = (run: Execution): boolean =>
+    !gone.includes(run) && gone.every((other) => actsAsNewRequest(write, run, other));
+  if (!wrote.some(stays)) return "removed_element_resurrected";
+
+  if (effect.kind !== "signature") return undefined;
+  if (runs.every((run) => past.certain.some((end) => mustEnd(end, run, write)))) return "delete_undone";
+  if (runs.every((run) => finalExpiryMs(run, past) <= read.earliestMs)) return "expired_value_returned";
+  return undefined;
 }
 
-/** The executions that no other one has observed. */
-export function latestOf(past: Past): Execution[] {
-  const executions = [...past];
-  return executions.filter((each) => !executions.some(({ observed }) => observed.has(each)));
+/** Whether `later` had read `run`, and left the document without this effect. A concurrent value can hide a value. */
+function hasDropped(later: Execution, run: Execution, effect: Effect): boolean {
+  if (later === run || !later.saw.has(run)) return false;
+  const token = effect.kind === "value" ? signatureOf(run.request) : effect.token;
+  return removes(later, effect) || !later.shown.has(token);
 }
 
-/** The executions whose writes are kept alive at `nowMs` by one of the latest. */
-export function unexpiredAt(past: Past, nowMs: number): Past {
-  if ([...past].every(({ expiresAtMs }) => expiresAtMs === Infinity)) return past;
-  const live = latestOf(past).filter(({ expiresAtMs }) => expiresAtMs > nowMs || expiresAtMs === Infinity);
-  return new Set(live.flatMap((each) => [each, ...each.unexpired]));
+/** A put or delete ends what began before it, whether or not it has read that. Of two puts, one wins whole. */
+function mustEnd(end: Execution, run: Execution, { read, past }: Write): boolean {
+  if (!isEnd(end) || end.request === run.request || run.saw.has(end)) return false;
+  const isRival = run.request.kind === "put" && shows(read, end);
+  if (!isRival && [...run.saw].some((each) => mayBeginAfter(each, end))) return false;
+  // Exception 4: two creations that an update has merged are one document, which began with the later one.
+  const isMerged = (a: Execution, b: Execution): boolean =>
+    past.possible.some(
+      ({ saw }) =>
+        saw.has(a) && !saw.has(b) && [...saw].some((each) => !isEnd(each) && mayBeginAfter(each, b)),
+    );
+  return !isMerged(run, end) && !(isRival && isMerged(end, run));
 }
 
-/** Like `unexpiredAt`, if every execution has passed on its expiry time to the others of its life. */
-export function maybeUnexpiredAt(past: Past, nowMs: number): Past {
-  if ([...past].every(({ expiresAtMs }) => expiresAtMs === Infinity)) return past;
-  const lives = new Set([...past].flatMap(({ expiresAtMs, life }) => (expiresAtMs > nowMs ? [life] : [])));
-  const live = latestOf(past).filter(({ expiresAtMs, life }) => lives.has(life) || expiresAtMs === Infinity);
-  return new Set(live.flatMap((each) => [each, ...each.maybeUnexpired]));
+function mayBeginAfter(run: Execution, end: Execution): boolean {
+  return mayCreate(run) && run.latestMs >= end.earliestMs;
 }
 
-function expired(observed: Past, unexpired: Past): Execution[] {
-  return observed.size === unexpired.size ? [] : [...observed].filter((each) => !unexpired.has(each));
+/** The latest time to which requests can have prolonged the document without a gap. */
+function finalExpiryMs(run: Execution, { possible }: Past): number {
+  let untilMs = run.lifetime.expiresAtMs;
+  for (const { earliestMs, lifetime } of possible.toSorted((a, b) => a.earliestMs - b.earliestMs))
+    if (earliestMs < untilMs) untilMs = Math.max(untilMs, lifetime.expiresAtMs);
+  return untilMs;
 }
 
-/** Whether an execution in `past` removed what `target` wrote at `path`. */
-function isRemovedIn(past: Past, target: Execution, path: string): boolean {
-  for (const { observed, request } of past)
-    if (observed.has(target) && request.removes.some((prefix) => path.startsWith(prefix))) return true;
-  return false;
+function lossOf({ kind }: Effect): Finding["kind"] {
+  return kind === "increment" || kind === "take" ? "increment_lost" : "acknowledged_write_lost";
 }
 
-/**
- * Limit 1. If the counter was busy, returns the earlier increments of the same coordinator. The increment may
- * have been added to one of them, and then shares its fate.
- */
-function findCarriers(
-  { maybeUnexpired, observed, coordinator }: Execution,
-  path: string,
+/** Nobody removed it, so it exists. */
+function isLost(write: Write): boolean {
+  const { effect, runs, read, past } = write;
+  if (read.shown.has(effect.token)) return false;
+  // A write ends or expires as a whole, which its signature is checked for.
+  if (effect.kind !== "signature" && !shows(read, runs[0]!)) return false;
+  if (effect.kind === "value") return isValueLost(write);
+  if (effect.kind === "take" && !runs.every((run) => foundIncrement(run, write))) return false;
+  // If an earlier response lacked it, that one has been checked.
+  const isRemoved = (run: Execution): boolean =>
+    past.possible.some(
+      (each) =>
+        each.saw.has(run) &&
+        ((each !== run && removes(each, effect)) ||
+          (each.shown !== read.shown && !each.shown.has(effect.token))),
+    );
+  if (runs.some(isRemoved)) return false;
+  if (effect.kind === "signature" || runs.length > 1)
+    if (runs.some((run) => wasBuiltOnEnded(run, run, past) || mayHaveExpired(run, write))) return false;
+  return (
+    effect.kind === "signature" || effect.kind === "member" || !runs.some((run) => lostItsCounter(run, write))
+  );
+}
+
+/** A field that nobody has unset has a value, and that is not from an earlier write. */
+function isValueLost({ effect, runs, read, past }: Write): boolean {
+  const writers = past.possible.filter((each) => effectAt(each, effect.path)?.kind === "value");
+  const successors = new Set(runs);
+  for (const run of successors)
+    for (const each of writers) if (each.saw.has(run) || each.request === run.request) successors.add(each);
+  const unsets = past.possible.filter((each) => removes(each, effect) && !writers.includes(each));
+  for (const run of successors)
+    if (!shows(read, run) || unsets.some((each) => each !== run && each.saw.has(run))) return false;
+  const earliestMs = Math.min(...runs.map((run) => run.earliestMs));
+  return !writers.some(
+    (each) => read.shown.has(effectAt(each, effect.path)!.token) && each.latestMs >= earliestMs,
+  );
+}
+
+/** A simulated `take` is smaller than any increment, so it counts if it has found one. */
+function foundIncrement(run: Execution, { effect, read }: Write): boolean {
+  return [...run.saw].some((each) => {
+    const found = effectAt(each, effect.path);
+    return found?.kind === "increment" && read.shown.has(found.token) && run.shown.has(found.token);
+  });
+}
+
+/** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced. */
+function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
+  if (
+    run.request.kind === "put" ||
+    forgotAttempt(run, other, past.possible, rules) ||
+    forgotAttempt(other, run, past.possible, rules)
+  )
+    return true;
+  const replacedMore = (each: Execution): boolean =>
+    isEnd(each) || (effect.kind === "value" && each !== run && effectAt(each, effect.path) !== undefined);
+  return [...run.saw].some((each) => !other.saw.has(each) && replacedMore(each));
+}
+
+/** Exception 1: a document remembers only so many requests, for a day. It forgot `run` before it met `other`. */
+function forgotAttempt(
+  run: Execution,
+  other: Execution,
+  history: readonly Execution[],
   rules: Rules,
-): Execution[] {
-  const increments = [...maybeUnexpired].filter(
-    (each) =>
-      each.request.writes.some((write) => write.isIncrement && write.path === path) &&
-      !isRemovedIn(observed, each, path),
-  );
-  const isBusy = increments.length >= rules.busyCounterIncrements;
-  return isBusy ? increments.filter((each) => each.coordinator === coordinator) : [];
-}
-
-/**
- * Limit 2: whether a day or a full window of requests has followed this execution. A concurrent one can then no
- * longer be canceled.
- */
-function isOutOfWindow(execution: Execution, past: Past, rules: Rules): boolean {
-  const later = [...past].filter((each) => each !== execution && each.atMs >= execution.atMs);
-  return (
-    later.filter(({ isRetry }) => isRetry === execution.isRetry).length >= rules.maxLoggedRequests ||
-    later.some(({ atMs }) => atMs >= execution.atMs + rules.documentIdleMs)
+): boolean {
+  return history.some(
+    ({ saw, latestMs }) =>
+      saw.has(run) &&
+      !saw.has(other) &&
+      (saw.size - run.saw.size >= rules.maxLoggedRequests ||
+        latestMs - run.earliestMs >= rules.documentIdleMs),
   );
 }
 
-/**
- * In a last-write-wins bucket, concurrent puts and deletes can hide each other, and a put without a context can
- * replace an update that its client has not observed. A retry may be concurrent with the writes that observed its
- * first attempt.
- */
-function racesReplacement(execution: Execution, past: Past): boolean {
-  return [...past].some(
-    (other) =>
-      other !== execution &&
-      other.request.kind === "replacement" &&
-      (execution.request.kind === "replacement" || other.request.readsFirst === true) &&
-      (!execution.observed.has(other) || other.request.isRetried === true) &&
-      !other.observed.has(execution),
-  );
+/** Exception 2: a put or delete that `run` did not know of removes everything earlier, and what was built on it. */
+function wasBuiltOnEnded(run: Execution, base: Execution, { possible }: Past): boolean {
+  const beganMs = Math.min(...[base, ...basesOf(base)].map(({ earliestMs }) => earliestMs));
+  return possible.some((end) => isEnd(end) && !run.saw.has(end) && beganMs <= end.latestMs);
 }
 
-/** The tags of a put are an array, which is a register: that of a concurrent put can hide it. */
-function racesArray(execution: Execution, past: Past): boolean {
-  const isPut = ({ request }: Execution): boolean =>
-    request.kind === "replacement" && request.writes.length > 0;
-  return (
-    isPut(execution) &&
-    [...past].some((other) => other !== execution && isPut(other) && !execution.observed.has(other))
+/** Exception 3: each side judges expiry alone, by its own time and the renewals that it has heard of. */
+function mayHaveExpired(run: Execution, { read, past }: Write): boolean {
+  const heard = past.certain.filter(
+    (each) => each.saw.has(run) && each.shown !== read.shown && shows(each, run),
   );
+  const untilMs = Math.max(...[run, ...heard].map(({ lifetime }) => lifetime.expiresAtMs));
+  return [read, ...past.possible].some(({ latestMs }) => latestMs >= untilMs);
+}
+
+/** Whether `run` added to a counter that another side has dropped. */
+function lostItsCounter(run: Execution, { effect, past, rules }: Write): boolean {
+  const elsewhere = past.possible.filter(({ saw }) => !saw.has(run));
+  const earlier = [...run.saw].filter(
+    (each) => each !== run && (effectAt(each, effect.path) ?? removes(each, effect)) !== false,
+  );
+  // Exception 3: if L has written an expired document anew, its old fields can be gone.
+  const hasExpired = (base: Execution): boolean =>
+    elsewhere.some(
+      (each) => each.saw.has(base) && each.latestMs >= base.lifetime.expiresAtMs && !shows(each, base),
+    );
+  // Exception 5: after an unset, the other side's increments survive for a quarter of a day.
+  const isRemovalForgotten = elsewhere.some(
+    ({ saw, latestMs }) =>
+      latestMs - run.earliestMs >= rules.documentIdleMs / 4 && [...saw].some((each) => removes(each, effect)),
+  );
+  return isRemovalForgotten || earlier.some((base) => wasBuiltOnEnded(run, base, past) || hasExpired(base));
+}
+
+/** A document lives as long as any of its writes was promised, and no longer than one has asked for. */
+function findWrongLifetime(read: Read, { certain, possible }: Past): string | undefined {
+  const { expiresAtMs, renewableUntilMs } = read.lifetime;
+  if (expiresAtMs > renewableUntilMs) return "it outlives its maximum age";
+  const promised = certain.find(
+    (run) =>
+      shows(read, run) &&
+      (expiresAtMs < run.lifetime.expiresAtMs || renewableUntilMs < run.lifetime.renewableUntilMs) &&
+      possible.every((each) => each === run || each.request !== run.request),
+  );
+  if (promised !== undefined) return `it has less time than ${promised.request.id} was told`;
+  const current = possible.filter(
+    (run) => !certain.some((end) => isEnd(end) && end !== run && end.saw.has(run)),
+  );
+  const allows = (run: Execution, durationMs: number | undefined, untilMs: number): boolean =>
+    durationMs === undefined ? mayCreate(run) : run.hasTtlMargin || run.latestMs + durationMs >= untilMs;
+  if (!current.some((run) => allows(run, run.request.ttlMs, expiresAtMs)))
+    return "no request asked for its expiry";
+  if (!current.some((run) => mayCreate(run) && allows(run, run.request.maxAgeMs, renewableUntilMs)))
+    return "no creation asked for its maximum age";
+  return undefined;
+}
+
+function mayCreate(run: Execution): boolean {
+  return ["update", "put", "if_new"].includes(run.request.kind) && basesOf(run).length === 0;
+}
+
+/** The earlier writes that its response shows. */
+function basesOf(run: Execution): Execution[] {
+  return [...run.saw].filter((each) => each !== run && shows(run, each));
+}
+
+function shows({ shown }: Read, { request }: Execution): boolean {
+  return shown.has(signatureOf(request));
+}
+
+function isEnd({ request }: Execution): boolean {
+  return request.kind === "put" || request.kind === "delete";
+}
+
+function removes({ request }: Execution, { path }: Effect): boolean {
+  return request.removes.some((prefix) => path.startsWith(prefix));
+}
+
+function effectAt({ request }: Execution, path: string): Effect | undefined {
+  return request.effects.find((each) => each.path === path);
 }

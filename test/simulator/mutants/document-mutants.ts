@@ -1,40 +1,62 @@
 import type { Mutant } from "./mutant.ts";
 
 const CELLS = "node/core/version/cells.ts";
+const DOCUMENT = "node/core/version/document.ts";
+const KIND = "node/core/version/kind.ts";
 const LOG = "node/core/version/request-log.ts";
-const LWW = "node/core/version/last-write-wins.ts";
 const OPERATIONS = "node/core/version/document-update.ts";
-const RECORD = "node/core/version/record.ts";
+const RENEW = "node/core/coordinator/renew.ts";
 const UPDATE = "node/core/coordinator/update.ts";
 
-/** Mutants of documents. */
-export const DOCUMENT_MUTANTS: readonly Mutant[] = [
+const MUTANTS: readonly Mutant[] = [
+  {
+    name: "cells_merge_by_union",
+    breaks: "a merge keeps the cells that the other replica has removed",
+    edits: [{ file: CELLS, search: "!hasRemoved(isLeft ? right : left, cell)", replace: "true" }],
+  },
+  {
+    name: "array_removes_its_members",
+    breaks: "a replica that still has an array removes the members that were converted from it",
+    edits: [{ file: CELLS, search: 'if (cell.kind !== "member") return true;', replace: "return true;" }],
+  },
   {
     name: "counter_continued_by_any_node",
     breaks: "a node adds to the counter cell of another actor",
+    edits: [{ file: OPERATIONS, search: "cell.dot.actor === dot.actor &&", replace: "" }],
+  },
+  {
+    name: "removed_counter_leaves_no_marker",
+    breaks: "a remove discards the increments that it has not seen",
+    edits: [{ file: OPERATIONS, search: "MAX_MARKERS = 1_000", replace: "MAX_MARKERS = 0" }],
+  },
+  {
+    name: "marker_lost_in_merge",
+    breaks: "a concurrent increment brings back those that were removed",
+    edits: [{ file: CELLS, search: ": (ours ?? theirs);", replace: ": later.removed;" }],
+  },
+  {
+    name: "markers_never_dropped",
+    breaks: "the markers of removed counters accumulate",
+    needs: ["document_aging"],
+    edits: [{ file: OPERATIONS, search: "nowMs - 0.75 * settings.documentIdleMs", replace: "0" }],
+  },
+  {
+    name: "take_leaves_negative_total",
+    breaks: "a take of more than there is does not unset the field",
     edits: [
-      {
-        file: OPERATIONS,
-        search: "counters.findLast((cell) => cell.dot.actor === dot.actor)",
-        replace: "counters.at(-1)",
-      },
+      { file: OPERATIONS, search: 'op === "take" && result <= 0n', replace: "old.length === 0 && by < 0n" },
     ],
   },
   {
-    name: "counter_always_busy",
-    breaks: "increments share a cell from the start, so a remove discards concurrent ones",
-    edits: [{ file: OPERATIONS, search: ">= settings.busyCounterIncrements", replace: ">= 0" }],
+    name: "take_removes_unseen_increments",
+    breaks: "a take that uses a counter up also removes concurrent increments",
+    edits: [{ file: OPERATIONS, search: "if (isUsedUp) markRemoved(draft, cells);", replace: "" }],
   },
   {
-    name: "plain_value_removes_its_cells",
-    breaks: "a replica that still has a plain value removes the cells that were converted from it",
-    edits: [
-      {
-        file: CELLS,
-        search: "head === undefined && sameDot(dot, cell.dot)",
-        replace: "head === null && sameDot(dot, cell.dot)",
-      },
-    ],
+    name: "idle_cell_continued",
+    breaks: "an actor adds to a cell that another node may be compacting",
+    needs: ["document_aging"],
+    edits: [{ file: OPERATIONS, search: "nowMs - settings.documentIdleMs / 2", replace: "0" }],
   },
   {
     name: "compaction_during_partition",
@@ -43,91 +65,22 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [{ file: UPDATE, search: "canCompact: false", replace: "canCompact: true" }],
   },
   {
-    name: "idle_cell_continued",
-    breaks: "an actor adds to a cell that another node may be compacting",
-    needs: ["document_aging"],
-    edits: [
-      {
-        file: OPERATIONS,
-        search: "own.modifiedMs > nowMs - settings.documentIdleMs / 2",
-        replace: "own.modifiedMs > 0",
-      },
-    ],
-  },
-  {
-    name: "cells_merge_by_union",
-    breaks: "a merge keeps the cells that the other replica has removed",
-    edits: [{ file: CELLS, search: "!hasRemoved(other, cell)", replace: "true" }],
-  },
-  {
-    name: "delete_keeps_cells",
-    breaks: "a put or delete leaves the cells that it has seen to a concurrent head",
-    edits: [
-      {
-        file: RECORD,
-        search: "coveredCells(unseenCells(document, seen), survivors)",
-        replace: "coveredCells(document.cells, survivors)",
-      },
-    ],
-  },
-  {
-    name: "conversion_takes_new_dot",
-    breaks: "the cells of a plain value get the dot of the update that converts it",
-    edits: [
-      {
-        file: OPERATIONS,
-        search: "const cells = [...before];",
-        replace:
-          'const cells = before\n    .map((cell) => ("isConverted" in cell ? { ...cell, dot: execution.dot } : cell))\n    .sort(compareCells)\n    .filter((cell, i, all) => i === 0 || compareCells(all[i - 1]!, cell) !== 0);',
-      },
-      {
-        file: "node/core/version/document.ts",
-        search: "[...cells, ...converted]",
-        replace: "[...cells, ...converted.map((cell) => ({ ...cell, isConverted: true }))]",
-      },
-    ],
-  },
-  {
-    name: "removed_duplicate_leaves_other",
-    breaks: "removing one execution of a request leaves the other in place",
-    edits: [
-      { file: CELLS, search: "isRemoved ? dots : dots.slice(1)", replace: "dots.slice(1)" },
-      { file: CELLS, search: "end - start < dots.length", replace: "end - start < 0" },
-    ],
-  },
-  {
-    name: "update_retry_applied_again",
-    breaks: "a coordinator executes a request that the document has already logged",
-    edits: [{ file: UPDATE, search: "request.id === id", replace: "request.id === -id" }],
-  },
-  {
-    name: "duplicate_increments_counted",
-    breaks: "an increment that two nodes executed counts twice",
-    edits: [{ file: CELLS, search: "isRemoved ? dots : dots.slice(1)", replace: "isRemoved ? dots : []" }],
-  },
-  {
-    name: "delete_drops_requests",
-    breaks: "a put or delete empties the request log",
-    edits: [
-      {
-        file: RECORD,
-        search: "{ ...document, cells: coveredCells",
-        replace: "{ ...document, requests: [], cells: coveredCells",
-      },
-    ],
-  },
-  {
     name: "compaction_takes_new_dot",
     breaks: "a compacted cell gets the dot of the update that compacts it",
     needs: ["document_aging"],
     edits: [
       {
         file: UPDATE,
-        search: "applyDocumentOperations(before, ",
+        search: "applyDocumentOperations({ ...found, cells },",
         replace:
-          "applyDocumentOperations(before.map((cell) => (found.includes(cell) ? cell : { ...cell, dot, last: dot.n })).sort(compareCells), ",
+          "applyDocumentOperations({ ...found, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
+          "{ ...cell, dot: execution.dot, last: execution.dot.n, removed: undefined, canceled: new Map(), ...effectOf({ ...cell, canceled: new Map([...cell.canceled, [-1, 0n]]) }) })).sort(compareCells) },",
       },
-      { file: UPDATE, search: "import { emptyDocument,", replace: "import { compareCells, emptyDocument," },
+      {
+        file: UPDATE,
+        search: "import { emptyDocument,",
+        replace: "import { compareCells, effectOf, emptyDocument,",
+      },
     ],
   },
   {
@@ -137,10 +90,48 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [{ file: UPDATE, search: "canCompact: true", replace: "canCompact: false" }],
   },
   {
-    name: "any_head_shows_every_cell",
-    breaks: "the cells of an expired document are visible under a concurrent head",
+    name: "update_retry_applied_again",
+    breaks: "a coordinator executes a request that the document has already logged",
+    edits: [{ file: UPDATE, search: "each.requestHash === requestHash", replace: "false" }],
+  },
+  {
+    name: "forgotten_retry_applied_again",
+    breaks: "a retry is executed although the log may have dropped its first attempt",
     edits: [
-      { file: CELLS, search: "head !== undefined && covers(head, dot)", replace: "head !== undefined" },
+      {
+        file: LOG,
+        search: "if (isRetry) return trimmedMs > 0 &&",
+        replace: "if (isRetry) return trimmedMs < 0 &&",
+      },
+    ],
+  },
+  {
+    name: "delete_drops_requests",
+    breaks: "a put or delete empties the request log",
+    edits: [
+      {
+        file: UPDATE,
+        search: "writeDocument(record, { ...version, endedUntilMs }",
+        replace: "writeDocument({ ...record, document: emptyDocument }, { ...version, endedUntilMs }",
+      },
+    ],
+  },
+  {
+    name: "duplicate_increments_counted",
+    breaks: "an increment that two nodes executed counts twice",
+    edits: [
+      { file: CELLS, search: "!removed.has(path) && !counted.has(path)", replace: "!removed.has(path)" },
+    ],
+  },
+  {
+    name: "removed_increment_leaves_duplicate",
+    breaks: "removing one execution of an increment leaves the other in place",
+    edits: [
+      {
+        file: CELLS,
+        search: "!removed.has(path) && !counted.has(path)",
+        replace: "index >= 0 && !counted.has(path)",
+      },
     ],
   },
   {
@@ -151,126 +142,146 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "removed_duplicate_leaves_other",
+    breaks: "removing the field or member of one execution leaves that of the other in place",
+    edits: [{ file: CELLS, search: "other.executedMs > cell.replacedMs &&", replace: "false &&" }],
+  },
+  {
+    name: "duplicate_takes_later_write_along",
+    breaks:
+      "a duplicate is dropped although it has replaced a later write, so an earlier value or none remains",
+    edits: [{ file: CELLS, search: "other.executedMs > cell.replacedMs &&", replace: "" }],
+  },
+  {
+    name: "retried_put_cancels_itself",
+    breaks: "an execution counts as the duplicate of one in a history that it has ended",
+    edits: [{ file: CELLS, search: "endedMs <= originMs", replace: "true" }],
+  },
+  {
+    name: "ended_history_shown",
+    breaks: "a put or delete removes only what it has read",
+    edits: [{ file: DOCUMENT, search: " && compareInstants(originOf(each), ended) >= 0", replace: "" }],
+  },
+  {
+    name: "end_forgotten_by_update",
+    breaks: "an update does not pass on that a put or delete has ended earlier histories",
+    edits: [
+      { file: UPDATE, search: "ended: found.ended,", replace: "ended: startsOver ? found.ended : NEVER," },
+    ],
+  },
+  {
+    name: "update_begins_history",
+    breaks: "an update of an existing document escapes a concurrent delete",
+    edits: [
+      {
+        file: UPDATE,
+        search: "!renews || !leavesCells) return history;",
+        replace:
+          "!renews || !leavesCells)\n" +
+          "    return history && { ...history, origin: laterInstant(history.origin, { ms: nowMs, tieBreak: 0 }) };",
+      },
+    ],
+  },
+  {
+    name: "delete_head_swept",
+    breaks: "the head of a delete is kept only as long as what it has read",
+    needs: ["document_aging"],
+    edits: [{ file: UPDATE, search: 'mode === "delete" || shortfall ? Infinity :', replace: "" }],
+  },
+  {
     name: "empty_document_kept",
     breaks: "tombstone GC takes a document without cells for a live value",
-    needs: ["documents", "idle"],
-    edits: [{ file: RECORD, search: "return !hasLiveCell(head, cells);", replace: "return false;" }],
-  },
-  {
-    name: "newer_update_hides_put",
-    breaks: "in a last-write-wins bucket, an update hides the concurrent put that removed its cells",
-    needs: ["mixed_writes"],
+    needs: ["idle"],
     edits: [
       {
-        file: LWW,
-        search: "if (isLive(value)) return",
-        replace: "if (isLive(value) && findNewest([value, ...heads]) === value) return",
+        file: KIND,
+        search: "history === undefined || cells.length === 0 ? [] : [history]",
+        replace: "history === undefined || (cells.length === 0 && nowMs > 0) ? [] : [history]",
       },
     ],
   },
   {
-    name: "forgotten_retry_applied_again",
-    breaks: "a retry is executed although the log may have dropped its first attempt",
-    needs: ["mixed_writes"],
-    workloads: ["mixed_writes"],
+    name: "expired_history_joins_successor",
+    breaks: "heads form one document even if their lifetimes do not overlap",
+    edits: [{ file: DOCUMENT, search: "originOf(head).ms >= expiresAtMs &&", replace: "false &&" }],
+  },
+  {
+    name: "later_creation_hides_earlier",
+    breaks: "heads do not form one document even if their lifetimes overlap",
+    edits: [{ file: DOCUMENT, search: "originOf(head).ms >= expiresAtMs &&", replace: "" }],
+  },
+  {
+    name: "any_head_shows_every_cell",
+    breaks: "the cells of an expired or ended history are visible under a concurrent head",
+    edits: [
+      { file: CELLS, search: "heads.some((head) => covers(head.cells, dot))", replace: "heads.length > 0" },
+    ],
+  },
+  {
+    name: "document_expires_with_last_head",
+    breaks: "a document has the expiry of one of its concurrent heads instead of the latest",
     edits: [
       {
-        file: LOG,
-        search: "if (isRetry) return trimmedMs > 0 &&",
-        replace: "if (isRetry) return trimmedMs < 0 &&",
+        file: DOCUMENT,
+        search: "Math.max(expiresAtMs, head.lifetime.expiresAtMs)",
+        replace: "head.lifetime.expiresAtMs",
       },
     ],
   },
   {
-    name: "converted_put_forgotten",
-    breaks: "the retry of a put merges into the document that its first attempt became",
-    needs: ["mixed_writes"],
-    workloads: ["mixed_writes"],
-    edits: [{ file: OPERATIONS, search: "absorbed: toAbsorbed(superseded)", replace: "absorbed: []" }],
-  },
-  {
-    name: "update_cancels_renewal",
-    breaks: "an update supersedes a renewal that it has not read",
-    needs: ["three_replicas"],
-    workloads: ["mixed_writes"],
-    edits: [{ file: OPERATIONS, search: "life: continuedLife(version)", replace: "life: undefined" }],
-  },
-  {
-    name: "update_restarts_lifetime",
-    breaks: "an update gives a document its TTL and maximum age anew, as a put would",
-    needs: ["mixed_writes"],
+    name: "update_restarts_maximum_age",
+    breaks: "an update with a TTL gives a document its maximum age anew, as a put would",
     edits: [
-      { file: UPDATE, search: "if (sources.length === 0) return requested;", replace: "return requested;" },
+      {
+        file: UPDATE,
+        search:
+          "expiresAtMs: Math.max(history.expiresAtMs, Math.min(expiresAtMs, history.renewableUntilMs)),",
+        replace:
+          "expiresAtMs: Math.max(history.expiresAtMs, expiresAtMs),\n" +
+          "renewableUntilMs: Math.max(history.renewableUntilMs, renewableUntilMs),",
+      },
+    ],
+  },
+  {
+    name: "update_shortens_lifetime",
+    breaks: "an update with a short TTL makes a document expire earlier",
+    edits: [
+      { file: UPDATE, search: "Math.max(history.expiresAtMs, Math.min(", replace: "Math.max(0, Math.min(" },
     ],
   },
   {
     name: "update_revives_document",
-    breaks: "an update that requires a value creates the document",
-    needs: ["mixed_writes"],
+    breaks: "an update that requires a document creates it",
     edits: [
       {
         file: UPDATE,
-        search: "sources.length === 0 && update.ifExists",
-        replace: "sources.length < 0 && update.ifExists",
+        search: '"update_if_exists" && found.cells.length === 0',
+        replace: '"update_if_exists" && false',
       },
     ],
   },
   {
-    name: "array_read_as_set",
-    breaks: "an array of strings is sorted although no operation has addressed it",
-    needs: ["mixed_writes"],
+    name: "if_new_revives_document",
+    breaks: "a put with if_new takes a deleted or expired document for a new one",
+    edits: [{ file: UPDATE, search: "record.siblings.length > 0", replace: "found.cells.length > 0" }],
+  },
+  {
+    name: "renewal_begins_history",
+    breaks: "a renewal brings back a document that a concurrent put or delete has ended",
     edits: [
       {
-        file: CELLS,
-        search: "joinArraysToSets(covered) ?? covered",
-        replace: "arraysToSets(covered, () => true) ?? covered",
+        file: RENEW,
+        search: "{ ...view.history!, ...expiry }",
+        replace: "{ ...expiry, origin: { ms: Math.max(nowMs, view.history!.origin.ms + 1), tieBreak: 0 } }",
       },
     ],
   },
   {
-    name: "context_removes_later_increments",
-    breaks: "a put or delete removes a counter cell that has grown since its read",
-    needs: ["mixed_writes"],
-    edits: [
-      {
-        file: CELLS,
-        search: "(isPartlySeen(cell, seen) && withoutSeenIncrements(cell, seen, requests)) || []",
-        replace: "[]",
-      },
-    ],
-  },
-  {
-    name: "delete_hides_unseen_updates",
-    breaks: "in a last-write-wins bucket, a delete with a context hides the updates after its read",
-    needs: ["mixed_writes"],
-    edits: [{ file: LWW, search: "version.tombstone && !sparesUpdates", replace: "version.tombstone" }],
-  },
-  {
-    name: "removed_increments_keep_counter_busy",
-    breaks: "a counter stays busy after a put or delete has removed most of its increments",
-    edits: [
-      {
-        file: "node/core/version/document-update.ts",
-        search: "count - (removed?.count ?? 0)",
-        replace: "count + 0 * (removed?.count ?? 0)",
-      },
-    ],
-  },
-  {
-    name: "failed_renewal_extends",
-    breaks: "a renewal that fails for one part of a document extends the others",
-    needs: ["mixed_writes"],
-    edits: [
-      {
-        file: "node/core/coordinator/renew.ts",
-        search: "(isAtLimit || !isExtended)",
-        replace: "!isExtended",
-      },
-      {
-        file: "node/core/coordinator/renew.ts",
-        search: "isAtLimit ? record : renewedRecord",
-        replace: "renewedRecord",
-      },
-    ],
+    name: "document_renewal_ignored",
+    breaks: "the head of a renewal keeps the old expiry",
+    edits: [{ file: RENEW, search: "{ ...view.history!, ...expiry }", replace: "view.history" }],
   },
 ];
+
+/** Mutants of documents. No other workload would notice them. */
+export const DOCUMENT_MUTANTS = MUTANTS.map((mutant): Mutant => ({ ...mutant, workloads: ["documents"] }));

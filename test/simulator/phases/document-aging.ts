@@ -13,12 +13,16 @@ const DAY_MS = 120_000;
 /** How long all members must have been up before a node compacts, with a margin. */
 const HOUR_MS = DAY_MS / 24 + 1_000;
 const DAYS = 4;
-const KEYS = [`${DOCUMENT_PREFIX}-aging-counting`, `${DOCUMENT_PREFIX}-aging-removing`];
+const KEYS = ["counting", "removing", "replaced", "session"].map(
+  (kind) => `${DOCUMENT_PREFIX}-aging-${kind}`,
+);
 
 /**
  * The document aging phase: clients update documents in one burst a day, so that counter cells become idle and
- * are compacted while others are incremented and removed. Network partitions last for days. After a final quiet
- * day, each counter must have one cell.
+ * are compacted while others are incremented and removed. Network partitions last for days, so one side
+ * sweeps what has expired while the other still has it. After a final quiet
+ * day, each counter must have one cell, and no removed one
+ * may be left.
  *
  * A day passes with all nodes paused, which costs no events. It is a phase of its own because compaction assumes
  * that hints are delivered within an hour, and here the replicas converge before any time passes.

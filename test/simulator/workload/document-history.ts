@@ -1,116 +1,198 @@
-import { requestHash } from "../../../node/core/coordinator/update.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
-import type { DocumentOperation } from "../../../node/core/version/document-update.ts";
-import { compareBytes, type KeyRecord, lifeOf, merge, NO_EXPIRY } from "../../../node/core/version/record.ts";
-import { covers, type Dot, isRetryDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
+import { type VisibleSibling, visibleValues } from "../../../node/core/version/kind.ts";
+import { compareBytes, type KeyRecord, merge } from "../../../node/core/version/record.ts";
+import { covers, type Dot, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import {
+  checkDocumentRead,
+  checkExecution,
   type DocumentRequest,
   type Execution,
-  latestOf,
-  maybeUnexpiredAt,
   type Past,
-  pastOf,
-  unexpiredAt,
+  type Read,
+  signatureOf,
 } from "../checkers/documents.ts";
+import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
+import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
+import type { Violation } from "../violation.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
-import { formatDot } from "./dot-registry.ts";
+import type { DocumentRequests } from "./document-requests.ts";
+
+interface Sent {
+  readonly request: DocumentRequest;
+  /** Virtual time. */
+  readonly atMs: number;
+}
 
 /**
- * The causal history of one document: which node executed which request, and what it had read. Dots serve only
- * as the names of executions.
+ * The history of one document, and the checks of its responses. A client cannot know how often its request ran, or what a
+ * lost response said, so executions are recorded where coordinators store them. Dots serve only as their names.
  */
 export class DocumentHistory {
-  /** False once the log has dropped a request within its own batch, so that its execution went unnoticed. */
-  isComplete = true;
   readonly #cluster: Cluster;
-  readonly #updates = new Map<number, DocumentRequest>();
+  readonly #key: string;
+  readonly #requests: DocumentRequests;
+  /** By request hash. */
+  readonly #sent = new Map<string, Sent>();
+  /** A renewal is not logged, so this stands for all that have been sent. */
+  #renewal: Sent | undefined;
   /** In chronological order. */
-  readonly #executions: { readonly execution: Execution; dots(): readonly Dot[] }[] = [];
-  readonly #knownDots = new Set<string>();
+  readonly #dots = new Map<Execution, Dot>();
+  /** For each acknowledged request, the executions of which one must be durable. */
+  readonly #acknowledged: Execution[][] = [];
   /** The records that coordinators have written. */
   readonly #records: KeyRecord[] = [];
+  /** False once a small log has dropped a request within its own batch, so that its execution went unnoticed. */
+  #isComplete = true;
 
-  constructor(cluster: Cluster) {
+  constructor(cluster: Cluster, key: string, requests: DocumentRequests) {
     this.#cluster = cluster;
+    this.#key = key;
+    this.#requests = requests;
+    cluster.storeObservers.set(rowKeyFor(key), (record) => this.#onStore(decodeRecord(record)));
   }
 
-  /** Must be called before the update is sent. */
-  addUpdate(request: DocumentRequest, operations: readonly DocumentOperation[]): void {
-    this.#updates.set(requestHash({ requestId: request.id, operations }, simulatedHash), request);
+  get executions(): Execution[] {
+    return [...this.#dots.keys()];
   }
 
-  /** Must be called before the put or delete is sent. It observes only what its context does. */
-  addReplacement(request: DocumentRequest, observed: Past): void {
-    const times = { atMs: -Infinity, expiresAtMs: Infinity, life: undefined };
-    const execution = {
-      request,
-      observed,
-      unexpired: observed,
-      maybeUnexpired: observed,
-      logged: new Set<Execution>(),
-      coordinator: undefined,
-      isRetry: false,
-      ...times,
+  onSend(request: DocumentRequest, requestHash: string): void {
+    this.#sent.set(requestHash, { request, atMs: this.#cluster.loop.nowMs });
+  }
+
+  /** @param maxTtlMs the most that it can extend the expiry by */
+  onSendRenewal(maxTtlMs: number): void {
+    const { request, atMs = this.#cluster.loop.nowMs } = this.#renewal ?? {};
+    const ttlMs = Math.max(maxTtlMs, request?.ttlMs ?? 0);
+    this.#renewal = { request: { id: "renewal", kind: "renewal", removes: [], effects: [], ttlMs }, atMs };
+  }
+
+  onAcknowledged(request: DocumentRequest): void {
+    const runs = this.executions.filter((each) => each.request === request);
+    if (runs.length > 0) this.#acknowledged.push(runs);
+    else
+      this.report({
+        kind: "acknowledged_write_lost",
+        detail: `${request.id} was acknowledged but not executed`,
+      });
+  }
+
+  /** @param sentMs the virtual time at which the renewal was sent */
+  onRenewed(expiresAtMs: number, ttlMs: number, sentMs: number): void {
+    const runs = this.executions.filter(({ lifetime }) => lifetime.expiresAtMs === expiresAtMs);
+    const dueMs = this.#cluster.clocks.minSince(sentMs) + ttlMs;
+    if (runs.some(({ lifetime }) => expiresAtMs >= Math.min(dueMs, lifetime.renewableUntilMs)))
+      this.#acknowledged.push(runs);
+    else this.report({ kind: "expired_too_early", detail: "a renewal was acknowledged without its effect" });
+  }
+
+  /** Checks the response to a get or an update, which includes what it shows and what that had read. */
+  checkRead(siblings: readonly VisibleSibling[], sentMs: number): void {
+    const { executions } = this;
+    const read = this.#toRead(siblings, sentMs);
+    const shown = executions.filter(({ request }) => read.shown.has(signatureOf(request)));
+    const certain = this.#commonPast([...Map.groupBy(shown, ({ request }) => request).values()]);
+    // The response may be from the middle of a batch, of which only the end is recorded.
+    const isInBatch = (run: Execution): boolean => {
+      const last = executions.findLast((each) => each.shown === run.shown)!;
+      return last !== run && !certain.includes(last);
     };
-    this.#add(execution, () => this.#cluster.registry.dotsOf(request.id).map(({ dot }) => dot));
+    if (!shown.some(isInBatch)) this.#check("a read", read, { certain, possible: executions });
   }
 
-  /** Called when a process stores the record. Only the coordinator of an update stores an unknown execution. */
-  onStore(bytes: Uint8Array, coordinator: object): void {
-    const record = decodeRecord(bytes);
-    const batch = (record.document?.requests ?? []).filter(({ dot }) => !this.#knownDots.has(formatDot(dot)));
-    if (batch.length === 0) return;
+  /** Checks a read from all owners of a converged cluster, which includes everything that was acknowledged. */
+  checkFinalRead(siblings: readonly VisibleSibling[], sentMs: number): void {
+    const { hosts, clocks, expiry } = this.#cluster;
+    const record = mergeAllReplicas(hosts, this.#key);
+    const stored = record === undefined ? [] : this.#seenBy(record.vectorClock);
+    // Exception 3: an expired key forgets its removals. A delete does not expire.
+    const swept = this.#seenBy(expiry.vectorClockAt(rowKeyFor(this.#key)));
+    const acknowledged = this.#commonPast(this.#acknowledged).filter(
+      (run) => run.request.kind === "delete" || !swept.includes(run),
+    );
+    // Any node may have judged expiry in the meantime.
+    const read = { ...this.#toRead(siblings, sentMs), latestMs: clocks.maxMs };
+    this.#check("the final read", read, { certain: [...stored, ...acknowledged], possible: this.executions });
+    const law = this.#findBrokenMergeLaw();
+    if (law !== undefined) this.report({ kind: "merge_depends_on_order", detail: `the merge is not ${law}` });
+  }
+
+  report({ kind, detail }: Omit<Violation, "atMs">): void {
+    if (this.#isComplete) this.#cluster.reportViolation(kind, `${this.#key}: ${detail}`);
+  }
+
+  /** Only the coordinator stores a head that is not known yet. The requests of one batch share its result. */
+  #onStore(record: KeyRecord): void {
+    const { hosts, loop, marks, trace } = this.#cluster;
+    const isNew = ({ dot }: { readonly dot: Dot }): boolean =>
+      ![...this.#dots.values()].some((each) => sameDot(each, dot));
+    const head = record.siblings.find(isNew);
+    if (head === undefined) return;
     this.#records.push(record);
-    const head = record.siblings.find(({ dot }) =>
-      batch.some((each) => formatDot(each.dot) === formatDot(dot)),
+    const logged = record.document!.requests.filter(isNew);
+    const batch = logged.map(({ dot, requestHash }) => ({ dot, ...this.#sent.get(requestHash)! }));
+    if (batch.length === 0) batch.push({ dot: head.dot, ...this.#renewal! });
+    const result = this.#toRead(
+      visibleValues(record, 0, simulatedHash),
+      Math.min(...batch.map(({ atMs }) => atMs)),
     );
-    for (const { dot, id, isRetry, executedMs: atMs } of batch) {
-      const [request, observed] = [this.#updates.get(id)!, this.pastOf(record.vectorClock)];
-      const { expiresAtMs } = head!.lifetime;
-      const expiry = {
-        unexpired: unexpiredAt(observed, atMs),
-        maybeUnexpired: maybeUnexpiredAt(observed, atMs),
-        expiresAtMs,
-        life: formatDot(lifeOf(head!)),
-      };
-      const logged = new Set(this.#coveredBy(record.document!.requestClock));
-      const execution = { request, observed, logged, coordinator, isRetry, atMs, ...expiry };
-      logged.add(execution);
-      this.#add(execution, () => [dot]);
-      this.#knownDots.add(formatDot(dot));
-      this.isComplete &&= dot.n === 1 || this.#knownDots.has(formatDot({ ...dot, n: dot.n - 1 }));
-      if (request.executions.length > 1) this.#cluster.marks.hit("update executed twice");
+    const { expiresAtMs, renewableUntilMs } = head.lifetime;
+    let saw = new Set(this.#seenBy(record.vectorClock));
+    for (const { dot, request } of batch) {
+      this.#isComplete &&= dot.n === 1 || !isNew({ dot: { ...dot, n: dot.n - 1 } });
+      if (request.kind !== "renewal" && this.executions.some((each) => each.request === request))
+        marks.hit("update executed twice");
+      const latest = [...saw].filter(
+        (each) => ![...saw].some((other) => other !== each && other.saw.has(each)),
+      );
+      // A write is later than everything that it has read, whatever the clocks say.
+      const latestMs = Math.max(result.latestMs, ...latest.map((each) => each.latestMs + 1));
+      saw = new Set(saw);
+      const lifetime = { expiresAtMs, renewableUntilMs };
+      const run = { ...result, lifetime, latestMs, request, saw, hasTtlMargin: hosts.some(hasClockJumped) };
+      saw.add(run);
+      this.#dots.set(run, dot);
+      const names = [run, ...latest].map((each) => `${each.request.id}@${this.executions.indexOf(each)}`);
+      trace.line(
+        loop.nowMs,
+        `${this.#key}: ${names[0]} runs after [${names.slice(1).join(" ")}]: ${format(run)}`,
+      );
+      const finding = checkExecution(run, this.#cluster.settings);
+      if (finding !== undefined) this.report(finding);
     }
+    this.#check(`the result of ${batch.at(-1)!.request.id}`, result, {
+      certain: [...saw],
+      possible: [...saw],
+    });
   }
 
-  #add(execution: Execution, dots: () => readonly Dot[]): void {
-    this.#executions.push({ execution, dots });
-    const { request, observed } = execution;
-    request.executions.push(execution);
-    const latest = latestOf(observed).map((each) => each.request.id);
-    const effects = [
-      ...request.removes.map((path) => `-${path}`),
-      ...request.writes.map(({ path, token }) => `${path} ${token}`),
-    ];
-    this.#cluster.trace.line(
-      this.#cluster.loop.nowMs,
-      `${request.kind} ${request.id} runs after [${latest.join(" ")}]: ${effects.join(", ")}`,
-    );
+  #check(name: string, read: Read, past: Past): void {
+    for (const { kind, detail } of checkDocumentRead(read, past, this.#cluster.settings))
+      this.report({ kind, detail: `in ${name}, ${detail}` });
   }
 
-  /** The past of a record or context with this clock. It includes what tombstone GC has pruned from the clock. */
-  pastOf(clock: VectorClock): Past {
-    return pastOf(this.#coveredBy(clock));
+  #toRead([value]: readonly VisibleSibling[], sentMs: number): Read {
+    const { clocks } = this.#cluster;
+    return {
+      shown: this.#requests.parse(value === undefined ? "{}" : new TextDecoder().decode(value.value)),
+      lifetime: value?.lifetime ?? { expiresAtMs: 0, renewableUntilMs: 0 },
+      earliestMs: clocks.minSince(sentMs),
+      latestMs: clocks.maxSince(sentMs),
+    };
   }
 
-  #coveredBy(clock: VectorClock): Execution[] {
-    const covered = this.#executions.filter(({ dots }) => dots().some((dot) => covers(clock, dot)));
-    return covered.map(({ execution }) => execution);
+  /** Includes what tombstone GC has pruned from the clock. */
+  #seenBy(clock: VectorClock): Execution[] {
+    return this.#commonPast([...this.#dots].flatMap(([run, dot]) => (covers(clock, dot) ? [[run]] : [])));
+  }
+
+  /** What a read certainly includes if it includes one execution of each group. */
+  #commonPast(groups: readonly (readonly Execution[])[]): Execution[] {
+    return this.executions.filter((each) => groups.some((runs) => runs.every(({ saw }) => saw.has(each))));
   }
 
   /** Checks the laws on which convergence depends, for records that were written at about the same time. */
-  findBrokenMergeLaw(): string | undefined {
+  #findBrokenMergeLaw(): string | undefined {
     const differ = (left: KeyRecord, right: KeyRecord): boolean =>
       compareBytes(encodeRecord(left), encodeRecord(right)) !== 0;
     for (let i = 2; i < this.#records.length; i++) {
@@ -118,19 +200,19 @@ export class DocumentHistory {
       const both = merge(a, b);
       if (differ(both, merge(b, a))) return "commutative";
       if (differ(both, merge(both, b))) return "idempotent";
-      // The order decides whether the cell of a retried put replaces an equal one (version/cells.ts).
-      if ([a, b, c].some(({ document }) => document!.cells.some(({ dot }) => isRetryDot(dot)))) continue;
-      if (differ(withoutLifetimes(merge(both, c)), withoutLifetimes(merge(a, merge(b, c)))))
-        return "associative";
+      if (differ(merge(both, c), merge(a, merge(b, c)))) return "associative";
     }
     return undefined;
   }
 }
 
-/** The order of merges decides whether a superseded version still passes on its lifetime (version/record.ts). */
-function withoutLifetimes(record: KeyRecord): KeyRecord {
-  return {
-    ...record,
-    siblings: record.siblings.map((each) => (each.head ? { ...each, lifetime: NO_EXPIRY } : each)),
-  };
+function format({ request, shown, lifetime, earliestMs, latestMs }: Execution): string {
+  const changes = [
+    ...request.removes.map((path) => `-${path}`),
+    ...request.effects.map(({ kind, path }) => `${kind} ${path}`),
+  ];
+  return (
+    `${request.kind} ${changes.join(" ")} at ${earliestMs}+${latestMs - earliestMs} ms, leaving ` +
+    `{${[...shown.keys()].join(", ")}} for ${lifetime.expiresAtMs - earliestMs} ms`
+  );
 }
