@@ -63,7 +63,8 @@ export function signatureOf({ id }: Pick<DocumentRequest, "id">): string {
 export function checkDocumentRead(read: Read, past: Past, rules: Rules): Finding[] {
   const findings: Finding[] = [];
   const unexplained = new Set(read.shown.keys());
-  for (const [request, runs] of Map.groupBy(past.possible, (each) => each.request)) {
+  for (const request of new Set(past.possible.map((each) => each.request))) {
+    const runs = past.possible.filter((each) => each.request === request);
     const isIncluded = runs.some((each) => past.certain.includes(each));
     for (const effect of request.effects) {
       const write = { effect, runs, read, past, rules };

@@ -68,7 +68,7 @@ export class DocumentHistory {
   }
 
   onAcknowledged(request: DocumentRequest): void {
-    const runs = this.executions.filter((each) => each.request === request);
+    const runs = this.#runsOf(request);
     if (runs.length > 0) this.#acknowledged.push(runs);
     else
       this.report({
@@ -91,7 +91,7 @@ export class DocumentHistory {
     const { executions } = this;
     const read = this.#toRead(siblings, sentMs);
     const shown = executions.filter(({ request }) => read.shown.has(signatureOf(request)));
-    const certain = this.#commonPast([...Map.groupBy(shown, ({ request }) => request).values()]);
+    const certain = this.#commonPast(shown.map(({ request }) => this.#runsOf(request)));
     // The response may be from the middle of a batch, of which only the end is recorded.
     const isInBatch = (run: Execution): boolean => {
       const last = executions.findLast((each) => each.shown === run.shown)!;
@@ -140,8 +140,7 @@ export class DocumentHistory {
     let saw = new Set(this.#seenBy(record.vectorClock));
     for (const { dot, request } of batch) {
       this.#isComplete &&= dot.n === 1 || !isNew({ dot: { ...dot, n: dot.n - 1 } });
-      if (request.kind !== "renewal" && this.executions.some((each) => each.request === request))
-        marks.hit("update executed twice");
+      if (request.kind !== "renewal" && this.#runsOf(request).length > 0) marks.hit("update executed twice");
       const latest = [...saw].filter(
         (each) => ![...saw].some((other) => other !== each && other.saw.has(each)),
       );
@@ -179,6 +178,10 @@ export class DocumentHistory {
       earliestMs: clocks.minSince(sentMs),
       latestMs: clocks.maxSince(sentMs),
     };
+  }
+
+  #runsOf(request: DocumentRequest): Execution[] {
+    return this.executions.filter((each) => each.request === request);
   }
 
   /** Includes what tombstone GC has pruned from the clock. */
