@@ -16,7 +16,6 @@ import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts"
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
 import { ClockReadings } from "./checkers/clock-readings.ts";
-import { ExecutionChecker } from "./checkers/executions.ts";
 import { Exemptions } from "./checkers/exemptions.ts";
 import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
 import { DroppedRowChecker } from "./checkers/dropped-rows.ts";
@@ -41,6 +40,7 @@ import type { Scenario } from "./scenario.ts";
 import type { Violation } from "./violation.ts";
 import { bucketAndKey } from "./workload/bucket.ts";
 import { DotRegistry } from "./workload/dot-registry.ts";
+import { ExecutionLog } from "./workload/execution-log.ts";
 import { History } from "./workload/history.ts";
 import { EventLoop } from "./world/event-loop.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
@@ -105,7 +105,14 @@ export class Cluster {
     msSinceDataLoss: ({ id }) => this.loop.nowMs - (this.#lastDataLossMs.get(id) ?? -Infinity),
     onWriteAfterPurge: () => this.marks.hit("key written after a purge"),
   });
-  readonly executions: ExecutionChecker = new ExecutionChecker(this);
+  readonly executions = new ExecutionLog();
+  /** Set before the hosts start, by a checker that depends on the whole cluster. */
+  writeObserver:
+    | {
+        observe(node: DynamoNode, ports: NodePorts): void;
+        onSend(host: SimulatedHost, message: Uint8Array): void;
+      }
+    | undefined;
   readonly mergeLaws = new MergeLawChecker();
   readonly rings = new RingChecker();
   readonly ringChanges: RingChangeChecker;
@@ -431,7 +438,7 @@ export class Cluster {
       if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
       this.expiry.onDataCommit(host, changes);
       this.losses.onDataCommit(host);
-      this.executions.onDataCommit(host, changes);
+      this.executions.onDataCommit(id, changes);
       this.#droppedRows.onDataCommit(host, changes);
       this.hints.onDataCommit(host, changes, loop.nowMs);
       this.#antiEntropy.onDataCommit(host, changes, loop.nowMs);
@@ -463,7 +470,7 @@ export class Cluster {
       ports.quarantineData(parts, reason);
     };
     const node = new DynamoNode({ ...ports, quarantineData });
-    this.executions.observe(node, ports);
+    this.writeObserver?.observe(node, ports);
     if (this.scenario.conditional === undefined && !this.scenario.workloads.includes("documents"))
       return node;
     const readClock = node.clusterClock.nowMs.bind(node.clusterClock);
@@ -492,7 +499,7 @@ export class Cluster {
     if (message[0] !== KIND.response && message[0] !== KIND.error)
       this.#failureDetection.onRequest(this.host(from), to);
     this.registry.onSend(message);
-    this.executions.onSend(this.host(from), message);
+    this.writeObserver?.onSend(this.host(from), message);
     this.rounds.onSend(from, to, message);
     if (this.changesRing) this.#changeRoles.onSend(this.host(from), message, this.loop.nowMs);
     if (this.hasTombstoneGc && this.tombstoneGc.onSend(message)) this.#purgeDelayer.onPurgeRequest(from, to);

@@ -1,3 +1,4 @@
+import { ExecutionChecker } from "./checkers/executions.ts";
 import { Cluster } from "./cluster.ts";
 import type { Pair } from "./combinations.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
@@ -97,6 +98,7 @@ export async function simulate(
   const trace = new Trace(listener);
   const marks = new CoverageMarks();
   const cluster = new Cluster(scenario, trace, marks);
+  cluster.writeObserver = new ExecutionChecker(cluster);
   const onUnhandledError = (error: unknown): void => cluster.reportViolation("core_threw", errorText(error));
   process.on("unhandledRejection", onUnhandledError);
   process.on("uncaughtException", onUnhandledError);
@@ -150,7 +152,8 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
   await cluster.complete("the final checks", allOf(workloads).check());
   await checkServes(cluster);
   for (const name of scenario.phases) if (cluster.violations.length === 0) await PHASES[name](cluster);
-  cluster.mergeLaws.check(cluster);
+  const brokenLaw = cluster.mergeLaws.findBrokenLaw(cluster.random.fork("merge laws"));
+  if (brokenLaw !== undefined) cluster.reportViolation("merge_depends_on_order", brokenLaw);
   return convergedMs;
 }
 

@@ -9,7 +9,6 @@ import { kindOf } from "../../../node/core/version/kind.ts";
 import {
   covers,
   type Dot,
-  emptyVectorClock,
   isEmptyVectorClock,
   join,
   sameDot,
@@ -18,20 +17,11 @@ import {
 import type { Cluster } from "../cluster.ts";
 import { keyText } from "../workload/bucket.ts";
 import { formatDot, type KnownDot } from "../workload/dot-registry.ts";
-import type { Changes } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { captureReadGuarantee, hasNewRing, type ReadGuarantee } from "./reads.ts";
 import { decodeValidRecord } from "./valid-record.ts";
-
-/** What all executions of a put or delete have done together. */
-export interface Executed {
-  /** The versions that they have replaced. */
-  readonly seen: VectorClock;
-  /** When the last one began, or 0 if there was none. */
-  readonly lastMs: number;
-}
 
 /** An attempt that has reached a node. */
 interface Attempt {
@@ -40,6 +30,8 @@ interface Attempt {
   readonly request: WriteRequest;
   readonly requestHash: string;
   readonly guarantee: ReadGuarantee;
+  /** The available owners, except those that exchange no data with this node because their GC epochs conflict. */
+  readonly available: readonly NodeId[];
   /** The earlier executions of its request, each with the owners that remembered it when the attempt arrived. */
   readonly earlier: readonly { readonly dot: Dot; readonly owners: readonly NodeId[] }[];
 }
@@ -59,30 +51,11 @@ const RETRY_WINDOW_MS = 50_000;
  */
 export class ExecutionChecker {
   readonly #cluster: Cluster;
-  readonly #executed = new Map<string, Executed>();
   /** By process. */
   readonly #pending = new WeakMap<object, Set<Attempt>>();
-  /** By node and row key: the dots of all siblings that the row has had since it was created. */
-  readonly #storedDots = new Map<string, Set<string>>();
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
-  }
-
-  of(writeId: string): Executed {
-    return this.#executed.get(writeId) ?? { seen: emptyVectorClock, lastMs: 0 };
-  }
-
-  /** The owners that have stored this version and have not lost or purged it, even if it has been replaced. */
-  ownersRemembering(key: string, dot: Dot): NodeId[] {
-    const cluster = this.#cluster;
-    const rowKey = rowKeyFor(key);
-    return cluster.preferenceList(key).owners.filter((id) => {
-      const row = cluster.host(id).disk.data.rows.get(rowKey);
-      const record = row && decodeValidRecord(row);
-      if (record === undefined || cluster.dataLossMs(id) !== undefined) return false;
-      return covers(record.vectorClock, dot) && this.#storedDots.get(id + rowKey)?.has(formatDot(dot));
-    });
   }
 
   /** Must be called for each new process. */
@@ -126,14 +99,6 @@ export class ExecutionChecker {
     if (operation === "write") this.#onExecution(node!, request.requestHash, request.seen);
   }
 
-  onDataCommit({ id }: SimulatedHost, changes: Changes): void {
-    for (const [rowKey, row] of changes) {
-      const dots = (row && this.#storedDots.get(id + rowKey)) ?? new Set<string>();
-      for (const { dot } of (row && decodeValidRecord(row))?.siblings ?? []) dots.add(formatDot(dot));
-      this.#storedDots.set(id + rowKey, dots);
-    }
-  }
-
   #onArrival(node: NodeId, request: WriteRequest): Attempt | undefined {
     const cluster = this.#cluster;
     if (kindOf(request) === "documents" || request.precondition !== undefined) return undefined;
@@ -146,15 +111,20 @@ export class ExecutionChecker {
     const dots = request.attempt > 1 || isPlain(request) ? cluster.registry.dotsOf(request.requestId) : [];
     const earlier = dots
       .filter(isRemembered)
-      .map(({ dot }) => ({ dot, owners: this.ownersRemembering(key, dot) }));
+      .map(({ dot }) => ({ dot, owners: ownersRemembering(cluster, key, dot) }));
     const guarantee = captureReadGuarantee(cluster, key, this.#readQuorum(request));
-    return { node, key, request, requestHash, guarantee, earlier };
+    const mayExchange = (from: NodeId, to: NodeId): boolean =>
+      from === to || cluster.host(from).node!.recovery.staleData.mayExchange(to);
+    const available = [...guarantee.availableOwners].filter(
+      (id) => mayExchange(node, id) && mayExchange(id, node),
+    );
+    return { node, key, request, requestHash, guarantee, available, earlier };
   }
 
   #onExecution(process: DynamoNode, requestHash: string, seen: VectorClock): void {
     const cluster = this.#cluster;
     const id = cluster.registry.writeIdOf({ requestHash });
-    this.#executed.set(id, { seen: join(this.of(id).seen, seen), lastMs: cluster.loop.nowMs });
+    cluster.executions.onExecution(id, seen, cluster.loop.nowMs);
     const [attempt, other] = [...this.#pending.get(process)!].filter(
       (each) => each.requestHash === requestHash,
     );
@@ -167,7 +137,7 @@ export class ExecutionChecker {
     const pr = needsOwners ? this.#readQuorum(request) : (request.options.pr ?? 0);
 
     for (const { dot, owners } of earlier) {
-      const remembering = this.ownersRemembering(key, dot).filter((each) => owners.includes(each));
+      const remembering = ownersRemembering(cluster, key, dot).filter((each) => owners.includes(each));
       if (this.#hasReadFrom(remembering, attempt, pr))
         cluster.reportViolation(
           "retry_applied_again",
@@ -191,7 +161,11 @@ export class ExecutionChecker {
    * Whether the attempt's read must have had a response from one of these owners. That is so if it required `pr` owners
    * and the others are too few, or if these alone were a healthy quorum and the others could not form one.
    */
-  #hasReadFrom(holders: readonly NodeId[], { key, request, guarantee }: Attempt, pr: number): boolean {
+  #hasReadFrom(
+    holders: readonly NodeId[],
+    { key, request, guarantee, available }: Attempt,
+    pr: number,
+  ): boolean {
     const cluster = this.#cluster;
     const { hosts, hints, loop, scenario } = cluster;
     const { owners } = cluster.preferenceList(key);
@@ -205,7 +179,7 @@ export class ExecutionChecker {
     if (hasHint || hints.removedSince(rowKeyFor(key), guarantee.atMs)) return false;
     const healthy = holders.filter(
       (id) =>
-        guarantee.availableOwners.has(id) &&
+        available.includes(id) &&
         cluster.countsForQuorum(id) &&
         cluster.isUndisruptedSince(id, guarantee.atMs),
     );
@@ -216,6 +190,17 @@ export class ExecutionChecker {
   #readQuorum({ options }: WriteRequest): number {
     return Math.max(options.r ?? this.#cluster.scenario.readQuorum, options.pr ?? 0);
   }
+}
+
+/** The owners that have stored this version and have not lost or purged it, even if it has been replaced. */
+export function ownersRemembering(cluster: Cluster, key: string, dot: Dot): NodeId[] {
+  const rowKey = rowKeyFor(key);
+  return cluster.preferenceList(key).owners.filter((id) => {
+    const row = cluster.host(id).disk.data.rows.get(rowKey);
+    const record = row && decodeValidRecord(row);
+    if (record === undefined || cluster.dataLossMs(id) !== undefined) return false;
+    return covers(record.vectorClock, dot) && cluster.executions.hasStored(id, rowKey, dot);
+  });
 }
 
 /** Whether the write replaces what it finds. If the last write wins, so does one with the context `none`. */

@@ -5,6 +5,7 @@ import type { History, WriteOperation } from "../workload/history.ts";
 import { type DotRegistry, formatDot, type KnownDot } from "../workload/dot-registry.ts";
 import type { Violation } from "../violation.ts";
 import { mergeAllReplicas } from "./durable-records.ts";
+import { ownersRemembering } from "./executions.ts";
 
 /**
  * Compares the final state of each key, which is the merge of its replicas and hints on all disks, with the
@@ -46,7 +47,7 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
       nowMs: expiry.timeMs,
       foundBy: (id) => executions.of(id).seen,
       isRemembered: ({ dot, writeId }) =>
-        !expiry.mayHaveExpired(writeId) && executions.ownersRemembering(key, dot).length > 0,
+        !expiry.mayHaveExpired(writeId) && ownersRemembering(cluster, key, dot).length > 0,
       mayBePruned: cluster.hasTombstoneGc,
     };
     const violations = [...findLostWrites(state), ...findResurrectedWrites(state)];

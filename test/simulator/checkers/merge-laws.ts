@@ -1,8 +1,8 @@
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { stripSuperseded } from "../../../node/core/version/superseded.ts";
-import type { Cluster } from "../cluster.ts";
 import { keyText } from "../workload/bucket.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
 
 const MAX_SAMPLES = 30;
 /** Records that were written at about the same time are the most likely to be concurrent. */
@@ -18,27 +18,23 @@ export class MergeLawChecker {
     this.#records.get(name)!.push(stripSuperseded(record));
   }
 
-  check(cluster: Cluster): void {
-    const random = cluster.random.fork("merge laws");
+  findBrokenLaw(random: SeededRandom): string | undefined {
     for (const records of this.#records.values())
       for (let i = 0; i < Math.min(MAX_SAMPLES, records.length / 3); i++) {
         const at = random.below(records.length);
         const nearby = records.slice(at, at + NEARBY_RECORDS);
-        const law = findBrokenLaw(
+        const law = checkLaws(
           random.pick(nearby),
           random.pick(nearby),
           random.pick(i % 2 ? nearby : records),
         );
-        if (law !== undefined)
-          return cluster.reportViolation(
-            "merge_depends_on_order",
-            `${keyText(records[0]!)}: the merge is not ${law}`,
-          );
+        if (law !== undefined) return `${keyText(records[0]!)}: the merge is not ${law}`;
       }
+    return undefined;
   }
 }
 
-function findBrokenLaw(a: KeyRecord, b: KeyRecord, c: KeyRecord): string | undefined {
+function checkLaws(a: KeyRecord, b: KeyRecord, c: KeyRecord): string | undefined {
   const differ = (left: KeyRecord, right: KeyRecord): boolean =>
     compareBytes(encodeRecord(left), encodeRecord(right)) !== 0;
   const both = merge(a, b);

@@ -1,0 +1,45 @@
+import type { NodeId } from "../../../node/core/node-id.ts";
+import {
+  type Dot,
+  emptyVectorClock,
+  join,
+  type VectorClock,
+} from "../../../node/core/version/vector-clock.ts";
+import { decodeValidRecord } from "../checkers/valid-record.ts";
+import type { Changes } from "../world/simulated-disk.ts";
+import { formatDot } from "./dot-registry.ts";
+
+/** What all executions of a put or delete have done together. */
+interface Executed {
+  /** The versions that they have replaced. */
+  readonly seen: VectorClock;
+  /** When the last one began, or 0 if there was none. */
+  readonly lastMs: number;
+}
+
+/** Records what the puts and deletes of values have replaced, and who has stored them (checkers/executions.ts). */
+export class ExecutionLog {
+  readonly #executed = new Map<string, Executed>();
+  /** By node and row key: the dots of all siblings that the row has had since it was created. */
+  readonly #storedDots = new Map<string, Set<string>>();
+
+  onExecution(writeId: string, seen: VectorClock, nowMs: number): void {
+    this.#executed.set(writeId, { seen: join(this.of(writeId).seen, seen), lastMs: nowMs });
+  }
+
+  of(writeId: string): Executed {
+    return this.#executed.get(writeId) ?? { seen: emptyVectorClock, lastMs: 0 };
+  }
+
+  onDataCommit(node: NodeId, changes: Changes): void {
+    for (const [rowKey, row] of changes) {
+      const dots = (row && this.#storedDots.get(node + rowKey)) ?? new Set<string>();
+      for (const { dot } of (row && decodeValidRecord(row))?.siblings ?? []) dots.add(formatDot(dot));
+      this.#storedDots.set(node + rowKey, dots);
+    }
+  }
+
+  hasStored(node: NodeId, rowKey: string, dot: Dot): boolean {
+    return this.#storedDots.get(node + rowKey)?.has(formatDot(dot)) === true;
+  }
+}
