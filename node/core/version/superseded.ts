@@ -46,6 +46,20 @@ export function findSuperseded(copy: KeyRecord, after: KeyRecord, expiredBeforeM
   return attempts;
 }
 
+/**
+ * Returns the replaced attempts of a request that `copies` reveal once they are `merged`. No log need have them: one
+ * owner stores an attempt and misses the write that replaces it, and another gets only that write.
+ */
+export function findReplacedAttempts(
+  copies: readonly KeyRecord[],
+  merged: KeyRecord,
+  { requestHash }: Retry,
+): Attempt[] {
+  return copies
+    .flatMap((copy) => findSuperseded(copy, merged, 0))
+    .filter((each) => each.requestHash === requestHash);
+}
+
 /** Adds attempts to the record's log. Returns `record` itself if there are none. */
 export function addAttempts(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
   return attempts.length === 0 ? record : withAttempts(record, joinAttempts(record.attempts, attempts));

@@ -17,7 +17,7 @@ import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
 import { visibleLifetimes } from "../../version/kind.ts";
 import { compareBytes, merge } from "../../version/record.ts";
-import { attachSuperseded, stripSuperseded } from "../../version/superseded.ts";
+import { attachSuperseded, findReplacedAttempts, stripSuperseded } from "../../version/superseded.ts";
 import {
   type BulkResponses,
   bulkResponseCodecs,
@@ -190,7 +190,7 @@ export class ReplicaReader {
     const { position, retry } = query;
     if (retry !== undefined) {
       const first =
-        copies.at(-1)!.superseded?.find(({ requestHash }) => requestHash === retry.requestHash) ??
+        findReplacedAttempts(copies, merged, retry)[0] ??
         new SupersededLog(this.#deps.data.superseded).find(position, retry, merged.vectorClock);
       if (first !== undefined) merged = attachSuperseded(merged, [first]);
     }

@@ -80,6 +80,25 @@ for (const bucket of ["carts", "sessions.lww"])
           await expectEverywhere(client, expected);
         });
 
+        it("changes nothing if it reads one owner that has missed each write", async () => {
+          const { client, cluster, first, retry, replace } = await start();
+          const [coordinator, missesLater, missesFirst] = client.owners;
+          let deaf = missesFirst;
+          const stop = cluster.drop(
+            ({ to, endpoint, isResponse }) =>
+              !isResponse &&
+              (/handoff/.test(endpoint) || to === (endpoint === "replicate" ? deaf : missesFirst)),
+          );
+          await client.write(first, coordinator);
+          deaf = missesLater;
+          await replace();
+          coordinator.crash();
+          stop();
+          expect(await client.write(retry, missesLater)).to.equal("ok");
+          await coordinator.restart();
+          await expectEverywhere(client, expected);
+        });
+
         it("is undone if an owner that has missed both writes executes it alone", async () => {
           const { client, cluster, first, retry, replace } = await start();
           await cluster.partition(client.owners[2]);
