@@ -302,11 +302,18 @@ export const MAX_CONVERTED_CELLS = 4_000;
 const MAX_CONVERTED_PATH_LENGTH = 8 * 1024 * 1024;
 
 /** Undefined unless the register is an array of strings. */
-export function stringsOf({ value }: Register): Set<string> | undefined {
+export function stringsOf(register: Register): ReadonlySet<string> | undefined {
+  const { value } = register;
   if (value !== "[]" && !value.startsWith('["')) return undefined;
-  const array = JSON.parse(value) as unknown[];
-  return array.every(isName) ? new Set(array) : undefined;
+  if (!parsedArrays.has(register)) {
+    const array = JSON.parse(value) as unknown[];
+    parsedArrays.set(register, array.every(isName) ? new Set(array) : undefined);
+  }
+  return parsedArrays.get(register);
 }
+
+/** All operations of an update can address the same array, and parsing a large one takes 50 ms. */
+const parsedArrays = new WeakMap<Register, ReadonlySet<string> | undefined>();
 
 /** Also removes duplicates, which the record's encoding does not allow. */
 function sortCells(cells: Cell[]): Cell[] {
