@@ -452,13 +452,15 @@ function headLifetime(
 
 /**
  * A marker goes at three quarters of `documentIdleMs`. Its actor has stopped continuing the cell at one half, so by
- * default a concurrent increment has six hours to arrive.
+ * default a concurrent increment has six hours to arrive. The limits of the document ignore markers, so they have their own.
  */
 function recentMarkers(markers: readonly Counter[], { nowMs, settings }: Execution): Counter[] {
+  let pathLength = 0;
   return markers
     .filter(({ modifiedMs }) => modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
     .sort((a, b) => b.modifiedMs - a.modifiedMs)
-    .slice(0, MAX_MARKERS);
+    .slice(0, MAX_MARKERS)
+    .filter(({ path }) => (pathLength += path.length) <= settings.maxDocumentBytes);
 }
 
 const MAX_MARKERS = 1_000;

@@ -129,6 +129,15 @@ describe("documents", () => {
       const { markers } = readDocument(record, 3);
       expect(markers.map(({ modifiedMs }) => modifiedMs)).to.deep.equal(many.map(() => 2));
     });
+
+    it("keeps its marker only if the paths of the latest would fit in a document", () => {
+      let record = EMPTY;
+      for (const nowMs of [1, 2, 3]) {
+        const path = [String(nowMs).repeat(200_000)];
+        record = update(update(record, [increment(path)], { nowMs }), [remove(path)], { nowMs });
+      }
+      expect(readDocument(record, 3).markers.map(({ modifiedMs }) => modifiedMs)).to.deep.equal([2, 3]);
+    });
   });
 
   describe("heads", () => {
