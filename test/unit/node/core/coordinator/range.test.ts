@@ -16,9 +16,11 @@ import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { StoreHarness } from "../storage/store-harness.ts";
+import { remove, set, update } from "../version/document-writes.ts";
 import {
   CART,
   CoordinatorHarness,
+  DOCUMENT,
   hash,
   noOptions,
   NOW_MS,
@@ -256,6 +258,25 @@ describe("a range read", () => {
       const { rows } = await readHead();
       await plant(numbered(0, 1_000), "deleted");
       expect(await readHead()).to.deep.equal({ sorts: numbered(1_000, 1_010), rows });
+    });
+
+    it("reads no more rows as emptied documents pile up", async () => {
+      const apply = async (sorts: string[], isEmptied: boolean): Promise<number> => {
+        const records = sorts.map((sort) => {
+          const name = toStoredName({ ...DOCUMENT, sort: bytesOf(sort) });
+          const created = update(emptyRecord(name), [set(["a"], 1)]);
+          const record = encodeRecord(isEmptied ? update(created, [remove(["a"])]) : created);
+          return { position: positionOf(name, hash), record, hintFor: [] };
+        });
+        await cluster.plant(records, EVERYWHERE);
+        cluster.rowsRead = 0;
+        expect((await cluster.page({ ...DOCUMENT, limit: 10 })).sorts[0]).to.equal(
+          isEmptied ? "00200" : "00000",
+        );
+        return cluster.rowsRead;
+      };
+      const rows = await apply(numbered(0, 300), false);
+      expect(await apply(numbered(0, 200), true)).to.equal(rows);
     });
 
     for (const behind of EVERYWHERE)
