@@ -16,6 +16,8 @@ class HotKey {
   /** The values that a read returned although their replacement had been acknowledged before it began. */
   readonly resurrected = new Set<string>();
   retries = 0;
+  /** A node that has just started uses fallback nodes until it has reached the owners, so reads can be merely stale. */
+  mayBeStale = false;
   /** For each value that must be gone, when its replacement was acknowledged. */
   readonly #replacedAtMs = new Map<string, number>();
   /** The acknowledged values that are not in `#replacedAtMs`. */
@@ -44,7 +46,7 @@ class HotKey {
 
   async #readAndWrite(n: number): Promise<void> {
     const { cluster } = this.client;
-    const readMs = cluster.nowMs;
+    const readMs = this.mayBeStale ? -Infinity : cluster.nowMs;
     const read = await this.#attempt((node) => node.core.get(this.client.request()));
     if (read?.kind !== "read") return;
     for (const value of textsOf(read))
@@ -97,7 +99,7 @@ async function crashWhileWriting({ cluster }: KeyClient, node: TestNode): Promis
 }
 
 /** A node that one of these leaves down returns only after the key has been deleted. */
-const FAULTS: Record<string, (client: KeyClient) => Promise<void>> = {
+const FAULTS: Record<string, (client: KeyClient, load: HotKey) => Promise<void>> = {
   async "a crash"(client) {
     await crashWhileWriting(client, client.owners[0]);
     await client.cluster.advance(2_000);
@@ -111,11 +113,13 @@ const FAULTS: Record<string, (client: KeyClient) => Promise<void>> = {
     await cluster.advance(500);
     stop();
   },
-  async "a rolling restart"(client) {
+  async "a rolling restart"(client, load) {
     for (const node of client.cluster.nodes) {
       await crashWhileWriting(client, node);
       await client.cluster.advance(700);
+      load.mayBeStale = client.fallbacks.length > 0;
       await node.restart();
+      load.mayBeStale = false;
     }
   },
 };
@@ -129,7 +133,7 @@ for (const bucket of ["carts", "sessions.lww"])
           const { cluster } = client;
           const load = new HotKey(client);
           await cluster.advance(300);
-          await inject(client);
+          await inject(client, load);
           await load.stop();
           expect(load.retries).to.be.above(50);
           expect([...load.resurrected], "during the load").to.deep.equal([]);
