@@ -209,7 +209,7 @@ function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocu
   const requests = readSorted(reader, readRequest, (a, b) => compareDots(a.dot, b.dot));
   const [trimmedMs, trimmedRetryMs] = [reader.varint(), reader.varint()];
   reader.end();
-  if (![cells, requests].every((list) => list.every(({ dot }) => covers(vectorClock, dot))))
+  if (![cells, requests].every((parts) => parts.every(({ dot }) => covers(vectorClock, dot))))
     throw new MalformedBytes("a dot in the document is not covered by the vector clock");
   return { cells, requests, trimmedMs, trimmedRetryMs };
 }
