@@ -811,8 +811,8 @@ function describeHeaderLimits(send: Send, expectRejected: ExpectRejected): void 
 
   it("serves an absolute-form target that matches the Host header", async () => {
     const name = `${KEY_PREFIX}absolute`;
-    expect((await send(request("PUT", `http://localhost${name}`, [], "v"))).status).to.equal(204);
-    expect((await send(request("GET", `HTTP://LOCALHOST${name}?r=1`))).status).to.be.oneOf([200, 300]);
+    expect((await send(request("PUT", `http://localhost${name}?w=3`, [], "v"))).status).to.equal(204);
+    expect((await send(request("GET", `HTTP://LOCALHOST${name}?r=1`))).status).to.equal(200);
     expect((await send(request("GET", "http://localhost"))).status).to.equal(404);
     for (const target of ["http://a@localhost/", "ftp://localhost/", "*", "http://localhost?a"])
       await expectRejected(request("GET", target), 400, "invalid_target");
