@@ -88,14 +88,18 @@ export function visibleLifetimes(record: KeyRecord, nowMs: number): Expiry[] {
 export function finalExpiry(record: KeyRecord): number {
   if (record.document !== undefined) return visibleLifetimes(record, 0)[0]?.expiresAtMs ?? 0;
   const current = withoutDuplicates(record);
-  const versions =
-    policyOf(record) === lastWriteWins
-      ? [...lastWriteWins.visible(record, 0), ...current.filter(({ tombstone }) => tombstone)]
-      : current;
+  const isLastWriteWins = policyOf(record) === lastWriteWins;
+  const values = isLastWriteWins ? lastWriteWins.visible(record, 0) : current;
   return Math.max(
-    latest(versions, ({ lifetime }) => lifetime.renewableUntilMs),
+    latest(values, ({ lifetime }) => lifetime.renewableUntilMs),
+    isLastWriteWins ? latest(current, blocksSavesUntil) : 0,
     record.consensus?.proposedMs ?? 0,
   );
+}
+
+/** If the last write wins, a client may save a deleted value again until that would have reached its maximum age. */
+function blocksSavesUntil({ tombstone, lifetime: { renewableUntilMs, retainUntilMs } }: Sibling): number {
+  return !tombstone ? 0 : retainUntilMs < Infinity ? retainUntilMs : renewableUntilMs;
 }
 
 /**

@@ -107,6 +107,12 @@ describe("a last-write-wins bucket", () => {
     expect([isCollectable(deleted, 4_999), isCollectable(deleted, 5_000)]).to.deep.equal([false, true]);
   });
 
+  it("leaves a tombstone to the expiry sweep, however long the deleted value could have lived", () => {
+    const monthMs = 30 * 86_400_000;
+    const deleted = withWrite(empty, 20, { tombstone: true, seenUntilMs: monthMs });
+    expect(isCollectable(deleted, monthMs - 1)).to.equal(false);
+  });
+
   it("ignores a tombstone that could have been swept before the value was written", () => {
     const tombstone = withWrite(empty, 20, { tombstone: true, seenUntilMs: 5_000 });
     expect(visible(merge(tombstone, withWrite(empty, 64_999, { originMs: 10 })))).to.deep.equal([]);
