@@ -8,7 +8,7 @@ import type { FaultNode } from "./harness/fault-node.ts";
 /**
  * With five nodes, many writes reach a node that forwards them to an owner. Each client puts a value under
  * its own key, reads it, and deletes or overwrites what it read, while each node in turn becomes
- * unresponsive.
+ * unresponsive. One more client keeps overwriting a single key.
  *
  * An unresponsive owner may still apply a write after the request has failed over to the next owner.
  * Superseded values must not be resurrected.
@@ -63,12 +63,31 @@ describe("cluster: deleted and superseded values: N=3 W=2 R=2 on five nodes", fu
     return completed;
   }
 
+  /**
+   * Overwrites one key as fast as it can, each time with the context of its previous put. Returns the values that may
+   * remain: the latest that was acknowledged, and those of failed puts.
+   */
+  async function overwrite(key: string, signal: AbortSignal): Promise<{ latest: string; failed: string[] }> {
+    let entry = await client.putBlind(BUCKET, key, "0");
+    const failed: string[] = [];
+    for (let n = 1; !signal.aborted && !suite.signal.aborted; n++) {
+      try {
+        entry = await client.put(entry, String(n));
+      } catch (error) {
+        if (!(error instanceof DynamoError)) throw error;
+        failed.push(String(n));
+      }
+    }
+    return { latest: entry.text()!, failed };
+  }
+
   async function expectNoResurrection(
     name: string,
     disrupt: (node: FaultNode) => Promise<void>,
   ): Promise<void> {
     const stop = new AbortController();
     const clients = Array.from({ length: CLIENTS }, (_, i) => replaceValues(`${name}-${i}`, stop.signal));
+    const hot = overwrite(`${name}-hot`, stop.signal);
     try {
       for (const node of cluster.nodes) await disrupt(node);
       await pause(OUTAGE_MS / 2);
@@ -76,6 +95,7 @@ describe("cluster: deleted and superseded values: N=3 W=2 R=2 on five nodes", fu
       stop.abort();
     }
     const completed = (await Promise.all(clients)).flat();
+    const { latest, failed } = await hot;
     expect(completed.length, "too few operations succeeded").to.be.above(CLIENTS);
     // Once all hints are delivered, delayed writes have reached every owner.
     while (!suite.signal.aborted && Object.keys(await cluster.hintsPending()).length > 0) await pause(200);
@@ -90,6 +110,9 @@ describe("cluster: deleted and superseded values: N=3 W=2 R=2 on five nodes", fu
       );
     }
     expect(mismatches).to.deep.equal([]);
+    const { siblings } = await client.get(BUCKET, `${name}-hot`, { r: 3 });
+    const values = siblings.map((sibling) => sibling.text()).filter((value) => !failed.includes(value));
+    expect(values, "the hot key").to.deep.equal([latest]);
   }
 
   /**
