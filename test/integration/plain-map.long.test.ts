@@ -221,7 +221,7 @@ class CheckedBucket {
     if (guard === "if new") query.set("if_new", "true");
     const write = this.#prepare(step, [step.place], {
       method: { put: "PUT", delete: "DELETE", renew: "PATCH", update: "POST" }[step.do],
-      target: `${this.#target(step.place)}?${query}`,
+      target: `${this.#target(step.place)}?${query.toString()}`,
       headers: { ...conditionHeaders, ...(context && { "X-Dynamo-Context": context }) },
       body: step.do === "update" ? updateBody(step) : step.do === "put" ? toJson(step.fields) : undefined,
     });
