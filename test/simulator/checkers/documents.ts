@@ -165,9 +165,13 @@ function mayBeginAfter(run: Execution, end: Execution): boolean {
 
 /** The latest time to which requests can have prolonged the document without a gap. */
 function finalExpiryMs(run: Execution, { possible }: Past): number {
-  let untilMs = run.lifetime.expiresAtMs;
-  for (const { earliestMs, lifetime } of possible.toSorted((a, b) => a.earliestMs - b.earliestMs))
-    if (earliestMs < untilMs) untilMs = Math.max(untilMs, lifetime.expiresAtMs);
+  const parts = new Set([run]);
+  let untilMs = 0;
+  for (const part of parts) {
+    untilMs = Math.max(untilMs, part.lifetime.expiresAtMs);
+    for (const each of possible)
+      if (each.request.kind === "renewal" ? shows(each, part) : each.earliestMs < untilMs) parts.add(each);
+  }
   return untilMs;
 }
 
@@ -254,7 +258,9 @@ function forgotAttempt(
 /** Exception 2: a put or delete that `run` did not know of removes everything earlier, and what was built on it. */
 function wasBuiltOnEnded(run: Execution, base: Execution, { possible }: Past): boolean {
   const beganMs = Math.min(...[base, ...basesOf(base)].map(({ earliestMs }) => earliestMs));
-  return possible.some((end) => isEnd(end) && !run.saw.has(end) && beganMs <= end.latestMs);
+  return possible.some(
+    (end) => isEnd(end) && end.request !== run.request && !run.saw.has(end) && beganMs <= end.latestMs,
+  );
 }
 
 /** Exception 3: each side judges expiry alone, by its own time and the renewals that it has heard of. */

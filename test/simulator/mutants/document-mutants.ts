@@ -74,12 +74,12 @@ const MUTANTS: readonly Mutant[] = [
         search: "applyDocumentOperations({ ...found, cells },",
         replace:
           "applyDocumentOperations({ ...found, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
-          "{ ...cell, dot: execution.dot, last: execution.dot.n, removed: undefined, canceled: new Map(), ...effectOf({ ...cell, canceled: new Map([...cell.canceled, [-1, 0n]]) }) })).sort(compareCells) },",
+          "{ ...cell, dot: execution.dot, last: execution.dot.n })).sort(compareCells) },",
       },
       {
         file: UPDATE,
         search: "import { emptyDocument,",
-        replace: "import { compareCells, effectOf, emptyDocument,",
+        replace: "import { compareCells, emptyDocument,",
       },
     ],
   },

@@ -1,9 +1,9 @@
+import { isLive } from "../../../node/core/version/cells.ts";
 import { mergeAllReplicas } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { DOCUMENT_PREFIX } from "../workload/bucket.ts";
 import { DocumentClients } from "../workload/document-clients.ts";
-import { allOf } from "../workload/workload.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
@@ -13,16 +13,13 @@ const DAY_MS = 120_000;
 /** How long all members must have been up before a node compacts, with a margin. */
 const HOUR_MS = DAY_MS / 24 + 1_000;
 const DAYS = 4;
-const KEYS = ["counting", "removing", "replaced", "session"].map(
-  (kind) => `${DOCUMENT_PREFIX}-aging-${kind}`,
-);
+const KEYS = ["counting", "removing", "session"].map((kind) => `${DOCUMENT_PREFIX}-aging-${kind}`);
 
 /**
  * The document aging phase: clients update documents in one burst a day, so that counter cells become idle and
  * are compacted while others are incremented and removed. Network partitions last for days, so one side
  * sweeps what has expired while the other still has it. After a final quiet
- * day, each counter must have one cell, and no removed one
- * may be left.
+ * day, each counter must have one cell, and no removed one may be left.
  *
  * A day passes with all nodes paused, which costs no events. It is a phase of its own because compaction assumes
  * that hints are delivered within an hour, and here the replicas converge before any time passes.
@@ -38,7 +35,16 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
     host.start();
   }
   const documents = KEYS.map((key) => new DocumentClients(cluster, key));
-  const heal = (): Promise<void> => awaitConvergence(cluster, "while documents age");
+  /** These are written on one day only, so that no later write hides what has become of them. */
+  const abandoned: DocumentClients[] = [];
+  const heal = async (): Promise<void> => {
+    await awaitConvergence(cluster, "while documents age");
+    await reconnect(cluster);
+    await cluster.complete(
+      "the reads",
+      Promise.all([...documents, ...abandoned].map((each) => each.checkContent())),
+    );
+  };
   let isPartitioned = false;
   await heal();
   for (let day = 1; day <= DAYS && cluster.violations.length === 0; day++) {
@@ -46,7 +52,15 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
       partition(cluster, random);
       isPartitioned = true;
     }
-    await cluster.complete("a burst of updates", Promise.all(documents.map((each) => each.burst(2, 20))));
+    const fresh = (isPartitioned ? ["a", "b", "c"] : []).map(
+      (name) => new DocumentClients(cluster, `${DOCUMENT_PREFIX}-${day}${name}-deleted`),
+    );
+    abandoned.push(...fresh);
+    const bursts = [
+      ...documents.map((each) => each.burst(2, 20)),
+      ...fresh.map((each) => each.burst(1, 300)),
+    ];
+    await cluster.complete("a burst of updates", Promise.all(bursts));
     if (isPartitioned && (day === DAYS || random.chance(0.3))) {
       network.heal();
       isPartitioned = false;
@@ -60,8 +74,6 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
     Promise.all(documents.map((each) => each.touch())),
   );
   await heal();
-  await reconnect(cluster);
-  await cluster.complete("the final reads", allOf(documents).check());
   if (hosts.some(hasClockJumped)) return;
   for (const [i, key] of KEYS.entries()) if (touched?.[i] === true) checkCompacted(cluster, key);
 }
@@ -70,7 +82,7 @@ function checkCompacted(cluster: Cluster, key: string): void {
   const cells = mergeAllReplicas(cluster.hosts, key)?.document?.cells ?? [];
   const paths = cells.filter(({ kind }) => kind === "counter").map(({ path }) => path);
   cluster.marks.hit("compacted counter checked");
-  if (new Set(paths).size < paths.length)
+  if (new Set(paths).size < paths.length || !cells.every(isLive))
     cluster.reportViolation(
       "counter_not_compacted",
       `${key} has ${paths.length} counter cells after a quiet day`,

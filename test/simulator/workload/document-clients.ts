@@ -27,6 +27,7 @@ const MIXES: Readonly<Record<string, { removes: number; ends: number; ifExists: 
   counting: { removes: 0, ends: 0, ifExists: 0, ttls: 0 },
   removing: { removes: 0.3, ends: 0, ifExists: 0.1, ttls: 0 },
   replaced: { removes: 0.15, ends: 0.3, ifExists: 0.3, ttls: 0 },
+  deleted: { removes: 0, ends: 0.7, ifExists: 0, ttls: 0 },
   expiring: { removes: 0.15, ends: 0, ifExists: 0.2, ttls: 1 },
   session: { removes: 0.1, ends: 0.25, ifExists: 0.7, ttls: 0.9 },
 };
@@ -103,8 +104,8 @@ export class DocumentClients implements Workload {
     return this.#update(id, unset(["missing"]), random);
   }
 
-  /** Reads the document from all of its owners. The cluster must have converged. */
-  async check(): Promise<void> {
+  /** Reads the document from all of its owners. The cluster must have converged. Resolves to whether it is missing. */
+  async checkContent(): Promise<boolean> {
     const { members, marks, loop } = this.#cluster;
     for (const { request } of this.#history.executions)
       if (this.#rejected.includes(request))
@@ -116,16 +117,17 @@ export class DocumentClients implements Workload {
     const options = { ...DEFAULTS, r, pr: r, timeoutMs: FINAL_TIMEOUT_MS };
     const sentMs = loop.nowMs;
     const result = await members[0]!.node!.get({ ...bucketAndKey(this.key), requestId: "", options });
-    if (result.kind !== "read") return;
+    if (result.kind !== "read") return false;
     marks.hit("final document checked");
     this.#history.checkFinalRead(result.siblings, sentMs);
-    if (result.siblings.length === 0) this.#checkLeavesDisk();
+    return result.siblings.length === 0;
   }
 
   /** Once tombstone GC has run, a missing document must be gone or left to the sweep. An expired one may be too recent. */
-  #checkLeavesDisk(): void {
+  async check(): Promise<void> {
     const { scenario, hosts } = this.#cluster;
-    if (!scenario.awaitsGc || this.#mix.ttls > 0) return;
+    const isMissing = await this.checkContent();
+    if (!isMissing || !scenario.awaitsGc || this.#mix.ttls > 0) return;
     const record = mergeAllReplicas(hosts, this.key);
     if (record !== undefined && removableAt(record) === Infinity)
       this.#history.report({
