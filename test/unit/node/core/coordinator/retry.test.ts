@@ -198,6 +198,16 @@ for (const bucket of ["carts", "sessions.lww"])
       expect(await client.values()).to.deep.equal(bucket === "carts" ? ["b", "c"] : []);
     });
 
+    it("returns a context that no earlier delete defeats, even if the client's clock is behind", async () => {
+      const client = await connect(bucket);
+      const firstSentMs = Math.floor(client.owners[0].core.clusterClock.nowMs()) - 2_000;
+      const first = { text: "a", requestId: "retried", firstSentMs };
+      for (const write of [{}, first, { text: "b" }]) await client.write(write);
+      const { context } = await client.cluster.run(client.send({ ...first, attempt: 2 }));
+      await client.write({ text: "c", context });
+      expect(await client.values()).to.deep.equal(bucket === "carts" ? ["b", "c"] : ["c"]);
+    });
+
     it("is a new write if its value or its context differs", async () => {
       const client = await connect(bucket);
       await client.write({ text: "a", requestId: "reused" });
