@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=74374914221c76fdbc9d6f4b8f1193df873295d5
+pinned=aa996e21b9a9abe1c72877f9c7bd917a0567c13c
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
