@@ -391,13 +391,6 @@ spec:
                         description: Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.
                         minimum: 1
                         maximum: 315360000
-                      conflicts:
-                        type: string
-                        description: >-
-                          With last-write-wins, reads return only the latest of several concurrent values, so an
-                          acknowledged write can be lost. If unset, reads return all siblings.
-                        enum:
-                          - last-write-wins
                       quotaBytes:
                         type: integer
                         description: Approximate limit on the size of the bucket in bytes, counting one replica of each key.

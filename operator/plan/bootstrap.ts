@@ -262,7 +262,6 @@ const SETTINGS = [
   "name",
   "ttlSeconds",
   "maxAgeSeconds",
-  "conflicts",
   "quotaBytes",
   "quotaKeys",
 ] as const satisfies readonly (keyof BucketSettings)[];

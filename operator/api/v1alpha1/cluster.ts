@@ -84,13 +84,6 @@ const bucketsSchema = {
         minimum: 1,
         maximum: 315_360_000,
       },
-      conflicts: {
-        type: "string",
-        description:
-          "With last-write-wins, reads return only the latest of several concurrent values, so an " +
-          "acknowledged write can be lost. If unset, reads return all siblings.",
-        enum: ["last-write-wins"],
-      },
       quotaBytes: {
         type: "integer",
         description:
