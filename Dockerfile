@@ -18,6 +18,9 @@ RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit
  && find node_modules/better-sqlite3/prebuilds -type f ! -name "linux*-$(node -p process.arch).node" -delete
 
 FROM ${NODE_IMAGE}
+# The kernel discards a signal to PID 1 unless it has a handler. A server installs its own only once it has started,
+# so as PID 1 it would miss an early SIGTERM and run until the end of the grace period.
+RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -rf /var/lib/apt/lists
 ENV NODE_ENV=production PATH=/app/bin:$PATH
 WORKDIR /app
 COPY LICENSE package.json ./
@@ -28,5 +31,5 @@ RUN mkdir bin && ln -s ../dist/cli/main.js bin/dynamokv && chmod +x dist/cli/mai
 # Settings for `dynamokv dev`. Published container ports cannot reach a listener that is bound to loopback.
 ENV DYNAMOKV_LOCAL_DIR=/var/lib/dynamokv DYNAMOKV_LOCAL_LISTEN=0.0.0.0
 USER 1000
-ENTRYPOINT ["dynamokv"]
+ENTRYPOINT ["tini", "--", "dynamokv"]
 CMD ["--help"]

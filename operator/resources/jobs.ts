@@ -75,7 +75,7 @@ export const STARTING_DEADLINE_SECONDS = 3_600;
  * Redirects the result to the termination message, where the operator reads it, so the Job needs no API
  * permissions. Errors go to the log, which Kubernetes uses as the fallback termination message.
  */
-const COMMAND = ["sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
+const COMMAND = ["tini", "--", "sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
 
 /** Builds the CronJob for `spec.backup`. Undefined if backups are disabled. */
 export function backupJob(
