@@ -18,7 +18,7 @@ spec:
     categories:
       - dynamo
   versions:
-    - name: v1alpha1
+    - name: v1beta1
       served: true
       storage: true
       subresources:
@@ -117,8 +117,8 @@ spec:
                         items:
                           type: string
                           enum:
-                            - read
-                            - write
+                            - Read
+                            - Write
                         x-kubernetes-list-type: set
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
@@ -126,11 +126,13 @@ spec:
                 admin:
                   type: string
                   description: >-
-                    Makes the user an administrator, who can inspect (read) or also change (write) the cluster. Allowed
+                    Makes the user an administrator, who can inspect (Read) or also change (Write) the cluster. Allowed
                     only in the cluster's own namespace. Access to stored values depends on `buckets` alone.
                   enum:
-                    - read
-                    - write
+                    - None
+                    - Read
+                    - Write
+                  default: None
                 passwordGraceSeconds:
                   type: integer
                   description: >-
@@ -151,7 +153,7 @@ spec:
                       minimum: 0
                       maximum: 15
               x-kubernetes-validations:
-                - rule: (has(self.buckets) || has(self.admin)) != has(self.redis)
+                - rule: (has(self.buckets) || self.admin != 'None') != has(self.redis)
                   message: either spec.redis, or at least one of spec.buckets and spec.admin, is required
                 - rule: has(self.redis) == has(oldSelf.redis) && (!has(self.redis) || self.redis == oldSelf.redis)
                   message: spec.redis is immutable because it is stored in the Secret. Create a new DynamoUser

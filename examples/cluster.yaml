@@ -1,4 +1,4 @@
-apiVersion: dynamokv.io/v1alpha1
+apiVersion: dynamokv.io/v1beta1
 kind: DynamoCluster
 metadata:
   name: demo

@@ -1,10 +1,10 @@
 import { writeFileSync } from "node:fs";
 import { dump } from "js-yaml";
-import { restoreSpecSchema, restoreStatusSchema } from "./v1alpha1/backup.ts";
-import { API_GROUP, API_VERSION, clusterRules, KIND, PLURAL, specSchema } from "./v1alpha1/cluster.ts";
-import { RESTORE_KIND, RESTORE_PLURAL } from "./v1alpha1/restore.ts";
-import { statusSchema } from "./v1alpha1/status-schema.ts";
-import { USER_KIND, USER_PLURAL, userSpecSchema, userStatusSchema } from "./v1alpha1/user.ts";
+import { restoreSpecSchema, restoreStatusSchema } from "./v1beta1/backup.ts";
+import { API_GROUP, API_VERSION, clusterRules, KIND, PLURAL, specSchema } from "./v1beta1/cluster.ts";
+import { RESTORE_KIND, RESTORE_PLURAL } from "./v1beta1/restore.ts";
+import { statusSchema } from "./v1beta1/status-schema.ts";
+import { USER_KIND, USER_PLURAL, userSpecSchema, userStatusSchema } from "./v1beta1/user.ts";
 
 /**
  * Builds the CRD manifests from the same schemas that define the TypeScript types. `npm run crds` writes them
@@ -72,7 +72,7 @@ function buildCrd({ kind, plural, shortNames, scale, columns, rules, ...schemas 
             openAPIV3Schema: {
               type: "object",
               description: schemas.description,
-              required: ["spec"],
+              ...(!("default" in schemas.spec) && { required: ["spec"] }),
               properties: {
                 apiVersion: { type: "string" },
                 kind: { type: "string" },
@@ -150,7 +150,7 @@ const restoreDefinition = buildCrd({
   kind: RESTORE_KIND,
   plural: RESTORE_PLURAL,
   columns: [
-    column("Cluster", "string", ".spec.cluster", "Target DynamoCluster"),
+    column("Cluster", "string", ".spec.cluster.name", "Target DynamoCluster"),
     column("Status", "string", ".status.phase", "Phase of the restore"),
     column("Keys", "integer", ".status.keys", "Number of keys written"),
     column("Age", "date", ".metadata.creationTimestamp", "Time since creation"),

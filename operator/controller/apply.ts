@@ -1,5 +1,5 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, type ResourceKind, RESOURCES } from "../kube/client.ts";
 import type { ClusterCaches } from "../kube/informer.ts";

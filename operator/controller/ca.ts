@@ -9,7 +9,7 @@ import {
   nameConstraintsExtension,
   splitCertificates,
 } from "../../common/name-constraints.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { isConflict } from "../kube/api-connection.ts";
 import { RESOURCES } from "../kube/client.ts";
 import type { NodeClients, NodeCredentials } from "../kube/node-clients.ts";

@@ -1,5 +1,5 @@
 import type { Log } from "../../common/log.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { type Clock, processClock } from "../clock.ts";
 import type { ApiConnection } from "../kube/api-connection.ts";
 import type { KubeClient } from "../kube/client.ts";

@@ -1,5 +1,5 @@
 import { DynamoError } from "../../client/errors.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { EvictionBlockedError } from "../kube/client.ts";
 import type { Step } from "../plan/step.ts";
 import type { Failure, FailureReason } from "../status/cluster-summary.ts";

@@ -1,9 +1,9 @@
 import type { KubernetesObject, V1PersistentVolumeClaim, V1Pod, V1Secret } from "@kubernetes/client-node";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
-import { LAYOUT_ANNOTATION } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
-import type { Clock } from "../clock.ts";
+import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster, DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
+import { type Clock, timestamp } from "../clock.ts";
 import { ApiError, isConflict, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { CrdCheck } from "../kube/crd-check.ts";
@@ -47,7 +47,7 @@ import { BackupJobs } from "./backup-jobs.ts";
 import { CaReconciler } from "./ca.ts";
 import { EventReader, LostVolumeDetector } from "./diagnose.ts";
 import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
-import { findAccountProblem } from "./job-account.ts";
+import { findAccountProblem } from "./service-account.ts";
 import { NameCheck } from "./name-check.ts";
 import type { RestoreController } from "./restore-controller.ts";
 import { ClusterSecrets } from "./secrets.ts";
@@ -250,7 +250,7 @@ export class Reconciler {
 
   /** Reports that the cluster cannot be reconciled or even observed. Rejects with ApiError. */
   async #reportBlocked(cluster: DynamoCluster, failure: PersistentFailure): Promise<void> {
-    const status = buildBlockedStatus(cluster, failure, timestamp(0));
+    const status = buildBlockedStatus(cluster, failure, timestamp(this.#deps.clock));
     if (computeDigest(status) === computeDigest(cluster.status)) return;
     const reason = failure.reason === "Failed" ? "ReconcileFailed" : failure.reason;
     this.#deps.events.record(cluster, { type: "Warning", reason, note: failure.message });
@@ -404,9 +404,9 @@ export class Reconciler {
       initialRestore: restore,
       isRestoreOutdated:
         restore !== undefined && computeDigest(restore.spec) !== computeDigest(initialRestore(cluster).spec),
-      now: timestamp(0),
-      recentCutoff: timestamp(RECENT_MS),
-      yesterday: timestamp(DAY_MS),
+      now: timestamp(this.#deps.clock),
+      recentCutoff: timestamp(this.#deps.clock, RECENT_MS),
+      yesterday: timestamp(this.#deps.clock, DAY_MS),
     };
   }
 
@@ -435,7 +435,7 @@ export class Reconciler {
     const owners = metadata?.ownerReferences ?? [];
     const isOwned = owners.some(({ uid }) => uid === cluster.metadata.uid);
     const mustBeOwned = cluster.spec.storage.reclaimPolicy === "Delete";
-    const inherited = inheritedPatch(cluster, metadata);
+    const inherited = inheritedPatch(cluster, metadata, cluster.spec.storage);
     if (isOwned === mustBeOwned && inherited === undefined) return;
     const others = owners.filter(({ kind }) => kind !== cluster.kind);
     const patch = {
@@ -546,10 +546,6 @@ function requeueAfterMs(step: Step, observed: ObservedState): number {
   return reports.some((report) => report.responded && report.status.hints.count > 0)
     ? HINTS_PENDING_MS
     : IDLE_MS;
-}
-
-function timestamp(ageMs: number): string {
-  return `${new Date(Date.now() - ageMs).toISOString().slice(0, 19)}Z`;
 }
 
 function asError(error: unknown): Error {

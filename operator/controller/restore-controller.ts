@@ -1,8 +1,8 @@
 import type { KubernetesObject, V1Job, V1Pod } from "@kubernetes/client-node";
 import type { Log } from "../../common/log.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1alpha1/restore.ts";
-import type { Clock } from "../clock.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1beta1/restore.ts";
+import { type Clock, timestamp } from "../clock.ts";
 import { type ApiConnection, isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { CrdCheck } from "../kube/crd-check.ts";
@@ -15,7 +15,7 @@ import { resolveRestoreLocation, restoreAccountName, restoreJob } from "../resou
 import { computeDigest, RESTORE_CONTAINER } from "../resources/metadata.ts";
 import type { OperatorInfo } from "../resources/resources.ts";
 import { EventReader } from "./diagnose.ts";
-import { findAccountProblem } from "./job-account.ts";
+import { findAccountProblem } from "./service-account.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
 
 export interface RestoreControllerOptions {
@@ -114,7 +114,7 @@ export class RestoreController {
       .some(
         (restore) =>
           restore.metadata.namespace === metadata.namespace &&
-          restore.spec.cluster === metadata.name &&
+          restore.spec.cluster.name === metadata.name &&
           restore.status?.phase === "Running",
       );
   }
@@ -161,7 +161,7 @@ export class RestoreController {
   async #observe(restore: DynamoRestore): Promise<ObservedRestore> {
     const { client, getCluster } = this.#options;
     const { namespace, name } = restore.metadata;
-    const cluster = getCluster(namespace, restore.spec.cluster);
+    const cluster = getCluster(namespace, restore.spec.cluster.name);
     // The cache can lag, and a Job that was just created must not be mistaken for a deleted one.
     const job = this.#jobs.get(namespace, name) ?? (await this.#fetchJob(restore));
     const pods =
@@ -171,7 +171,7 @@ export class RestoreController {
             namespace,
             labels: `batch.kubernetes.io/job-name=${name}`,
           });
-    const now = `${new Date().toISOString().slice(0, 19)}Z`;
+    const now = timestamp(this.#options.clock);
     const events = new EventReader(client);
     const active = activePod(pods, RESTORE_CONTAINER, {
       warnings: await events.findPodWarnings(pods, now),
@@ -237,7 +237,7 @@ export class RestoreController {
   }
 
   #notifyCluster({ metadata: { namespace }, spec }: DynamoRestore): void {
-    this.#options.onChange(`${namespace}/${spec.cluster}`);
+    this.#options.onChange(`${namespace}/${spec.cluster.name}`);
   }
 }
 

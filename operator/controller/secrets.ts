@@ -7,7 +7,7 @@ import {
   CONTAINER_SECRET_DIRECTORY,
   SECRET_FIELD,
 } from "../../common/api/deployment.ts";
-import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
+import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";

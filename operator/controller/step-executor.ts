@@ -1,6 +1,6 @@
 import type { V1Pod } from "@kubernetes/client-node";
-import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, type Preconditions, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";

@@ -5,9 +5,9 @@ import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
 import { splitCertificates } from "../../common/name-constraints.ts";
-import { USER_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { DynamoUser } from "../api/v1alpha1/user.ts";
+import { USER_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import type { DynamoUser } from "../api/v1beta1/user.ts";
 import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { type ClusterCaches, userClusterKey } from "../kube/informer.ts";
@@ -21,7 +21,7 @@ import {
   bindingSecret,
   type ClusterUser,
   clusterUsers,
-  isNamespaceAllowed,
+  explainNotGranted,
   type AclUser,
   findRejectedUsers,
 } from "../resources/users.ts";
@@ -140,10 +140,13 @@ export class UserReconciler {
     }
     // Anyone can create such a user, including one whose status cannot be written, so errors here must not
     // affect the cluster.
-    for (const user of resources.filter((each) => !isNamespaceAllowed(cluster, each)))
-      await this.#updateStatus(user, namespaceNotAllowed(key)).catch((error: unknown) =>
-        this.#logStatusError(user, error),
-      );
+    for (const user of resources) {
+      const excess = explainNotGranted(cluster, user);
+      if (excess !== undefined)
+        await this.#updateStatus(user, notGranted(key, excess)).catch((error: unknown) =>
+          this.#logStatusError(user, error),
+        );
+    }
     return { ...state, secretsWithoutCa };
   }
 
@@ -249,11 +252,11 @@ function redisDisabled(key: string): UserResult {
   return { reason: "RedisDisabled", message };
 }
 
-function namespaceNotAllowed(key: string): UserResult {
+function notGranted(key: string, excess: string): UserResult {
   const message =
-    `cluster ${key} does not accept users from this namespace. The cluster's owner can add the namespace ` +
-    "to spec.access.namespaces";
-  return { reason: "NamespaceNotAllowed", message };
+    `cluster ${key} does not grant this namespace ${excess}, so this user has no access at all. The cluster's ` +
+    "owner can extend spec.access.grants";
+  return { reason: "NotGranted", message };
 }
 
 /**

@@ -142,9 +142,9 @@ export interface ResourceKind {
 }
 
 export const RESOURCES = {
-  dynamoClusters: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", plural: "dynamoclusters" },
-  dynamoUsers: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", plural: "dynamousers" },
-  dynamoRestores: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoRestore", plural: "dynamorestores" },
+  dynamoClusters: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoCluster", plural: "dynamoclusters" },
+  dynamoUsers: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", plural: "dynamousers" },
+  dynamoRestores: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoRestore", plural: "dynamorestores" },
   statefulSets: { apiVersion: "apps/v1", kind: "StatefulSet", plural: "statefulsets" },
   pods: { apiVersion: "v1", kind: "Pod", plural: "pods" },
   claims: { apiVersion: "v1", kind: "PersistentVolumeClaim", plural: "persistentvolumeclaims" },

@@ -1,9 +1,9 @@
-import { API_GROUP, API_VERSION, KIND, specSchema } from "../api/v1alpha1/cluster.ts";
-import { restoreSpecSchema, restoreStatusSchema } from "../api/v1alpha1/backup.ts";
-import { RESTORE_KIND } from "../api/v1alpha1/restore.ts";
-import type { Schema } from "../api/v1alpha1/schema-type.ts";
-import { statusSchema } from "../api/v1alpha1/status-schema.ts";
-import { USER_KIND, userSpecSchema, userStatusSchema } from "../api/v1alpha1/user.ts";
+import { API_GROUP, API_VERSION, KIND, specSchema } from "../api/v1beta1/cluster.ts";
+import { restoreSpecSchema, restoreStatusSchema } from "../api/v1beta1/backup.ts";
+import { RESTORE_KIND } from "../api/v1beta1/restore.ts";
+import type { Schema } from "../api/v1beta1/schema-type.ts";
+import { statusSchema } from "../api/v1beta1/status-schema.ts";
+import { USER_KIND, userSpecSchema, userStatusSchema } from "../api/v1beta1/user.ts";
 import type { Clock } from "../clock.ts";
 import { type ApiConnection, isNotFound } from "./api-connection.ts";
 

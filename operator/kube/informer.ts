@@ -12,9 +12,9 @@ import type {
   V1ServiceAccount,
   V1StatefulSet,
 } from "@kubernetes/client-node";
-import { CLUSTER_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { DynamoUser } from "../api/v1alpha1/user.ts";
+import { CLUSTER_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import type { DynamoUser } from "../api/v1beta1/user.ts";
 import type { Clock } from "../clock.ts";
 import { type ApiConnection, ApiError } from "./api-connection.ts";
 import { collectionPath, type ResourceKind, RESOURCES } from "./client.ts";

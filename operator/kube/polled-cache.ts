@@ -1,5 +1,5 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { Clock } from "../clock.ts";
 import { isNotFound } from "./api-connection.ts";
 import { findResourceKind, type KubeClient, type ObjectName, type ResourceKind } from "./client.ts";

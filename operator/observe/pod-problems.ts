@@ -1,5 +1,5 @@
 import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
-import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
+import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
 import { BACKUP_CONTAINER, RESTORE_CONTAINER } from "../resources/metadata.ts";
 
 /** Translates what Kubernetes reports about the pods of nodes and Jobs into a cause and a remedy. */

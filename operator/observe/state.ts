@@ -6,10 +6,10 @@ import type {
 } from "@kubernetes/client-node";
 import type { AdminMember, AdminRing, AdminStatus, NodeState } from "../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../common/api/ring.ts";
-import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
-import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
-import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
-import type { DynamoRestore } from "../api/v1alpha1/restore.ts";
+import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS, TEMPLATE_HASH } from "../api/v1beta1/annotations.ts";
+import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
+import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
+import type { DynamoRestore } from "../api/v1beta1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
 import type { SavedTemplates } from "../resources/statefulset.ts";
 import {

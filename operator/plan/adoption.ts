@@ -1,8 +1,8 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { LAYOUT_ANNOTATION } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import { decommissionedNodeId, isBeingDeleted, isUnbound, type ObservedState } from "../observe/state.ts";
 import { claimName, zoneInName } from "../resources/metadata.ts";

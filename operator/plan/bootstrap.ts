@@ -1,5 +1,6 @@
 import type { BucketSettings } from "../../common/api/admin.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { parseQuantity } from "../api/quantity.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { latestRing, wasBootstrapped } from "../observe/members.ts";
 import {
   isUnbound,
@@ -234,7 +235,7 @@ export function bucketStep(
   nodes: readonly NodeView[],
 ): Step | undefined {
   const ring = latestRing(nodes);
-  const { buckets: specified = [] } = cluster.spec;
+  const specified = desiredBuckets(cluster);
   const buckets = areClientsBlocked
     ? specified.map(({ quotaBytes: _bytes, quotaKeys: _keys, ...settings }) => settings)
     : specified;
@@ -256,6 +257,13 @@ export function bucketStep(
     message: "applying the bucket settings from the spec",
     event: { type: "Normal", reason: "BucketsConfigured" },
   };
+}
+
+/** `spec.buckets` as the nodes take it. */
+export function desiredBuckets({ spec: { buckets = [] } }: DynamoCluster): readonly BucketSettings[] {
+  return buckets.map(({ quota, ...settings }) =>
+    quota === undefined ? settings : { ...settings, quotaBytes: parseQuantity(String(quota)) },
+  );
 }
 
 const SETTINGS = [

@@ -1,4 +1,4 @@
-import { PAUSED_ANNOTATION } from "../api/v1alpha1/annotations.ts";
+import { PAUSED_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import { latestRing } from "../observe/members.ts";
 import { type NodeView, buildNodeViews, type ObservedState, describeUnhealthy } from "../observe/state.ts";
 import { findRingMismatch } from "./adoption.ts";

@@ -1,6 +1,6 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { RESTARTED_AT, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
+import { RESTARTED_AT, TEMPLATE_HASH } from "../api/v1beta1/annotations.ts";
 import { respondingIds, lastKnownPods } from "../observe/members.ts";
 import {
   isDecommissioned,

@@ -1,6 +1,6 @@
 import type { V1Job } from "@kubernetes/client-node";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { DynamoRestore, DynamoRestoreStatus, RestorePhase } from "../api/v1alpha1/restore.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import type { DynamoRestore, DynamoRestoreStatus, RestorePhase } from "../api/v1beta1/restore.ts";
 import type { FinishedPod, ActivePod } from "../observe/state.ts";
 import { isPaused } from "./next-step.ts";
 
@@ -61,7 +61,7 @@ export function planRestore(observed: ObservedRestore): RestorePlan {
 }
 
 function findBlocker({ restore, cluster, hasLocation, accountProblem }: ObservedRestore): string | undefined {
-  if (cluster === undefined) return `DynamoCluster ${restore.spec.cluster} not found in this namespace`;
+  if (cluster === undefined) return `DynamoCluster ${restore.spec.cluster.name} not found in this namespace`;
   if (!hasLocation)
     return (
       "no backup location is specified in this spec or in the cluster's spec.backup. Create a " +

@@ -1,5 +1,5 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import { RESTARTED_AT } from "../api/v1alpha1/annotations.ts";
+import { RESTARTED_AT } from "../api/v1beta1/annotations.ts";
 import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
   describeFault,
@@ -112,7 +112,7 @@ export function explainNoSpareReplica(
   if (quorums !== replication) return "some pods still use the previous quorums, which need every replica";
   return (
     `with R = ${quorums.readQuorum}, W = ${quorums.writeQuorum} and N = ${replicas}, requests fail while any ` +
-    "node is down. Lower the quorums, or set disruptionBudget: false to accept that"
+    "node is down. Lower the quorums, or set disruptionBudget.enabled: false to accept that"
   );
 }
 

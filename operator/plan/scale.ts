@@ -1,7 +1,7 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import type { DynamoClusterSpec } from "../api/v1alpha1/cluster.ts";
+import type { DynamoClusterSpec } from "../api/v1beta1/cluster.ts";
 import { latestRing, type NodeMembership, resolveMemberships } from "../observe/members.ts";
 import {
   isDecommissioned,

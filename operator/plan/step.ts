@@ -1,5 +1,5 @@
 import type { BucketSettings } from "../../common/api/admin.ts";
-import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
+import type { DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 
 /**
  * The single action that a reconcile takes besides applying the desired objects. Every step is safe to repeat

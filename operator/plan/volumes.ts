@@ -1,8 +1,8 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { LOST_ANNOTATION, STORAGE_HASH } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { LOST_ANNOTATION, STORAGE_HASH } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   latestRing,
   peerReplicas,
@@ -58,13 +58,14 @@ export function volumeStep(observed: ObservedState): Step | undefined {
   for (const set of statefulSets) {
     const requested = storageOf(set);
     if (requested === undefined) continue;
-    const hasStorage = storageHash(requested) === storageHash(storage);
-    const hasMetadata = inheritedPatch(cluster, set.spec?.volumeClaimTemplates?.[0]?.metadata) === undefined;
-    if (hasStorage && hasMetadata) continue;
+    const { metadata } = set.spec!.volumeClaimTemplates![0]!;
+    const hasStorage = metadata?.annotations?.[STORAGE_HASH] === storageHash(cluster);
+    if (hasStorage && inheritedPatch(cluster, metadata, cluster.spec.storage) === undefined) continue;
     const { name, uid } = set.metadata!;
-    const change = hasStorage
-      ? "new PVCs get spec.inheritedMetadata"
-      : `new pods get ${formatStorage(storage)} instead of ${formatStorage(requested)}`;
+    const change =
+      formatStorage(storage) === formatStorage(requested)
+        ? "new PVCs match the spec"
+        : `new pods get ${formatStorage(storage)} instead of ${formatStorage(requested)}`;
     const message = `recreating StatefulSet ${name} so that ${change}; its pods keep running`;
     return { kind: "replace_stateful_set", name: name!, uid: uid!, ...RESIZING, message };
   }
@@ -83,7 +84,7 @@ function unboundClaimStep(observed: ObservedState): Step | undefined {
   for (const claim of observed.claims) {
     const { name = "", uid, resourceVersion, annotations, deletionTimestamp } = claim.metadata!;
     const hash = annotations?.[STORAGE_HASH];
-    if (!isUnbound(claim) || hash === undefined || hash === storageHash(storage)) continue;
+    if (!isUnbound(claim) || hash === undefined || hash === storageHash(observed.cluster)) continue;
     if (!isNodeClaim(name, observed)) continue;
     const pod = name.slice(claimName("").length);
     const object = observed.pods.find(({ metadata }) => metadata?.name === pod);

@@ -8,8 +8,9 @@ import {
   TLS_ADMIN_PORT,
   settingVariable,
 } from "../../common/api/deployment.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { SPEC_SETTINGS } from "../api/v1alpha1/pod.ts";
+import { parseQuantity } from "../api/quantity.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import { SPEC_SETTINGS } from "../api/v1beta1/pod.ts";
 import {
   clientEndpoint,
   configMapName,
@@ -64,9 +65,10 @@ export function nodeSettings(cluster: DynamoCluster): Readonly<Record<string, st
     [ENV.readQuorum]: String(replication.readQuorum),
     [ENV.writeQuorum]: String(replication.writeQuorum),
   };
-  for (const name of SPEC_SETTINGS) {
-    const value = settings[name];
-    if (value !== undefined) data[settingVariable(name)] = String(value);
+  for (const [field, name] of Object.entries(SPEC_SETTINGS)) {
+    const value = settings[field as keyof typeof settings]?.toString();
+    if (value !== undefined)
+      data[settingVariable(name)] = field === name ? value.toLowerCase() : String(parseQuantity(value));
   }
   return data;
 }

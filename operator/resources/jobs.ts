@@ -22,9 +22,9 @@ import {
   API_VERSION,
   type DynamoCluster,
   type DynamoClusterSpec,
-} from "../api/v1alpha1/cluster.ts";
-import { SECRET_VOLUME } from "../api/v1alpha1/pod.ts";
-import { type DynamoRestore, RESTORE_KIND } from "../api/v1alpha1/restore.ts";
+} from "../api/v1beta1/cluster.ts";
+import { SECRET_VOLUME, sharedPodFields } from "../api/v1beta1/pod.ts";
+import { type DynamoRestore, RESTORE_KIND } from "../api/v1beta1/restore.ts";
 import { cliSettings, nodeUrls } from "./config-map.ts";
 import {
   BACKUP_CONTAINER,
@@ -38,7 +38,7 @@ import {
   serviceAccountName,
   withInherited,
 } from "./metadata.ts";
-import { podSecurity, secretVolume, withDefaultResources } from "./pod.ts";
+import { pickFields, podSecurity, secretVolume, withDefaultResources } from "./pod.ts";
 
 /** Builds the backup CronJob and the restore Jobs. */
 
@@ -143,10 +143,7 @@ export function backupJob(
 }
 
 /** The fields of `spec.jobPod`. The API server validates them as part of the Job. */
-type JobOverrides = Pick<
-  V1PodSpec,
-  "nodeSelector" | "tolerations" | "affinity" | "priorityClassName" | "volumes" | "initContainers"
-> &
+type JobOverrides = Pick<V1PodSpec, "affinity" | "volumes" | "initContainers"> &
   Pick<V1Container, "env" | "resources" | "volumeMounts"> & {
     readonly labels?: Labels;
     readonly annotations?: Labels;
@@ -158,9 +155,12 @@ function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec 
   const inherited = cluster.spec.pod as unknown as JobOverrides;
   const overrides = (cluster.spec.jobPod ?? {}) as JobOverrides;
   // The nodes' affinity often keeps pods off their hosts, and their volumes may allow only one host.
-  const { nodeSelector, tolerations, priorityClassName } = { ...inherited, ...overrides };
   const { affinity, initContainers, volumes = [] } = overrides;
-  const optional = { nodeSelector, tolerations, priorityClassName, affinity, initContainers };
+  const optional = {
+    ...pickFields({ ...inherited, ...overrides }, sharedPodFields),
+    affinity,
+    initContainers,
+  };
   return {
     metadata: withInherited(cluster, {
       labels: { ...inherited.labels, ...overrides.labels, ...options.labels },
@@ -305,7 +305,7 @@ export function initialRestore(cluster: DynamoCluster): Omit<DynamoRestore, "met
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: RESTORE_KIND,
     metadata: objectMetadata(cluster, initialRestoreName(cluster), { labels: restoreLabels(cluster) }),
-    spec: { cluster: name, mode: "Missing", ...cluster.spec.restoreFrom },
+    spec: { cluster: { name }, mode: "Missing", ...cluster.spec.restoreFrom },
   };
 }
 

@@ -1,9 +1,9 @@
 import { createHash } from "node:crypto";
 import type { V1ObjectMeta, V1OwnerReference, V1Pod } from "@kubernetes/client-node";
 import { TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
-import { CLUSTER_LABEL, INHERITED_KEYS } from "../api/v1alpha1/annotations.ts";
-import { API_GROUP, API_VERSION, type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
-import { DATA_VOLUME } from "../api/v1alpha1/pod.ts";
+import { CLUSTER_LABEL, INHERITED_KEYS } from "../api/v1beta1/annotations.ts";
+import { API_GROUP, API_VERSION, type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
+import { DATA_VOLUME } from "../api/v1beta1/pod.ts";
 
 /**
  * Names, labels and owner references of a cluster's objects. The names are part of the public contract,
@@ -191,13 +191,20 @@ export function withTrackedInherited(
   return withInherited(cluster, { labels, annotations: { ...annotations, ...tracking } });
 }
 
-/** The merge patch that gives this metadata the current `spec.inheritedMetadata`. Undefined if it has it. */
-export function inheritedPatch(cluster: DynamoCluster, live: V1ObjectMeta | undefined): object | undefined {
+/**
+ * The merge patch that gives this metadata the current `spec.inheritedMetadata`, except for the keys that `own`
+ * overrides. Undefined if it has it.
+ */
+export function inheritedPatch(
+  cluster: DynamoCluster,
+  live: V1ObjectMeta | undefined,
+  own: { readonly labels?: Labels; readonly annotations?: Labels } = {},
+): object | undefined {
   const desired = withTrackedInherited(cluster, { labels: {} });
   const previousKeys = [INHERITED_KEYS, ...(live?.annotations?.[INHERITED_KEYS]?.split(",") ?? [])];
   const patches = (["labels", "annotations"] as const).flatMap((field) => {
     const changes = [...previousKeys, ...Object.keys(desired[field] ?? {})]
-      .filter((key) => live?.[field]?.[key] !== desired[field]?.[key])
+      .filter((key) => own[field]?.[key] === undefined && live?.[field]?.[key] !== desired[field]?.[key])
       .map((key) => [key, desired[field]?.[key] ?? null] as const);
     return changes.length === 0 ? [] : [[field, Object.fromEntries(changes)] as const];
   });

@@ -14,8 +14,8 @@ import {
   TLS_ADMIN_PORT,
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
-import { CLUSTER_LABEL, RESTORING_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { CLUSTER_LABEL, RESTORING_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   clientServiceName,
   networkPolicyName,
@@ -42,7 +42,7 @@ export function clientService(
     kind: "Service",
     metadata: objectMetadata(cluster, clientServiceName(cluster), { labels, annotations }),
     spec: {
-      ...passedOn,
+      ...(passedOn as V1ServiceSpec),
       selector: { ...selectorLabels(cluster), ...(areClientsBlocked ? { [RESTORING_LABEL]: "true" } : {}) },
       ports: [
         ...own.map((port) => ({ ...port, ...ports.find(({ name }) => name === port.name) })),
@@ -152,7 +152,8 @@ const OWN_NAMESPACE: V1NetworkPolicyPeer = { podSelector: {} };
 function defaultClients({ spec }: DynamoCluster): readonly V1NetworkPolicyPeer[] | undefined {
   const { type, externalIPs } = spec.service as V1ServiceSpec;
   if (type !== "ClusterIP" || (externalIPs ?? []).length > 0) return undefined;
-  const namespaces = (spec.access.namespaces ?? []).map((namespace) => ({
+  const granted = new Set(spec.access.grants?.flatMap((grant) => grant.namespaces));
+  const namespaces = [...granted].map((namespace) => ({
     namespaceSelector: namespace === "*" ? {} : { matchLabels: { "kubernetes.io/metadata.name": namespace } },
   }));
   return [OWN_NAMESPACE, ...namespaces];

@@ -30,15 +30,17 @@ import {
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { TEMPLATE_HASH, ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { TEMPLATE_HASH, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   DATA_VOLUME,
   MMAP_THRESHOLD_ENV,
   NODE_CONTAINER,
+  nodePodFields,
   POD_NAME_ENV,
   SECRET_VOLUME,
-} from "../api/v1alpha1/pod.ts";
+  sharedPodFields,
+} from "../api/v1beta1/pod.ts";
 import { nodeSettings } from "./config-map.ts";
 import {
   caSecretName,
@@ -114,7 +116,7 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       annotations: { ...DEFAULT_CONTAINER, ...pod.annotations },
     }),
     spec: {
-      serviceAccountName: serviceAccountName(cluster),
+      serviceAccountName: pod.serviceAccountName ?? serviceAccountName(cluster),
       automountServiceAccountToken: false,
       enableServiceLinks: false,
       terminationGracePeriodSeconds:
@@ -128,6 +130,7 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
         ...(overrides.volumes ?? []),
       ],
       ...placement(cluster, input.zone),
+      ...pickFields(pod, { ...sharedPodFields, ...nodePodFields }),
     },
   };
   const hash = computeDigest({ template, settings: nodeSettings(cluster) });
@@ -138,6 +141,11 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       annotations: { ...template.metadata!.annotations, [TEMPLATE_HASH]: hash },
     },
   };
+}
+
+/** The fields of `source` that have a schema in `fields`. */
+export function pickFields(source: object, fields: object): object {
+  return Object.fromEntries(Object.entries(source).filter(([name]) => name in fields));
 }
 
 function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V1Container {
@@ -282,9 +290,6 @@ function placement(cluster: DynamoCluster, zone: string) {
       : addZoneAffinity(pod.affinity as V1Affinity, zone);
   return {
     ...(affinity === undefined ? {} : { affinity }),
-    ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
-    ...(pod.tolerations === undefined ? {} : { tolerations: [...pod.tolerations] as object[] }),
-    ...(pod.priorityClassName === undefined ? {} : { priorityClassName: pod.priorityClassName }),
     ...(imagePullSecrets.length === 0 ? {} : { imagePullSecrets: [...imagePullSecrets] }),
   };
 }

@@ -8,7 +8,7 @@ import type {
   V1ServiceAccount,
   V1StatefulSet,
 } from "@kubernetes/client-node";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { type ObservedState, wasHibernated } from "../observe/state.ts";
 import { configMap } from "./config-map.ts";
 import { backupJob } from "./jobs.ts";
@@ -110,7 +110,7 @@ function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
 
 /** There is no budget with a single node or a single replica, where it could only block drains forever. */
 export function hasDisruptionBudget({ spec }: DynamoCluster): boolean {
-  return spec.disruptionBudget && spec.size > 1 && spec.replication.factor > 1;
+  return spec.disruptionBudget.enabled && spec.size > 1 && spec.replication.factor > 1;
 }
 
 /** The fields of the budget that follow the state of the nodes (operator/plan/disruption.ts). */

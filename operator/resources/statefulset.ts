@@ -11,9 +11,9 @@ import {
   STORAGE_HASH,
   TEMPLATE_HASH,
   ZONE_LABEL,
-} from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { DATA_VOLUME } from "../api/v1alpha1/pod.ts";
+} from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import { DATA_VOLUME } from "../api/v1beta1/pod.ts";
 import {
   computeDigest,
   type Labels,
@@ -122,7 +122,7 @@ export function readSavedTemplates(configMap: V1ConfigMap | undefined): SavedTem
 }
 
 /**
- * A new operator version may build a different template from the same spec. Unless updatePolicy is Automatic,
+ * A new operator version may build a different template from the same spec. Unless update.policy is Automatic,
  * the live template is kept until the spec changes, so upgrading the operator does not restart nodes.
  */
 export function resolveTemplate(
@@ -139,7 +139,7 @@ export function resolveTemplate(
   const current = live?.spec?.template ?? saved?.template;
   const isSpecUnchanged = (live?.metadata?.annotations?.[SPEC_HASH] ?? saved?.specHash) === specHash;
   const differs = templateHash(current) !== templateHash(desired);
-  if (current === undefined || !differs || !isSpecUnchanged || cluster.spec.updatePolicy === "Automatic") {
+  if (current === undefined || !differs || !isSpecUnchanged || cluster.spec.update.policy === "Automatic") {
     return { template: desired, specHash, isDeferred: false };
   }
   return { template: current, specHash, isDeferred: true };
@@ -176,9 +176,12 @@ export function desiredStorage({ spec: { storage } }: DynamoCluster): Storage {
   return { className: storage.className, size: String(storage.size) };
 }
 
-/** Hashes the size in bytes, because the API server may rewrite the quantity in another form. */
-export function storageHash({ className, size }: Storage): string {
-  return computeDigest({ className, bytes: parseQuantity(size) });
+/**
+ * Digest of what the spec asks of a new PVC. The size counts in bytes, because the same quantity has several forms.
+ */
+export function storageHash({ spec }: DynamoCluster): string {
+  const { size, reclaimPolicy: _reclaim, whenScaled: _whenScaled, ...rest } = spec.storage;
+  return computeDigest({ ...rest, bytes: parseQuantity(String(size)) });
 }
 
 /** The storage request in the StatefulSet's PVC template. */
@@ -193,23 +196,25 @@ export function claimTemplate(
   cluster: DynamoCluster,
   live: V1StatefulSet | undefined,
 ): V1PersistentVolumeClaim {
-  const storage = (live === undefined ? undefined : storageOf(live)) ?? desiredStorage(cluster);
-  const { className, size } = storage;
-  const { labels = {}, annotations = {} } =
-    live?.spec?.volumeClaimTemplates?.[0]?.metadata ??
+  const [current] = live?.spec?.volumeClaimTemplates ?? [];
+  const { className, size, labels, annotations, ...storage } = cluster.spec.storage;
+  const { accessModes = ["ReadWriteOnce"], selector, volumeAttributesClassName } = storage;
+  const optional = { storageClassName: className, selector, volumeAttributesClassName };
+  const metadata =
+    current?.metadata ??
     withTrackedInherited(cluster, {
-      labels: objectLabels(cluster),
-      annotations: { [STORAGE_HASH]: storageHash(storage) },
+      labels: { ...labels, ...objectLabels(cluster) },
+      annotations: { ...annotations, [STORAGE_HASH]: storageHash(cluster) },
     });
   return {
     apiVersion: "v1",
     kind: "PersistentVolumeClaim",
-    metadata: { name: DATA_VOLUME, labels, annotations },
-    spec: {
-      accessModes: ["ReadWriteOnce"],
+    metadata: { name: DATA_VOLUME, labels: metadata.labels ?? {}, annotations: metadata.annotations ?? {} },
+    spec: current?.spec ?? {
+      accessModes: [...accessModes],
       volumeMode: "Filesystem",
-      ...(className === undefined ? {} : { storageClassName: className }),
-      resources: { requests: { storage: size } },
+      ...Object.fromEntries(Object.entries(optional).filter(([, value]) => value !== undefined)),
+      resources: { requests: { storage: String(size) } },
     },
   };
 }

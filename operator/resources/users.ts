@@ -2,9 +2,9 @@ import type { V1OwnerReference, V1Secret } from "@kubernetes/client-node";
 import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
 import { CA_FIELD, REDIS_PORT, TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
 import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
-import { CLUSTER_LABEL, USER_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { DynamoUser } from "../api/v1alpha1/user.ts";
+import { CLUSTER_LABEL, USER_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import type { DynamoUser } from "../api/v1beta1/user.ts";
 import {
   appSecretName,
   clientEndpoint,
@@ -54,29 +54,51 @@ export function clusterUsers(
   return [
     ...(cluster.spec.access.app ? [app] : []),
     ...resources
-      .filter((user) => isNamespaceAllowed(cluster, user))
+      .filter((user) => explainNotGranted(cluster, user) === undefined)
       .map((user) => toClusterUser(user, graceSeconds)),
   ];
 }
 
-/** Whether the cluster accepts users from this user's namespace. */
-export function isNamespaceAllowed({ metadata, spec }: DynamoCluster, user: DynamoUser): boolean {
-  const { namespaces = [metadata.namespace] } = spec.access;
-  return namespaces.includes("*") || namespaces.includes(user.metadata.namespace);
+/** What the user asks for beyond the grants for its namespace, as a noun phrase. Undefined if it is within them. */
+export function explainNotGranted({ metadata, spec }: DynamoCluster, user: DynamoUser): string | undefined {
+  const { namespace } = user.metadata;
+  if (namespace === metadata.namespace) return undefined;
+  const granted = (spec.access.grants ?? [])
+    .filter(({ namespaces }) => namespaces.includes("*") || namespaces.includes(namespace))
+    .flatMap(({ buckets }) => buckets);
+  if (granted.length === 0) return "any access";
+  const covers = (pattern: string, name: string): boolean =>
+    pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
+  for (const { name, permissions } of requestedBuckets(user)) {
+    const allowed = granted.filter((grant) => covers(grant.name, name)).flatMap((grant) => grant.permissions);
+    const missing = permissions.find((permission) => !allowed.includes(permission));
+    if (missing !== undefined) return `${missing} on ${name}`;
+  }
+  return undefined;
+}
+
+function requestedBuckets({ spec: { redis, buckets = [] } }: DynamoUser): typeof buckets {
+  return redis === undefined
+    ? buckets
+    : [{ name: `redis.${redis.database}`, permissions: ["Read", "Write"] }];
+}
+
+/** Converts an enum value of the Kubernetes API to that of the nodes' API. */
+function lowerCase<Value extends string>(value: Value): Lowercase<Value> {
+  return value.toLowerCase() as Lowercase<Value>;
 }
 
 function toClusterUser(user: DynamoUser, maxGraceSeconds: number): ClusterUser {
   const { metadata, spec, apiVersion, kind } = user;
-  const buckets: readonly BucketPermissions[] =
-    spec.redis === undefined
-      ? (spec.buckets ?? [])
-      : [{ name: `redis.${spec.redis.database}`, permissions: ["read", "write"] }];
   const { namespace, name, uid } = metadata;
   return {
     // Namespace names cannot contain dots, so usernames are unique.
     name: `${name}.${namespace}`,
-    buckets: buckets.map((bucket) => ({ name: bucket.name, permissions: [...bucket.permissions] })),
-    admin: spec.admin,
+    buckets: requestedBuckets(user).map((bucket) => ({
+      name: bucket.name,
+      permissions: bucket.permissions.map(lowerCase),
+    })),
+    admin: spec.admin === "None" ? undefined : lowerCase(spec.admin),
     secret: { namespace, name },
     label: name,
     owner: { apiVersion, kind, name, uid, controller: true, blockOwnerDeletion: true },
@@ -180,7 +202,7 @@ export function buildAcl(
   };
   const sorted = users.toSorted((a, b) => (a.name < b.name ? -1 : 1));
   const rulesWith = (maxPasswords: number): AccessRules => ({
-    anonymous: spec.access.anonymous,
+    anonymous: lowerCase(spec.access.anonymous),
     users: Object.fromEntries(
       sorted.flatMap((user) => {
         const { name, buckets, admin } = user;

@@ -2,7 +2,7 @@ import { readOwners } from "../observe/members.ts";
 import { type NodeView, quorumsInUse } from "../observe/state.ts";
 import type { ClusterSummary } from "./cluster-summary.ts";
 
-/** Finds choices that work, but give less than their author probably expects. They make up the `Advisory` condition. */
+/** Finds choices that work, but give less than their author probably expects. They make up `status.advice`. */
 
 export interface Advice {
   readonly reason: "ReadsMayBeStale" | "SharedHost" | "UnequalZones";

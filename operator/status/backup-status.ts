@@ -1,5 +1,5 @@
 import { nextScheduledTime } from "../api/schedule.ts";
-import type { ClusterCondition, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
+import type { ClusterCondition, DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 import type { ActivePod, ObservedState } from "../observe/state.ts";
 import { isHibernating } from "../plan/hibernation.ts";
 import { STARTING_DEADLINE_SECONDS } from "../resources/jobs.ts";

@@ -1,4 +1,4 @@
-import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
+import type { DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 import type { StepEventReason } from "../plan/step.ts";
 
 /**

@@ -1,14 +1,15 @@
-import { ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
+import { ZONE_LABEL } from "../api/v1beta1/annotations.ts";
 import type {
   ClusterCondition,
   DynamoCluster,
   DynamoClusterStatus,
   NodeStatus,
-} from "../api/v1alpha1/cluster.ts";
+} from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import { isRunning } from "../observe/state.ts";
 import { volumeSize } from "../plan/volumes.ts";
 import { clientEndpoint, formatSelector } from "../resources/metadata.ts";
+import { collectAdvice } from "./advice.ts";
 import { evaluateConditions, type ConditionResult } from "./conditions.ts";
 import {
   type ClusterSummary,
@@ -40,6 +41,7 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
     : isKept
       ? cluster.status?.readySpecDigest
       : undefined;
+  const advice = collectAdvice(summary);
   return {
     observedGeneration: cluster.metadata.generation,
     ...(readySpecDigest === undefined ? {} : { readySpecDigest }),
@@ -56,6 +58,7 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
     ring: { epoch: ring?.epoch ?? 0, hash: ring?.hash ?? "", members: ring?.members.length ?? 0 },
     ...summary.backups?.fields,
     ...(summary.step.operation === undefined ? {} : { operation: summary.step.operation }),
+    ...(advice.length === 0 ? {} : { advice }),
     nodes: nodes.map((node) => nodeStatus(node, summary)),
     conditions: conditions.map((condition) => toClusterCondition(condition, summary)),
   };

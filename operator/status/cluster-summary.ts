@@ -1,6 +1,6 @@
 import type { AdminRing } from "../../common/api/admin.ts";
 import { countUnavailablePartitions, requiredWriters } from "../../common/api/health.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   bootstrapTime,
   latestRing,

@@ -1,7 +1,7 @@
-import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
+import type { ClusterCondition } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
-import { areSettingsEqual } from "../plan/bootstrap.ts";
+import { areSettingsEqual, desiredBuckets } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
@@ -11,7 +11,6 @@ import { nodesToMove } from "../plan/storage-class.ts";
 import { formatClass, needsRemount } from "../plan/volumes.ts";
 import { caSecretName, claimName } from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
-import { collectAdvice } from "./advice.ts";
 import {
   type ClusterSummary,
   isJustBootstrapped,
@@ -40,7 +39,6 @@ export type ConditionType =
   | "Bootstrapped"
   | "VolumesReady"
   | "Scaled"
-  | "Advisory"
   | "RequiresUpdate"
   | "Paused"
   | "Hibernated"
@@ -67,7 +65,6 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     bootstrapped(summary),
     volumesReady(summary),
     scaled(summary),
-    advisory(summary),
     requiresUpdate(summary),
     paused(summary),
     hibernated(summary),
@@ -184,7 +181,7 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
     const message = `${outdated.length} of ${nodes.length} pods must be restarted${qualifier}`;
     return no("Ready", summary.paused ? "Paused" : "RollingUpdate", message);
   }
-  const { buckets = [] } = summary.observed.cluster.spec;
+  const buckets = desiredBuckets(summary.observed.cluster);
   if (summary.ring !== undefined && !areSettingsEqual(summary.ring.buckets, buckets))
     return summary.paused
       ? no("Ready", "Paused", "spec.buckets must be applied, but the operator is paused")
@@ -435,29 +432,12 @@ function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): 
   return no("Scaled", "ScalingInProgress", [...gap, step.message].join(": "));
 }
 
-/** Does not affect Ready. Kubernetes allows commas in a reason, so each piece of advice keeps its own. */
-function advisory(summary: ClusterSummary): ConditionResult {
-  const advice = collectAdvice(summary);
-  if (advice.length > 0)
-    return yes(
-      "Advisory",
-      advice.map(({ reason }) => reason).join(","),
-      advice.map(({ message }) => message).join(". "),
-    );
-  if (summary.ring === undefined) return unknown("Advisory", "NoRing", "no node reports a ring");
-  return no(
-    "Advisory",
-    "NoAdvice",
-    "the quorums overlap, and no zone or host is known to have more than its share",
-  );
-}
-
 function requiresUpdate({ observed }: ClusterSummary): ConditionResult {
   if (observed.deferredUpdates.length === 0)
     return no("RequiresUpdate", "UpToDate", "the pod template is up to date with this operator version");
   const message =
     "this operator version generates a different pod template, which will be rolled out with the next " +
-    "spec change that restarts the pods. To roll it out now, set updatePolicy: Automatic";
+    "spec change that restarts the pods. To roll it out now, set update.policy: Automatic";
   return yes("RequiresUpdate", "OperatorChanged", message);
 }
 
@@ -497,10 +477,10 @@ function secured({ observed }: ClusterSummary): ConditionResult {
   const { cluster, users } = observed;
   const { anonymous, plaintext } = cluster.spec.access;
   if (users?.kind === "failed") return usersNotSynced(observed)!;
-  if (anonymous !== "none") {
-    const operations = anonymous === "write" ? "read and write" : "read";
+  if (anonymous !== "None") {
+    const operations = anonymous === "Write" ? "read and write" : "read";
     const advice =
-      "To require authentication, give the applications their Secrets, then set access.anonymous: none";
+      "To require authentication, give the applications their Secrets, then set access.anonymous: None";
     return no(
       "Secured",
       "AnonymousAccess",

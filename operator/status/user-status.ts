@@ -1,4 +1,4 @@
-import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/user.ts";
+import type { DynamoUser, DynamoUserStatus } from "../api/v1beta1/user.ts";
 
 /** Whether a user's Secret is usable, and why. docs/reference/operator.md documents each reason. */
 export interface UserResult {
@@ -7,7 +7,7 @@ export interface UserResult {
     | "Pending"
     | "WaitingForOperator"
     | "NameConflict"
-    | "NamespaceNotAllowed"
+    | "NotGranted"
     | "ClusterNotFound"
     | "RedisDisabled"
     | "Failed";
@@ -52,7 +52,7 @@ export function buildUserStatus(
 /** A missing cluster is not among them, because GitOps tools may apply it later. */
 const NEEDS_ADMINISTRATOR: readonly UserResult["reason"][] = [
   "NameConflict",
-  "NamespaceNotAllowed",
+  "NotGranted",
   "RedisDisabled",
   "Failed",
 ];

@@ -3,9 +3,9 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { expect } from "chai";
 import { load } from "js-yaml";
-import { HIBERNATED_PODS } from "../../operator/api/v1alpha1/annotations.ts";
-import { statusSchema } from "../../operator/api/v1alpha1/status-schema.ts";
-import type { DynamoUser } from "../../operator/api/v1alpha1/user.ts";
+import { HIBERNATED_PODS } from "../../operator/api/v1beta1/annotations.ts";
+import { statusSchema } from "../../operator/api/v1beta1/status-schema.ts";
+import type { DynamoUser } from "../../operator/api/v1beta1/user.ts";
 import type { ObservedState } from "../../operator/observe/state.ts";
 import { nextStep } from "../../operator/plan/next-step.ts";
 import { planRestore } from "../../operator/plan/restore.ts";
@@ -117,7 +117,7 @@ const CASES: readonly [
   ["a blocked cluster", { ...makeCluster(), status: blocked } as never, "Failed", "Degraded", "other zones"],
   ["a user", user("Applied"), "Current", "Healthy"],
   ["a user that is applied before its cluster", user("ClusterNotFound"), "InProgress", "Progressing"],
-  ["a rejected user", user("NamespaceNotAllowed"), "Failed", "Degraded", "it is NamespaceNotAllowed"],
+  ["a rejected user", user("NotGranted"), "Failed", "Degraded", "it is NamespaceNotAllowed"],
   ["a running restore", restore(), "InProgress", "Progressing"],
   ["a finished restore", restore("Complete"), "Current", "Healthy"],
   ["a failed restore", restore("Failed"), "Failed", "Degraded", "too slow"],

@@ -4,7 +4,7 @@
  */
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-import type { DynamoClusterStatus } from "../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterStatus } from "../../operator/api/v1beta1/cluster.ts";
 import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
 import { kubectl, run } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";

@@ -80,7 +80,7 @@ describe("kubernetes: applications in another namespace", function () {
 
   it("see no failed request while anonymous access is turned off", async () => {
     const withSecret = new LoadPod(data);
-    await setAnonymousAccess("write");
+    await setAnonymousAccess("Write");
     expect(await putAnonymously()).to.equal("204 204 204");
     await withSecret.start("demo");
     const waitForMorePuts = async (): Promise<void> => {
@@ -96,7 +96,7 @@ describe("kubernetes: applications in another namespace", function () {
         /^dynamokv_http_anonymous_requests_total\S* 1$/m,
       );
     }
-    await setAnonymousAccess("none");
+    await setAnonymousAccess("None");
     expect(await putAnonymously()).to.equal("401 401 401");
     await waitForMorePuts();
     expect(await withSecret.stop()).to.deep.include({ failed: 0, failures: [], lost: [] });
@@ -149,7 +149,7 @@ describe("kubernetes: applications in another namespace", function () {
   async function rollingUpdate(): Promise<string[]> {
     await pod.run("sh", "-c", `until [ -e ${SHOP}/started ]; do sleep 0.2; done`);
     const before = (await nodes()).map(({ metadata }) => metadata!.uid);
-    await data.patchCluster("demo", { settings: { logLevel: "warn" } });
+    await data.patchCluster("demo", { settings: { logLevel: "Warn" } });
     const phases = new Set<string>();
     const isFinished = (phase: string): boolean => phases.add(phase).has("Updating") && phase === "Ready";
     await data.watchUntil({ kind: "dyn", name: "demo" }, "{.status.phase}", isFinished, 240_000);

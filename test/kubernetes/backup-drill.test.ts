@@ -5,7 +5,7 @@
  */
 import type { V1Job, V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
-import type { DynamoRestore } from "../../operator/api/v1alpha1/restore.ts";
+import type { DynamoRestore } from "../../operator/api/v1beta1/restore.ts";
 import { installOperator } from "./harness/installed-operator.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
@@ -147,12 +147,20 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
     await shell.dynamokv(NAME, "delete", "stored", "k1");
     const restore = (name: string, spec: object) =>
       namespace.apply({
-        apiVersion: "dynamokv.io/v1alpha1",
+        apiVersion: "dynamokv.io/v1beta1",
         kind: "DynamoRestore",
         metadata: { name },
         spec,
       });
-    const common = { cluster: NAME, volumeClaim: "backups", signedBy, mode: "Replace", buckets: ["stored"] };
+    const { clusterId } = (await namespace.cluster(NAME)).status!;
+    const common = {
+      cluster: { name: NAME },
+      clusterId,
+      volumeClaim: "backups",
+      signedBy,
+      mode: "Replace",
+      buckets: ["stored"],
+    };
     await restore("no-key", common);
     await restore("untrusted", { ...common, signedBy: undefined, privateKeySecretName: "backup-key" });
     await restore("no-secret", { ...common, privateKeySecretName: "missing" });

@@ -2,8 +2,8 @@
 import type { V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { CRDS } from "../../operator/api/crds.ts";
-import { clusterRules, specSchema } from "../../operator/api/v1alpha1/cluster.ts";
-import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
+import { clusterRules, specSchema } from "../../operator/api/v1beta1/cluster.ts";
+import type { Schema } from "../../operator/api/v1beta1/schema-type.ts";
 import { findMismatchedFields } from "./mismatched-fields.ts";
 import { INVALID_DATA_SPECS } from "./invalid-data-specs.ts";
 import { installOperator } from "./harness/installed-operator.ts";
@@ -15,7 +15,24 @@ const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };
 
 /** Each entry has a description, an invalid spec and the expected error. */
 const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
-  ["a missing size", {}, "spec.size: Required value"],
+  [
+    "a value size below the minimum",
+    { settings: { maxValueSize: 1_000 } },
+    "settings.maxValueSize must be a quantity from 1Ki to 16Mi",
+  ],
+  [
+    "a cache size that is not a quantity",
+    { settings: { readCacheSize: "1GB" } },
+    "settings.readCacheSize must be a quantity from 0 to 64Gi",
+  ],
+  ...["pod", "storage", "service"].map(
+    (parent) =>
+      [
+        `a misspelled field in ${parent}`,
+        { [parent]: { tpye: "x" } },
+        `unknown field "spec.${parent}.tpye"`,
+      ] as const,
+  ),
   [
     "a CA in the Secret that the operator manages",
     { size: 3, tls: { ca: { secretName: "bad-ca" } } },
@@ -95,11 +112,11 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
   [
     "an unknown log level",
     { size: 3, settings: { logLevel: "loud" } },
-    'supported values: "error", "warn", "info", "debug"',
+    'supported values: "Error", "Warn", "Info", "Debug"',
   ],
   [
     "an unknown update policy",
-    { size: 3, updatePolicy: "Never" },
+    { size: 3, update: { policy: "Never" } },
     'supported values: "OnSpecChange", "Automatic"',
   ],
   ["an image with a space", { size: 3, image: "dynamo kv" }, "spec.image in body should match"],
@@ -125,8 +142,10 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
       ["jobPod", "env", [{ name: "DYNAMOKV_ENDPOINTS", value: "" }]],
       ["jobPod", "volumes", [{ name: "data" }]],
       ["jobPod", "volumeMounts", [{ mountPath: "/etc/dynamokv" }]],
+      ["storage", "labels", { "dynamokv.io/cluster": "other" }],
+      ["storage", "annotations", { "dynamokv.io/lost": "true" }],
       ["service", "labels", { "dynamokv.io/cluster": "other" }],
-      ["inheritedMetadata", "labels", { "dynamokv.io/allow-jobs": "true" }],
+      ["inheritedMetadata", "labels", { "dynamokv.io/allow-pods": "true" }],
       ["inheritedMetadata", "annotations", { "dynamokv.io/lost": "true" }],
     ] as const
   ).map(([parent, field, value]) => {
@@ -154,8 +173,8 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
   ],
   [
     "a maximum value size that is too large for the memory limit",
-    { size: 3, resources: { limits: { memory: "384Mi" } }, settings: { maxValueBytes: 16_777_216 } },
-    "settings.maxValueBytes is too large for resources.limits.memory, so the nodes would fail to start. The limit must be at least 256Mi plus 12 times maxValueBytes",
+    { size: 3, resources: { limits: { memory: "384Mi" } }, settings: { maxValueSize: "16Mi" } },
+    "settings.maxValueSize is too large for resources.limits.memory, so the nodes would fail to start. The limit must be at least 256Mi plus 12 times maxValueSize",
   ],
   [
     "a resource limit that is not a quantity",
@@ -283,7 +302,7 @@ const VALID_SPECS: readonly (readonly [string, object])[] = [
   ],
   [
     "a maximum value size that just fits the memory limit",
-    { resources: { limits: { memory: "448Mi" } }, settings: { maxValueBytes: 16_777_216 } },
+    { resources: { limits: { memory: "448Mi" } }, settings: { maxValueSize: "16Mi" } },
   ],
   [
     "what a pod spec accepts",
@@ -405,17 +424,26 @@ describe("kubernetes: the CRD", function () {
     });
   });
 
-  it("fills in all defaults for a spec that sets only the size", async () => {
-    await namespace.applyCluster("defaults", { size: 3, paused: true });
+  it("fills in all defaults for a spec that sets nothing", async () => {
+    const annotations = { "dynamokv.io/paused": "true" };
+    await namespace.apply({ ...header("defaults"), metadata: { name: "defaults", annotations } });
     const { spec } = await namespace.cluster("defaults");
     expect(spec).to.deep.include({
       size: 3,
       partitions: 256,
       replication: { factor: 3, readQuorum: 2, writeQuorum: 2 },
       storage: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Delete" },
-      updatePolicy: "OnSpecChange",
-      disruptionBudget: true,
+      update: { policy: "OnSpecChange", canarySeconds: 120 },
+      disruptionBudget: { enabled: true },
     });
+  });
+
+  it("requires the cluster's ID for a restore that replaces keys", async () => {
+    const spec = { cluster: { name: "demo" }, mode: "Replace" };
+    const output = await expectRejection(
+      namespace.apply({ ...header("monday"), kind: "DynamoRestore", spec }),
+    );
+    expect(output).to.contain("mode Replace requires clusterId");
   });
 
   it("is stored by the API server unchanged, so GitOps tools never see it as out of sync", async () => {
@@ -452,7 +480,7 @@ describe("kubernetes: the CRD", function () {
 });
 
 function header(name: string) {
-  return { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", metadata: { name } };
+  return { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoCluster", metadata: { name } };
 }
 
 /**

@@ -27,14 +27,20 @@ describe("kubernetes: permissions and credentials", function () {
   before(async () => {
     await Promise.all([data.create(), shop.create()]);
     await installOperator({ values: [`watchNamespaces={${data.name},${shop.name}}`] });
-    await data.applyCluster("demo", { size: 3, pod: QUICK_STOP, access: { namespaces: [shop.name] } });
+    await data.applyCluster("demo", {
+      size: 3,
+      pod: QUICK_STOP,
+      access: {
+        grants: [{ namespaces: [shop.name], buckets: [{ name: "*", permissions: ["Read", "Write"] }] }],
+      },
+    });
     await shop.apply({
-      apiVersion: "dynamokv.io/v1alpha1",
+      apiVersion: "dynamokv.io/v1beta1",
       kind: "DynamoUser",
       metadata: { name: "demo-app" },
       spec: {
         cluster: { name: "demo", namespace: data.name },
-        buckets: [{ name: "*", permissions: ["read", "write"] }],
+        buckets: [{ name: "*", permissions: ["Read", "Write"] }],
       },
     });
     await data.untilSettled("demo", 150_000);

@@ -14,8 +14,8 @@ export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] 
   ],
   [
     "a quota of zero",
-    { size: 3, buckets: [{ name: "carts", quotaBytes: 0 }] },
-    "spec.buckets[0].quotaBytes in body should be greater than or equal to 1",
+    { size: 3, buckets: [{ name: "carts", quota: 0 }] },
+    "quota must be a quantity from 1 to 1Pi",
   ],
   [
     "duplicate settings for one bucket",

@@ -24,7 +24,7 @@ const ZONED = "zoned";
 const DELETE_STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** Carries the tracking metadata of Argo CD and Flux, which prune objects that have it but are not in Git. */
 const GITOPS_MANIFEST = {
-  apiVersion: "dynamokv.io/v1alpha1",
+  apiVersion: "dynamokv.io/v1beta1",
   kind: "DynamoCluster",
   metadata: {
     name: NAME,
@@ -147,8 +147,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
 
   it("applies the bucket settings from its spec without a restart", async () => {
     const before = await podUids(NAME);
-    const quotas = { quotaBytes: 10 * 2 ** 30, quotaKeys: 1_000_000 };
-    const sessions = { name: "sessions", ttlSeconds: 1_800, maxAgeSeconds: 43_200, ...quotas };
+    const sessions = { name: "sessions", ttlSeconds: 1_800, maxAgeSeconds: 43_200, quotaKeys: 1_000_000 };
     const untilBuckets = (buckets: readonly object[]) =>
       until("the ring has the settings", 60_000, async () => {
         const list = ["exec", `${NAME}-0`, "--", "dynamokv", "bucket", "list", "--output", "json"];
@@ -156,8 +155,8 @@ describe("kubernetes: the lifecycle of a cluster", function () {
         // A deep comparison, because the API server reorders the fields of an object.
         return isDeepStrictEqual(listing.buckets, buckets) ? true : undefined;
       });
-    await namespace.patchCluster(NAME, { buckets: [sessions] });
-    await untilBuckets([sessions]);
+    await namespace.patchCluster(NAME, { buckets: [{ ...sessions, quota: "10Gi" }] });
+    await untilBuckets([{ ...sessions, quotaBytes: 10 * 2 ** 30 }]);
     await namespace.patchCluster(NAME, { buckets: null });
     await untilBuckets([]);
     expect(await podUids(NAME)).to.deep.equal(before);

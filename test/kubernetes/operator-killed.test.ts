@@ -6,7 +6,7 @@
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminRing } from "../../common/api/admin.ts";
-import type { DynamoCluster } from "../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../../operator/api/v1beta1/cluster.ts";
 import { installOperator, killOperator, operatorRestarts } from "./harness/installed-operator.ts";
 import { TestNamespace, type WatchTarget } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";

@@ -49,7 +49,7 @@ describe("kubernetes: a rolling update", function () {
     await load.start(NAME);
     // The pods that stop now still have the default shutdown delay, and no client uses the new ones while
     // they stop.
-    await namespace.patchCluster(NAME, { settings: { logLevel: "warn" }, pod: QUICK_STOP });
+    await namespace.patchCluster(NAME, { settings: { logLevel: "Warn" }, pod: QUICK_STOP });
     for (let stage = 0; stage < 3; stage++) {
       const state = await until("a pod is being replaced", 150_000, async () => {
         if ((await readyPods(namespace)) < 3) return "replacing";
@@ -99,7 +99,7 @@ describe("kubernetes: a rolling update", function () {
     await installOperator({ image: nextTestImage() });
     await namespace.untilCondition(NAME, "RequiresUpdate", "True", 60_000);
     expect(await uids(namespace)).to.deep.equal(before);
-    await namespace.patchCluster(NAME, { updatePolicy: "Automatic" });
+    await namespace.patchCluster(NAME, { update: { policy: "Automatic" } });
     await until("all pods run the new image", 240_000, () => allPodsRunImage(namespace, nextTestImage()));
   });
 });
@@ -121,7 +121,7 @@ describe("kubernetes: a rolling update across zones", function () {
     const names = (await pods(namespace)).map(({ metadata }) => metadata!.name!).toSorted();
     const before = await uids(namespace);
     await load.start(NAME);
-    await namespace.patchCluster(NAME, { settings: { logLevel: "warn" } });
+    await namespace.patchCluster(NAME, { settings: { logLevel: "Warn" } });
     const downTogether = new Set<string>();
     let first: string[] = [];
     await until("all pods are replaced", 300_000, async () => {

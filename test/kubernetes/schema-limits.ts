@@ -1,6 +1,6 @@
 /** Generates one invalid spec for each limit in the schema, so that a new limit is tested automatically. */
-import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
-import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
+import { specSchema } from "../../operator/api/v1beta1/cluster.ts";
+import type { Schema } from "../../operator/api/v1beta1/schema-type.ts";
 
 export interface LimitViolation {
   /** For example "spec.settings.maxSiblings: below its minimum". */

@@ -15,21 +15,21 @@ const data = new TestNamespace("users-data");
 const shop = new TestNamespace("users-shop");
 
 const CLUSTER = `
-apiVersion: dynamokv.io/v1alpha1
+apiVersion: dynamokv.io/v1beta1
 kind: DynamoCluster
 metadata: { name: demo }
-spec: { size: 3, redis: { enabled: true }, access: { namespaces: ["${shop.name}", "${data.name}"] } }`;
+spec: { size: 3, redis: { enabled: true }, access: { grants: [{ namespaces: ["${shop.name}"], buckets: [{ name: "*", permissions: [Read, Write] }] }] } }`;
 
 const USER = `
-apiVersion: dynamokv.io/v1alpha1
+apiVersion: dynamokv.io/v1beta1
 kind: DynamoUser
 metadata: { name: checkout }
 spec:
   cluster: { name: demo, namespace: ${data.name} }
-  buckets: [{ name: "carts-*", permissions: [read, write] }]`;
+  buckets: [{ name: "carts-*", permissions: [Read, Write] }]`;
 
 const REDIS_USER = `
-apiVersion: dynamokv.io/v1alpha1
+apiVersion: dynamokv.io/v1beta1
 kind: DynamoUser
 metadata: { name: sessions }
 spec: { cluster: { name: demo, namespace: ${data.name} }, redis: { database: 3 } }`;
@@ -115,8 +115,8 @@ describe("kubernetes: users", function () {
   });
 
   it("can be administrators, whom the audit log names, but only in the cluster's namespace", async () => {
-    const spec = { cluster: { name: "demo", namespace: data.name }, admin: "read" };
-    const ada = { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata: { name: "ada" }, spec };
+    const spec = { cluster: { name: "demo", namespace: data.name }, admin: "Read" };
+    const ada = { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", metadata: { name: "ada" }, spec };
     await Promise.all([data.apply(ada), shop.apply(ada)]);
     const name = `ada.${data.name}`;
     const credentials = [`DYNAMOKV_USER=${name}`, `DYNAMOKV_PASSWORD=${await readPassword("ada", data)}`];
@@ -157,8 +157,8 @@ describe("kubernetes: users", function () {
       console.log(await anonymous.get("carts-1", "ada").then((entry) => entry.text(), (error) => error.code));
       anonymous.close()`;
     for (const [anonymous, expected] of [
-      ["read", "apples"],
-      ["none", "unauthenticated"],
+      ["Read", "apples"],
+      ["None", "unauthenticated"],
     ] as const) {
       await data.patchCluster("demo", { access: { anonymous } });
       await until(`anonymous access is ${anonymous}`, 30_000, async () =>

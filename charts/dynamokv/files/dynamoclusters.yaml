@@ -20,7 +20,7 @@ spec:
     categories:
       - dynamo
   versions:
-    - name: v1alpha1
+    - name: v1beta1
       served: true
       storage: true
       subresources:
@@ -74,8 +74,6 @@ spec:
         openAPIV3Schema:
           type: object
           description: An always-writable key-value store based on Amazon's Dynamo.
-          required:
-            - spec
           properties:
             apiVersion:
               type: string
@@ -91,12 +89,12 @@ spec:
             spec:
               type: object
               description: Desired state of the cluster.
-              required:
-                - size
+              default: {}
               properties:
                 size:
                   type: integer
                   description: Number of nodes. It can be changed at any time, including with kubectl scale, without downtime.
+                  default: 3
                   minimum: 1
                   maximum: 100
                 replication:
@@ -212,9 +210,47 @@ spec:
                         - Retain
                         - Delete
                       default: Delete
+                    labels:
+                      type: object
+                      description: Labels of the PVCs that are created from now on.
+                      additionalProperties:
+                        type: string
+                        maxLength: 63
+                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      maxProperties: 64
+                    annotations:
+                      type: object
+                      description: Annotations of the PVCs that are created from now on.
+                      additionalProperties:
+                        type: string
+                      maxProperties: 64
+                    accessModes:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: string
+                      description: As in a PVC, for those that are created from now on.
+                    selector:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a PVC, for those that are created from now on.
+                    volumeAttributesClassName:
+                      type: string
+                      maxLength: 253
+                      description: As in a PVC, for those that are created from now on.
                   x-kubernetes-validations:
                     - rule: '!isQuantity(string(self.size)) || quantity(string(self.size)).compareTo(quantity(''64Mi'')) >= 0'
                       message: storage.size must be at least 64Mi
+                    - rule: >-
+                        !has(self.labels) || self.labels.all(k, !(k in ['app.kubernetes.io/name',
+                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']) &&
+                        !k.startsWith('dynamokv.io/'))
+                      message: >-
+                        storage.labels must not use the prefix dynamokv.io/ or a reserved label (app.kubernetes.io/name,
+                        app.kubernetes.io/component, app.kubernetes.io/managed-by, app.kubernetes.io/instance)
+                    - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
+                      message: storage.annotations must not use the prefix dynamokv.io/, which the operator reserves
                 resources:
                   type: object
                   description: >-
@@ -290,15 +326,30 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - name
-                updatePolicy:
-                  type: string
-                  description: >-
-                    Whether an operator upgrade may restart nodes. OnSpecChange: nodes restart only after a spec change.
-                    Automatic: an operator upgrade may restart them too.
-                  enum:
-                    - OnSpecChange
-                    - Automatic
-                  default: OnSpecChange
+                update:
+                  type: object
+                  description: How changes reach the pods.
+                  default:
+                    policy: OnSpecChange
+                    canarySeconds: 120
+                  properties:
+                    policy:
+                      type: string
+                      description: >-
+                        Whether an operator upgrade may restart nodes. OnSpecChange: nodes restart only after a spec
+                        change. Automatic: an operator upgrade may restart them too.
+                      enum:
+                        - OnSpecChange
+                        - Automatic
+                      default: OnSpecChange
+                    canarySeconds:
+                      type: integer
+                      description: >-
+                        How long the first updated pod must run without a crash before any other pod is updated, in
+                        seconds.
+                      default: 120
+                      minimum: 0
+                      maximum: 86400
                 paused:
                   type: boolean
                   description: Pauses reconciliation. The operator makes no changes but continues to report status.
@@ -307,26 +358,30 @@ spec:
                   type: boolean
                   description: Stops all pods and suspends backups. The volumes, Services and Secrets are kept. Unset it to resume.
                 disruptionBudget:
-                  type: boolean
-                  description: >-
-                    Whether to create a PodDisruptionBudget that allows an eviction only if it costs no quorum. Ignored
-                    if size or replication.factor is 1.
-                  default: true
+                  type: object
+                  description: The PodDisruptionBudget, which allows an eviction only if it costs no quorum.
+                  default:
+                    enabled: true
+                  properties:
+                    enabled:
+                      type: boolean
+                      description: Whether to create it. Ignored if size or replication.factor is 1.
+                      default: true
                 settings:
                   type: object
                   description: Node settings. Changing them triggers a rolling restart.
                   default:
-                    logLevel: info
+                    logLevel: Info
                   properties:
                     logLevel:
                       type: string
                       description: Log level of the nodes.
                       enum:
-                        - error
-                        - warn
-                        - info
-                        - debug
-                      default: info
+                        - Error
+                        - Warn
+                        - Info
+                        - Debug
+                      default: Info
                     timeoutScale:
                       type: integer
                       description: >-
@@ -339,23 +394,31 @@ spec:
                       description: Default request timeout, in milliseconds.
                       minimum: 10
                       maximum: 60000
-                    maxValueBytes:
-                      type: integer
+                    maxValueSize:
+                      x-kubernetes-int-or-string: true
+                      maxLength: 32
+                      x-kubernetes-validations:
+                        - rule: >-
+                            isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1Ki')) &&
+                            !quantity(string(self)).isGreaterThan(quantity('16Mi'))
+                          message: settings.maxValueSize must be a quantity from 1Ki to 16Mi
                       description: >-
-                        Maximum size of a value, in bytes. A memory limit must be at least 256Mi plus 12 times this
-                        size.
-                      minimum: 1024
-                      maximum: 16777216
+                        Maximum size of a value, from 1Ki to 16Mi. A memory limit must be at least 256Mi plus 12 times
+                        this size.
                     maxSiblings:
                       type: integer
                       description: Maximum number of siblings per key. A put that would exceed it is rejected.
                       minimum: 2
                       maximum: 10000
-                    readCacheBytes:
-                      type: integer
-                      description: Size of the read cache, in bytes. 0 disables it.
-                      minimum: 0
-                      maximum: 68719476736
+                    readCacheSize:
+                      x-kubernetes-int-or-string: true
+                      maxLength: 32
+                      x-kubernetes-validations:
+                        - rule: >-
+                            isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('0')) &&
+                            !quantity(string(self)).isGreaterThan(quantity('64Gi'))
+                          message: settings.readCacheSize must be a quantity from 0 to 64Gi
+                      description: Size of the read cache, up to 64Gi. 0 disables it.
                     maxRequests:
                       type: integer
                       description: Concurrency limit for client reads and, separately, for client writes.
@@ -391,11 +454,15 @@ spec:
                         description: Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.
                         minimum: 1
                         maximum: 315360000
-                      quotaBytes:
-                        type: integer
-                        description: Approximate limit on the size of the bucket in bytes, counting one replica of each key.
-                        minimum: 1
-                        maximum: 9007199254740991
+                      quota:
+                        x-kubernetes-int-or-string: true
+                        maxLength: 32
+                        x-kubernetes-validations:
+                          - rule: >-
+                              isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
+                              !quantity(string(self)).isGreaterThan(quantity('1Pi'))
+                            message: quota must be a quantity from 1 to 1Pi
+                        description: Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.
                       quotaKeys:
                         type: integer
                         description: Approximate limit on the number of keys and items in the bucket.
@@ -504,7 +571,7 @@ spec:
                       type: string
                       description: >-
                         ServiceAccount of the Job, for cloud workload identity. It must have the label
-                        `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
+                        `dynamokv.io/allow-pods=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -512,20 +579,20 @@ spec:
                   type: object
                   description: Client access control.
                   default:
-                    anonymous: none
+                    anonymous: None
                     plaintext: false
                     app: true
                   properties:
                     anonymous:
                       type: string
                       description: >-
-                        Permissions of clients without a password: none, read, or write (which includes read). They
+                        Permissions of clients without a password: None, Read, or Write (which includes Read). They
                         apply to anyone who can reach the cluster.
                       enum:
-                        - none
-                        - read
-                        - write
-                      default: none
+                        - None
+                        - Read
+                        - Write
+                      default: None
                     plaintext:
                       type: boolean
                       description: >-
@@ -538,17 +605,65 @@ spec:
                         Whether to create the user `app` with access to all buckets. Its Secret is named after the
                         cluster, with the suffix `-app`.
                       default: true
-                    namespaces:
+                    grants:
                       type: array
                       description: >-
-                        Namespaces from which DynamoUsers are accepted. `*` matches all namespaces. Defaults to the
-                        cluster's own namespace.
+                        What DynamoUsers in other namespaces may access. Those in the cluster's own namespace need no
+                        grant.
                       maxItems: 64
                       items:
-                        type: string
-                        maxLength: 63
-                        pattern: ^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
-                      x-kubernetes-list-type: set
+                        type: object
+                        description: Permissions for the users of some namespaces. Several grants add up.
+                        required:
+                          - namespaces
+                          - buckets
+                        properties:
+                          namespaces:
+                            type: array
+                            description: Names of namespaces. `*` matches all of them.
+                            minItems: 1
+                            maxItems: 64
+                            items:
+                              type: string
+                              maxLength: 63
+                              pattern: ^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+                            x-kubernetes-list-type: set
+                          buckets:
+                            type: array
+                            description: The most that such a user can ask for.
+                            minItems: 1
+                            maxItems: 64
+                            items:
+                              type: object
+                              description: Permissions on one bucket, or on all buckets with a common prefix.
+                              required:
+                                - name
+                                - permissions
+                              properties:
+                                name:
+                                  type: string
+                                  description: A bucket name, or a prefix followed by `*`.
+                                  minLength: 1
+                                  maxLength: 255
+                                  pattern: ^[^*]*[*]?$
+                                  x-kubernetes-validations:
+                                    - rule: size(bytes(self)) <= 255
+                                      message: a bucket name must be at most 255 bytes
+                                permissions:
+                                  type: array
+                                  description: Permissions on the matching buckets.
+                                  minItems: 1
+                                  maxItems: 2
+                                  items:
+                                    type: string
+                                    enum:
+                                      - Read
+                                      - Write
+                                  x-kubernetes-list-type: set
+                            x-kubernetes-list-type: map
+                            x-kubernetes-list-map-keys:
+                              - name
+                      x-kubernetes-list-type: atomic
                     passwordGraceSeconds:
                       type: integer
                       description: >-
@@ -630,7 +745,7 @@ spec:
                       type: array
                       description: >-
                         Sources that may connect to the client ports. Defaults to the cluster's namespace and those in
-                        access.namespaces, or to all sources if service.type is not ClusterIP or there are
+                        access.grants, or to all sources if service.type is not ClusterIP or there are
                         service.externalIPs. Same format as `from` in a NetworkPolicy.
                       maxItems: 32
                       items:
@@ -709,8 +824,8 @@ spec:
                     backup:
                       type: string
                       description: >-
-                        Backup ID, as shown by `dynamokv backup list`. Defaults to the latest backup, if that is
-                        complete and trusted.
+                        Backup ID, from `status.backup.available` or `dynamokv backup list`. Defaults to the latest
+                        backup, if that is complete and trusted.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[\w-]+$
@@ -737,7 +852,7 @@ spec:
                       type: string
                       description: >-
                         ServiceAccount of the Job, for cloud workload identity. It must have the label
-                        `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
+                        `dynamokv.io/allow-pods=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -748,10 +863,7 @@ spec:
                       message: signedBy and unverified are mutually exclusive
                 service:
                   type: object
-                  description: >-
-                    The Service that clients connect to. Any other field of a Service's spec is passed on as well, such
-                    as loadBalancerSourceRanges or externalTrafficPolicy.
-                  x-kubernetes-preserve-unknown-fields: true
+                  description: The Service that clients connect to.
                   default:
                     type: ClusterIP
                   properties:
@@ -799,7 +911,20 @@ spec:
                             description: Number of the port.
                             minimum: 1
                             maximum: 65535
-                        x-kubernetes-preserve-unknown-fields: true
+                          targetPort:
+                            x-kubernetes-int-or-string: true
+                            description: As in a Service.
+                          appProtocol:
+                            type: string
+                            maxLength: 253
+                            description: As in a Service.
+                          nodePort:
+                            type: integer
+                            description: As in a Service.
+                          protocol:
+                            type: string
+                            maxLength: 253
+                            description: As in a Service.
                         x-kubernetes-validations:
                           - rule: >-
                               self.name in {'client': 8443, 'plain': 8080, 'redis': 6379} ? !has(self.port) || self.port
@@ -810,12 +935,76 @@ spec:
                       x-kubernetes-list-type: map
                       x-kubernetes-list-map-keys:
                         - name
-                    selector:
-                      type: object
-                      description: Reserved for the operator.
-                      additionalProperties:
+                    allocateLoadBalancerNodePorts:
+                      type: boolean
+                      description: As in a Service.
+                    clusterIP:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    clusterIPs:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
                         type: string
-                      maxProperties: 0
+                      description: As in a Service.
+                    externalIPs:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: string
+                      description: As in a Service.
+                    externalTrafficPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    healthCheckNodePort:
+                      type: integer
+                      description: As in a Service.
+                    internalTrafficPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    ipFamilies:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: string
+                      description: As in a Service.
+                    ipFamilyPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    loadBalancerClass:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    loadBalancerIP:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    loadBalancerSourceRanges:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: string
+                      description: As in a Service.
+                    sessionAffinity:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
+                    sessionAffinityConfig:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a Service.
+                    trafficDistribution:
+                      type: string
+                      maxLength: 253
+                      description: As in a Service.
                   x-kubernetes-validations:
                     - rule: >-
                         !has(self.labels) || self.labels.all(k, !(k in ['app.kubernetes.io/name',
@@ -851,18 +1040,109 @@ spec:
                         maxLength: 63
                         pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
                       maxProperties: 64
-                    tolerations:
+                    dnsConfig:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    dnsPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    hostAliases:
                       type: array
-                      description: Tolerations, as in a pod spec.
-                      maxItems: 32
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
                       items:
                         type: object
-                        description: A toleration.
                         x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    hostUsers:
+                      type: boolean
+                      description: As in a pod spec.
+                    os:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    preemptionPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    priorityClassName:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    runtimeClassName:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    schedulerName:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    tolerations:
+                      type: array
+                      maxItems: 64
                       x-kubernetes-list-type: atomic
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    automountServiceAccountToken:
+                      type: boolean
+                      description: As in a pod spec.
+                    enableServiceLinks:
+                      type: boolean
+                      description: As in a pod spec.
+                    hostIPC:
+                      type: boolean
+                      description: As in a pod spec.
+                    hostPID:
+                      type: boolean
+                      description: As in a pod spec.
+                    readinessGates:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    resourceClaims:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    resources:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    schedulingGates:
+                      type: array
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    shareProcessNamespace:
+                      type: boolean
+                      description: As in a pod spec.
+                    serviceAccountName:
+                      type: string
+                      description: >-
+                        ServiceAccount of the pods. It must have the label `dynamokv.io/allow-pods=true`. Defaults to
+                        one without permissions.
+                      minLength: 1
+                      maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     affinity:
                       type: object
-                      description: Affinity, as in a pod spec. The operator adds the zone constraint.
+                      description: >-
+                        Affinity, as in a pod spec. The operator adds the zone constraint, or without zones a preference
+                        for distinct ones.
                       x-kubernetes-preserve-unknown-fields: true
                     topologySpreadConstraints:
                       type: array
@@ -881,10 +1161,6 @@ spec:
                             maxLength: 512
                         x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-list-type: atomic
-                    priorityClassName:
-                      type: string
-                      description: Priority class, as in a pod spec.
-                      maxLength: 253
                     securityContext:
                       type: object
                       description: >-
@@ -1013,9 +1289,9 @@ spec:
                 jobPod:
                   type: object
                   description: >-
-                    Customization of the backup and restore pods. They inherit labels, annotations, env, nodeSelector,
-                    tolerations, priorityClassName and securityContext from `pod`. Labels, annotations and env are
-                    merged by name; the other fields replace the inherited value.
+                    Customization of the backup and restore pods. They inherit securityContext from `pod`, and every
+                    field below except affinity, resources, volumeMounts, volumes and initContainers. Labels,
+                    annotations and env are merged by name; the other fields replace the inherited value.
                   properties:
                     labels:
                       type: object
@@ -1039,23 +1315,57 @@ spec:
                         maxLength: 63
                         pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
                       maxProperties: 64
-                    tolerations:
+                    dnsConfig:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    dnsPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    hostAliases:
                       type: array
-                      description: Tolerations, as in a pod spec.
-                      maxItems: 32
+                      maxItems: 64
+                      x-kubernetes-list-type: atomic
                       items:
                         type: object
-                        description: A toleration.
                         x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    hostUsers:
+                      type: boolean
+                      description: As in a pod spec.
+                    os:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
+                    preemptionPolicy:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    priorityClassName:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    runtimeClassName:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    schedulerName:
+                      type: string
+                      maxLength: 253
+                      description: As in a pod spec.
+                    tolerations:
+                      type: array
+                      maxItems: 64
                       x-kubernetes-list-type: atomic
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
                     affinity:
                       type: object
                       description: Affinity, as in a pod spec.
                       x-kubernetes-preserve-unknown-fields: true
-                    priorityClassName:
-                      type: string
-                      description: Priority class, as in a pod spec.
-                      maxLength: 253
                     resources:
                       type: object
                       description: >-
@@ -1192,13 +1502,14 @@ spec:
                     && (p.name != 'redis' || self.redis.enabled))
                   message: service.ports names a port that is disabled. Remove it, or set access.plaintext or redis.enabled
                 - rule: >-
-                    !has(self.settings.maxValueBytes) || !(has(self.resources.limits) && 'memory' in
-                    self.resources.limits && isQuantity(string(self.resources.limits['memory']))) ||
+                    !has(self.settings.maxValueSize) || !isQuantity(string(self.settings.maxValueSize)) ||
+                    !(has(self.resources.limits) && 'memory' in self.resources.limits &&
+                    isQuantity(string(self.resources.limits['memory']))) ||
                     quantity(string(self.resources.limits['memory'])).asApproximateFloat() >=
-                    double(self.settings.maxValueBytes * 12 + 256 * 1024 * 1024)
+                    quantity(string(self.settings.maxValueSize)).asApproximateFloat() * 12.0 + double(256 * 1024 * 1024)
                   message: >-
-                    settings.maxValueBytes is too large for resources.limits.memory, so the nodes would fail to start.
-                    The limit must be at least 256Mi plus 12 times maxValueBytes
+                    settings.maxValueSize is too large for resources.limits.memory, so the nodes would fail to start.
+                    The limit must be at least 256Mi plus 12 times maxValueSize
                 - rule: self.size >= self.replication.factor
                   message: >-
                     size is less than replication.factor. Increase size, or create the cluster with replication:
@@ -1318,6 +1629,15 @@ spec:
                       type: integer
                       description: Stored size, in bytes.
                       minimum: 0
+                    available:
+                      type: array
+                      description: >-
+                        IDs of this cluster's newest backups in the destination at that time, newest first, for a
+                        DynamoRestore.
+                      maxItems: 50
+                      items:
+                        type: string
+                      x-kubernetes-list-type: atomic
                 backupsEnabledTime:
                   type: string
                   description: Time at which the operator first saw spec.backup.
@@ -1346,6 +1666,40 @@ spec:
                     message:
                       type: string
                       description: Progress of the operation.
+                progress:
+                  type: object
+                  description: Present while the cluster is not Ready. Stalled becomes True if it stays the same for too long.
+                  required:
+                    - digest
+                    - time
+                  properties:
+                    digest:
+                      type: string
+                      description: Digest of what changes when the cluster makes progress.
+                    time:
+                      type: string
+                      description: Time at which the digest last changed.
+                      format: date-time
+                clientsAdmitted:
+                  type: boolean
+                  description: With spec.restoreFrom, whether the Service has been opened to clients.
+                advice:
+                  type: array
+                  description: Choices that work, but give less than you probably expect. The most important comes first.
+                  maxItems: 16
+                  items:
+                    type: object
+                    required:
+                      - reason
+                      - message
+                    properties:
+                      reason:
+                        type: string
+                        description: Machine-readable reason, in CamelCase.
+                      message:
+                        type: string
+                        description: The consequence and the remedy.
+                  x-kubernetes-list-type: atomic
                 nodes:
                   type: array
                   description: Status of each node, keyed by pod.

@@ -18,7 +18,7 @@ spec:
     categories:
       - dynamo
   versions:
-    - name: v1alpha1
+    - name: v1beta1
       served: true
       storage: true
       subresources:
@@ -26,7 +26,7 @@ spec:
       additionalPrinterColumns:
         - name: Cluster
           type: string
-          jsonPath: .spec.cluster
+          jsonPath: .spec.cluster.name
           description: Target DynamoCluster
         - name: Status
           type: string
@@ -68,10 +68,24 @@ spec:
                 - cluster
               properties:
                 cluster:
+                  type: object
+                  description: The target DynamoCluster, in the same namespace.
+                  required:
+                    - name
+                  properties:
+                    name:
+                      type: string
+                      description: Name of the cluster.
+                      minLength: 1
+                      maxLength: 40
+                clusterId:
                   type: string
-                  description: Name of the target DynamoCluster, in the same namespace.
+                  description: >-
+                    The target's `status.clusterId`. The restore fails on any other cluster, such as one that was
+                    rebuilt under the same name. Required with mode Replace.
                   minLength: 1
-                  maxLength: 40
+                  maxLength: 512
+                  pattern: ^[a-z0-9-]+$
                 s3:
                   type: object
                   description: A bucket in S3 or an S3-compatible store.
@@ -126,8 +140,8 @@ spec:
                 backup:
                   type: string
                   description: >-
-                    Backup ID, as shown by `dynamokv backup list`. Defaults to the latest backup, if that is complete
-                    and trusted.
+                    Backup ID, from `status.backup.available` or `dynamokv backup list`. Defaults to the latest backup,
+                    if that is complete and trusted.
                   minLength: 1
                   maxLength: 512
                   pattern: ^[\w-]+$
@@ -154,7 +168,7 @@ spec:
                   type: string
                   description: >-
                     ServiceAccount of the Job, for cloud workload identity. It must have the label
-                    `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
+                    `dynamokv.io/allow-pods=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                   minLength: 1
                   maxLength: 253
                   pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -184,6 +198,10 @@ spec:
                     destination
                 - rule: '!has(self.signedBy) || !has(self.unverified) || !self.unverified'
                   message: signedBy and unverified are mutually exclusive
+                - rule: self.mode != 'Replace' || has(self.clusterId)
+                  message: >-
+                    mode Replace requires clusterId, so that this manifest can never overwrite the data of a later
+                    cluster with the same name. Copy it from status.clusterId of the DynamoCluster
                 - rule: self == oldSelf
                   message: spec is immutable. Create a new DynamoRestore
             status:

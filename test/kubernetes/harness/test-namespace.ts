@@ -2,7 +2,7 @@
  * A namespace for one test file. Everything that the file creates, including volumes, is deleted with it. It
  * enforces the restricted Pod Security Standard, so a pod that needs more privileges never starts.
  */
-import type { DynamoCluster } from "../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoCluster } from "../../../operator/api/v1beta1/cluster.ts";
 import { isNotFound } from "../../../operator/kube/api-connection.ts";
 import { readApi } from "./api-reader.ts";
 import { waitForLine, kubectl, type RunOptions } from "./kubectl.ts";
@@ -54,9 +54,13 @@ export class TestNamespace {
     return this.applyClusters([name], spec);
   }
 
-  /** Applies several clusters with the same spec. */
+  /** Applies several clusters with the same spec. Unless it says otherwise, their rollouts barely pause. */
   async applyClusters(names: readonly string[], spec: object): Promise<void> {
-    const manifest = { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", spec };
+    const manifest = {
+      apiVersion: "dynamokv.io/v1beta1",
+      kind: "DynamoCluster",
+      spec: { update: { canarySeconds: 1 }, ...spec },
+    };
     const manifests = names.map((name) => JSON.stringify({ ...manifest, metadata: { name } }));
     await this.apply(manifests.join("\n---\n"));
   }

@@ -2,8 +2,8 @@ import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/
 import type { AdminRing, AdminStatus, NodeState } from "../../../common/api/admin.ts";
 import { preferenceLists } from "../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
-import { TEMPLATE_HASH } from "../../../operator/api/v1alpha1/annotations.ts";
-import type { DynamoCluster, DynamoClusterSpec } from "../../../operator/api/v1alpha1/cluster.ts";
+import { TEMPLATE_HASH } from "../../../operator/api/v1beta1/annotations.ts";
+import type { DynamoCluster, DynamoClusterSpec } from "../../../operator/api/v1beta1/cluster.ts";
 import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
 import { zoneShares } from "../../../operator/resources/metadata.ts";
 import { statefulSet, templateHash } from "../../../operator/resources/statefulset.ts";
@@ -14,7 +14,7 @@ export const IMAGE = "example/dynamokv:1";
 
 export function makeCluster(spec: Partial<DynamoClusterSpec> = {}): DynamoCluster {
   return {
-    apiVersion: "dynamokv.io/v1alpha1",
+    apiVersion: "dynamokv.io/v1beta1",
     kind: "DynamoCluster",
     metadata: {
       name: "demo",
@@ -30,11 +30,11 @@ export function makeCluster(spec: Partial<DynamoClusterSpec> = {}): DynamoCluste
       storage: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Delete" },
       resources: {},
       imagePullPolicy: "IfNotPresent",
-      updatePolicy: "OnSpecChange",
+      update: { policy: "OnSpecChange", canarySeconds: 120 },
       paused: false,
-      disruptionBudget: true,
-      settings: { logLevel: "info" },
-      access: { anonymous: "none", plaintext: false, app: true },
+      disruptionBudget: { enabled: true },
+      settings: { logLevel: "Info" },
+      access: { anonymous: "None", plaintext: false, app: true },
       redis: { enabled: false },
       network: { policy: true },
       tls: {},

@@ -1,7 +1,7 @@
 import type { AdminRing } from "../../../common/api/admin.ts";
 import type { RingPlan } from "../../../common/api/ring.ts";
-import { DECOMMISSIONED_ANNOTATION } from "../../../operator/api/v1alpha1/annotations.ts";
-import type { DynamoClusterSpec } from "../../../operator/api/v1alpha1/cluster.ts";
+import { DECOMMISSIONED_ANNOTATION } from "../../../operator/api/v1beta1/annotations.ts";
+import type { DynamoClusterSpec } from "../../../operator/api/v1beta1/cluster.ts";
 import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
 import { makeCluster, nodeIdOf, makeObservedState, type NodeOverrides, zoneOf } from "./observed-cluster.ts";
 

@@ -2,7 +2,7 @@ import type {
   DynamoRestore,
   DynamoRestoreSpec,
   DynamoRestoreStatus,
-} from "../../../operator/api/v1alpha1/restore.ts";
+} from "../../../operator/api/v1beta1/restore.ts";
 
 /** A DynamoRestore for the cluster `demo`, as the API server would return it. */
 export function makeRestore(
@@ -10,7 +10,7 @@ export function makeRestore(
   status?: DynamoRestoreStatus,
 ): DynamoRestore {
   return {
-    apiVersion: "dynamokv.io/v1alpha1",
+    apiVersion: "dynamokv.io/v1beta1",
     kind: "DynamoRestore",
     metadata: {
       name: "back",
@@ -20,7 +20,7 @@ export function makeRestore(
       generation: 1,
       creationTimestamp: "2026-01-01T03:00:00Z",
     },
-    spec: { cluster: "demo", mode: "Missing", ...spec },
+    spec: { cluster: { name: "demo" }, mode: "Missing", ...spec },
     ...(status === undefined ? {} : { status }),
   };
 }

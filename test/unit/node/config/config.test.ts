@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { ENV } from "../../../../common/api/deployment.ts";
-import { SPEC_SETTINGS } from "../../../../operator/api/v1alpha1/pod.ts";
+import { SPEC_SETTINGS } from "../../../../operator/api/v1beta1/pod.ts";
 import { type ConfigSource, type NodeConfig, parseNodeConfig } from "../../../../node/config/config.ts";
 import { settingsTable } from "../../../../node/config/settings.ts";
 
@@ -306,7 +306,10 @@ describe("node config", () => {
   });
 
   it("has every setting that the operator or the CLI refers to", () => {
-    expect(settingsTable.map(({ name }) => name)).to.include.members([...Object.keys(ENV), ...SPEC_SETTINGS]);
+    expect(settingsTable.map(({ name }) => name)).to.include.members([
+      ...Object.keys(ENV),
+      ...Object.values(SPEC_SETTINGS),
+    ]);
   });
 });
 

@@ -197,7 +197,7 @@ describe("operator: backups", () => {
     await harness.startOperator();
     await harness.untilReason("RequiresUpdate", "OperatorChanged");
     expect([harness.status!.phase, hasImage("example/dynamokv:1")]).to.deep.equal(["Ready", true]);
-    harness.change({ updatePolicy: "Automatic" });
+    harness.change({ update: { policy: "Automatic" } });
     await harness.until("the CronJob follows the nodes", () => hasImage("example/dynamokv:2"));
   });
 

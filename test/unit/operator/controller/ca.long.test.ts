@@ -29,9 +29,13 @@ describe("operator: the CA", () => {
   function createUser(name: string, ownerReferences: readonly object[]): void {
     const texts = { password: "p".repeat(32), "ca.crt": roots().join("") };
     harness.writeSecret("shop", name, texts, { labels: { "dynamokv.io/user": name }, ownerReferences });
-    const spec = { cluster: { name: "demo" }, buckets: [{ name: "*", permissions: ["read"] }] };
+    const spec = {
+      cluster: { name: "demo" },
+      admin: "None",
+      buckets: [{ name: "*", permissions: ["Read"] }],
+    };
     const metadata = { name, namespace: "shop" };
-    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", metadata, spec });
   }
 
   it("is rotated in stages, each of which waits for the previous one, without restarting pods", async () => {

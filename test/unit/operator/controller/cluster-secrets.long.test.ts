@@ -38,7 +38,7 @@ describe("operator: the cluster secret", () => {
     const before = key() as string;
     const podsBefore = pods();
     deleteSecret();
-    harness.change({ settings: { logLevel: "debug" } });
+    harness.change({ settings: { logLevel: "Debug" } });
     await harness.startOperator();
     await harness.until(
       "SecretMissing is reported",

@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
 const OTHER_CLUSTER = {
-  apiVersion: "dynamokv.io/v1alpha1",
+  apiVersion: "dynamokv.io/v1beta1",
   kind: "DynamoCluster",
   name: "demo-nodes",
   uid: "uid-1",
@@ -52,7 +52,7 @@ describe("operator: name conflicts", () => {
       const changedKinds = harness.api.objects.changes.map((change) => change.object.kind);
       expect(new Set(changedKinds)).to.deep.equal(new Set([kind, "DynamoCluster", "Event"]));
       harness.api.objects.delete(kind, "shop", metadata.name);
-      harness.change({ settings: { logLevel: "warn" } });
+      harness.change({ settings: { logLevel: "Warn" } });
       await harness.untilReady();
     });
   }

@@ -10,7 +10,7 @@ describe("operator: permissions and CRDs", () => {
   afterEach(() => harness.stop());
 
   const BACKUP = { schedule: "@daily", retentionCount: 1, destination: { volumeClaim: "backups" } };
-  const API_VERSION = "dynamokv.io/v1alpha1";
+  const API_VERSION = "dynamokv.io/v1beta1";
   const count = (kind: string): number => harness.api.objects.list(kind).length;
 
   function createAccount(name: string, labels: object = {}): void {
@@ -26,18 +26,18 @@ describe("operator: permissions and CRDs", () => {
   it("runs backups and restores as a ServiceAccount only while it opts in", async () => {
     const optIn = (value: string | null): unknown =>
       harness.api.objects.mergePatch("ServiceAccount", "shop", "deployer", {
-        metadata: { labels: { "dynamokv.io/allow-jobs": value } },
+        metadata: { labels: { "dynamokv.io/allow-pods": value } },
       });
     createAccount("deployer");
     harness.create({ backup: { ...BACKUP, serviceAccountName: "deployer" } });
     await harness.startOperator();
     await harness.untilReady();
     expect(await harness.untilReason("BackedUp", "ServiceAccountNotAllowed")).to.contain(
-      "kubectl -n shop label serviceaccount deployer dynamokv.io/allow-jobs=true",
+      "kubectl -n shop label serviceaccount deployer dynamokv.io/allow-pods=true",
     );
     expect(cronJob()).to.deep.equal([true, "demo-nodes"]);
     const metadata = { name: "again", namespace: "shop" };
-    const spec = { cluster: "demo", mode: "Missing" };
+    const spec = { cluster: { name: "demo" }, mode: "Missing" };
     const restore = (): string =>
       String(harness.api.objects.get("DynamoRestore", "shop", "again").status?.["message"]);
     optIn("true");
@@ -53,7 +53,7 @@ describe("operator: permissions and CRDs", () => {
 
   for (const evasion of ["pauses the cluster", "makes the CronJob invalid"]) {
     it(`stops using a ServiceAccount that opts out, even if the author ${evasion}`, async () => {
-      createAccount("deployer", { "dynamokv.io/allow-jobs": "true" });
+      createAccount("deployer", { "dynamokv.io/allow-pods": "true" });
       harness.create({ backup: { ...BACKUP, serviceAccountName: "deployer" } });
       await harness.startOperator();
       await harness.untilReady();
@@ -71,7 +71,7 @@ describe("operator: permissions and CRDs", () => {
 
   it("never runs Jobs as its own ServiceAccount", async () => {
     [harness.namespace, harness.watchNamespaces] = ["shop", ["shop"]];
-    createAccount("operator", { "dynamokv.io/allow-jobs": "true" });
+    createAccount("operator", { "dynamokv.io/allow-pods": "true" });
     harness.create({ backup: { ...BACKUP, serviceAccountName: "operator" } });
     await harness.startOperator();
     expect(await harness.untilReason("BackedUp", "ServiceAccountNotAllowed")).to.contain("never run as");
@@ -109,10 +109,18 @@ describe("operator: permissions and CRDs", () => {
   it("manages the watched namespaces in which it has permissions, even if it lacks them in another", async () => {
     harness.watchNamespaces = ["deleted", "shop", "till"];
     harness.api.allowedNamespaces = ["shop", "till"];
-    harness.create({ access: { anonymous: "none", plaintext: false, app: false, namespaces: ["*"] } });
+    harness.create({
+      access: {
+        anonymous: "None",
+        plaintext: false,
+        app: false,
+        grants: [{ namespaces: ["*"], buckets: [{ name: "*", permissions: ["Read", "Write"] }] }],
+      },
+    });
     const spec = {
       cluster: { name: "demo", namespace: "shop" },
-      buckets: [{ name: "*", permissions: ["read"] }],
+      admin: "None",
+      buckets: [{ name: "*", permissions: ["Read"] }],
     };
     for (const namespace of ["till", "office"])
       harness.api.objects.create({

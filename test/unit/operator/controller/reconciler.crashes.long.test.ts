@@ -42,7 +42,7 @@ const STAGES: readonly Stage[] = [
   },
   {
     name: "a rollout",
-    begin: (harness) => harness.change({ settings: { logLevel: "debug" } }),
+    begin: (harness) => harness.change({ settings: { logLevel: "Debug" } }),
     isDone: (harness) =>
       harness.status?.nodes?.every(({ upToDate }) => upToDate) === true && isApplied(harness),
   },

@@ -75,7 +75,7 @@ describe("operator: reconcile", () => {
     let minPods = 3;
     harness.api.objects.onChange(() => (minPods = Math.min(minPods, harness.api.objects.list("Pod").length)));
     harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
-      spec: { settings: { logLevel: "debug" } },
+      spec: { settings: { logLevel: "Debug" } },
     });
     await harness.until(
       "all pods are replaced",
@@ -91,7 +91,7 @@ describe("operator: reconcile", () => {
     let restarts: string[];
     let beforeRestart: (restart: string) => void;
 
-    async function start(spec: { disruptionBudget?: boolean } = {}): Promise<void> {
+    async function start(spec: { disruptionBudget?: { enabled: boolean } } = {}): Promise<void> {
       harness.create({ size: 6, zones: ["a", "b", "c"], ...spec });
       await harness.startOperator();
       await harness.untilReady();
@@ -124,7 +124,7 @@ describe("operator: reconcile", () => {
     });
 
     it("evicts every pod if the budget is the user's", async () => {
-      await start({ disruptionBudget: false });
+      await start({ disruptionBudget: { enabled: false } });
       await roll("example/dynamokv:2");
       expect(restarts.filter((restart) => restart.startsWith("evict"))).to.have.length(6);
       expect(countSteps()).to.equal(4);
@@ -176,7 +176,7 @@ describe("operator: reconcile", () => {
     harness.api.beforeWrite = (request) => {
       if (request.endsWith("/eviction")) throw new StatusError(429, "TooManyRequests", "Cannot evict pod");
     };
-    harness.change({ settings: { logLevel: "debug" } });
+    harness.change({ settings: { logLevel: "Debug" } });
     await harness.until(
       "the blocked eviction is reported",
       () => harness.status?.message?.includes("does not currently allow an eviction") === true,
@@ -242,7 +242,7 @@ describe("operator: reconcile", () => {
       if (/^PATCH .*persistentvolumeclaims/.test(request))
         throw new StatusError(403, "Forbidden", "the storageclass must support resize");
     };
-    const settings = { logLevel: "debug" };
+    const settings = { logLevel: "Debug" };
     harness.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" }, settings });
     const restarts = (): number => harness.events.filter((reason) => reason === "NodeRestarted").length;
     await harness.until("all nodes have the new settings", () => restarts() === 3);
@@ -361,7 +361,7 @@ describe("operator: reconcile", () => {
     harness.api.disconnectWatches();
     harness.api.watchesPaused = true;
     harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
-      spec: { settings: { logLevel: "warn" } },
+      spec: { settings: { logLevel: "Warn" } },
     });
     await harness.advance(2_000);
     harness.api.resumeWatches();

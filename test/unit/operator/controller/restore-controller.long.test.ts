@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { DynamoRestoreStatus } from "../../../../operator/api/v1alpha1/restore.ts";
+import type { DynamoRestoreStatus } from "../../../../operator/api/v1beta1/restore.ts";
 import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
@@ -26,10 +26,10 @@ describe("operator: restores", () => {
 
   function createRestore(name: string, spec: Record<string, unknown> = {}): void {
     harness.api.objects.create({
-      apiVersion: "dynamokv.io/v1alpha1",
+      apiVersion: "dynamokv.io/v1beta1",
       kind: "DynamoRestore",
       metadata: { name, namespace: "shop" },
-      spec: { cluster: "demo", mode: "Missing", ...NAS, ...spec },
+      spec: { cluster: { name: "demo" }, mode: "Missing", ...NAS, ...spec },
     });
   }
 
@@ -168,13 +168,13 @@ describe("operator: restores", () => {
       if (!request.endsWith("/dynamorestores/again/status")) return;
       harness.api.beforeWrite = () => undefined;
       harness.api.objects.delete("DynamoRestore", "shop", "again");
-      createRestore("again", { cluster: "other" });
+      createRestore("again", { cluster: { name: "other" } });
     };
     finishJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
     const spec = () => harness.api.objects.find("DynamoRestore", "shop", "again")?.spec;
     await harness.until(
       "the new restore has a status",
-      () => spec()?.["cluster"] === "other" && statusOf("again") !== undefined,
+      () => JSON.stringify(spec()).includes("other") && statusOf("again") !== undefined,
     );
     expect(statusOf("again")?.phase).to.equal("Pending");
     expect(harness.events).not.to.include("RestoreCompleted");

@@ -13,7 +13,12 @@ describe("operator: users", () => {
   beforeEach(async () => {
     harness = new OperatorHarness();
     harness.create({
-      access: { anonymous: "none", plaintext: false, app: true, namespaces: ["shop", "till"] },
+      access: {
+        anonymous: "None",
+        plaintext: false,
+        app: true,
+        grants: [{ namespaces: ["till"], buckets: [{ name: "*", permissions: ["Read", "Write"] }] }],
+      },
     });
     await harness.startOperator();
     await harness.untilReady();
@@ -31,12 +36,13 @@ describe("operator: users", () => {
 
   function createUser(namespace: string, name: string, cluster = "demo"): void {
     harness.api.objects.create({
-      apiVersion: "dynamokv.io/v1alpha1",
+      apiVersion: "dynamokv.io/v1beta1",
       kind: "DynamoUser",
       metadata: { name, namespace },
       spec: {
         cluster: { name: cluster, namespace: "shop" },
-        buckets: [{ name: "carts-*", permissions: ["read"] }],
+        admin: "None",
+        buckets: [{ name: "carts-*", permissions: ["Read"] }],
       },
     });
   }
@@ -110,15 +116,15 @@ describe("operator: users", () => {
   });
 
   const bucketsOf = (names: readonly string[]): object[] =>
-    names.map((name) => ({ name, permissions: ["read"] }));
+    names.map((name) => ({ name, permissions: ["Read"] }));
   const manyBuckets = Array.from({ length: 256 }, (_, i) => String(i).padEnd(255, "x"));
 
   function createUserWithBuckets(name: string, names: readonly string[]): void {
     const [metadata, spec] = [
       { name, namespace: "shop" },
-      { cluster: { name: "demo" }, buckets: bucketsOf(names) },
+      { cluster: { name: "demo" }, admin: "None", buckets: bucketsOf(names) },
     ];
-    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", metadata, spec });
   }
 
   it("keeps existing users when an older one outgrows the remaining ACL space", async () => {
@@ -142,7 +148,7 @@ describe("operator: users", () => {
   it("removes a user even if the first node cannot store the ACL", async () => {
     let fullPod: string | undefined;
     harness.pods.canStoreAcl = (pod) => (fullPod ??= pod) !== pod;
-    harness.change({ access: { anonymous: "none", app: false } });
+    harness.change({ access: { anonymous: "None", app: false } });
     await harness.until("the user is removed from the ACL", () => rules().users["app"] === undefined);
   });
 
@@ -172,9 +178,9 @@ describe("operator: users", () => {
   });
 
   it("provides a Redis URL once Redis is enabled", async () => {
-    const spec = { cluster: { name: "demo", namespace: "shop" }, redis: { database: 3 } };
+    const spec = { cluster: { name: "demo", namespace: "shop" }, admin: "None", redis: { database: 3 } };
     const metadata = { name: "sessions", namespace: "till" };
-    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", metadata, spec });
     await harness.until("RedisDisabled is reported", () => reasonOf("till", "sessions") === "RedisDisabled");
     harness.change({ redis: { enabled: true } });
     await harness.until("the user is applied", () => reasonOf("till", "sessions") === "Applied");
@@ -276,7 +282,7 @@ describe("operator: users", () => {
       if (reasonOf("till", "checkout") === "Pending")
         pending = structuredClone(user("till", "checkout")!.status);
     };
-    const spec = { buckets: [{ name: "prices", permissions: ["read"] }] };
+    const spec = { buckets: [{ name: "prices", permissions: ["Read"] }] };
     harness.api.objects.mergePatch("DynamoUser", "till", "checkout", { spec });
     await harness.until(
       "the user has gone through Pending",
@@ -306,7 +312,7 @@ describe("operator: users", () => {
       [reasonOf("till", "taken"), reasonOf("office", "outsider"), reasonOf("till", "lost")].every(Boolean),
     );
     expect(reasonOf("till", "taken")).to.equal("NameConflict");
-    expect(reasonOf("office", "outsider")).to.equal("NamespaceNotAllowed");
+    expect(reasonOf("office", "outsider")).to.equal("NotGranted");
     expect(reasonOf("till", "lost")).to.equal("ClusterNotFound");
     expect(rules().users).to.have.all.keys("app");
     // An administrator labels the Secret to confirm that it holds this user's password.
@@ -318,7 +324,7 @@ describe("operator: users", () => {
   });
 
   it("reports anonymous access in the Secured condition", async () => {
-    harness.change({ access: { anonymous: "write", app: false } });
+    harness.change({ access: { anonymous: "Write", app: false } });
     await harness.until("anonymous access is enabled", () => rules().anonymous === "write");
     await harness.until(
       "AnonymousAccess is reported",

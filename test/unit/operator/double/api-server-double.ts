@@ -87,7 +87,7 @@ export class ApiServerDouble {
     try {
       if (url.pathname === OPENAPI_PATH) {
         const schemas = [...this.schemas].map(
-          ([kind, schema]) => [`io.dynamokv.v1alpha1.${kind}`, schema] as const,
+          ([kind, schema]) => [`io.dynamokv.v1beta1.${kind}`, schema] as const,
         );
         return send(response, 200, { components: { schemas: Object.fromEntries(schemas) } });
       }
@@ -101,7 +101,11 @@ export class ApiServerDouble {
         this.#watch(target, Number(url.searchParams.get("resourceVersion")), response);
         return;
       }
-      const result = request.method === "GET" ? this.#read(target) : this.#write(request, url, target, body);
+      const { method = "", headers } = request;
+      const result =
+        method === "GET"
+          ? this.#read(target)
+          : this.#write({ method, url, body, contentType: headers["content-type"] });
       send(response, 200, result);
     } catch (error) {
       if (!(error instanceof StatusError)) throw error;
@@ -116,37 +120,12 @@ export class ApiServerDouble {
     return { metadata: { resourceVersion: String(this.objects.version) }, items };
   }
 
-  #write(request: IncomingMessage, url: URL, target: ResourcePath, body: Record<string, unknown>): unknown {
-    const description = `${request.method} ${url.pathname}`;
-    this.beforeWrite(description);
-    const result = this.#change(request, url, target, body);
+  #write(request: WriteRequest): unknown {
+    this.beforeWrite(`${request.method} ${request.url.pathname}`);
+    const result = applyWrite(this.objects, request);
     this.writes += 1;
     this.afterWrite(this.writes);
     return result;
-  }
-
-  #change(request: IncomingMessage, url: URL, target: ResourcePath, body: Record<string, unknown>): unknown {
-    const { kind, namespace, name, subresource } = target;
-    switch (request.method ?? "") {
-      case "POST":
-        if (subresource === "eviction") {
-          const { deleteOptions } = body as { deleteOptions: { preconditions: { uid: string } } };
-          return this.objects.delete("Pod", namespace, name, deleteOptions.preconditions);
-        }
-        return this.objects.create(body);
-      case "PUT":
-        return this.objects.replace(body);
-      case "PATCH":
-        if (request.headers["content-type"] === "application/merge-patch+json")
-          return this.objects.mergePatch(kind, namespace, name, body);
-        return this.objects.apply(
-          body,
-          url.searchParams.get("fieldManager") ?? "",
-          subresource === "status" ? "status" : "",
-        );
-      default:
-        return this.objects.delete(kind, namespace, name, body["preconditions"] as { uid?: string });
-    }
   }
 
   #watch({ kind, namespace }: ResourcePath, since: number, response: ServerResponse): void {
@@ -163,6 +142,38 @@ export class ApiServerDouble {
   }
 }
 
+export interface WriteRequest {
+  readonly method: string;
+  readonly url: URL;
+  readonly contentType: string | undefined;
+  readonly body: Record<string, unknown>;
+}
+
+/** Returns the response to a request that changes an object. Throws StatusError. */
+export function applyWrite(objects: ObjectStore, { method, url, contentType, body }: WriteRequest): unknown {
+  const { kind, namespace, name, subresource } = parseResourcePath(url.pathname);
+  switch (method) {
+    case "POST":
+      if (subresource === "eviction") {
+        const { deleteOptions } = body as { deleteOptions: { preconditions: { uid: string } } };
+        return objects.delete("Pod", namespace, name, deleteOptions.preconditions);
+      }
+      return url.searchParams.has("dryRun") ? body : objects.create(body);
+    case "PUT":
+      return objects.replace(body);
+    case "PATCH":
+      if (contentType === "application/merge-patch+json")
+        return objects.mergePatch(kind, namespace, name, body);
+      return objects.apply(
+        body,
+        url.searchParams.get("fieldManager") ?? "",
+        subresource === "status" ? "status" : "",
+      );
+    default:
+      return objects.delete(kind, namespace, name, body["preconditions"] as { uid?: string });
+  }
+}
+
 interface ResourcePath {
   readonly kind: string;
   readonly namespace: string;
@@ -170,7 +181,7 @@ interface ResourcePath {
   readonly subresource: string;
 }
 
-function parseResourcePath(path: string): ResourcePath {
+export function parseResourcePath(path: string): ResourcePath {
   const match =
     /^\/(?:api\/v1|apis\/[^/]+\/[^/]+)(?:\/namespaces\/([^/]+))?\/([^/]+)(?:\/([^/]+))?(?:\/([^/]+))?$/.exec(
       path,

@@ -17,6 +17,8 @@ export class JumpingClock implements Clock {
 
   readonly nowMs = (): number => this.#nowMs;
 
+  readonly wallMs = (): number => Date.now();
+
   readonly after = (delayMs: number, callback: () => void): (() => void) => {
     const timer = { atMs: this.#nowMs + delayMs, callback };
     this.#timers.add(timer);

@@ -1,4 +1,4 @@
-import type { DynamoClusterSpec, DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterSpec, DynamoClusterStatus } from "../../../../operator/api/v1beta1/cluster.ts";
 import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { KubeClient } from "../../../../operator/kube/client.ts";

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { LAYOUT_ANNOTATION } from "../../../../operator/api/v1alpha1/annotations.ts";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import { LAYOUT_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { findClaimMismatch, layoutRecord } from "../../../../operator/plan/adoption.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";

@@ -93,7 +93,12 @@ describe("operator: nextStep", () => {
       const requests = { storage: storedSize };
       const statefulSets = observed.statefulSets.map((set) => ({
         ...set,
-        spec: { ...set.spec!, volumeClaimTemplates: [{ spec: { resources: { requests } } }] },
+        spec: {
+          ...set.spec!,
+          volumeClaimTemplates: [
+            { ...set.spec!.volumeClaimTemplates![0], spec: { resources: { requests } } },
+          ],
+        },
       }));
       const claims = observed.claims.map((claim) => ({
         ...claim,

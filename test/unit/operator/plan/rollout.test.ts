@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import type { AdminRing } from "../../../../common/api/admin.ts";
-import { RESTARTED_AT } from "../../../../operator/api/v1alpha1/annotations.ts";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import { RESTARTED_AT } from "../../../../operator/api/v1beta1/annotations.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { latestRing, readOwners } from "../../../../operator/observe/members.ts";
 import { buildNodeViews, type ObservedState } from "../../../../operator/observe/state.ts";
 import { findEvictionBlocker } from "../../../../operator/plan/disruption.ts";

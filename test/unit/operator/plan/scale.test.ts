@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DECOMMISSIONED_ANNOTATION } from "../../../../operator/api/v1alpha1/annotations.ts";
+import { DECOMMISSIONED_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
 import { buildNodeViews, type ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { expectedPods } from "../../../../operator/plan/pods.ts";

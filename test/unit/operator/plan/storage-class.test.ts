@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import {

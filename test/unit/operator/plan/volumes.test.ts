@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { LOST_ANNOTATION } from "../../../../operator/api/v1alpha1/annotations.ts";
+import { LOST_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
 import { podNameOf } from "../../../../operator/observe/members.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { EXIT } from "../../../../cli/io.ts";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { backupJob } from "../../../../operator/resources/jobs.ts";
 import { selectorLabels } from "../../../../operator/resources/metadata.ts";
 import { makeCluster, IMAGE } from "../observed-cluster.ts";

@@ -1,6 +1,6 @@
 import type { V1NetworkPolicyPeer } from "@kubernetes/client-node";
 import { expect } from "chai";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { networkPolicy } from "../../../../operator/resources/network.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
@@ -48,7 +48,9 @@ describe("operator: the NetworkPolicy", () => {
   });
 
   it("also allows clients from the namespaces of its users, and from anywhere if its Service is exposed", () => {
-    const access = (...namespaces: string[]) => ({ access: { ...makeCluster().spec.access, namespaces } });
+    const access = (...namespaces: string[]) => ({
+      access: { ...makeCluster().spec.access, grants: [{ namespaces, buckets: [] }] },
+    });
     expect(allowedPeers({}, access("till"))[8443]).to.deep.equal(["own namespace", "till", "dynamokv demo"]);
     expect(allowedPeers({}, access("*"))[8443]).to.include("all namespaces");
     const exposed = allowedPeers({}, { service: { type: "LoadBalancer" } });

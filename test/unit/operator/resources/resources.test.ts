@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { SPEC_HASH, TEMPLATE_HASH } from "../../../../operator/api/v1alpha1/annotations.ts";
+import { SPEC_HASH, TEMPLATE_HASH } from "../../../../operator/api/v1beta1/annotations.ts";
 import { certificateNames, podNames, zoneShares } from "../../../../operator/resources/metadata.ts";
 import { clientService } from "../../../../operator/resources/network.ts";
 import { podSecurity, podTemplate } from "../../../../operator/resources/pod.ts";
@@ -79,9 +79,9 @@ describe("operator: desired objects", () => {
     expect(disruptionBudget(makeCluster({ size: 3, replication: single }), { minAvailable: 3 })).to.equal(
       undefined,
     );
-    expect(disruptionBudget(makeCluster({ disruptionBudget: false }), { minAvailable: 3 })).to.equal(
-      undefined,
-    );
+    expect(
+      disruptionBudget(makeCluster({ disruptionBudget: { enabled: false } }), { minAvailable: 3 }),
+    ).to.equal(undefined);
   });
 
   it("have valid names for any zone, and select hosts by its exact value", () => {
@@ -193,7 +193,7 @@ describe("operator: desired objects", () => {
     expect(addressWith({})).to.equal(`demo.${makeCluster().metadata.namespace}.svc:6379`);
     expect(addressWith({ tls: { names: ["kv.example.org"] } })).to.equal(undefined);
     expect(addressWith({ tls: { secretName: "public" } })).to.equal(undefined);
-    expect(addressWith({ access: { anonymous: "none", plaintext: true, app: true } })).to.equal(undefined);
+    expect(addressWith({ access: { anonymous: "None", plaintext: true, app: true } })).to.equal(undefined);
   });
 
   it("set the mmap threshold only if the memory limit is below 1 GiB", () => {
@@ -228,13 +228,13 @@ describe("operator: pod templates", () => {
       statefulSet(cluster, { share, image: cluster.spec.image ?? IMAGE, live }).spec!.template.metadata!
         .annotations![TEMPLATE_HASH];
     const before = hash(makeCluster());
-    expect(hash(makeCluster({ settings: { logLevel: "debug" } }))).not.to.equal(before);
+    expect(hash(makeCluster({ settings: { logLevel: "Debug" } }))).not.to.equal(before);
     expect(hash(makeCluster({ image: "example/dynamokv:2" }))).not.to.equal(before);
     expect(hash(makeCluster({ size: 5 }))).to.equal(before);
   });
 
   it("multiply the timeouts of the probes and the termination grace period by the timeout scale", () => {
-    const cluster = makeCluster({ settings: { logLevel: "info", timeoutScale: 3 } });
+    const cluster = makeCluster({ settings: { logLevel: "Info", timeoutScale: 3 } });
     const pod = statefulSet(cluster, { share, image: IMAGE, live }).spec!.template.spec!;
     expect(pod.terminationGracePeriodSeconds).to.equal(90);
     const [node] = pod.containers;
@@ -263,14 +263,16 @@ describe("operator: pod templates", () => {
     expect(resourcesOf({ limits })).to.deep.equal({ requests: { cpu: "50m", memory: "384Mi" }, limits });
   });
 
-  it("are unchanged by an operator upgrade unless updatePolicy is Automatic or the spec changes", () => {
+  it("are unchanged by an operator upgrade unless update.policy is Automatic or the spec changes", () => {
     const newer = { zone: "", image: "example/dynamokv:2", live };
     expect(resolveTemplate(makeCluster(), newer)).to.include({
       isDeferred: true,
       template: live.spec!.template,
     });
-    expect(resolveTemplate(makeCluster({ updatePolicy: "Automatic" }), newer).isDeferred).to.equal(false);
-    const changed = resolveTemplate(makeCluster({ settings: { logLevel: "debug" } }), newer);
+    expect(
+      resolveTemplate(makeCluster({ update: { policy: "Automatic", canarySeconds: 0 } }), newer).isDeferred,
+    ).to.equal(false);
+    const changed = resolveTemplate(makeCluster({ settings: { logLevel: "Debug" } }), newer);
     expect(changed.isDeferred).to.equal(false);
     expect(changed.specHash).not.to.equal(live.metadata!.annotations![SPEC_HASH]);
   });

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
-import type { DynamoRestoreSpec } from "../../../../operator/api/v1alpha1/restore.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
+import type { DynamoRestoreSpec } from "../../../../operator/api/v1beta1/restore.ts";
 import { restoreJob } from "../../../../operator/resources/jobs.ts";
 import { makeCluster, IMAGE } from "../observed-cluster.ts";
 import { makeRestore } from "../restore-sample.ts";

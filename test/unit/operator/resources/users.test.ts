@@ -1,8 +1,13 @@
 import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
 import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
-import type { DynamoUser } from "../../../../operator/api/v1alpha1/user.ts";
-import { buildAcl, clusterUsers, findRejectedUsers } from "../../../../operator/resources/users.ts";
+import type { DynamoUser } from "../../../../operator/api/v1beta1/user.ts";
+import {
+  buildAcl,
+  clusterUsers,
+  explainNotGranted,
+  findRejectedUsers,
+} from "../../../../operator/resources/users.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
 const [NOW, TOMORROW] = ["2030-01-31T10:00:00.000Z", "2030-02-01T10:00:00.000Z"] as const;
@@ -17,12 +22,18 @@ describe("operator: the ACL", () => {
   };
 
   it("accepts an administrator only from the cluster's own namespace", () => {
-    const cluster = makeCluster({ access: { ...makeCluster().spec.access, app: false, namespaces: ["*"] } });
+    const cluster = makeCluster({
+      access: {
+        ...makeCluster().spec.access,
+        app: false,
+        grants: [{ namespaces: ["*"], buckets: [{ name: "*", permissions: ["Read"] }] }],
+      },
+    });
     const resources = ["shop", "other"].map((namespace): DynamoUser => ({
-      apiVersion: "dynamokv.io/v1alpha1",
+      apiVersion: "dynamokv.io/v1beta1",
       kind: "DynamoUser",
       metadata: { name: "ada", namespace, uid: namespace, generation: 1 },
-      spec: { cluster: { name: "demo", namespace: "shop" }, admin: "write" },
+      spec: { cluster: { name: "demo", namespace: "shop" }, admin: "Write" },
     }));
     const users = clusterUsers(cluster, resources);
     const rejected = findRejectedUsers(users);
@@ -76,5 +87,32 @@ describe("operator: the ACL", () => {
     expect(aclUser("new", many)!.passwords.map(({ sha256 }) => sha256))
       .to.have.length(8)
       .and.to.include("new");
+  });
+});
+
+describe("operator: grants", () => {
+  const grants = [
+    { namespaces: ["till"], buckets: [{ name: "till.*", permissions: ["Read", "Write"] }] },
+    { namespaces: ["till", "web"], buckets: [{ name: "prices", permissions: ["Read"] }] },
+  ] as const;
+  const cluster = makeCluster({ access: { ...makeCluster().spec.access, grants } });
+  const excess = (namespace: string, spec: object) =>
+    explainNotGranted(cluster, { metadata: { namespace }, spec } as DynamoUser);
+  const asking = (name: string, ...permissions: string[]) => ({ buckets: [{ name, permissions }] });
+
+  it("are not needed in the cluster's own namespace, even if other namespaces have some", () => {
+    expect(excess("shop", asking("*", "Read", "Write"))).to.equal(undefined);
+  });
+
+  it("admit a user only if they cover every permission that it asks for", () => {
+    for (const name of ["till.*", "till.a*", "till.carts"])
+      expect(excess("till", asking(name, "Write"))).to.equal(undefined);
+    expect(excess("till", asking("prices", "Read"))).to.equal(undefined);
+    expect(excess("till", asking("prices", "Read", "Write"))).to.equal("Write on prices");
+    for (const name of ["*", "till*", "prices*", "prices2"])
+      expect(excess("till", asking(name, "Read"))).to.equal(`Read on ${name}`);
+    expect(excess("till", { redis: { database: 1 } })).to.equal("Read on redis.1");
+    expect(excess("web", asking("till.carts", "Read"))).to.equal("Read on till.carts");
+    expect(excess("office", asking("prices", "Read"))).to.equal("any access");
   });
 });

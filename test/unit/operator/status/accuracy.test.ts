@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterStatus } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
@@ -126,7 +126,7 @@ describe("operator: problem reporting", () => {
 
   it("keeps Secured False if anonymous access is disabled in the spec while paused", () => {
     const status = statusOf(
-      makeObservedState(makeCluster({ access: { anonymous: "write", plaintext: false, app: true } })),
+      makeObservedState(makeCluster({ access: { anonymous: "Write", plaintext: false, app: true } })),
     );
     const paused = makeObservedState({ ...makeCluster({ paused: true }), status });
     expect(condition(statusOf(paused), "Secured").status).to.equal("False");

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { DynamoClusterStatus } from "../../../../operator/api/v1beta1/cluster.ts";
 import { backupRuns, type ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
@@ -142,10 +142,10 @@ describe("operator: conditions that must not stay True", () => {
   it("reports replicas that share a host", () => {
     const on = (...hosts: string[]) => {
       const pods = healthy.pods.map((pod, i) => ({ ...pod, spec: { nodeName: hosts[i]!, containers: [] } }));
-      return condition({ ...healthy, pods }, "Advisory");
+      return statusOf({ ...healthy, pods }).advice?.[0];
     };
-    expect(on("a", "b", "c").status).to.equal("False");
-    expect(on("a", "b", "a").message).to.include("demo-0, demo-2 run on host a");
+    expect(on("a", "b", "c")).to.equal(undefined);
+    expect(on("a", "b", "a")?.message).to.include("demo-0, demo-2 run on host a");
   });
 
   it("does not claim a setting before the pods have it", () => {
@@ -153,7 +153,7 @@ describe("operator: conditions that must not stay True", () => {
     const pods = healthy.pods.map((pod) => ({ ...pod, spec }));
     expect(condition({ ...healthy, pods }, "Secured").reason).to.equal("Plaintext");
     const rolling = makeObservedState(makeCluster(), [{ upToDate: false, quorums: { readQuorum: 1 } }]);
-    expect(condition(rolling, "Advisory").message).to.include("pods still use the previous quorums");
+    expect(statusOf(rolling).advice?.[0]?.message).to.include("pods still use the previous quorums");
     expect(condition(makeObservedState(makeCluster({ paused: true })), "Reconciled").status).to.equal(
       "Unknown",
     );

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
-import { statusSchema } from "../../../../operator/api/v1alpha1/status-schema.ts";
+import type { DynamoClusterStatus } from "../../../../operator/api/v1beta1/cluster.ts";
+import { statusSchema } from "../../../../operator/api/v1beta1/status-schema.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../../../../operator/status/cluster-status.ts";

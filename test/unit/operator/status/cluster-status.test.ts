@@ -249,19 +249,16 @@ describe("operator: status", () => {
     expect(statusOf(removedManually).message).to.include("kubectl delete pvc/data-demo-1");
   });
 
-  it("gives all advice in one condition, without affecting Ready", () => {
+  it("lists all advice, without affecting Ready", () => {
     const zones = ["a", "b"];
     const replication = { factor: 3, readQuorum: 1, writeQuorum: 2 };
     const unwise = makeObservedState(makeCluster({ zones, replication }));
-    expect(condition(unwise, "Advisory")).to.include({
-      status: "True",
-      reason: "ReadsMayBeStale,UnequalZones",
-    });
-    expect(condition(unwise, "Advisory").message).to.include("R + W = 3").and.include("a 2, b 1");
+    const { advice = [] } = statusOf(unwise);
+    expect(advice.map(({ reason }) => reason)).to.deep.equal(["ReadsMayBeStale", "UnequalZones"]);
+    expect(advice[0]!.message).to.include("R + W = 3");
+    expect(advice[1]!.message).to.include("a 2, b 1");
     expect(condition(unwise, "Ready").status).to.equal("True");
-    expect(condition(makeObservedState(makeCluster({ size: 4, zones })), "Advisory").status).to.equal(
-      "False",
-    );
+    expect(statusOf(makeObservedState(makeCluster({ size: 4, zones }))).advice).to.equal(undefined);
   });
 
   it("updates lastTransitionTime only for conditions that changed", () => {

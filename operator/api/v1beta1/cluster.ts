@@ -6,22 +6,25 @@ import {
   jobPodSchema,
   labelMap,
   podSchema,
+  reservedAnnotationsRule,
   reservedLabelsRule,
   settingsSchema,
   stringMap,
 } from "./pod.ts";
+import { passedThrough } from "./passthrough.ts";
+import { quantity, quantityBetween } from "./quantity-schema.ts";
 import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
 import type { statusSchema } from "./status-schema.ts";
 
 /**
  * The DynamoCluster resource. The types describe it as the API server returns it, with defaults applied.
  *
- * Every spec field except `size` is optional, and every validation message says how to fix the problem. The
+ * Every spec field is optional, and every validation message says how to fix the problem. The
  * API server rejects changes to N, Q and the zones.
  */
 
 export const API_GROUP = "dynamokv.io";
-export const API_VERSION = "v1alpha1";
+export const API_VERSION = "v1beta1";
 export const KIND = "DynamoCluster";
 export const PLURAL = "dynamoclusters";
 
@@ -48,7 +51,7 @@ export interface DynamoCluster {
   readonly status?: DynamoClusterStatus;
 }
 
-/** Bucket settings, with the same fields and bounds as the admin API (common/api/admin.ts). */
+/** Bucket settings, with the same bounds as the admin API (common/api/admin.ts). */
 const bucketsSchema = {
   type: "array",
   description:
@@ -84,12 +87,10 @@ const bucketsSchema = {
         minimum: 1,
         maximum: 315_360_000,
       },
-      quotaBytes: {
-        type: "integer",
+      quota: {
+        ...quantityBetween("quota", "1", "1Pi"),
         description:
-          "Approximate limit on the size of the bucket in bytes, counting one replica of each key.",
-        minimum: 1,
-        maximum: Number.MAX_SAFE_INTEGER,
+          "Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.",
       },
       quotaKeys: {
         type: "integer",
@@ -111,22 +112,6 @@ const bucketsSchema = {
 
 /** The memory request must cover normal load. The limit must also cover the peaks caused by large values. */
 const MIN_MEMORY = { requests: "256Mi", limits: "384Mi" } as const;
-
-/**
- * Unlike in a built-in resource, a number with a fraction must be quoted. The only CRD schema that accepts both
- * 0.5 and "500m" is one without a type, and validation rules cannot read such a field.
- */
-const quantity = (example: string) =>
-  ({
-    "x-kubernetes-int-or-string": true,
-    maxLength: 32,
-    "x-kubernetes-validations": [
-      {
-        rule: "isQuantity(string(self))",
-        message: `invalid quantity: use a number with a unit, such as ${example}`,
-      },
-    ],
-  }) as const satisfies Schema;
 
 const quorum = (description: string) =>
   ({
@@ -210,12 +195,21 @@ const storage = {
       enum: ["Retain", "Delete"],
       default: "Delete",
     },
+    labels: labelMap("Labels of the PVCs that are created from now on."),
+    annotations: stringMap("Annotations of the PVCs that are created from now on."),
+    ...passedThrough("a PVC, for those that are created from now on", {
+      accessModes: "strings",
+      selector: "object",
+      volumeAttributesClassName: "string",
+    }),
   },
   "x-kubernetes-validations": [
     {
       rule: "!isQuantity(string(self.size)) || quantity(string(self.size)).compareTo(quantity('64Mi')) >= 0",
       message: "storage.size must be at least 64Mi",
     },
+    reservedLabelsRule("storage"),
+    reservedAnnotationsRule("storage"),
   ],
 } as const satisfies Schema;
 
@@ -268,10 +262,7 @@ const FIXED_PORTS = `{'client': ${TLS_CLIENT_PORT}, 'plain': ${CLIENT_PORT}, 're
 
 const service = {
   type: "object",
-  description:
-    "The Service that clients connect to. Any other field of a Service's spec is passed on as well, such as " +
-    "loadBalancerSourceRanges or externalTrafficPolicy.",
-  "x-kubernetes-preserve-unknown-fields": true,
+  description: "The Service that clients connect to.",
   default: { type: "ClusterIP" },
   properties: {
     type: {
@@ -296,8 +287,9 @@ const service = {
         properties: {
           name: { type: "string", description: "Name of the port.", maxLength: 63 },
           port: { type: "integer", description: "Number of the port.", minimum: 1, maximum: 65_535 },
+          targetPort: { "x-kubernetes-int-or-string": true, description: "As in a Service." },
+          ...passedThrough("a Service", { appProtocol: "string", nodePort: "integer", protocol: "string" }),
         },
-        "x-kubernetes-preserve-unknown-fields": true,
         "x-kubernetes-validations": [
           {
             rule: `self.name in ${FIXED_PORTS} ? !has(self.port) || self.port == ${FIXED_PORTS}[self.name] : has(self.port)`,
@@ -310,7 +302,23 @@ const service = {
       "x-kubernetes-list-type": "map",
       "x-kubernetes-list-map-keys": ["name"],
     },
-    selector: { ...stringMap("Reserved for the operator."), maxProperties: 0 },
+    ...passedThrough("a Service", {
+      allocateLoadBalancerNodePorts: "boolean",
+      clusterIP: "string",
+      clusterIPs: "strings",
+      externalIPs: "strings",
+      externalTrafficPolicy: "string",
+      healthCheckNodePort: "integer",
+      internalTrafficPolicy: "string",
+      ipFamilies: "strings",
+      ipFamilyPolicy: "string",
+      loadBalancerClass: "string",
+      loadBalancerIP: "string",
+      loadBalancerSourceRanges: "strings",
+      sessionAffinity: "string",
+      sessionAffinityConfig: "object",
+      trafficDistribution: "string",
+    }),
   },
   "x-kubernetes-validations": [reservedLabelsRule("service")],
 } as const satisfies Schema;
@@ -319,7 +327,8 @@ const service = {
  * A node fails to start if its maximum value size exceeds its in-flight request memory limit. On small nodes
  * that limit is one twelfth of the memory above 256 MiB (node/config/memory.ts).
  */
-const MEMORY_FOR_VALUES = "double(self.settings.maxValueBytes * 12 + 256 * 1024 * 1024)";
+const VALUE_SIZE = "string(self.settings.maxValueSize)";
+const MEMORY_FOR_VALUES = `quantity(${VALUE_SIZE}).asApproximateFloat() * 12.0 + double(256 * 1024 * 1024)`;
 const MEMORY = "string(self.resources.limits['memory'])";
 const IS_MEMORY_LIMITED = `has(self.resources.limits) && 'memory' in self.resources.limits && isQuantity(${MEMORY})`;
 
@@ -330,10 +339,10 @@ const rules: readonly ValidationRule[] = [
       "service.ports names a port that is disabled. Remove it, or set access.plaintext or redis.enabled",
   },
   {
-    rule: `!has(self.settings.maxValueBytes) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
+    rule: `!has(self.settings.maxValueSize) || !isQuantity(${VALUE_SIZE}) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
     message:
-      "settings.maxValueBytes is too large for resources.limits.memory, so the nodes would fail to " +
-      "start. The limit must be at least 256Mi plus 12 times maxValueBytes",
+      "settings.maxValueSize is too large for resources.limits.memory, so the nodes would fail to " +
+      "start. The limit must be at least 256Mi plus 12 times maxValueSize",
   },
   {
     rule: "self.size >= self.replication.factor",
@@ -411,12 +420,13 @@ const zoneInName = (zone: string): string => `${zone}.lowerAscii().replace('_', 
 export const specSchema = {
   type: "object",
   description: "Desired state of the cluster.",
-  required: ["size"],
+  default: {},
   properties: {
     size: {
       type: "integer",
       description:
         "Number of nodes. It can be changed at any time, including with kubectl scale, without downtime.",
+      default: 3,
       minimum: 1,
       maximum: 100,
     },
@@ -482,13 +492,28 @@ export const specSchema = {
       "x-kubernetes-list-type": "map",
       "x-kubernetes-list-map-keys": ["name"],
     },
-    updatePolicy: {
-      type: "string",
-      description:
-        "Whether an operator upgrade may restart nodes. OnSpecChange: nodes restart only after a spec " +
-        "change. Automatic: an operator upgrade may restart them too.",
-      enum: ["OnSpecChange", "Automatic"],
-      default: "OnSpecChange",
+    update: {
+      type: "object",
+      description: "How changes reach the pods.",
+      default: { policy: "OnSpecChange", canarySeconds: 120 },
+      properties: {
+        policy: {
+          type: "string",
+          description:
+            "Whether an operator upgrade may restart nodes. OnSpecChange: nodes restart only after a spec " +
+            "change. Automatic: an operator upgrade may restart them too.",
+          enum: ["OnSpecChange", "Automatic"],
+          default: "OnSpecChange",
+        },
+        canarySeconds: {
+          type: "integer",
+          description:
+            "How long the first updated pod must run without a crash before any other pod is updated, in seconds.",
+          default: 120,
+          minimum: 0,
+          maximum: 86_400,
+        },
+      },
     },
     paused: {
       type: "boolean",
@@ -501,11 +526,16 @@ export const specSchema = {
         "Stops all pods and suspends backups. The volumes, Services and Secrets are kept. Unset it to resume.",
     },
     disruptionBudget: {
-      type: "boolean",
-      description:
-        "Whether to create a PodDisruptionBudget that allows an eviction only if it costs no quorum. Ignored " +
-        "if size or replication.factor is 1.",
-      default: true,
+      type: "object",
+      description: "The PodDisruptionBudget, which allows an eviction only if it costs no quorum.",
+      default: { enabled: true },
+      properties: {
+        enabled: {
+          type: "boolean",
+          description: "Whether to create it. Ignored if size or replication.factor is 1.",
+          default: true,
+        },
+      },
     },
     settings: settingsSchema,
     buckets: bucketsSchema,

@@ -1,13 +1,13 @@
 import type { V1ServiceAccount } from "@kubernetes/client-node";
-import { ALLOW_JOBS_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { ALLOW_PODS_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { RESOURCES } from "../kube/client.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
 import { serviceAccountName } from "../resources/metadata.ts";
 import type { OperatorInfo } from "../resources/resources.ts";
 
 /**
- * Explains why a backup or restore Job may not run as this ServiceAccount, or resolves with undefined if it
+ * Explains why a pod may not run as this ServiceAccount, or resolves with undefined if it
  * may. A spec chooses both the account and the image, so its author would otherwise gain the permissions of
  * any account in the namespace. Rejects with ApiError.
  */
@@ -19,12 +19,12 @@ export async function findAccountProblem(
   if (name === undefined || name === serviceAccountName(cluster)) return undefined;
   const { namespace } = cluster.metadata;
   if (namespace === operator.namespace && name === operator.serviceAccount)
-    return `Jobs never run as the operator's ServiceAccount ${name}. Set serviceAccountName to another one`;
+    return `pods never run as the operator's ServiceAccount ${name}. Set serviceAccountName to another one`;
   const account = await polled.get<V1ServiceAccount>(cluster, RESOURCES.serviceAccounts, { namespace, name });
-  if (account?.metadata?.labels?.[ALLOW_JOBS_LABEL] === "true") return undefined;
+  if (account?.metadata?.labels?.[ALLOW_PODS_LABEL] === "true") return undefined;
   return (
-    `ServiceAccount ${name} ${account === undefined ? "does not exist" : "has not opted in to Jobs"}. To let ` +
+    `ServiceAccount ${name} ${account === undefined ? "does not exist" : "has not opted in"}. To let ` +
     "anyone who can create a DynamoCluster or DynamoRestore in this namespace use its permissions, run " +
-    `\`kubectl -n ${namespace} label serviceaccount ${name} ${ALLOW_JOBS_LABEL}=true\``
+    `\`kubectl -n ${namespace} label serviceaccount ${name} ${ALLOW_PODS_LABEL}=true\``
   );
 }

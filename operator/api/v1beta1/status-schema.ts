@@ -128,6 +128,14 @@ export const statusSchema = {
         },
         keys: count("Number of keys."),
         bytes: count("Stored size, in bytes."),
+        available: {
+          type: "array",
+          description:
+            "IDs of this cluster's newest backups in the destination at that time, newest first, for a DynamoRestore.",
+          maxItems: 50,
+          items: { type: "string" },
+          "x-kubernetes-list-type": "atomic",
+        },
       },
     },
     backupsEnabledTime: {
@@ -152,6 +160,35 @@ export const statusSchema = {
         phase: text("Phase of the operation, for example transfer, cutover, decommission, pods or volume."),
         message: text("Progress of the operation."),
       },
+    },
+    progress: {
+      type: "object",
+      description:
+        "Present while the cluster is not Ready. Stalled becomes True if it stays the same for too long.",
+      required: ["digest", "time"],
+      properties: {
+        digest: text("Digest of what changes when the cluster makes progress."),
+        time: { type: "string", description: "Time at which the digest last changed.", format: "date-time" },
+      },
+    },
+    clientsAdmitted: {
+      type: "boolean",
+      description: "With spec.restoreFrom, whether the Service has been opened to clients.",
+    },
+    advice: {
+      type: "array",
+      description:
+        "Choices that work, but give less than you probably expect. The most important comes first.",
+      maxItems: 16,
+      items: {
+        type: "object",
+        required: ["reason", "message"],
+        properties: {
+          reason: text("Machine-readable reason, in CamelCase."),
+          message: text("The consequence and the remedy."),
+        },
+      },
+      "x-kubernetes-list-type": "atomic",
     },
     nodes: {
       type: "array",

@@ -1,4 +1,4 @@
-import { passwordGraceSchema } from "./access-schema.ts";
+import { bucketPermissionsSchema, passwordGraceSchema } from "./access-schema.ts";
 import type { API_GROUP, API_VERSION } from "./cluster.ts";
 import type { FromSchema, Schema } from "./schema-type.ts";
 import { condition, waitingForOperator } from "./status-schema.ts";
@@ -54,49 +54,14 @@ export const userSpecSchema = {
         },
       ],
     },
-    buckets: {
-      type: "array",
-      description: "Buckets that the user can access.",
-      minItems: 1,
-      maxItems: 256,
-      items: {
-        type: "object",
-        description: "Permissions on one bucket, or on all buckets with a common prefix.",
-        required: ["name", "permissions"],
-        properties: {
-          name: {
-            type: "string",
-            description: "A bucket name, or a prefix followed by `*`.",
-            minLength: 1,
-            maxLength: 255,
-            pattern: "^[^*]*[*]?$",
-            // Otherwise the nodes would reject the entire ACL, including the changes of all other users.
-            "x-kubernetes-validations": [
-              {
-                rule: "size(bytes(self)) <= 255",
-                message: "a bucket name must be at most 255 bytes",
-              },
-            ],
-          },
-          permissions: {
-            type: "array",
-            description: "Permissions on the matching buckets.",
-            minItems: 1,
-            maxItems: 2,
-            items: { type: "string", enum: ["read", "write"] },
-            "x-kubernetes-list-type": "set",
-          },
-        },
-      },
-      "x-kubernetes-list-type": "map",
-      "x-kubernetes-list-map-keys": ["name"],
-    },
+    buckets: bucketPermissionsSchema("Buckets that the user can access."),
     admin: {
       type: "string",
       description:
-        "Makes the user an administrator, who can inspect (read) or also change (write) the cluster. Allowed " +
+        "Makes the user an administrator, who can inspect (Read) or also change (Write) the cluster. Allowed " +
         "only in the cluster's own namespace. Access to stored values depends on `buckets` alone.",
-      enum: ["read", "write"],
+      enum: ["None", "Read", "Write"],
+      default: "None",
     },
     passwordGraceSeconds: passwordGraceSchema(
       "It defaults to, and cannot exceed, the cluster's access.passwordGraceSeconds.",
@@ -117,7 +82,7 @@ export const userSpecSchema = {
   },
   "x-kubernetes-validations": [
     {
-      rule: "(has(self.buckets) || has(self.admin)) != has(self.redis)",
+      rule: "(has(self.buckets) || self.admin != 'None') != has(self.redis)",
       message: "either spec.redis, or at least one of spec.buckets and spec.admin, is required",
     },
     {

@@ -6,6 +6,9 @@ import {
   MAX_TIMEOUT_SCALE,
   settingVariable,
 } from "../../../common/api/deployment.ts";
+import { name } from "./backup.ts";
+import { passedThrough } from "./passthrough.ts";
+import { quantityBetween } from "./quantity-schema.ts";
 import type { Schema, ValidationRule } from "./schema-type.ts";
 
 /**
@@ -15,19 +18,19 @@ import type { Schema, ValidationRule } from "./schema-type.ts";
  */
 
 /**
- * The node settings that have a field in the spec, under the same names. The operator passes each of them to
- * the nodes. All other settings can be set with `pod.env`.
+ * The node settings that have a field in the spec. The operator passes each of them to the nodes (`SPEC_SETTINGS`).
+ * All other settings can be set with `pod.env`.
  */
 export const settingsSchema = {
   type: "object",
   description: "Node settings. Changing them triggers a rolling restart.",
-  default: { logLevel: "info" },
+  default: { logLevel: "Info" },
   properties: {
     logLevel: {
       type: "string",
       description: "Log level of the nodes.",
-      enum: ["error", "warn", "info", "debug"],
-      default: "info",
+      enum: ["Error", "Warn", "Info", "Debug"],
+      default: "Info",
     },
     timeoutScale: {
       type: "integer",
@@ -42,12 +45,10 @@ export const settingsSchema = {
       minimum: 10,
       maximum: 60_000,
     },
-    maxValueBytes: {
-      type: "integer",
+    maxValueSize: {
+      ...quantityBetween("settings.maxValueSize", "1Ki", "16Mi"),
       description:
-        "Maximum size of a value, in bytes. A memory limit must be at least 256Mi plus 12 times this size.",
-      minimum: 1_024,
-      maximum: 16_777_216,
+        "Maximum size of a value, from 1Ki to 16Mi. A memory limit must be at least 256Mi plus 12 times this size.",
     },
     maxSiblings: {
       type: "integer",
@@ -55,11 +56,9 @@ export const settingsSchema = {
       minimum: 2,
       maximum: 10_000,
     },
-    readCacheBytes: {
-      type: "integer",
-      description: "Size of the read cache, in bytes. 0 disables it.",
-      minimum: 0,
-      maximum: 68_719_476_736,
+    readCacheSize: {
+      ...quantityBetween("settings.readCacheSize", "0", "64Gi"),
+      description: "Size of the read cache, up to 64Gi. 0 disables it.",
     },
     maxRequests: {
       type: "integer",
@@ -70,9 +69,10 @@ export const settingsSchema = {
   },
 } as const satisfies Schema;
 
-export const SPEC_SETTINGS = Object.keys(
-  settingsSchema.properties,
-) as readonly (keyof typeof settingsSchema.properties)[];
+/** For each field of `spec.settings`, the name of the node's setting. Nodes take a quantity in bytes. */
+export const SPEC_SETTINGS = Object.fromEntries(
+  Object.keys(settingsSchema.properties).map((field) => [field, field.replace(/Size$/, "Bytes")]),
+) as Readonly<Record<keyof typeof settingsSchema.properties, string>>;
 
 /** Names that the operator reserves in the node pods. */
 export const NODE_CONTAINER = "node";
@@ -115,11 +115,11 @@ const RESERVED_ENV = [
   CLI_ENV.endpoints,
   CLI_ENV.adminEndpoints,
   CLI_ENV.caFile,
-  ...[...SET_BY_OPERATOR, ...SPEC_SETTINGS].map(settingVariable),
+  ...[...SET_BY_OPERATOR, ...Object.values(SPEC_SETTINGS)].map(settingVariable),
 ];
 /** GitOps tools may prune what has the label `instance` (operator/resources/metadata.ts). */
 const RESERVED_LABELS = ["name", "component", "managed-by", "instance"].map(
-  (name) => `app.kubernetes.io/${name}`,
+  (label) => `app.kubernetes.io/${label}`,
 );
 const RESERVED_VOLUMES = [DATA_VOLUME, SECRET_VOLUME];
 const RESERVED_PATHS = [CONTAINER_DATA_DIRECTORY, CONTAINER_SECRET_DIRECTORY];
@@ -146,8 +146,8 @@ export const labelMap = (description: string) =>
     },
   }) as const satisfies Schema;
 
-const passthroughObject = (type: "object", description: string) =>
-  ({ type, description, "x-kubernetes-preserve-unknown-fields": true }) as const satisfies Schema;
+const passthroughObject = (description: string) =>
+  ({ type: "object", description, "x-kubernetes-preserve-unknown-fields": true }) as const satisfies Schema;
 
 /** A list of Kubernetes objects that requires `key` and passes all other fields through. */
 const passthroughList = (key: string, description: string): Schema => ({
@@ -164,6 +164,36 @@ const passthroughList = (key: string, description: string): Schema => ({
   "x-kubernetes-list-type": "atomic",
 });
 
+/** The fields that Job pods inherit from `pod`, unless `jobPod` replaces them. */
+export const sharedPodFields = {
+  nodeSelector: labelMap("Node selector of the pods."),
+  ...passedThrough("a pod spec", {
+    dnsConfig: "object",
+    dnsPolicy: "string",
+    hostAliases: "objects",
+    hostUsers: "boolean",
+    os: "object",
+    preemptionPolicy: "string",
+    priorityClassName: "string",
+    runtimeClassName: "string",
+    schedulerName: "string",
+    tolerations: "objects",
+  }),
+} as const;
+
+/** The other fields of `pod` that are copied into the node pods as they are. */
+export const nodePodFields = passedThrough("a pod spec", {
+  automountServiceAccountToken: "boolean",
+  enableServiceLinks: "boolean",
+  hostIPC: "boolean",
+  hostPID: "boolean",
+  readinessGates: "objects",
+  resourceClaims: "objects",
+  resources: "object",
+  schedulingGates: "objects",
+  shareProcessNamespace: "boolean",
+});
+
 export const podSchema = {
   type: "object",
   description: "Customization of the node pods. Names that the operator reserves are rejected.",
@@ -171,17 +201,14 @@ export const podSchema = {
   properties: {
     labels: labelMap("Labels added to the pods."),
     annotations: stringMap("Annotations added to the pods."),
-    nodeSelector: labelMap("Node selector of the pods."),
-    tolerations: {
-      type: "array",
-      description: "Tolerations, as in a pod spec.",
-      maxItems: 32,
-      items: passthroughObject("object", "A toleration."),
-      "x-kubernetes-list-type": "atomic",
-    },
+    ...sharedPodFields,
+    ...nodePodFields,
+    serviceAccountName: name(
+      "ServiceAccount of the pods. It must have the label `dynamokv.io/allow-pods=true`. Defaults to one " +
+        "without permissions.",
+    ),
     affinity: passthroughObject(
-      "object",
-      "Affinity, as in a pod spec. The operator adds the zone constraint.",
+      "Affinity, as in a pod spec. The operator adds the zone constraint, or without zones a preference for distinct ones.",
     ),
     topologySpreadConstraints: {
       ...passthroughList(
@@ -191,9 +218,7 @@ export const podSchema = {
       ),
       maxItems: 8,
     },
-    priorityClassName: { type: "string", description: "Priority class, as in a pod spec.", maxLength: 253 },
     securityContext: passthroughObject(
-      "object",
       "As in a pod spec. Each field overrides the same field of the default: runAsNonRoot, the " +
         "RuntimeDefault seccomp profile, and fsGroup 1000.",
     ),
@@ -231,18 +256,15 @@ export const podSchema = {
 export const jobPodSchema = {
   type: "object",
   description:
-    "Customization of the backup and restore pods. They inherit labels, annotations, env, nodeSelector, " +
-    "tolerations, priorityClassName and securityContext from `pod`. Labels, annotations and env are merged " +
-    "by name; the other fields replace the inherited value.",
+    "Customization of the backup and restore pods. They inherit securityContext from `pod`, and every field " +
+    "below except affinity, resources, volumeMounts, volumes and initContainers. Labels, annotations and env " +
+    "are merged by name; the other fields replace the inherited value.",
   properties: {
     labels: podSchema.properties.labels,
     annotations: podSchema.properties.annotations,
-    nodeSelector: podSchema.properties.nodeSelector,
-    tolerations: podSchema.properties.tolerations,
-    affinity: passthroughObject("object", "Affinity, as in a pod spec."),
-    priorityClassName: podSchema.properties.priorityClassName,
+    ...sharedPodFields,
+    affinity: passthroughObject("Affinity, as in a pod spec."),
     resources: passthroughObject(
-      "object",
       "As in a pod spec. Each amount overrides the same amount of the default: requests of 100m CPU and " +
         "256Mi memory, and a memory limit of 512Mi.",
     ),
@@ -302,7 +324,7 @@ export function reservedLabelsRule(field: string): ValidationRule {
   };
 }
 
-function reservedAnnotationsRule(field: string): ValidationRule {
+export function reservedAnnotationsRule(field: string): ValidationRule {
   return {
     rule: "!has(self.annotations) || self.annotations.all(k, !k.startsWith('dynamokv.io/'))",
     message: `${field}.annotations must not use the prefix dynamokv.io/, which the operator reserves`,

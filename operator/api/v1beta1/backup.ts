@@ -43,7 +43,7 @@ const locationProperties = {
 
 const serviceAccountSchema = name(
   "ServiceAccount of the Job, for cloud workload identity. It must have the label " +
-    "`dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.",
+    "`dynamokv.io/allow-pods=true`. Defaults to the nodes' ServiceAccount, which has no permissions.",
 );
 
 export const backupSchema = {
@@ -92,7 +92,7 @@ export const backupSchema = {
 const source = {
   ...locationProperties,
   backup: text(
-    "Backup ID, as shown by `dynamokv backup list`. Defaults to the latest backup, if that is complete and trusted.",
+    "Backup ID, from `status.backup.available` or `dynamokv backup list`. Defaults to the latest backup, if that is complete and trusted.",
     "^[\\w-]+$",
   ),
   signedBy: text(
@@ -139,11 +139,18 @@ export const restoreSpecSchema = {
   required: ["cluster"],
   properties: {
     cluster: {
-      type: "string",
-      description: "Name of the target DynamoCluster, in the same namespace.",
-      minLength: 1,
-      maxLength: 40,
+      type: "object",
+      description: "The target DynamoCluster, in the same namespace.",
+      required: ["name"],
+      properties: {
+        name: { type: "string", description: "Name of the cluster.", minLength: 1, maxLength: 40 },
+      },
     },
+    clusterId: text(
+      "The target's `status.clusterId`. The restore fails on any other cluster, such as one that was rebuilt " +
+        "under the same name. Required with mode Replace.",
+      "^[a-z0-9-]+$",
+    ),
     ...source,
     buckets: {
       type: "array",
@@ -170,6 +177,12 @@ export const restoreSpecSchema = {
         "destination",
     },
     oneWayToTrust,
+    {
+      rule: "self.mode != 'Replace' || has(self.clusterId)",
+      message:
+        "mode Replace requires clusterId, so that this manifest can never overwrite the data of a later " +
+        "cluster with the same name. Copy it from status.clusterId of the DynamoCluster",
+    },
     { rule: "self == oldSelf", message: "spec is immutable. Create a new DynamoRestore" },
   ],
 } as const satisfies Schema;

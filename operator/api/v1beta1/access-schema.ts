@@ -13,18 +13,57 @@ export const passwordGraceSchema = (byDefault: string) =>
     maximum: 2_592_000,
   }) as const satisfies Schema;
 
+export const bucketPermissionsSchema = (description: string) =>
+  ({
+    type: "array",
+    description,
+    minItems: 1,
+    maxItems: 256,
+    items: {
+      type: "object",
+      description: "Permissions on one bucket, or on all buckets with a common prefix.",
+      required: ["name", "permissions"],
+      properties: {
+        name: {
+          type: "string",
+          description: "A bucket name, or a prefix followed by `*`.",
+          minLength: 1,
+          maxLength: 255,
+          pattern: "^[^*]*[*]?$",
+          // Otherwise the nodes would reject the entire ACL, including the changes of all other users.
+          "x-kubernetes-validations": [
+            {
+              rule: "size(bytes(self)) <= 255",
+              message: "a bucket name must be at most 255 bytes",
+            },
+          ],
+        },
+        permissions: {
+          type: "array",
+          description: "Permissions on the matching buckets.",
+          minItems: 1,
+          maxItems: 2,
+          items: { type: "string", enum: ["Read", "Write"] },
+          "x-kubernetes-list-type": "set",
+        },
+      },
+    },
+    "x-kubernetes-list-type": "map",
+    "x-kubernetes-list-map-keys": ["name"],
+  }) as const satisfies Schema;
+
 export const accessSchema = {
   type: "object",
   description: "Client access control.",
-  default: { anonymous: "none", plaintext: false, app: true },
+  default: { anonymous: "None", plaintext: false, app: true },
   properties: {
     anonymous: {
       type: "string",
       description:
-        "Permissions of clients without a password: none, read, or write (which includes read). They " +
+        "Permissions of clients without a password: None, Read, or Write (which includes Read). They " +
         "apply to anyone who can reach the cluster.",
-      enum: ["none", "read", "write"],
-      default: "none",
+      enum: ["None", "Read", "Write"],
+      default: "None",
     },
     plaintext: {
       type: "boolean",
@@ -40,14 +79,28 @@ export const accessSchema = {
         "cluster, with the suffix `-app`.",
       default: true,
     },
-    namespaces: {
+    grants: {
       type: "array",
       description:
-        "Namespaces from which DynamoUsers are accepted. `*` matches all namespaces. Defaults to the " +
-        "cluster's own namespace.",
+        "What DynamoUsers in other namespaces may access. Those in the cluster's own namespace need no grant.",
       maxItems: 64,
-      items: { type: "string", maxLength: 63, pattern: "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$" },
-      "x-kubernetes-list-type": "set",
+      items: {
+        type: "object",
+        description: "Permissions for the users of some namespaces. Several grants add up.",
+        required: ["namespaces", "buckets"],
+        properties: {
+          namespaces: {
+            type: "array",
+            description: "Names of namespaces. `*` matches all of them.",
+            minItems: 1,
+            maxItems: 64,
+            items: { type: "string", maxLength: 63, pattern: "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$" },
+            "x-kubernetes-list-type": "set",
+          },
+          buckets: { ...bucketPermissionsSchema("The most that such a user can ask for."), maxItems: 64 },
+        },
+      },
+      "x-kubernetes-list-type": "atomic",
     },
     passwordGraceSeconds: passwordGraceSchema("Defaults to 86400 (one day)."),
   },
@@ -138,7 +191,7 @@ export const networkSchema = {
     },
     clients: peers(
       "Sources that may connect to the client ports. Defaults to the cluster's namespace and those in " +
-        "access.namespaces, or to all sources if service.type is not ClusterIP or there are service.externalIPs.",
+        "access.grants, or to all sources if service.type is not ClusterIP or there are service.externalIPs.",
     ),
     metrics: peers(
       "Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and the " +
