@@ -597,3 +597,15 @@ export const PeerAddresses = Type.Object(
   { title: "PeerAddresses", ...closed },
 );
 export type PeerAddresses = Infer<typeof PeerAddresses>;
+
+export const QuorumReport = Type.Object(
+  {
+    validMs: Type.Integer({
+      minimum: 0,
+      maximum: 3_600_000,
+      description: "How long the report is valid. It replaces earlier ones.",
+    }),
+  },
+  { title: "QuorumReport", ...closed },
+);
+export type QuorumReport = Infer<typeof QuorumReport>;

@@ -206,6 +206,17 @@ export const ROUTES = {
       "For nodes whose advertised names still resolve to old addresses. The node dials each address once, " +
       "and responds without waiting. `GET /admin/v1/members` shows the result.",
   },
+  reportQuorum: {
+    method: "POST",
+    path: "peers/quorum",
+    role: "administrator",
+    body: "QuorumReport",
+    response: "QuorumReport",
+    summary: "Tell the node that other nodes have a quorum",
+    description:
+      "While the report is valid, the node is not ready unless it is connected to enough members for its own R and " +
+      "W. The operator uses this to take an isolated node out of the Service.",
+  },
   bootstrapRing: {
     method: "POST",
     path: "ring/bootstrap",

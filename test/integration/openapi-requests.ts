@@ -108,6 +108,7 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   const { id } = members.find(({ self }) => !self)!;
   await post("/admin/v1/identity", 409, { id });
   await post("/admin/v1/peers/dial", 200, { addresses: [] });
+  await post("/admin/v1/peers/quorum", 200, { validMs: 0 });
   await post("/admin/v1/peers/dial", 400, { addresses: ["nowhere"] });
   await post("/admin/v1/ring/bootstrap", 409, {
     clusterId: "another",

@@ -104,7 +104,7 @@ const ready = {
   ...readOperation("ready", "Check whether this node is ready to serve clients", Readiness),
   description:
     "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`, or while it " +
-    "denies all clients because it lacks the ACL. Readiness never depends on a quorum.",
+    "denies all clients because it lacks the ACL. Without a quorum it stays ready, unless it was told that other nodes have one.",
 };
 const metrics = {
   operationId: "metrics",

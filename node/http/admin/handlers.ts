@@ -58,6 +58,7 @@ export function createHandlers({ status, admin, ringChanges, cluster, access }: 
         if (!admin.dialPeer(address)) throw invalidBody(`addresses[${index}]: expected host:port`);
       return { addresses };
     },
+    reportQuorum: (report) => status.reportQuorum(report),
     bootstrapRing: (request) => admin.bootstrapRing(parseBootstrapParams(request)),
     planRingChange: (request) => ringChanges.plan(parsePlannedChange(request)),
     beginRingChange: async ({ changeId, epoch, ...change }) =>

@@ -58,6 +58,10 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     return this.isReady ? { ready: true, reason: "serving" } : { ready: false, reason: "draining" };
   }
 
+  reportQuorum(report: ResultOf<"reportQuorum">): ResultOf<"reportQuorum"> {
+    return report;
+  }
+
   status(): ResultOf<"status"> {
     return {
       node: {
