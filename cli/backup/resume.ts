@@ -10,7 +10,7 @@ import type { CliIo } from "../io.ts";
 /** The most segments or files in progress. The CLI has one thread, which more would not make faster. */
 export const MAX_PARALLEL = 16;
 
-/** The bucket in which restores keep their checkpoints. Backups leave it out. */
+/** The bucket in which restores keep their checkpoints and the records of `--once`. Backups leave it out. */
 export const RESTORE_BUCKET = "dynamokv.restores";
 
 export interface ResumeFlags {

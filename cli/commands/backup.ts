@@ -3,7 +3,13 @@ import { callAnyMember } from "../../client/admin.ts";
 import { formatBytes } from "../../common/format.ts";
 import { createBackup } from "../backup/backup.ts";
 import { addTrustOptions, type TrustFlags, trustedSigners } from "../backup/choose.ts";
-import { listBackups, type Manifest, type ManifestSummary, type StoredBackup } from "../backup/manifest.ts";
+import {
+  listBackupNames,
+  listBackups,
+  type Manifest,
+  type ManifestSummary,
+  type StoredBackup,
+} from "../backup/manifest.ts";
 import { openStorage } from "../backup/open.ts";
 import { addResumeOptions, type ResumeFlags } from "../backup/resume.ts";
 import { pruneBackups } from "../backup/retention.ts";
@@ -71,7 +77,12 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
         const { pruneError, retained } = await prune(storage, manifest, options);
         if (pruneError !== undefined) io.err(`Failed to delete older backups: ${pruneError}\n`);
         if (retained !== undefined) io.err(`${retained}\n`);
-        const summary = { ...summarize(manifest), pruneError, retained };
+        const summary = {
+          ...summarize(manifest),
+          pruneError,
+          retained,
+          available: await listNewest(storage, manifest),
+        };
         io.out(options.output === "json" ? `${JSON.stringify(summary)}\n` : formatCreated(manifest));
         if (!manifest.complete) exit(EXIT.incomplete);
         else exit(pruneError === undefined ? EXIT.ok : EXIT.notPruned);
@@ -178,6 +189,17 @@ async function prune(
   } catch (error) {
     return { pruneError: error instanceof Error ? error.message : String(error) };
   }
+}
+
+/** The operator reads the summary from a termination message, which holds only 4 KiB. */
+const MAX_LISTED_BACKUPS = 50;
+
+/** The IDs of the cluster's newest backups. Undefined if the credentials allow only writing. */
+function listNewest(storage: BackupStorage, { clusterId }: Manifest): Promise<string[] | undefined> {
+  return listBackupNames(storage, clusterId).then(
+    (names) => names.slice(0, MAX_LISTED_BACKUPS).map(({ id }) => id),
+    () => undefined,
+  );
 }
 
 /** The fields of a manifest that are printed. The file list can be long. */

@@ -5,9 +5,11 @@ import { formatRecipients } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { readAccess } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
+import { RestoreRecord } from "../backup/restore-once.ts";
 import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
 import { KeyRestore, readRestoreCheckpoint } from "../backup/restore.ts";
 import { addResumeOptions, mayResume, type ResumeFlags } from "../backup/resume.ts";
+import { ImportProgress } from "../export/import.ts";
 import {
   globalOptions,
   hasClusterSecret,
@@ -28,6 +30,8 @@ interface RestoreOptions extends TrustFlags, ResumeFlags {
   readonly before?: number;
   readonly bucket?: readonly string[];
   readonly key?: string;
+  readonly once?: string;
+  readonly clusterId?: string;
   readonly replace: boolean;
   readonly users: boolean;
   readonly bucketSettings: boolean;
@@ -54,6 +58,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     .option("--users", "also restore users, their permissions and the anonymous setting", false)
     .option("--no-bucket-settings", "do not apply the backup's settings to buckets that have none")
     .option("--key <file>", "private key for an encrypted backup")
+    .option("--once <name>", "do nothing if a restore with this name has already finished in this cluster")
+    .option("--cluster-id <id>", "fail unless the cluster has this ID")
     .option("--dry-run", "report what would be restored without changing anything", false);
   addTrustOptions(addResumeOptions(restore, "restore"))
     .addHelpText("after", restoreHelp)
@@ -65,6 +71,25 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
       const admins = await openAdmins(options, hasCredentials ? await readAdminToken(options) : undefined);
       try {
         const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
+        if ((flags.clusterId ?? ring.clusterId) !== ring.clusterId) {
+          const message = `the cluster has the ID ${ring.clusterId}, but --cluster-id is ${flags.clusterId}; nothing was restored`;
+          throw new DynamoError(message, { code: "invalid_argument" });
+        }
+        const record =
+          flags.once === undefined
+            ? undefined
+            : new RestoreRecord(client, flags.once, ring.parameters.replicas);
+        const earlier = await record?.findFinished(flags);
+        if (earlier !== undefined) {
+          const result = {
+            backup: earlier.backup,
+            alreadyFinishedAt: earlier.finishedAt,
+            ...new ImportProgress(0).counts,
+          };
+          const text = `nothing restored: the restore of ${earlier.backup} already finished at ${earlier.finishedAt}`;
+          io.out(`${options.output === "json" ? JSON.stringify(result) : text}\n`);
+          return exit(EXIT.ok);
+        }
         const startedAt = await withRetries(() => client.time());
         const trust = { signers: trustedSigners(options), nowMs: startedAt.getTime() };
         const checkpoint = await readRestoreCheckpoint(client, flags);
@@ -78,6 +103,9 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const manifest = await chooseBackup(storage, criteria, io);
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
+        const run = { backup: manifest.id, job: flags.job };
+        // Without --replace, an unfinished restore is safe to repeat.
+        if (flags.replace && !flags.dryRun) await record?.write(run);
         const target = { ...flags, admins, hasCredentials };
         const users = await restoreUsers(readAccess(manifest, cipher), target, io);
         const { restoreQuotas, ...buckets } = await restoreBucketSettings(
@@ -95,6 +123,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const job = { client, admins, startedAt, source, summary, dryRun: flags.dryRun };
         const code = await runImport({ ...job, verb: "restore" }, options, io);
         await restoreQuotas();
+        if (code === EXIT.ok && !flags.dryRun)
+          await record?.write({ ...run, finishedAt: new Date().toISOString() });
         exit(code === EXIT.ok && !manifest.complete ? EXIT.incomplete : code);
       } finally {
         client.close();
