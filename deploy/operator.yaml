@@ -95,6 +95,8 @@ spec:
         openAPIV3Schema:
           type: object
           description: An always-writable key-value store based on Amazon's Dynamo.
+          required:
+            - spec
           properties:
             apiVersion:
               type: string
@@ -110,7 +112,6 @@ spec:
             spec:
               type: object
               description: Desired state of the cluster.
-              default: {}
               properties:
                 size:
                   type: integer

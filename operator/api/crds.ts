@@ -72,7 +72,7 @@ function buildCrd({ kind, plural, shortNames, scale, columns, rules, ...schemas 
             openAPIV3Schema: {
               type: "object",
               description: schemas.description,
-              ...(!("default" in schemas.spec) && { required: ["spec"] }),
+              required: ["spec"],
               properties: {
                 apiVersion: { type: "string" },
                 kind: { type: "string" },

@@ -17,22 +17,28 @@ import { belongsToCluster } from "./name-check.ts";
 export class ObjectApplier {
   readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
-  readonly #applied = new Map<string, { readonly desired: string; readonly live: string }>();
+  readonly #applied = new Map<string, { readonly desired: string; readonly live: KubernetesObject }>();
 
   constructor(client: KubeClient, caches: ClusterCaches) {
     this.#client = client;
     this.#caches = caches;
   }
 
-  /** The caller must first check the name with NameCheck. Rejects with ApiError. */
-  async apply(object: DesiredObject): Promise<void> {
+  /**
+   * The caller must first check the name with NameCheck. Rejects with ApiError.
+   *
+   * @param live the version that `object` was derived from
+   */
+  async apply(object: DesiredObject, live = this.#caches.find(object)): Promise<void> {
     const key = `${object.kind} ${object.metadata!.namespace}/${object.metadata!.name}`;
-    const desired = computeDigest(object);
-    const live = this.#caches.find(object);
+    const desired = JSON.stringify(object);
     const previous = this.#applied.get(key);
-    if (live !== undefined && previous?.desired === desired && previous.live === contentDigest(live)) return;
-    const result = await this.#client.apply(live === undefined ? object : withResourceVersion(object, live));
-    this.#applied.set(key, { desired, live: contentDigest(result) });
+    if (live !== undefined && previous?.desired === desired && hasSameContent(previous.live, live)) {
+      this.#applied.set(key, { desired, live });
+      return;
+    }
+    const result = await this.#client.apply(live === undefined ? object : withPreconditions(object, live));
+    this.#applied.set(key, { desired, live: result });
   }
 
   /**
@@ -50,7 +56,7 @@ export class ObjectApplier {
   }
 
   /**
-   * Evicts the cached digests of a deleted cluster. This clears its entire namespace, so the objects of other
+   * Evicts the cached state of a deleted cluster. This clears its entire namespace, so the objects of other
    * clusters there are applied once more.
    */
   forget(clusterKey: string): void {
@@ -60,12 +66,17 @@ export class ObjectApplier {
 }
 
 /**
- * Adds the observed resourceVersion, so that the apply fails with a conflict if the object has changed since.
- * The desired state can depend on the observed one (a StatefulSet's replica count, for example), so an
- * unconditional apply could revert newer changes.
+ * Makes the apply fail with a conflict if the object has changed since it was observed, or was deleted. The desired
+ * state can depend on the observed one (a StatefulSet's replica count, for example), so an unconditional apply could
+ * revert newer changes.
  */
-function withResourceVersion(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
-  return { ...object, metadata: { ...object.metadata, resourceVersion: metadata?.resourceVersion ?? "" } };
+function withPreconditions(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
+  const { uid = "", resourceVersion = "" } = metadata ?? {};
+  return { ...object, metadata: { ...object.metadata, uid, resourceVersion } };
+}
+
+function hasSameContent(one: KubernetesObject, other: KubernetesObject): boolean {
+  return one === other || contentDigest(one) === contentDigest(other);
 }
 
 /** Digest of the fields that can drift. Excludes the status and server-managed metadata. */
@@ -76,8 +87,7 @@ function contentDigest(object: KubernetesObject): string {
 }
 
 /**
- * Keeps each cluster's PodDisruptionBudget in sync with the nodes (operator/plan/disruption.ts). It is reconciled
- * after querying them and before executing the next step, so it counts new nodes before they join.
+ * Keeps each cluster's PodDisruptionBudget in sync with the nodes (operator/plan/disruption.ts).
  */
 export class DisruptionBudgets {
   readonly #client: KubeClient;

@@ -40,6 +40,13 @@ interface Issuer {
   readonly generation: number | undefined;
 }
 
+/** The cluster's names that an issuer may not sign for, and its validity in Unix time. */
+interface IssuerLimits {
+  readonly forbidden: readonly string[];
+  readonly validFromMs: number;
+  readonly validToMs: number;
+}
+
 /** The content of the CA's Secret. */
 interface CaState {
   /** The roots that clients trust, as PEM. */
@@ -63,6 +70,8 @@ const MAX_LISTED = 5;
 export class CaReconciler {
   readonly #cache: PolledCache;
   readonly #nodes: NodeClients;
+  /** Parsing certificates takes milliseconds, so each version of a Secret is inspected once per set of names. */
+  readonly #inspected = new WeakMap<V1Secret, { readonly names: string; readonly limits: IssuerLimits }>();
 
   constructor(cache: PolledCache, nodes: NodeClients) {
     this.#cache = cache;
@@ -81,7 +90,9 @@ export class CaReconciler {
     const { cluster } = observed;
     try {
       const state = parseState(secret);
-      const { changed, progress } = await this.#rotate(observed, state, credentials);
+      const limits = this.#inspect(cluster, secret, state.current);
+      const isForeign = requiredNames(cluster).some((name) => limits.forbidden.includes(name));
+      const { changed, progress } = await this.#rotate(observed, state, { credentials, isForeign });
       if (changed !== undefined)
         await this.#cache
           .patch(cluster, secret, { data: encodeSecretData(formatState(changed)) })
@@ -89,22 +100,45 @@ export class CaReconciler {
             // The next reconcile starts from the newer Secret.
             if (!isConflict(error)) throw error;
           });
-      return (await this.#checkTlsSecret(cluster)) ?? progress ?? checkIssuer(cluster, state.current);
+      return (await this.#checkTlsSecret(cluster)) ?? progress ?? checkIssuer(cluster, state.current, limits);
     } catch (error) {
       const message = error instanceof Error ? error.message : String(error);
       return { reason: error instanceof ReconcileError ? "CAInvalid" : "RotationFailed", message };
     }
   }
 
+  #inspect(cluster: DynamoCluster, secret: V1Secret, issuer: Issuer): IssuerLimits {
+    const names = [...requiredNames(cluster), ...(cluster.spec.tls.names ?? [])];
+    const known = this.#inspected.get(secret);
+    if (known?.names === names.join()) return known.limits;
+    const limits = {
+      forbidden: findForbiddenNames(issuer.pem, names),
+      validFromMs: Date.parse(new X509Certificate(issuer.pem).validFrom),
+      validToMs: expiresAtMs(issuer),
+    };
+    this.#inspected.set(secret, { names: names.join(), limits });
+    return limits;
+  }
+
+  /** `isForeign` means that the current CA cannot sign for the cluster, as after a copy to another namespace. */
   async #rotate(
     { cluster, users, pods }: ObservedState,
     state: CaState,
-    credentials: NodeCredentials,
+    { credentials, isForeign }: { readonly credentials: NodeCredentials; readonly isForeign: boolean },
   ): Promise<{ readonly changed?: CaState; readonly progress?: CertificatesState }> {
     const provided = await readProvidedIssuer(cluster, this.#cache);
     const isDesired = ({ pem, generation = -1 }: Issuer): boolean =>
       provided === undefined ? generation >= (cluster.spec.tls.ca?.generation ?? 0) : pem === provided.pem;
     const { bundle, current, next } = state;
+    if (isForeign) {
+      // No client can verify the nodes, so there is nothing to overlap with, and no reason to trust the old CA.
+      const issuer = provided ?? (await generateIssuer(cluster));
+      const message = `replacing the CA, whose name constraints forbid ${clientHost(cluster)}`;
+      return {
+        changed: { bundle: rootOf(issuer), current: issuer, hasOldRoots: true },
+        progress: { reason: "SwitchingNodes", message },
+      };
+    }
     if (isDesired(current)) {
       if (!state.hasOldRoots) return {};
       const root = rootOf(current);
@@ -178,17 +212,24 @@ export class CaReconciler {
   }
 }
 
-function checkIssuer(cluster: DynamoCluster, issuer: Issuer): CertificatesState {
+/** The names by which clients and the operator verify the nodes. */
+function requiredNames(cluster: DynamoCluster): readonly string[] {
+  return [clientHost(cluster), `*.${nodesServiceName(cluster)}.${cluster.metadata.namespace}.svc`];
+}
+
+function checkIssuer(
+  cluster: DynamoCluster,
+  issuer: Issuer,
+  { forbidden, validFromMs, validToMs }: IssuerLimits,
+): CertificatesState {
   const advice =
     issuer.generation === undefined
       ? `Put a new CA into Secret ${cluster.spec.tls.ca?.secretName}`
       : `To generate a new CA, set tls.ca.generation: ${issuer.generation + 1}`;
-  const expiry = new Date(expiresAtMs(issuer)).toISOString();
+  const expiry = new Date(validToMs).toISOString();
   // Some CAs are meant to live for only a few days.
-  const lifetimeMs = expiresAtMs(issuer) - Date.parse(new X509Certificate(issuer.pem).validFrom);
-  if (expiresAtMs(issuer) - Date.now() < Math.min(EXPIRY_WARNING_MS, lifetimeMs / 4))
+  if (validToMs - Date.now() < Math.min(EXPIRY_WARNING_MS, (validToMs - validFromMs) / 4))
     return { reason: "CAExpiring", message: `the CA is valid only until ${expiry}. ${advice}` };
-  const forbidden = findForbiddenNames(issuer.pem, cluster.spec.tls.names ?? []);
   if (forbidden.length === 0) return { reason: "UpToDate", message: `the CA is valid until ${expiry}` };
   const message = `the CA's name constraints forbid ${formatList(forbidden)}, so the nodes omit these names. ${advice}`;
   return { reason: "NameNotPermitted", message };
@@ -261,8 +302,7 @@ async function readProvidedIssuer(cluster: DynamoCluster, cache: PolledCache): P
   const problem = findProblem(() => {
     assertIssuer(readKeyPair(secret));
     pem = buildChain(splitCertificates(certificates + readSecretField(secret, CA_FIELD))).join("") + key;
-    const required = [clientHost(cluster), `*.${nodesServiceName(cluster)}.${namespace}.svc`];
-    const forbidden = findForbiddenNames(pem, required);
+    const forbidden = findForbiddenNames(pem, requiredNames(cluster));
     if (forbidden.length > 0) throw new Error(`its name constraints forbid ${forbidden.join(", ")}`);
   });
   if (problem === undefined) return { pem, generation: undefined };

@@ -6,6 +6,7 @@ import type {
   V1PersistentVolume,
   V1PersistentVolumeClaim,
 } from "@kubernetes/client-node";
+import { TOPOLOGY_ZONE_LABEL } from "../api/v1beta1/annotations.ts";
 import { ApiError, isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { isPastSettling, type Warnings } from "../observe/pod-problems.ts";
@@ -66,6 +67,42 @@ export class LostVolumeDetector {
   }
 }
 
+/** Hosts come and go, so the cache starts over at this size. */
+const MAX_CACHED_HOSTS = 10_000;
+
+/** Looks up the zones of the pods' hosts, once per host. With watchNamespaces the operator cannot read them. */
+export class HostZones {
+  readonly #client: KubeClient;
+  readonly #zones = new Map<string, string | undefined>();
+
+  constructor(client: KubeClient) {
+    this.#client = client;
+  }
+
+  /** Returns the known zones by host, or none for a cluster with `zones`. Rejects with ApiError. */
+  async find({ cluster, pods }: ObservedState): Promise<ReadonlyMap<string, string>> {
+    const found = new Map<string, string>();
+    if (cluster.spec.zones !== undefined) return found;
+    if (this.#zones.size >= MAX_CACHED_HOSTS) this.#zones.clear();
+    for (const host of pods.flatMap(({ spec }) => spec?.nodeName ?? [])) {
+      if (!this.#zones.has(host)) this.#zones.set(host, await this.#fetch(host));
+      const zone = this.#zones.get(host);
+      if (zone !== undefined) found.set(host, zone);
+    }
+    return found;
+  }
+
+  async #fetch(host: string): Promise<string | undefined> {
+    try {
+      const hosts = await this.#client.list<V1Node>(RESOURCES.hosts, { fields: `metadata.name=${host}` });
+      return hosts.find(({ metadata }) => metadata?.name === host)?.metadata?.labels?.[TOPOLOGY_ZONE_LABEL];
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 403) return undefined;
+      throw error;
+    }
+  }
+}
+
 /** The host names that a volume is pinned to. Empty if it is not pinned by host name. */
 export function getPinnedHosts({ spec }: V1PersistentVolume): readonly string[] {
   const terms = spec?.nodeAffinity?.required?.nodeSelectorTerms ?? [];
@@ -103,10 +140,7 @@ export class EventReader {
     const errors = new Map<string, string>();
     if (missing.length === 0) return errors;
     for (const { metadata } of observed.statefulSets) {
-      const events = await this.#listEvents(
-        metadata!.namespace!,
-        `regarding.kind=StatefulSet,regarding.name=${metadata!.name}`,
-      );
+      const events = await this.#listEvents(metadata!.namespace!, `regarding.uid=${metadata!.uid}`);
       for (const pod of missing) {
         const error = lastCreationError(events, pod);
         if (error !== undefined) errors.set(pod, error);

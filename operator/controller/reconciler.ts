@@ -1,39 +1,41 @@
-import type { KubernetesObject, V1PersistentVolumeClaim, V1Pod, V1Secret } from "@kubernetes/client-node";
+import type { KubernetesObject, V1Pod, V1Secret } from "@kubernetes/client-node";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
-import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 import { type Clock, timestamp } from "../clock.ts";
-import { ApiError, isConflict, isRejected } from "../kube/api-connection.ts";
+import { ApiError, isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { CrdCheck } from "../kube/crd-check.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import { type ClusterCaches, filterByCluster } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
-import { isPastSettling } from "../observe/pod-problems.ts";
-import { buildNodeViews, isUnbound, type ObservedState, statefulSetOf } from "../observe/state.ts";
-import { findClaimMismatch, findRingMismatch, layoutRecord } from "../plan/adoption.ts";
+import {
+  buildNodeViews,
+  isBeingDeleted,
+  isPodReady,
+  type ObservedState,
+  statefulSetOf,
+} from "../observe/state.ts";
+import { findClaimMismatch } from "../plan/adoption.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
-import { isPaused, nextStep } from "../plan/next-step.ts";
+import { findCutOffPods } from "../plan/isolation.ts";
+import { INDEPENDENT_STEPS, isPaused, nextStep } from "../plan/next-step.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { leaveToPreview } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
-import { hasOtherClass, isNodeClaim } from "../plan/volumes.ts";
+import { hasOtherClass } from "../plan/volumes.ts";
 import { initialRestore } from "../resources/jobs.ts";
 import {
   clientServiceName,
   computeDigest,
   configMapName,
-  inheritedPatch,
   initialRestoreName,
-  networkPolicyName,
-  ownerReference,
   zoneShares,
 } from "../resources/metadata.ts";
 import { shouldBlockClients } from "../resources/network.ts";
-import { desiredObjects, hasDisruptionBudget, type OperatorInfo } from "../resources/resources.ts";
-import { readSavedTemplates, resolveTemplates, templateHash } from "../resources/statefulset.ts";
+import { hasDisruptionBudget, type OperatorInfo } from "../resources/resources.ts";
+import { readProvenTemplates, resolveTemplates } from "../resources/statefulset.ts";
 import { deriveEvents } from "../status/cluster-events.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../status/cluster-status.ts";
 import {
@@ -42,10 +44,10 @@ import {
   isPersistentFailure,
   type PersistentFailure,
 } from "../status/cluster-summary.ts";
-import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import { BackupJobs } from "./backup-jobs.ts";
 import { CaReconciler } from "./ca.ts";
-import { EventReader, LostVolumeDetector } from "./diagnose.ts";
+import { ClusterObjects } from "./cluster-objects.ts";
+import { EventReader, HostZones, LostVolumeDetector } from "./diagnose.ts";
 import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
 import { findAccountProblem } from "./service-account.ts";
 import { NameCheck } from "./name-check.ts";
@@ -56,7 +58,7 @@ import { UserReconciler } from "./users.ts";
 import type { WorkResult } from "./work-queue.ts";
 
 /**
- * Reconciles one DynamoCluster: applies the desired objects, observes the cluster, executes a single step and
+ * Reconciles one DynamoCluster: observes the cluster, applies the desired objects, executes a single step and
  * updates the status.
  *
  * A reconcile can be interrupted at any point and can see stale objects, so every write is either idempotent
@@ -76,9 +78,9 @@ export interface ReconcilerDeps {
   readonly clock: Clock;
 }
 
-/** Requeue delays after executing a step and for an idle cluster. */
 const AFTER_STEP_MS = 500;
-const IDLE_MS = 30_000;
+/** Kubernetes does not notice an isolated node, so this bounds the time for which it keeps getting clients. */
+const IDLE_MS = 10_000;
 /** Requeue delay while hints are pending, so that their count in the status stays current. */
 const HINTS_PENDING_MS = 3_000;
 /** Requeue delay while an ACL change propagates to the nodes. */
@@ -93,28 +95,26 @@ const PERSISTENT_ERROR_MS = 5_000;
 export class Reconciler {
   readonly #deps: ReconcilerDeps;
   readonly #names: NameCheck;
-  readonly #applier: ObjectApplier;
-  readonly #budgets: DisruptionBudgets;
+  readonly #objects: ClusterObjects;
   readonly #steps: StepExecutor;
   readonly #secrets: ClusterSecrets;
   readonly #ca: CaReconciler;
   readonly #lostVolumes: LostVolumeDetector;
+  readonly #hostZones: HostZones;
   readonly #eventReader: EventReader;
   readonly #backups: BackupJobs;
   readonly #users: UserReconciler;
   /** When each cluster's current run of failures began. */
   readonly #failingSinceMs = new Map<string, number>();
-  /** The cached status can lag behind this one, and would then report a transition twice. */
-  readonly #writtenStatus = new Map<string, { readonly uid: string; readonly status: DynamoClusterStatus }>();
 
   constructor(deps: ReconcilerDeps) {
     this.#deps = deps;
     this.#names = new NameCheck(deps.client, deps.caches, deps.operator);
-    this.#applier = new ObjectApplier(deps.client, deps.caches);
-    this.#budgets = new DisruptionBudgets(deps.client, deps.caches, this.#applier);
+    this.#hostZones = new HostZones(deps.client);
     this.#lostVolumes = new LostVolumeDetector(deps.client);
     this.#eventReader = new EventReader(deps.client);
     this.#backups = new BackupJobs(deps.client, deps.caches);
+    this.#objects = new ClusterObjects(deps, this.#backups);
     this.#users = new UserReconciler(deps);
     this.#ca = new CaReconciler(deps.polled, deps.nodes);
     this.#steps = new StepExecutor(deps.client, deps.nodes, deps.events);
@@ -136,8 +136,7 @@ export class Reconciler {
       this.#secrets.forget(key);
       this.#deps.polled.forget(key);
       this.#failingSinceMs.delete(key);
-      this.#writtenStatus.delete(key);
-      this.#applier.forget(key);
+      this.#objects.forget(key);
       this.#backups.forget(key);
       this.#deps.nodes.forget(key);
       await this.#users.forget(key);
@@ -157,13 +156,23 @@ export class Reconciler {
     );
     if (failure === undefined) return { requeueAfterMs: requeueAfterMs(step, observed) };
     if (isConflict(failure)) return { requeueAfterMs: AFTER_STEP_MS };
-    if (step.kind === "none") throw failure;
-    return { requeueAfterMs: Math.max(requeueAfterMs(step, observed), PERSISTENT_ERROR_MS) };
+    const message = `failed to reconcile cluster ${key}: ${String(failure)}`;
+    this.#deps.log({
+      level: "warn",
+      event: "reconcile_failed",
+      message,
+      cluster: key,
+      error: failure,
+      throttleBy: key,
+    });
+    // No backoff, because the conditions, the disruption budget and the repairs must keep up with the nodes.
+    return { requeueAfterMs: PERSISTENT_ERROR_MS };
   }
 
   /** Resolves once the status is written, even if it reports a failure. */
   async #reconcileCluster(cluster: DynamoCluster): Promise<ReconcileResult & { observed: ObservedState }> {
     const key = clusterKey(cluster);
+    const { nodes } = this.#deps;
     const initialState = this.#observe(cluster, []);
     let setupError: Error | undefined;
     let backupBlocker: ObservedState["backupBlocker"];
@@ -173,35 +182,60 @@ export class Reconciler {
       await this.#secrets.reconcile(initialState);
       hasSecrets = true;
       backupBlocker = await this.#findBackupBlocker(cluster);
-      if (!isPaused(initialState)) await this.#applyAll({ ...initialState, backupBlocker });
     } catch (error) {
       setupError = asError(error);
     }
+    const credentials = this.#secrets.credentials(cluster);
+    const reports = credentials && (await nodes.fetchReports(key, ownedPods(initialState), credentials));
+    const stateWithReports = { ...this.#observe(cluster, reports, initialState), backupBlocker };
+    if (credentials !== undefined) {
+      await nodes.introduce(key, stateWithReports, credentials);
+      await nodes.reportQuorum(key, findCutOffPods(stateWithReports), credentials);
+    }
+    const observed = await this.#investigate(stateWithReports, { credentials, hasSecrets }).catch(
+      async (error: unknown) => {
+        // The caller reports the original error.
+        await this.#safeguard(stateWithReports, { isApplied: false }).catch(() => undefined);
+        throw error;
+      },
+    );
+    const mayAct = setupError === undefined && !isPaused(observed);
+    const result = mayAct ? await this.#act(observed, credentials!) : resultForError(setupError, observed);
+    await this.#safeguard(observed, { isApplied: mayAct });
+    await this.#updateStatus(observed, result.step, result.failure);
+    return { ...result, observed };
+  }
+
+  /** What goes on even if the spec is not applied, because drains and backups go on too. Rejects with ApiError. */
+  async #safeguard(observed: ObservedState, { isApplied }: { readonly isApplied: boolean }): Promise<void> {
+    const { cluster } = observed;
+    if (!isApplied) await this.#objects.budgets.adjust(observed);
     await this.#backups.removeIfRevoked(cluster, (account) =>
       findAccountProblem(cluster, account, this.#deps),
     );
-    const credentials = this.#secrets.credentials(cluster);
-    const stateWithReports = this.#observe(
-      cluster,
-      credentials && (await this.#deps.nodes.fetchReports(key, ownedPods(initialState), credentials)),
-    );
-    if (credentials !== undefined) await this.#deps.nodes.introduce(key, stateWithReports, credentials);
-    if (setupError !== undefined || isPaused(initialState)) await this.#budgets.adjust(stateWithReports);
-    const observed = await this.#investigate(
-      { ...stateWithReports, backupBlocker },
-      { credentials, hasSecrets },
-    ).catch(async (error: unknown) => {
-      // Drains go on while the reconcile fails. The caller reports the original error.
-      await this.#budgets.adjust(stateWithReports).catch(() => undefined);
-      throw error;
-    });
-    const { step, failure } =
-      setupError === undefined
-        ? await this.#executeNextStep(observed, credentials!)
-        : resultForError(setupError, observed);
-    if (setupError === undefined && !isPaused(observed)) await this.#recordLayout(observed);
-    await this.#updateStatus(observed, step, failure);
-    return { step, failure, observed };
+  }
+
+  /** Applies the objects and executes the first step that succeeds. Never rejects. */
+  async #act(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
+    const applied = await this.#objects.apply(observed).catch(asError);
+    if (applied instanceof Error) return resultForError(applied, observed);
+    const failed: Step["kind"][] = applied.areStatefulSetsApplied ? [] : ["replace_stateful_set"];
+    let firstFailure = applied.error;
+    for (;;) {
+      const step = nextStep(observed, failed);
+      if (!applied.areStatefulSetsApplied && step.kind === "wait" && step.operation?.type === "Rollout")
+        return resultForError(firstFailure, observed);
+      const failure = await this.#execute(step, observed, credentials);
+      if (failure === undefined && step.kind !== "none")
+        return {
+          step,
+          failure: firstFailure !== undefined && isTransient(firstFailure) ? undefined : firstFailure,
+        };
+      firstFailure ??= failure;
+      if (failure === undefined || isConflict(failure) || !INDEPENDENT_STEPS.includes(step.kind))
+        return resultForError(firstFailure, observed);
+      failed.push(step.kind);
+    }
   }
 
   /** Adds what takes further requests to find out, and syncs the users and the CA on the way. */
@@ -217,6 +251,7 @@ export class Reconciler {
     const podCreationErrors = await this.#eventReader.findCreationErrors(state);
     const warnings = await this.#eventReader.findNodeWarnings(state);
     const isClassMissing = await this.#isClassMissing(state);
+    const hostZones = await this.#hostZones.find(state);
     const backups = await this.#backups.observe(state);
     // An object that the API server rejects must not delay a new password or a revocation.
     const canSyncUsers = hasSecrets && credentials !== undefined && !isPaused(state);
@@ -233,6 +268,7 @@ export class Reconciler {
         certificates,
         warnings,
         isClassMissing,
+        hostZones,
         ...backups,
       },
       credentials,
@@ -326,28 +362,12 @@ export class Reconciler {
     }
   }
 
-  async #executeNextStep(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
-    const step = nextStep(observed);
-    const failure = await this.#execute(step, observed, credentials);
-    if (failure === undefined) return { step, failure };
-    if (step.kind !== "expand_claim") return resultForError(failure, observed);
-    // Some storage classes do not support expansion, which must not block the other steps.
-    const { step: nextBestStep, failure: nextBestError } = await this.#executeNextStep(
-      { ...observed, isExpansionRejected: true },
-      credentials,
-    );
-    return nextBestStep.kind === "none" || nextBestError !== undefined
-      ? resultForError(failure, observed)
-      : { step: nextBestStep, failure };
-  }
-
   async #execute(
     step: Step,
     observed: ObservedState,
     credentials: NodeCredentials,
   ): Promise<Error | undefined> {
     try {
-      if (!isPaused(observed)) await this.#budgets.reconcile(observed);
       await this.#steps.execute(step, observed, credentials);
       const { kind, message } = step;
       if (kind !== "none" && kind !== "wait") {
@@ -377,23 +397,36 @@ export class Reconciler {
     return { ...observed, preview };
   }
 
-  /** `reports` is undefined if the nodes could not be queried. */
-  #observe(cluster: DynamoCluster, reports: ObservedState["reports"] | undefined): ObservedState {
+  /**
+   * `reports` is undefined if the nodes could not be queried. The desired templates are taken from `earlier`, a
+   * snapshot of the same reconcile, because building them is the most expensive part.
+   */
+  #observe(
+    cluster: DynamoCluster,
+    reports: ObservedState["reports"] | undefined,
+    earlier?: ObservedState,
+  ): ObservedState {
     const { pods, claims, services, configMaps } = this.#deps.caches;
     const { namespace } = cluster.metadata;
     const statefulSets = filterByCluster(this.#deps.caches.statefulSets.list(), cluster).filter(
       ({ metadata }) => metadata?.deletionTimestamp === undefined,
     );
     const restore = this.#deps.restores.find(namespace, initialRestoreName(cluster));
-    const savedTemplates = readSavedTemplates(configMaps.get(namespace, configMapName(cluster)));
-    const desired = resolveTemplates({ cluster, statefulSets, savedTemplates }, this.#deps.operator.image);
+    const clusterPods = filterByCluster(pods.list(), cluster);
+    const configMap = configMaps.get(namespace, configMapName(cluster));
+    // The templates of a deleted cluster with the same name may not fit this one.
+    const ownConfigMap =
+      configMap === undefined || isBeingDeleted(configMap, cluster) ? undefined : configMap;
+    const ownSets = statefulSets.filter((set) => !isBeingDeleted(set, cluster));
+    const provenTemplates = readProvenTemplates(ownConfigMap, ownSets, clusterPods.filter(isPodReady));
     return {
       cluster,
       statefulSets,
-      templates: new Map(desired.map(({ name, template }) => [name, templateHash(template)!])),
-      deferredUpdates: desired.filter(({ isDeferred }) => isDeferred).map(({ name }) => name),
-      savedTemplates,
-      pods: filterByCluster(pods.list(), cluster),
+      templates:
+        earlier?.templates ??
+        resolveTemplates({ cluster, statefulSets, provenTemplates }, this.#deps.operator.image),
+      provenTemplates,
+      pods: clusterPods,
       claims: filterByCluster(claims.list(), cluster),
       reports: reports ?? [],
       lacksCredentials: reports === undefined,
@@ -410,57 +443,6 @@ export class Reconciler {
     };
   }
 
-  async #applyAll(observed: ObservedState): Promise<void> {
-    const { cluster } = observed;
-    for (const object of desiredObjects(observed, this.#deps.operator))
-      if (object.kind === "CronJob") await this.#backups.apply(cluster, object, this.#applier);
-      else await this.#applier.apply(object);
-    await this.#backups.removeIfDisabled(cluster);
-    if (!cluster.spec.network.policy)
-      await this.#applier.remove(cluster, RESOURCES.networkPolicies, networkPolicyName(cluster));
-    for (const claim of observed.claims) {
-      // A patch would conflict with the scheduler's, which then tries again and may put two pods on one host.
-      const isBeingBound =
-        isUnbound(claim) && !isPastSettling(claim.metadata?.creationTimestamp, observed.now);
-      if (isNodeClaim(claim.metadata!.name!, observed) && !isBeingBound)
-        await this.#reconcileClaim(claim, cluster);
-    }
-  }
-
-  /**
-   * Updates the PVC's inherited metadata, and makes the cluster its owner only if reclaimPolicy is Delete, so
-   * that it is garbage collected with it.
-   */
-  async #reconcileClaim({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): Promise<void> {
-    const owners = metadata?.ownerReferences ?? [];
-    const isOwned = owners.some(({ uid }) => uid === cluster.metadata.uid);
-    const mustBeOwned = cluster.spec.storage.reclaimPolicy === "Delete";
-    const inherited = inheritedPatch(cluster, metadata, cluster.spec.storage);
-    if (isOwned === mustBeOwned && inherited === undefined) return;
-    const others = owners.filter(({ kind }) => kind !== cluster.kind);
-    const patch = {
-      metadata: {
-        ...inherited,
-        ownerReferences: mustBeOwned ? [...others, ownerReference(cluster)] : others,
-      },
-    };
-    const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
-    await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
-  }
-
-  /** Lets a later cluster with this name be compared with the volumes (operator/plan/adoption.ts). */
-  async #recordLayout(observed: ObservedState): Promise<void> {
-    const { cluster } = observed;
-    const record = layoutRecord(cluster);
-    for (const { claim, report } of buildNodeViews(observed, expectedPods(observed))) {
-      if (claim === undefined || claim.metadata?.annotations?.[LAYOUT_ANNOTATION] === record) continue;
-      if (report?.ring === undefined || findRingMismatch(cluster, report.ring) !== undefined) continue;
-      const name = { namespace: cluster.metadata.namespace, name: claim.metadata!.name! };
-      const patch = { metadata: { annotations: { [LAYOUT_ANNOTATION]: record } } };
-      await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
-    }
-  }
-
   async #updateStatus(observed: ObservedState, step: Step, failure: Error | undefined): Promise<void> {
     const { cluster } = observed;
     const reportedFailure = this.#classifyError(clusterKey(cluster), failure);
@@ -473,22 +455,27 @@ export class Reconciler {
       this.#deps.events.record(cluster, { type: "Warning", reason, note: reportedFailure.message });
     }
     if (computeDigest(status) === computeDigest(cluster.status)) return;
-    const { before, version } = await this.#writeStatus(cluster, status);
+    const version = await this.#writeStatus(cluster, status);
+    if (version === undefined) return;
     // A failing pod alternates between a few messages. Any other transition is a new occurrence.
-    for (const event of deriveEvents(before, status))
+    for (const event of deriveEvents(cluster.status, status))
       this.#deps.events.record(cluster, event, event.reason === "PodFailing" ? "" : version);
   }
 
-  /** Resolves with the status that was replaced, and the new resourceVersion. */
-  async #writeStatus(cluster: DynamoCluster, status: DynamoClusterStatus) {
-    const { uid } = cluster.metadata;
-    const written = this.#writtenStatus.get(clusterKey(cluster));
-    const { metadata } = await this.#deps.client.applyStatus(withStatus(cluster, status));
-    this.#writtenStatus.set(clusterKey(cluster), { uid, status });
-    return {
-      before: written?.uid === uid ? written.status : cluster.status,
-      version: metadata?.resourceVersion,
-    };
+  /**
+   * Resolves with the new resourceVersion, or with undefined if the cluster has changed since it was observed. Its
+   * watch then triggers another reconcile.
+   *
+   * Without that precondition: a cluster is deleted with its volumes and created again, the cache still has the old
+   * one, and its status lands on the new one, which then counts as bootstrapped and never gets a ring.
+   */
+  async #writeStatus(cluster: DynamoCluster, status: DynamoClusterStatus): Promise<string | undefined> {
+    try {
+      return (await this.#deps.client.applyStatus(withStatus(cluster, status))).metadata?.resourceVersion;
+    } catch (error) {
+      if (isConflict(error) || isNotFound(error)) return undefined;
+      throw error;
+    }
   }
 
   /**
@@ -514,9 +501,10 @@ interface ReconcileResult {
   readonly failure: Error | undefined;
 }
 
-function resultForError(failure: Error, observed: ObservedState): ReconcileResult {
+function resultForError(failure: Error | undefined, observed: ObservedState): ReconcileResult {
   // After a conflict, the next reconcile plans the same step from newer objects.
-  if (isPaused(observed) || isConflict(failure)) return { step: nextStep(observed), failure };
+  if (failure === undefined || isPaused(observed) || isConflict(failure))
+    return { step: nextStep(observed), failure };
   return { step: stepForError(failure), failure: isTransient(failure) ? undefined : failure };
 }
 
@@ -530,8 +518,8 @@ function ownedPods({ pods, cluster }: ObservedState): readonly V1Pod[] {
 }
 
 function withStatus({ apiVersion, kind, metadata }: DynamoCluster, status: DynamoClusterStatus) {
-  const { namespace, name } = metadata;
-  return { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
+  const { namespace, name, resourceVersion } = metadata;
+  return { apiVersion, kind, metadata: { namespace, name, resourceVersion }, status } as KubernetesObject;
 }
 
 function requeueAfterMs(step: Step, observed: ObservedState): number {

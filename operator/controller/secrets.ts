@@ -142,7 +142,7 @@ class ManagedSecret {
         `Secret ${name} still belongs to a deleted cluster with the same name. A new one will be created ` +
           "once it is gone",
       );
-    const problem = this.#kind.findProblem(secret);
+    const problem = secret === this.lastValid(cluster) ? undefined : this.#kind.findProblem(secret);
     if (problem !== undefined) {
       const hasNoExpectedField = this.#kind.fields.every((field) => secret.data?.[field] === undefined);
       if (hasNoExpectedField && !belongsToCluster(secret, cluster)) throw nameConflictError(secret, cluster);

@@ -1,17 +1,18 @@
-import type { V1Pod } from "@kubernetes/client-node";
+import type { KubernetesObject, V1CronJob, V1Pod } from "@kubernetes/client-node";
 import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
-import { isConflict } from "../kube/api-connection.ts";
+import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, type Preconditions, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { ObservedState } from "../observe/state.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import type { Step } from "../plan/step.ts";
-import { initialRestore } from "../resources/jobs.ts";
-import { computeDigest } from "../resources/metadata.ts";
+import { backupRetryJob, initialRestore } from "../resources/jobs.ts";
+import { backupJobName, computeDigest, formatSelector, zoneShares } from "../resources/metadata.ts";
 import { clientService } from "../resources/network.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
+import { statefulSet } from "../resources/statefulset.ts";
 import { clusterKey } from "./errors.ts";
 
 /**
@@ -30,6 +31,8 @@ export class StepExecutor {
   }
 
   async execute(step: Step, observed: ObservedState, credentials: NodeCredentials): Promise<void> {
+    if (step.kind === "restart_pod" || step.kind === "replace_volume")
+      await this.#assertPodsCurrent(observed);
     await this.#perform(step, observed, credentials);
     if (step.event === undefined) return;
     // A step identifies the exact object or epoch that it acts on, except that it names pods.
@@ -64,7 +67,14 @@ export class StepExecutor {
       case "set_buckets":
         return adminClient(step.via).setBuckets({ epoch: step.epoch, buckets: step.buckets });
       case "begin_restore":
-        return this.#beginRestore(cluster);
+        return this.#create(initialRestore(cluster));
+      case "retry_backup": {
+        const cronJob = await this.#client.get<V1CronJob>(
+          RESOURCES.cronJobs,
+          objectName(cluster, backupJobName(cluster)),
+        );
+        return this.#create(backupRetryJob(cronJob, step.job));
+      }
       case "drop_restore":
         return this.#client.delete(RESOURCES.dynamoRestores, objectName(cluster, step.name), {
           preconditions: { uid: step.uid },
@@ -74,10 +84,7 @@ export class StepExecutor {
       case "restart_pod":
         return this.#restartPods(step, observed);
       case "replace_stateful_set":
-        return this.#client.delete(RESOURCES.statefulSets, objectName(cluster, step.name), {
-          preconditions: { uid: step.uid },
-          orphan: true,
-        });
+        return this.#replaceStatefulSet(step, observed);
       case "scale_stateful_set":
         return this.#scale(step, cluster);
       case "expand_claim": {
@@ -95,13 +102,45 @@ export class StepExecutor {
     }
   }
 
-  /** A conflict means that an interrupted reconcile has already created the DynamoRestore. */
-  async #beginRestore(cluster: DynamoCluster): Promise<void> {
+  /**
+   * Rejects with a conflict if the cache of pods is stale. Otherwise: the operator deletes a broken pod, the next
+   * reconcile does not see that yet, and it deletes another one for the same trial of a template.
+   */
+  async #assertPodsCurrent({ cluster, pods }: ObservedState): Promise<void> {
+    const live = await this.#client.list<V1Pod>(RESOURCES.pods, {
+      namespace: cluster.metadata.namespace,
+      labels: formatSelector(cluster),
+    });
+    const identify = ({ metadata }: V1Pod): string =>
+      `${metadata?.uid} ${metadata?.deletionTimestamp === undefined}`;
+    const current = new Set(live.map(identify));
+    const stale = pods.find((pod) => !current.has(identify(pod)));
+    if (stale !== undefined)
+      throw new ApiError(`pod ${stale.metadata?.name} was deleted after it was observed`, { status: 409 });
+  }
+
+  /** A conflict means that the object exists already, perhaps from an interrupted reconcile. */
+  async #create(object: KubernetesObject, options?: { readonly dryRun: boolean }): Promise<void> {
     try {
-      await this.#client.create(initialRestore(cluster));
+      await this.#client.create(object, options);
     } catch (error) {
       if (!isConflict(error)) throw error;
     }
+  }
+
+  /** Nothing recreates a pod while its StatefulSet is missing, so the API server must accept the new one first. */
+  async #replaceStatefulSet(
+    { name, uid }: Extract<Step, { kind: "replace_stateful_set" }>,
+    observed: ObservedState,
+  ): Promise<void> {
+    const { cluster, templates, provenTemplates } = observed;
+    const share = zoneShares(cluster).find((each) => each.statefulSet === name)!;
+    const template = provenTemplates[name] ?? templates.get(name)!;
+    await this.#create(statefulSet(cluster, { share, template, live: undefined }), { dryRun: true });
+    await this.#client.delete(RESOURCES.statefulSets, objectName(cluster, name), {
+      preconditions: { uid },
+      orphan: true,
+    });
   }
 
   /**

@@ -203,8 +203,10 @@ export class UserReconciler {
       if (secret.kind === "generated" && isApplied && !isRedisDisabled)
         await polled.create(cluster, bindingSecret(cluster, user, { password: secret.password, ca }));
       if (secret.object !== undefined) {
-        const password = secret.kind === "stored" && isApplied ? secret.password : undefined;
-        const data = encodeSecretData(findOutdatedFields(cluster, user, secret.object, { password, ca }));
+        const isPasswordApplied = secret.kind === "stored" && isApplied;
+        const data = encodeSecretData(
+          findOutdatedFields(cluster, user, secret.object, { isPasswordApplied, ca }),
+        );
         const isManaged = isCreatedByOperator(secret.object);
         const inherits = isManaged && user.secret.namespace === cluster.metadata.namespace;
         const metadata = {
@@ -381,21 +383,26 @@ function hashOf(secret: SecretState): AclUser["sha256"] {
 const CA_FIELDS = [CA_FIELD, "certificates"];
 
 /**
- * The fields to update in an existing Secret. In a Secret that the operator created, these are the CA and the
- * URL, which can contain the password. In one that an administrator provided, they are the fields that hold the
+ * The fields to update in an existing Secret. In a Secret that the operator created, these are the CA, the
+ * host and the URL, which can contain the password. In one that an administrator provided, they are the fields that hold the
  * cluster's CA. A Secret that another controller owns is left alone, because it would revert the change.
  */
 function findOutdatedFields(
   cluster: DynamoCluster,
   user: ClusterUser,
   object: V1Secret,
-  { password, ca }: { readonly password: string | undefined; readonly ca: string },
+  { isPasswordApplied, ca }: { readonly isPasswordApplied: boolean; readonly ca: string },
 ): Record<string, string> {
   const owners = object.metadata?.ownerReferences ?? [];
   if (owners.some(({ controller, uid }) => controller === true && uid !== user.owner.uid)) return {};
-  const desired = bindingSecret(cluster, user, { password: password ?? "", ca }).stringData!;
+  const desired = bindingSecret(cluster, user, {
+    password: readSecretField(object, "password"),
+    ca,
+  }).stringData!;
+  // A Secret that was copied from another namespace must not keep sending applications to the original cluster.
+  const isCopy = readSecretField(object, "host") !== desired["host"];
   const fields = isCreatedByOperator(object)
-    ? [...CA_FIELDS, ...(password === undefined ? [] : ["uri"])]
+    ? [...CA_FIELDS, "host", ...(isPasswordApplied || isCopy ? ["uri"] : [])]
     : CA_FIELDS.filter((field) => countRoots(object, field, ca) > 0);
   const outdated = fields.filter((field) => readSecretField(object, field) !== desired[field]);
   return Object.fromEntries(outdated.map((field) => [field, desired[field]!]));

@@ -54,9 +54,11 @@ export class KubeClient {
     return (await this.#api.json<{ items: readonly T[] }>({ method: "GET", path })).items;
   }
 
-  create<T extends KubernetesObject>(object: T): Promise<T> {
+  /** A dry run only validates the object. */
+  create<T extends KubernetesObject>(object: T, { dryRun = false } = {}): Promise<T> {
     const path = collectionPath(findResourceKind(object), object.metadata?.namespace ?? "");
-    return this.#api.json<T>({ method: "POST", path: `${path}?fieldManager=${FIELD_MANAGER}`, body: object });
+    const query = `fieldManager=${FIELD_MANAGER}${dryRun ? "&dryRun=All" : ""}`;
+    return this.#api.json<T>({ method: "POST", path: `${path}?${query}`, body: object });
   }
 
   /** Creates or updates the object with a forced server-side apply. */

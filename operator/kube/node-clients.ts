@@ -2,9 +2,12 @@ import type { V1Pod } from "@kubernetes/client-node";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { PEER_PORT, TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
+import { completeStatus } from "../observe/node-status.ts";
 import { isConnected, type LeavePreview, type NodeReport, type ObservedState } from "../observe/state.ts";
 
 const TIMEOUT_MS = 3_000;
+/** Outlasts the time between two reconciles, even if requests to other nodes time out. */
+const QUORUM_REPORT_MS = 30_000;
 
 /** Credentials for a cluster's admin API. */
 export interface NodeCredentials {
@@ -72,6 +75,17 @@ export class NodeClients {
         await this.getClient(cluster, podOf(report.pod), credentials).dialPeers({ addresses });
     });
     await Promise.allSettled(requests);
+  }
+
+  /**
+   * Tells these pods' nodes that others have a quorum (operator/plan/isolation.ts). Never rejects: the next
+   * reconcile tries again, and the condition Degraded reports the isolated node meanwhile.
+   */
+  async reportQuorum(cluster: string, pods: readonly V1Pod[], credentials: NodeCredentials): Promise<void> {
+    const validMs = QUORUM_REPORT_MS * (credentials.timeoutScale ?? 1);
+    await Promise.allSettled(
+      pods.map((pod) => this.getClient(cluster, pod, credentials).reportQuorum({ validMs })),
+    );
   }
 
   /** The pods that do not present a certificate from `credentials.ca` on a new connection. Never rejects. */
@@ -145,7 +159,7 @@ export class NodeClients {
   async #fetchReport(client: AdminClient, pod: string): Promise<NodeReport> {
     try {
       const [status, members, ring] = await Promise.all([
-        client.status(),
+        client.status().then(completeStatus),
         client.members(),
         client.ring().catch((error: unknown) => {
           if (error instanceof DynamoError && error.code === "no_ring") return undefined;
@@ -156,17 +170,7 @@ export class NodeClients {
         ring === undefined || ring.change === null ? undefined : client.ringChangeProgress(),
         status.state === "left" ? countKeys(client) : undefined,
       ]);
-      // Nodes keep their version when the operator is upgraded, and earlier ones do not report this field.
-      const storage = { ...status.storage, error: status.storage.error ?? "" };
-      return {
-        pod,
-        responded: true,
-        status: { ...status, storage },
-        members: members.members,
-        ring,
-        progress,
-        remainingKeys,
-      };
+      return { pod, responded: true, status, members: members.members, ring, progress, remainingKeys };
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
       return { pod, responded: false, reason, isUntrusted: isVerificationError(error) };

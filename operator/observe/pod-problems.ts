@@ -21,6 +21,11 @@ export function isPastSettling(since: Date | undefined, now: string): boolean {
   return Date.parse(now) - Date.parse(String(since ?? 0)) >= SETTLING_MS;
 }
 
+/** Both are RFC 3339 timestamps. */
+export function secondsBetween(earlier: string, later: string): number {
+  return (Date.parse(later) - Date.parse(earlier)) / 1_000;
+}
+
 /** Why the pod is not running right now. `claimWarning` is the latest warning of its PVC. */
 export function findPodProblem(
   pod: V1Pod,

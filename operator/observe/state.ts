@@ -11,7 +11,7 @@ import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
 import type { DynamoRestore } from "../api/v1beta1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
-import type { SavedTemplates } from "../resources/statefulset.ts";
+import type { ProvenTemplates, ResolvedTemplate } from "../resources/statefulset.ts";
 import {
   describeExit,
   explainEviction,
@@ -28,18 +28,15 @@ import {
  * A snapshot of a cluster: its spec, its Kubernetes objects and each node's report. The plan, the desired
  * objects and the status are pure functions of it.
  *
- * The planner reads only one thing from the previous status: whether the cluster has ever had a ring. That
- * can only prevent a step, and its absence never causes a volume to be deleted.
+ * The planner reads little from the previous status: whether the cluster has ever had a ring, whether it has
+ * admitted clients, and when it last made progress. None of that, or its absence, causes a volume to be deleted.
  */
 export interface ObservedState {
   readonly cluster: DynamoCluster;
   readonly statefulSets: readonly V1StatefulSet[];
-  /** Digest of the desired pod template, by StatefulSet. */
-  readonly templates: ReadonlyMap<string, string>;
-  /** StatefulSets whose new template is deferred until the spec changes. */
-  readonly deferredUpdates: readonly string[];
-  /** The copies of deferred templates in the ConfigMap. */
-  readonly savedTemplates?: SavedTemplates;
+  /** The desired pod template, by StatefulSet. */
+  readonly templates: ReadonlyMap<string, ResolvedTemplate>;
+  readonly provenTemplates: ProvenTemplates;
   /** Pods of the cluster's StatefulSets, including terminating ones. */
   readonly pods: readonly V1Pod[];
   readonly claims: readonly V1PersistentVolumeClaim[];
@@ -87,8 +84,8 @@ export interface ObservedState {
   readonly isRestoreOutdated?: boolean;
   /** The dry run of the pending scale-down (operator/plan/scale.ts), if there is one. */
   readonly preview?: LeavePreview | undefined;
-  /** The API server rejected a volume expansion in this reconcile. */
-  readonly isExpansionRejected?: boolean;
+  /** The zones of the pods' hosts, by host, as far as they are known. Only for a cluster without `zones`. */
+  readonly hostZones?: ReadonlyMap<string, string>;
   /** An RFC 3339 timestamp as used in conditions, e.g. "2026-01-01T00:00:00Z". */
   readonly now: string;
   /** Two minutes before `now`. A problem that began after this time may be transient. */
@@ -256,7 +253,7 @@ export function describeUnhealthy(node: NodeView): string {
   if (cause !== undefined) return cause;
   return stateReason
     ? `it is ${state.replace("_", "-")}: ${stateReason.replace(/\.$/, "")}`
-    : STATE_DESCRIPTIONS[state];
+    : (STATE_DESCRIPTIONS[state] ?? `it is in the state ${state}, which this operator does not know`);
 }
 
 /**
@@ -431,6 +428,8 @@ export interface BackupSummary {
   readonly pruneError?: string;
   /** Explains why older backups were deliberately kept. */
   readonly retained?: string;
+  /** The IDs of the newest backups in the destination. Absent if it cannot be listed. */
+  readonly available?: readonly string[];
 }
 
 /** Returns the finished backups, newest first. */

@@ -1,6 +1,5 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { parseQuantity } from "../api/quantity.ts";
 import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
@@ -108,10 +107,6 @@ function compareClaim(claim: V1PersistentVolumeClaim, cluster: DynamoCluster): D
     ...(zones.map(zoneInName).includes(zone) ? {} : { zones: zone === "" ? "unset" : `a list with ${zone}` }),
     ...recordedLayout(claim),
   });
-  // A provisioner may round a request up, and an expansion may have failed.
-  const sizes = [claim.spec?.resources?.requests?.["storage"], claim.status?.capacity?.["storage"]];
-  if (sizes.every((size = "") => parseQuantity(size) > parseQuantity(storage.size)))
-    differences.push(["storage.size", storage.size, sizes[0]!]);
   if (replication.factor === 1 && hasOtherClass(claim, cluster))
     differences.push([
       "storage.className",

@@ -36,9 +36,7 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
     if (isTerminating) continue;
     const lost =
       findLostMember(pod, unresponsive, witnesses) ??
-      (newNodes.length === 1
-        ? inferLostMember(unresponsive, { observed, nodes, ring, zone: report!.status.node.zone })
-        : undefined);
+      inferLostMember(unresponsive, { observed, nodes, ring, zone: report!.status.node.zone });
     if (lost === undefined) continue;
     const others = ring.members.filter(
       ({ id, state }) => id !== lost && !(state === "joining" && ring.change?.phase === "transfer"),
@@ -105,8 +103,8 @@ function findLostMember(
 
 /**
  * Identifies the lost member by elimination, for when no node remembers its address, as after a power outage.
- * This requires that every pod responds, only this pod's node is new, exactly one member is missing and it is
- * in the same zone, and no other volume exists on which that member could come back.
+ * This requires that every pod responds, exactly one member is missing and it is in the same zone, and no other
+ * volume exists on which that member could come back. New nodes are all empty, so the first one in the zone will do.
  */
 function inferLostMember(
   unresponsive: readonly string[],

@@ -1,6 +1,7 @@
 import { PAUSED_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import { latestRing } from "../observe/members.ts";
 import { type NodeView, buildNodeViews, type ObservedState, describeUnhealthy } from "../observe/state.ts";
+import { backupJobName, computeDigest } from "../resources/metadata.ts";
 import { findRingMismatch } from "./adoption.ts";
 import {
   bucketStep,
@@ -9,6 +10,7 @@ import {
   findRingConflict,
   preBootstrapScaleStep,
 } from "./bootstrap.ts";
+import type { Trial } from "./canary.ts";
 import { countConfirmingMembers, decisionRequired } from "./data-safety.ts";
 import { hibernationStep } from "./hibernation.ts";
 import { identityStep } from "./identity.ts";
@@ -28,8 +30,13 @@ import { lostVolumeStep, volumeStep } from "./volumes.ts";
  * the steps that wait for health: replacing broken outdated pods, expanding volumes, restoring pods that were
  * scaled away manually, and canceling ring changes that are no longer desired. A ring conflict stops every
  * step that could make it worse. A ring change in progress finishes before healthy pods are restarted.
+ *
+ * @param failed the kinds of step that have failed in this reconcile. They are passed over, so they must be among
+ * INDEPENDENT_STEPS.
  */
-export function nextStep(observed: ObservedState): Step {
+export function nextStep(observed: ObservedState, failed: readonly Step["kind"][] = []): Step {
+  const unlessFailed = (step: Step | undefined) =>
+    step !== undefined && failed.includes(step.kind) ? undefined : step;
   if (isPaused(observed)) {
     const message =
       "reconciliation of this cluster is paused. To resume, set spec.paused: false and remove the " +
@@ -50,26 +57,80 @@ export function nextStep(observed: ObservedState): Step {
     hibernationStep(observed, nodes) ??
     mismatchStep(observed, nodes) ??
     brokenPodStep(observed, nodes) ??
-    volumeStep(observed) ??
+    unlessFailed(volumeStep(observed)) ??
     remountStep(observed, nodes);
   if (repair !== undefined) return repair;
   const conflict = findRingConflict(nodes);
   if (conflict !== undefined)
     return { kind: "wait", reason: "RingConflict", message: conflict, afterMs: 10_000 };
-  const restore = initialRestoreStep(observed, nodes);
+  const restore = unlessFailed(initialRestoreStep(observed, nodes));
   return (
     unblockStep(observed, nodes) ??
     preBootstrapScaleStep(observed, nodes) ??
     identityStep(observed, nodes) ??
     lostVolumeStep(observed, nodes) ??
     bootstrapStep(observed, nodes) ??
-    bucketStep(observed, nodes) ??
+    unlessFailed(bucketStep(observed, nodes)) ??
     (restore?.kind === "wait" ? undefined : restore) ??
     scaleOrRolloutStep(observed, nodes) ??
     storageClassStep(observed, nodes) ??
     healthStep(nodes) ??
+    unlessFailed(backupRetryStep(observed)) ??
     restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" }
   );
+}
+
+/**
+ * Whether the StatefulSets must keep the proven template for now (canary.ts). They get the new one only for a pod
+ * that is about to be created, or that the planner would then replace.
+ */
+export function holdsBackTemplate(observed: ObservedState, { mayCreateCanary, hasVacancy }: Trial): boolean {
+  if (!mayCreateCanary) return true;
+  if (hasVacancy) return false;
+  const statefulSets = observed.statefulSets.map((set) => {
+    const { metadata, spec } = set.spec!.template;
+    const annotations = {
+      ...metadata?.annotations,
+      ...observed.templates.get(set.metadata!.name!)?.template.metadata?.annotations,
+    };
+    return { ...set, spec: { ...set.spec!, template: { spec: spec!, metadata: { annotations } } } };
+  });
+  return !["restart_pod", "replace_volume"].includes(
+    nextStep({ ...observed, statefulSets }, INDEPENDENT_STEPS).kind,
+  );
+}
+
+/** No later step depends on these, so one that fails must not hold up the others. */
+export const INDEPENDENT_STEPS: readonly Step["kind"][] = [
+  "expand_claim",
+  "replace_stateful_set",
+  "set_buckets",
+  "begin_restore",
+  "drop_restore",
+  "admit_clients",
+  "retry_backup",
+];
+
+/** Repeats an incomplete backup once. This step comes after those that wait until all nodes serve. */
+function backupRetryStep({
+  cluster,
+  backups = [],
+  activeBackup,
+  backupPodError,
+  cronJob,
+}: ObservedState): Step | undefined {
+  const [latest] = backups;
+  const prefix = `${backupJobName(cluster)}-retry-`;
+  if (latest?.summary?.complete !== false || latest.pod.startsWith(prefix)) return undefined;
+  if (cronJob?.isSuspended !== false || activeBackup !== undefined || backupPodError !== undefined)
+    return undefined;
+  return {
+    kind: "retry_backup",
+    job: prefix + computeDigest(latest.summary.id).slice(0, 8),
+    reason: "RetryingBackup",
+    message: `starting another backup, because ${latest.summary.id} is incomplete and all nodes are serving again`,
+    event: { type: "Normal", reason: "BackupRetried" },
+  };
 }
 
 function mismatchStep({ cluster }: ObservedState, nodes: readonly NodeView[]): Step | undefined {

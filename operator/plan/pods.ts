@@ -10,6 +10,7 @@ import {
   statefulSetOf,
 } from "../observe/state.ts";
 import { claimName, impliedReplicas, type ZoneShare, zoneShares } from "../resources/metadata.ts";
+import { templateHash } from "../resources/statefulset.ts";
 import type { Step } from "./step.ts";
 
 /** Determines which pods a cluster needs and which of them are outdated. */
@@ -177,7 +178,7 @@ export function isOutdated(
   { templates, statefulSets }: Pick<ObservedState, "templates" | "statefulSets">,
 ): boolean {
   const owner = object === undefined ? undefined : statefulSetOf(object);
-  const desired = templates.get(owner ?? "");
+  const desired = templateHash(templates.get(owner ?? "")?.template);
   if (desired === undefined) return false;
   const { annotations = {} } = object!.metadata!;
   const set = statefulSets.find(({ metadata }) => metadata?.name === owner);

@@ -52,6 +52,13 @@ export function planRestore(observed: ObservedRestore): RestorePlan {
       observed,
       "the Job was deleted before it finished, so keys may be missing. Create a new DynamoRestore",
     );
+  const { clusterId = "" } = observed.cluster?.status ?? {};
+  if (clusterId !== "" && (restore.spec.clusterId ?? clusterId) !== clusterId)
+    return failedPlan(
+      observed,
+      `this restore is for cluster ${restore.spec.clusterId}, but ${restore.spec.cluster.name} has the ID ${clusterId}, so ` +
+        "nothing was restored. If the cluster was rebuilt since, delete this DynamoRestore",
+    );
   const blocker = findBlocker(observed);
   if (blocker !== undefined) return pendingPlan(observed, blocker);
   return {
@@ -111,7 +118,14 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
     return buildStatus(observed, "Running", { message: `${activePod.pod}: ${activePod.problem}`, startTime });
   const previousAttempt =
     last === undefined ? "" : `. An earlier attempt failed: ${describeFailure(last, summary)}`;
-  return buildStatus(observed, "Running", { message: `restoring keys${previousAttempt}`, startTime });
+  return buildStatus(observed, "Running", { message: RESTORING_KEYS + previousAttempt, startTime });
+}
+
+const RESTORING_KEYS = "restoring keys";
+
+/** Whether the Job's pod is at work, rather than unable to start. */
+export function isRestoringKeys(status: DynamoRestoreStatus | undefined): boolean {
+  return status?.message?.startsWith(RESTORING_KEYS) === true;
 }
 
 /** The output of `dynamokv restore --output json`. */
@@ -131,6 +145,8 @@ interface RestoreSummary {
   readonly droppedSiblings: number;
   /** The number of buckets whose settings in the cluster differ from those in the backup. */
   readonly bucketsDiffering: number;
+  /** If the restore had already run, the time at which it finished. All counts are then 0. */
+  readonly alreadyFinishedAt?: string;
 }
 
 function parseSummary(message: string): RestoreSummary | undefined {
@@ -150,7 +166,13 @@ function summaryToStatus(
   return { backup: summary.backup, keys: summary.stored, unchanged: skippedKeys };
 }
 
-function describeSuccess({ stored, complete, droppedSiblings, bucketsDiffering }: RestoreSummary): string {
+function describeSuccess(summary: RestoreSummary): string {
+  const { stored, complete, droppedSiblings, bucketsDiffering, alreadyFinishedAt } = summary;
+  if (alreadyFinishedAt !== undefined)
+    return (
+      `this restore already ran on the cluster's data at ${alreadyFinishedAt}, so nothing was written. To restore ` +
+      "again, create a DynamoRestore with another name"
+    );
   const notes = [`restored ${stored} keys`];
   if (!complete) notes.push("The backup is incomplete: acknowledged writes may be missing");
   if (droppedSiblings > 0) notes.push(`Dropped ${droppedSiblings} older siblings in last-write-wins buckets`);
@@ -173,6 +195,8 @@ function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary 
 /** The Job's errors name command-line flags, which the user sets through these fields. */
 const SPEC_FIELDS: Readonly<Record<string, string>> = {
   "--backup": "`backup`",
+  "--cluster-id": "`clusterId`",
+  "--once": "`metadata.name`",
   "--key": "`privateKeySecretName`",
   "--signed-by": "`signedBy`",
   "--unverified": "`unverified: true`",

@@ -13,6 +13,7 @@ import {
   unreadySince,
   describeUnhealthy,
 } from "../observe/state.ts";
+import { findTemplateBlocker, findTrial } from "./canary.ts";
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { isOutdated, outdatedNodes } from "./pods.ts";
 import type { ObservedPod, Step } from "./step.ts";
@@ -21,8 +22,9 @@ import { isVolumeTerminating, needsRemount } from "./volumes.ts";
 /**
  * Rolling updates: replaces outdated pods a zone at a time if the ring allows it, and otherwise one at a time.
  *
- * Broken pods are replaced first and without waiting. They serve no clients, and waiting for them to become
- * healthy would block the rollout that may fix them.
+ * No pod but the canary is replaced until the new template has proved itself (canary.ts). Broken pods come first,
+ * and wait for nothing else. They serve no clients, and waiting for them to become healthy would block the rollout
+ * that may fix them.
  *
  * Other pods are replaced only if all remaining nodes are serving clients, agree on the ring and are not missing
  * data that these pods may have, so a key is never short of more than one replica. A problem with the pods
@@ -41,20 +43,27 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
       "manually";
     return waitStep(message, 10_000);
   }
-  if (nodes.length === 1 && !isVolumeTerminating(first)) return restartStep([first], "delete", outdated);
+  const trial = findTrial(observed, nodes);
   const dataNodes = nodesWithData(nodes, ring);
-  const zone = findZoneGroups(observed, nodes, ring).find(
-    (group) => findRestartBlocker(group, dataNodes, { keepsVolume: true }) === undefined,
+  const zone = (trial === undefined ? findZoneGroups(observed, nodes, ring) : []).find(
+    (group) =>
+      group.every((node) => findTemplateBlocker(node, trial, observed) === undefined) &&
+      findRestartBlocker(group, dataNodes, { keepsVolume: true }) === undefined,
   );
   if (zone !== undefined) return restartStep(zone, "evict", outdated);
+  const isAlone = nodes.length === 1 && !isVolumeTerminating(first);
   const blocker = (node: NodeView): string | undefined => {
     const risk = isVolumeTerminating(node) ? explainReplicationRisk(node, nodes, ring) : undefined;
-    return risk === undefined
-      ? findRestartBlocker([node], dataNodes, { keepsVolume: !isVolumeTerminating(node) })
-      : `Its volume will be deleted with it, so ${risk}`;
+    if (risk !== undefined) return `Its volume will be deleted with it, so ${risk}`;
+    return (
+      (isAlone
+        ? undefined
+        : findRestartBlocker([node], dataNodes, { keepsVolume: !isVolumeTerminating(node) })) ??
+      findTemplateBlocker(node, trial, observed)
+    );
   };
   const next = outdated.find((node) => blocker(node) === undefined);
-  if (next !== undefined) return restartStep([next], "evict", outdated);
+  if (next !== undefined) return restartStep([next], isAlone ? "delete" : "evict", outdated);
   return waitStep(`waiting to restart ${first.pod}. ${blocker(first)}`, 1_000);
 }
 
@@ -66,6 +75,8 @@ function findZoneGroups(observed: ObservedState, nodes: readonly NodeView[], rin
   const { members, change, departed, parameters } = ring;
   // While data moves, a partition also depends on nodes other than its owners.
   if (change !== null || departed.length > 0) return [];
+  // A backup reports itself incomplete if several members are down, whichever partitions they own.
+  if (observed.activeBackup !== undefined) return [];
   if (parameters.replicas < 3 || explainNoSpareReplica(observed, nodes, ring) !== undefined) return [];
   const zoneOf = ({ report }: NodeView) => members.find(({ id }) => id === report?.status.node.id)?.zone;
   const upToDate = nodes.filter((node) => zoneOf(node) !== undefined && !isOutdated(node, observed));
@@ -124,8 +135,12 @@ export function explainNoSpareReplica(
 export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || !isKnownEmpty(node);
   const outdated = outdatedNodes(observed, nodes);
+  const trial = findTrial(observed, nodes);
   const broken = outdated.find(
-    (node) => isBroken(node, observed.recentCutoff) && !(isVolumeTerminating(node) && mayHaveData(node)),
+    (node) =>
+      isBroken(node, observed.recentCutoff) &&
+      !(isVolumeTerminating(node) && mayHaveData(node)) &&
+      findTemplateBlocker(node, trial, observed) === undefined,
   );
   return broken === undefined ? undefined : restartStep([broken], "delete", outdated);
 }

@@ -13,6 +13,7 @@ import {
   type ObservedState,
 } from "../observe/state.ts";
 import { claimName, zoneShares } from "../resources/metadata.ts";
+import { findTrial } from "./canary.ts";
 import { countConfirmingMembers } from "./data-safety.ts";
 import {
   findDecommissionedClaim,
@@ -330,6 +331,13 @@ function beginChangeStep(
   const change = planSizeChange(scalingNodes, ring);
   const { replication } = observed.cluster.spec;
   if (change === undefined || !canBeginChange(scalingNodes, ring, replication)) return undefined;
+  // A template that crashes after a while must not get members this way.
+  const canaries =
+    findTrial(
+      observed,
+      scalingNodes.map(({ node }) => node),
+    )?.canaries ?? [];
+  if (change.type === "join" && canaries.some(({ pod }) => change.pods.includes(pod))) return undefined;
   if (change.type === "leave") {
     const { preview } = observed;
     if (preview === undefined || checkCapacity(scalingNodes, preview) !== undefined) return undefined;

@@ -44,6 +44,7 @@ export type StepReason =
   | "VolumeReplacing"
   | "ScalingInProgress"
   | "ConfiguringBuckets"
+  | "RetryingBackup"
   | "Restoring"
   | "RestoreFailed";
 
@@ -68,6 +69,7 @@ export type StepEventReason =
   | "ScalingCanceled"
   | "PodsScaled"
   | "BucketsConfigured"
+  | "BackupRetried"
   | "RestoreStarted"
   | "ClientsAdmitted";
 
@@ -108,6 +110,8 @@ export type StepAction =
       readonly epoch: number;
       readonly buckets: readonly BucketSettings[];
     }
+  /** Creates a Job with this name from the backup CronJob. */
+  | { readonly kind: "retry_backup"; readonly job: string }
   /** Creates the DynamoRestore for `spec.restoreFrom`. */
   | { readonly kind: "begin_restore" }
   /** Deletes that DynamoRestore and its Job, because `spec.restoreFrom` has changed. */

@@ -32,8 +32,7 @@ import type { Step } from "./step.ts";
  * healthy. If the requested size cannot be provisioned, the user lowers it and the same two stages follow.
  */
 export function volumeStep(observed: ObservedState): Step | undefined {
-  const { cluster, claims, statefulSets, isExpansionRejected = false } = observed;
-  if (isExpansionRejected) return undefined;
+  const { cluster, claims, statefulSets } = observed;
   const storage = desiredStorage(cluster);
   const desired = storage.size;
   for (const claim of claims) {

@@ -22,10 +22,10 @@ import {
 } from "./metadata.ts";
 
 /**
- * The ConfigMap that holds the node settings as environment variables.
+ * The ConfigMap with the environment variables that change without a rollout: the seeds, which a node reads only at
+ * startup, and the endpoints that the dynamokv CLI uses inside a pod.
  *
- * Changing the seeds does not restart nodes: they are read only at startup, and scaling up must not cause a
- * rollout. The same applies to the endpoints that the dynamokv CLI uses inside a pod.
+ * A container reads it again whenever it restarts, so it must hold nothing that could keep a node from starting.
  */
 export function configMap(cluster: DynamoCluster, annotations: Labels = {}): V1ConfigMap {
   return {
@@ -33,7 +33,6 @@ export function configMap(cluster: DynamoCluster, annotations: Labels = {}): V1C
     kind: "ConfigMap",
     metadata: objectMetadata(cluster, configMapName(cluster), { annotations }),
     data: {
-      ...nodeSettings(cluster),
       [ENV.seeds]: seeds(cluster).join(","),
       ...cliSettings(cluster),
     },
@@ -49,9 +48,7 @@ export function nodeUrls(cluster: DynamoCluster, port: number): string {
 
 /** Environment of the dynamokv CLI in node pods and backup pods. */
 export function cliSettings(cluster: DynamoCluster): Readonly<Record<string, string>> {
-  const { timeoutScale } = cluster.spec.settings;
   return {
-    ...(timeoutScale !== undefined && { [ENV.timeoutScale]: String(timeoutScale) }),
     [CLI_ENV.endpoints]: clientEndpoint(cluster),
     [CLI_ENV.adminEndpoints]: nodeUrls(cluster, TLS_ADMIN_PORT),
     [CLI_ENV.caFile]: `${CONTAINER_SECRET_DIRECTORY}/${CA_FIELD}`,

@@ -30,6 +30,7 @@ import {
   BACKUP_CONTAINER,
   backupJobName,
   backupLabels,
+  computeDigest,
   initialRestoreName,
   type Labels,
   objectMetadata,
@@ -139,6 +140,24 @@ export function backupJob(
         },
       },
     },
+  };
+}
+
+/** A Job that repeats a backup, like one from `kubectl create job --from`. */
+export function backupRetryJob({ apiVersion, kind, metadata, spec }: V1CronJob, name: string): V1Job {
+  const owner = {
+    apiVersion: apiVersion!,
+    kind: kind!,
+    name: metadata!.name!,
+    uid: metadata!.uid!,
+    controller: true,
+  };
+  const { jobTemplate } = spec!;
+  return {
+    apiVersion: "batch/v1",
+    kind: "Job",
+    metadata: { ...jobTemplate.metadata, name, namespace: metadata!.namespace!, ownerReferences: [owner] },
+    spec: jobTemplate.spec!,
   };
 }
 
@@ -253,8 +272,10 @@ function environment(
   { location: { s3 } }: JobOptions,
   { env: overrides = [] }: JobOverrides,
 ): V1EnvVar[] {
+  const { timeoutScale } = cluster.spec.settings;
   const settings = {
     ...cliSettings(cluster),
+    ...(timeoutScale !== undefined && { [ENV.timeoutScale]: String(timeoutScale) }),
     // Bypass the client Service, which has no endpoints while a new cluster is being restored.
     [CLI_ENV.endpoints]: nodeUrls(cluster, TLS_CLIENT_PORT),
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
@@ -327,7 +348,7 @@ export function restoreAccountName({ spec }: DynamoRestore, cluster: DynamoClust
 /** Returns undefined if no backup location is specified. */
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
-  const { backup, buckets = [], mode, signedBy, unverified, privateKeySecretName } = restore.spec;
+  const { backup, buckets = [], clusterId, mode, signedBy, unverified, privateKeySecretName } = restore.spec;
   const location = resolveRestoreLocation(restore, cluster);
   if (location === undefined) return undefined;
   const labels = restoreLabels(cluster);
@@ -357,6 +378,9 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           "json",
           // A retry must not pick a backup taken after the restore began, because it would be missing keys.
           backup === undefined ? `--before=${creationTimestamp}` : `--backup=${backup}`,
+          // These objects may be deleted and created again, so the nodes keep the record that the restore has run.
+          `--once=${name}-${computeDigest({ backup, mode, buckets: buckets.toSorted() })}`,
+          ...(clusterId === undefined ? [] : [`--cluster-id=${clusterId}`]),
           // The operator would revert settings that are not in spec.buckets.
           "--no-bucket-settings",
           ...(signedBy === undefined ? [] : [`--signed-by=${signedBy}`]),

@@ -243,11 +243,12 @@ export function computeDigest(value: unknown): string {
 function toCanonicalJson(value: unknown): string {
   if (Array.isArray(value)) return `[${value.map(toCanonicalJson).join(",")}]`;
   if (typeof value !== "object" || value === null) return JSON.stringify(value) ?? "null";
-  const fields = Object.entries(value)
-    .filter(([, field]) => field !== undefined)
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([name, field]) => `${JSON.stringify(name)}:${toCanonicalJson(field)}`);
-  return `{${fields.join(",")}}`;
+  let text = "";
+  for (const name of Object.keys(value).sort()) {
+    const field = (value as Record<string, unknown>)[name];
+    if (field !== undefined) text += `,${JSON.stringify(name)}:${toCanonicalJson(field)}`;
+  }
+  return `{${text.slice(1)}}`;
 }
 
 /**

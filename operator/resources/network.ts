@@ -53,12 +53,17 @@ export function clientService(
 }
 
 /**
- * Whether clients are blocked by the initial restore. The Service's selector records that they have been
- * admitted, which happens only once.
+ * Whether clients are blocked by the initial restore. They are admitted only once, which the Service's selector
+ * records at that moment, and the status in case the Service is deleted. The Service of a deleted cluster with the
+ * same name proves nothing.
  */
-export function shouldBlockClients({ spec }: DynamoCluster, live: V1Service | undefined): boolean {
-  if (spec.restoreFrom === undefined) return false;
-  return live === undefined || live.spec?.selector?.[RESTORING_LABEL] !== undefined;
+export function shouldBlockClients(
+  { metadata, spec, status }: DynamoCluster,
+  live: V1Service | undefined,
+): boolean {
+  if (spec.restoreFrom === undefined || status?.clientsAdmitted === true) return false;
+  const isOwn = live?.metadata?.ownerReferences?.some(({ uid }) => uid === metadata.uid) === true;
+  return !isOwn || live.spec?.selector?.[RESTORING_LABEL] !== undefined;
 }
 
 /**

@@ -30,7 +30,7 @@ import {
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { TEMPLATE_HASH, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
+import { TEMPLATE_HASH, TOPOLOGY_ZONE_LABEL, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   DATA_VOLUME,
@@ -60,7 +60,7 @@ import {
  * Builds the pod template of a node. The pod meets the restricted Pod Security Standard and has a read-only
  * root file system. It has no emptyDir, because `kubectl drain` and the cluster autoscaler refuse to evict those.
  *
- * The template is annotated with a digest of itself and the node settings, which rollouts compare.
+ * The template is annotated with a digest of itself, which rollouts compare.
  */
 
 export interface PodTemplateInput {
@@ -133,7 +133,7 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       ...pickFields(pod, { ...sharedPodFields, ...nodePodFields }),
     },
   };
-  const hash = computeDigest({ template, settings: nodeSettings(cluster) });
+  const hash = computeDigest(template);
   return {
     ...template,
     metadata: {
@@ -236,6 +236,7 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
       value: `$(POD_NAME).${nodesServiceName(cluster)}.${namespace}.svc:${TLS_CLIENT_PORT}`,
     },
     { name: ENV.zone, value: zone },
+    ...Object.entries(nodeSettings(cluster)).map(([name, value]) => ({ name, value })),
     ...mallocEnv(cluster.spec.resources),
   ];
 }
@@ -284,19 +285,33 @@ function spreadConstraints(cluster: DynamoCluster): V1TopologySpreadConstraint[]
 
 function placement(cluster: DynamoCluster, zone: string) {
   const { pod, imagePullSecrets = [] } = cluster.spec;
-  const affinity =
-    zone === ""
-      ? (pod.affinity as V1Affinity | undefined)
-      : addZoneAffinity(pod.affinity as V1Affinity, zone);
+  const own = pod.affinity as V1Affinity | undefined;
+  const affinity = zone === "" ? addZonePreference(own, cluster) : addZoneAffinity(own, zone);
   return {
     ...(affinity === undefined ? {} : { affinity }),
     ...(imagePullSecrets.length === 0 ? {} : { imagePullSecrets: [...imagePullSecrets] }),
   };
 }
 
+/**
+ * Prefers distinct zones unless the user spreads the pods in another way. This is not a topology spread constraint,
+ * because the scheduler ignores all of those on a host that lacks one of their labels.
+ */
+function addZonePreference(affinity: V1Affinity | undefined, cluster: DynamoCluster): V1Affinity | undefined {
+  if (cluster.spec.pod.topologySpreadConstraints !== undefined) return affinity;
+  const podAffinityTerm = {
+    topologyKey: TOPOLOGY_ZONE_LABEL,
+    labelSelector: { matchLabels: { ...selectorLabels(cluster) } },
+  };
+  return {
+    podAntiAffinity: { preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, podAffinityTerm }] },
+    ...affinity,
+  };
+}
+
 /** Node selector terms are ORed, so the zone requirement is added to each of them. */
 function addZoneAffinity(affinity: V1Affinity | undefined, zone: string): V1Affinity {
-  const requirement = { key: "topology.kubernetes.io/zone", operator: "In", values: [zone] };
+  const requirement = { key: TOPOLOGY_ZONE_LABEL, operator: "In", values: [zone] };
   const required = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
   const terms = required?.nodeSelectorTerms ?? [{}];
   return {

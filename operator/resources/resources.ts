@@ -24,7 +24,7 @@ import {
   zoneShares,
 } from "./metadata.ts";
 import { clientService, networkPolicy, nodesService } from "./network.ts";
-import { resolveTemplates, saveTemplates, statefulSet } from "./statefulset.ts";
+import { saveTemplates, statefulSet } from "./statefulset.ts";
 
 /**
  * Builds the desired objects of a cluster. Secrets are reconciled separately, in
@@ -52,6 +52,9 @@ export interface OperatorInfo {
   readonly metricsPeers: readonly object[];
 }
 
+/** The state of the trial of a new pod template (operator/plan/canary.ts). Undefined if there is none. */
+export type TrialState = { readonly isHeldBack: boolean } | undefined;
+
 /**
  * Returns the objects in the order in which they are applied. Excludes the PodDisruptionBudget, which depends
  * on the ring.
@@ -61,35 +64,41 @@ export function desiredObjects(
     ObservedState,
     | "cluster"
     | "statefulSets"
-    | "savedTemplates"
+    | "templates"
+    | "provenTemplates"
     | "pods"
     | "areClientsBlocked"
     | "isRestoring"
     | "backupBlocker"
   >,
   operator: OperatorInfo,
+  trial?: TrialState,
 ): readonly DesiredObject[] {
-  const { cluster, statefulSets, areClientsBlocked, isRestoring } = observed;
-  const image = cluster.spec.image ?? operator.image;
+  const { cluster, statefulSets, templates, provenTemplates, areClientsBlocked, isRestoring } = observed;
   const isAccountAllowed = observed.backupBlocker?.reason !== "ServiceAccountNotAllowed";
   const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed || wasHibernated(cluster);
   const sets = zoneShares(cluster).map((share) => {
     const live = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
+    const proven = trial?.isHeldBack === true ? provenTemplates[share.statefulSet] : undefined;
+    const template = proven ?? templates.get(share.statefulSet)!;
     return statefulSet(cluster, {
       share,
-      image,
+      template,
       live,
-      saved: observed.savedTemplates?.[share.statefulSet],
       orphanedPods: impliedReplicas(share.statefulSet, observed),
     });
   });
-  // While an update is deferred, a newer `dynamokv backup` could need endpoints that the nodes lack.
-  const nodeImage = sets[0]!.spec!.template.spec!.containers[0]!.image!;
+  const saved = Object.entries(provenTemplates).map(([name, proven]) => {
+    const { template, specHash } = trial === undefined ? (templates.get(name) ?? proven) : proven;
+    return [name, { template, specHash }] as const;
+  });
+  // An image that the nodes do not run yet may not work, or its `dynamokv backup` may need endpoints that they lack.
+  const nodeImage = (saved[0]?.[1] ?? sets[0]!.spec!).template.spec!.containers[0]!.image!;
   const backups = backupJob(cluster, { image: nodeImage, isSuspended, isAccountAllowed });
   const policy = networkPolicy(cluster, operator);
   return [
     serviceAccount(cluster),
-    configMap(cluster, saveTemplates(resolveTemplates(observed, operator.image))),
+    configMap(cluster, saveTemplates(Object.fromEntries(saved))),
     nodesService(cluster),
     clientService(cluster, { areClientsBlocked }),
     ...(policy === undefined ? [] : [policy]),

@@ -1,12 +1,13 @@
 import type {
   V1ConfigMap,
   V1PersistentVolumeClaim,
+  V1Pod,
   V1PodTemplateSpec,
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import { parseQuantity } from "../api/quantity.ts";
 import {
-  SAVED_TEMPLATES,
+  PROVEN_TEMPLATES,
   SPEC_HASH,
   STORAGE_HASH,
   TEMPLATE_HASH,
@@ -25,7 +26,7 @@ import {
   type ZoneShare,
   zoneShares,
 } from "./metadata.ts";
-import { podTemplate } from "./pod.ts";
+import { podTemplate, type PodTemplateInput } from "./pod.ts";
 
 /**
  * Builds the StatefulSet of one zone.
@@ -38,10 +39,9 @@ import { podTemplate } from "./pod.ts";
 
 export interface StatefulSetInput {
   readonly share: ZoneShare;
-  readonly image: string;
+  readonly template: SpecTemplate;
   /** The existing StatefulSet. */
   readonly live: V1StatefulSet | undefined;
-  readonly saved?: SavedTemplate | undefined;
   /**
    * Number of pods orphaned by a deleted StatefulSet. They may include members, whatever the current size is.
    */
@@ -50,10 +50,9 @@ export interface StatefulSetInput {
 
 export function statefulSet(
   cluster: DynamoCluster,
-  { share, image, live, saved, orphanedPods = 0 }: StatefulSetInput,
+  { share, template, live, orphanedPods = 0 }: StatefulSetInput,
 ): V1StatefulSet {
   const { zone } = share;
-  const template = resolveTemplate(cluster, { zone, image, live, saved });
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
@@ -83,47 +82,64 @@ export function templateHash(template: V1PodTemplateSpec | undefined): string | 
 }
 
 /** A pod template, and the digest of the spec fields that it was built from. */
-interface SavedTemplate {
+export interface SpecTemplate {
   readonly template: V1PodTemplateSpec;
   readonly specHash: string;
 }
 
-/** Deferred templates by StatefulSet. They cannot be built again, so a copy must outlive the StatefulSet. */
-export type SavedTemplates = Readonly<Record<string, SavedTemplate>>;
+/**
+ * The last templates that are known to work, by StatefulSet. Those of an earlier spec or operator cannot be built
+ * again, so the ConfigMap keeps a copy.
+ */
+export type ProvenTemplates = Readonly<Record<string, SpecTemplate>>;
 
-type ResolvedTemplate = SavedTemplate & { readonly isDeferred: boolean };
+export type ResolvedTemplate = SpecTemplate & { readonly isDeferred: boolean };
 
-/** The template of each StatefulSet, by name. `defaultImage` is the operator's. */
+/** The desired template of each StatefulSet, by name. `defaultImage` is the operator's. */
 export function resolveTemplates(
-  { cluster, statefulSets, savedTemplates }: TemplateSources,
+  { cluster, statefulSets, provenTemplates }: TemplateSources,
   defaultImage: string,
-): readonly (ResolvedTemplate & { readonly name: string })[] {
+): ReadonlyMap<string, ResolvedTemplate> {
   const image = cluster.spec.image ?? defaultImage;
-  return zoneShares(cluster).map(({ zone, statefulSet: name }) => {
-    const live = statefulSets.find(({ metadata }) => metadata?.name === name);
-    return { name, ...resolveTemplate(cluster, { zone, image, live, saved: savedTemplates?.[name] }) };
-  });
+  return new Map(
+    zoneShares(cluster).map(({ zone, statefulSet: name }) => {
+      const live = statefulSets.find(({ metadata }) => metadata?.name === name);
+      return [name, resolveTemplate(cluster, { zone, image, live, proven: provenTemplates[name] })];
+    }),
+  );
 }
 
 interface TemplateSources {
   readonly cluster: DynamoCluster;
   readonly statefulSets: readonly V1StatefulSet[];
-  readonly savedTemplates?: SavedTemplates;
+  readonly provenTemplates: ProvenTemplates;
 }
 
-/** The annotations in which the ConfigMap keeps the deferred templates. */
-export function saveTemplates(templates: ReturnType<typeof resolveTemplates>): Labels {
-  const deferred = templates.flatMap(({ name, isDeferred, ...saved }) => (isDeferred ? [[name, saved]] : []));
-  return deferred.length === 0 ? {} : { [SAVED_TEMPLATES]: JSON.stringify(Object.fromEntries(deferred)) };
+/** The annotations in which the ConfigMap keeps the templates. */
+export function saveTemplates(templates: ProvenTemplates): Labels {
+  return { [PROVEN_TEMPLATES]: JSON.stringify(templates) };
 }
 
-export function readSavedTemplates(configMap: V1ConfigMap | undefined): SavedTemplates {
-  return JSON.parse(configMap?.metadata?.annotations?.[SAVED_TEMPLATES] ?? "{}") as SavedTemplates;
+/** If the ConfigMap has no copy, a StatefulSet's template counts as proven once a pod that has it is ready. */
+export function readProvenTemplates(
+  configMap: V1ConfigMap | undefined,
+  statefulSets: readonly V1StatefulSet[],
+  readyPods: readonly V1Pod[],
+): ProvenTemplates {
+  const running = statefulSets
+    .filter(({ spec }) => readyPods.some((pod) => templateHash(pod) === templateHash(spec?.template)))
+    .map((set) => [set.metadata!.name!, liveTemplate(set)] as const);
+  const saved = JSON.parse(configMap?.metadata?.annotations?.[PROVEN_TEMPLATES] ?? "{}") as ProvenTemplates;
+  return { ...Object.fromEntries(running), ...saved };
+}
+
+function liveTemplate({ metadata, spec }: V1StatefulSet): SpecTemplate {
+  return { template: spec!.template, specHash: metadata?.annotations?.[SPEC_HASH] ?? "" };
 }
 
 /**
  * A new operator version may build a different template from the same spec. Unless update.policy is Automatic,
- * the live template is kept until the spec changes, so upgrading the operator does not restart nodes.
+ * the existing template is kept until the spec changes, so upgrading the operator does not restart nodes.
  */
 export function resolveTemplate(
   cluster: DynamoCluster,
@@ -131,18 +147,19 @@ export function resolveTemplate(
     zone,
     image,
     live,
-    saved,
-  }: { readonly zone: string } & Pick<StatefulSetInput, "image" | "live" | "saved">,
+    proven,
+  }: PodTemplateInput & {
+    readonly live: V1StatefulSet | undefined;
+    readonly proven?: SpecTemplate | undefined;
+  },
 ): ResolvedTemplate {
-  const desired = podTemplate(cluster, { zone, image });
-  const specHash = computeSpecHash(cluster);
-  const current = live?.spec?.template ?? saved?.template;
-  const isSpecUnchanged = (live?.metadata?.annotations?.[SPEC_HASH] ?? saved?.specHash) === specHash;
-  const differs = templateHash(current) !== templateHash(desired);
-  if (current === undefined || !differs || !isSpecUnchanged || cluster.spec.update.policy === "Automatic") {
-    return { template: desired, specHash, isDeferred: false };
-  }
-  return { template: current, specHash, isDeferred: true };
+  const built = { template: podTemplate(cluster, { zone, image }), specHash: computeSpecHash(cluster) };
+  const existing = [proven, live && liveTemplate(live)].find((each) => each?.specHash === built.specHash);
+  const isDeferred =
+    existing !== undefined &&
+    templateHash(existing.template) !== templateHash(built.template) &&
+    cluster.spec.update.policy !== "Automatic";
+  return { ...(isDeferred ? existing : built), isDeferred };
 }
 
 /** Digest of the spec fields that the pod template is built from. */

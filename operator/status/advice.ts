@@ -5,14 +5,14 @@ import type { ClusterSummary } from "./cluster-summary.ts";
 /** Finds choices that work, but give less than their author probably expects. They make up `status.advice`. */
 
 export interface Advice {
-  readonly reason: "ReadsMayBeStale" | "SharedHost" | "UnequalZones";
+  readonly reason: "ReadsMayBeStale" | "SharedHost" | "SharedZone" | "UnequalZones";
   /** The consequence, and then the remedy. */
   readonly message: string;
 }
 
 /** The most important comes first. */
 export function collectAdvice(summary: ClusterSummary): readonly Advice[] {
-  return [checkQuorums, checkHosts, checkZones].flatMap((check) => check(summary) ?? []);
+  return [checkQuorums, checkHosts, checkHostZones, checkZones].flatMap((check) => check(summary) ?? []);
 }
 
 function checkQuorums({ observed, nodes, ring }: ClusterSummary): Advice | undefined {
@@ -45,6 +45,29 @@ function checkHosts({ ring, nodes }: ClusterSummary): Advice | undefined {
       `${pods.join(", ")} run on host ${host}, so its failure takes several replicas of some keys with it. To ` +
       "require distinct hosts, set whenUnsatisfiable: DoNotSchedule in pod.topologySpreadConstraints";
     return { reason: "SharedHost", message };
+  }
+  return undefined;
+}
+
+function checkHostZones({
+  observed: { cluster, hostZones },
+  ring,
+  nodes,
+}: ClusterSummary): Advice | undefined {
+  const { readQuorum, writeQuorum } = cluster.spec.replication;
+  const spare = (ring?.parameters.replicas ?? 0) - Math.max(readQuorum, writeQuorum);
+  if (ring === undefined || spare < 1) return undefined;
+  const zoneOf = (node: NodeView): string | undefined => hostZones?.get(node.object?.spec?.nodeName ?? "");
+  const zonesById = new Map(nodes.map((node) => [node.report?.status.node.id, zoneOf(node)]));
+  for (const owners of readOwners(ring)) {
+    const zones = owners.flatMap((id) => zonesById.get(id) ?? []);
+    const zone = zones.find((each) => zones.filter((other) => other === each).length > spare);
+    if (zone === undefined) continue;
+    const pods = nodes.filter((node) => zoneOf(node) === zone).map(({ pod }) => pod);
+    const message =
+      `${pods.join(", ")} run in zone ${zone}, so its failure costs some keys their quorum. To survive that, ` +
+      "restore a backup into a cluster that sets zones";
+    return { reason: "SharedZone", message };
   }
   return undefined;
 }

@@ -51,8 +51,16 @@ function latestStored({ cluster, backups = [] }: ObservedState): BackupFields["b
   const previous = cluster.status?.backup;
   const latest = backups.find(({ summary }) => summary !== undefined);
   if (latest?.summary === undefined || latest.finishedAt < (previous?.completionTime ?? "")) return previous;
-  const { id, signedBy, complete, keys, bytes } = latest.summary;
-  return { completionTime: latest.finishedAt, id, signedBy, complete, keys, bytes };
+  const { id, signedBy, complete, keys, bytes, available } = latest.summary;
+  return {
+    completionTime: latest.finishedAt,
+    id,
+    signedBy,
+    complete,
+    keys,
+    bytes,
+    ...(available && { available }),
+  };
 }
 
 function findFailure(

@@ -22,6 +22,7 @@ export type EventReason =
   | "CARotating"
   | "CARotated"
   | "CertificateProblem"
+  | "ServiceAccountNotAllowed"
   | "CRDOutdated"
   | "Forbidden"
   | "OperatorNamespace"

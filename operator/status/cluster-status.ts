@@ -19,10 +19,11 @@ import {
   isPersistentFailure,
   specDigest,
 } from "./cluster-summary.ts";
+import { trackProgress } from "./progress.ts";
 
 /**
  * Builds a cluster's status from its summary. The previous status supplies only what cannot be observed:
- * transition times, the backup history, which pods are being updated, the last spec that was Ready and, while no
+ * transition times, the backup history, which pods are being updated, the last progress, the last spec that was Ready and, while no
  * member responds, `clusterId` and `Bootstrapped`.
  */
 export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
@@ -58,6 +59,10 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
     ring: { epoch: ring?.epoch ?? 0, hash: ring?.hash ?? "", members: ring?.members.length ?? 0 },
     ...summary.backups?.fields,
     ...(summary.step.operation === undefined ? {} : { operation: summary.step.operation }),
+    ...(isReady ? {} : { progress: trackProgress(summary) }),
+    ...(cluster.spec.restoreFrom === undefined
+      ? {}
+      : { clientsAdmitted: !summary.observed.areClientsBlocked }),
     ...(advice.length === 0 ? {} : { advice }),
     nodes: nodes.map((node) => nodeStatus(node, summary)),
     conditions: conditions.map((condition) => toClusterCondition(condition, summary)),
@@ -163,6 +168,8 @@ function selectMessage(
 ): string {
   const progressing = conditions.find(({ type, status }) => type === "Progressing" && status === "True");
   if (isPersistentFailure(failure)) return failure.message;
+  const stall = conditions.find(({ reason }) => reason === "ProgressDeadlineExceeded");
+  if (stall !== undefined) return stall.message;
   // One node is always down during a rollout, so what the rollout is waiting for is more informative.
   if (outdated.length > 0 && progressing !== undefined) return progressing.message;
   const problem =

@@ -150,7 +150,7 @@ export function isServing({ report }: NodeView): boolean {
 
 /**
  * Evaluated the same way as on the nodes (common/api/health.ts). Owners with full disks still serve reads,
- * and recovering owners still accept writes.
+ * and recovering owners still accept writes. Only the largest group of connected nodes counts.
  */
 export interface QuorumState {
   readonly hasQuorum: boolean;
@@ -161,9 +161,15 @@ export interface QuorumState {
 
 export function quorumState({
   ring,
-  nodes,
+  nodes: all,
   observed,
 }: Pick<ClusterSummary, "ring" | "nodes" | "observed">): QuorumState {
+  const joined = all.filter(({ report }) => report?.ring !== undefined && report.status.state !== "left");
+  const groups = joined.map(({ report }) => {
+    const reached = new Set(report!.members.filter(({ reachable }) => reachable).map(({ id }) => id));
+    return joined.filter((other) => other.report === report || reached.has(other.report!.status.node.id));
+  });
+  const [nodes = []] = groups.toSorted((a, b) => b.length - a.length);
   const serving = nodes.filter(isServing).length;
   if (ring === undefined) return { hasQuorum: false, unreadablePartitions: 0, serving };
   const readable = nodes.filter((node) => isServing(node) || node.report?.status.state === "read_only");
@@ -229,6 +235,7 @@ export type FailureReason =
   | "SecretMissing"
   | "SecretInvalid"
   | "SecretTerminating"
+  | "ServiceAccountNotAllowed"
   | "CRDOutdated"
   | "Forbidden"
   | "OperatorNamespace"

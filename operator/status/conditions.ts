@@ -1,6 +1,12 @@
 import type { ClusterCondition } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
-import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
+import {
+  type NodeView,
+  describeFault,
+  describeUnhealthy,
+  hibernatedPods,
+  isIsolated,
+} from "../observe/state.ts";
 import { areSettingsEqual, desiredBuckets } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
@@ -21,6 +27,7 @@ import {
   quorumState,
   specDigest,
 } from "./cluster-summary.ts";
+import { explainStall } from "./progress.ts";
 
 /**
  * Evaluates a cluster's conditions, each as a pure function of the same summary. Reasons are
@@ -80,7 +87,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
       const status = STATUS_WHILE_HIBERNATED[condition.type];
       return status === undefined ? condition : { type: condition.type, status, ...cause };
     });
-    return [readyWhileHibernated(summary, stopped), ...stopped];
+    return withDeadline(summary, readyWhileHibernated(summary, stopped), stopped);
   }
   const cause = explainUnknownNodes(summary);
   const masked = all.map((condition): ConditionResult =>
@@ -88,7 +95,23 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
       ? { type: condition.type, status: "Unknown", ...cause }
       : condition,
   );
-  return [ready(summary, masked), ...masked];
+  return withDeadline(summary, ready(summary, masked), masked);
+}
+
+/** All conditions, with Stalled made True if a cluster that is not Ready has missed its progress deadline. */
+function withDeadline(
+  summary: ClusterSummary,
+  readiness: ConditionResult,
+  others: readonly ConditionResult[],
+): readonly ConditionResult[] {
+  const symptom = others.find(({ type, status }) => type === "Degraded" && status === "True") ?? readiness;
+  const stall = readiness.status === "True" ? undefined : explainStall(summary, symptom.message);
+  const checked = others.map((condition) =>
+    condition.type === "Stalled" && condition.status === "False" && stall !== undefined
+      ? yes("Stalled", "ProgressDeadlineExceeded", stall)
+      : condition,
+  );
+  return [readiness, ...checked];
 }
 
 const STATUS_WHILE_HIBERNATED: Partial<Record<ConditionType, ConditionResult["status"]>> = {
@@ -233,7 +256,10 @@ function available(summary: ClusterSummary): ConditionResult {
     unreadablePartitions === 0
       ? "writes fail"
       : `reads fail in ${unreadablePartitions} of ${ring.parameters.partitions} partitions`;
-  const absent = summary.serving.filter((node) => !isServing(node));
+  const absent = [
+    ...summary.serving.filter((node) => !isServing(node)),
+    ...summary.serving.filter(isIsolated),
+  ];
   return no("Available", "QuorumLost", `${impact}: only ${servingText}${describeFirst(absent)}`);
 }
 
@@ -433,7 +459,7 @@ function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): 
 }
 
 function requiresUpdate({ observed }: ClusterSummary): ConditionResult {
-  if (observed.deferredUpdates.length === 0)
+  if (![...observed.templates.values()].some(({ isDeferred }) => isDeferred))
     return no("RequiresUpdate", "UpToDate", "the pod template is up to date with this operator version");
   const message =
     "this operator version generates a different pod template, which will be rolled out with the next " +

@@ -216,6 +216,10 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     fires: [{ [condition("Reconciled")]: "0x200" }],
     quiet: [{ [condition("Reconciled")]: "1x200" }],
   },
+  stalled: {
+    fires: [{ [condition("Stalled")]: "1x200", [condition("Reconciled")]: "1x200" }],
+    quiet: [{ [condition("Stalled")]: "0x200" }],
+  },
   backup_failing: {
     fires: [
       { [condition("BackedUp")]: "0x200" },

@@ -249,6 +249,15 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#not_reconciled
           summary: "The operator cannot apply the spec of {{ $labels.cluster }}."
+      - alert: DynamoKVStalled
+        expr: >-
+          dynamokv_cluster_condition{condition="Stalled"} == 1
+          unless ignoring (condition) dynamokv_cluster_condition{condition="Reconciled"} == 0
+        for: 1m
+        labels: { code: stalled, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#stalled
+          summary: "{{ $labels.cluster }} will not become Ready until an administrator acts."
       - alert: DynamoKVBackupFailing
         # While the operator is down, use the last deadline that it exported. Clusters whose deadline had
         # disappeared before that were deleted or hibernated.

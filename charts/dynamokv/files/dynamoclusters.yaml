@@ -74,6 +74,8 @@ spec:
         openAPIV3Schema:
           type: object
           description: An always-writable key-value store based on Amazon's Dynamo.
+          required:
+            - spec
           properties:
             apiVersion:
               type: string
@@ -89,7 +91,6 @@ spec:
             spec:
               type: object
               description: Desired state of the cluster.
-              default: {}
               properties:
                 size:
                   type: integer

@@ -2,7 +2,7 @@
 
 /** The cluster's name. Set on every object of a cluster, including those that outlive it. */
 export const CLUSTER_LABEL = "dynamokv.io/cluster";
-/** Digest of the pod template and the node settings. Set on the template and its pods. */
+/** Digest of the pod template. Set on the template and its pods. */
 export const TEMPLATE_HASH = "dynamokv.io/template-hash";
 /** Digest of the spec fields that the pod template was built from. Set on StatefulSets. */
 export const SPEC_HASH = "dynamokv.io/spec-hash";
@@ -28,7 +28,9 @@ export const RESTORING_LABEL = "dynamokv.io/restoring";
 export const HIBERNATED_PODS = "dynamokv.io/hibernated-pods";
 /** The keys of `spec.inheritedMetadata` that a PVC or Secret has received, so that they can be removed again. */
 export const INHERITED_KEYS = "dynamokv.io/inherited-keys";
-/** Set on the ConfigMap while an update is deferred. The value is the pod templates in use, as JSON. */
-export const SAVED_TEMPLATES = "dynamokv.io/saved-templates";
+/** Set on the ConfigMap. The value is the last pod templates that are known to work, as JSON. */
+export const PROVEN_TEMPLATES = "dynamokv.io/proven-templates";
 /** Set on a PVC once its node has a ring. The value lists the immutable fields of the spec. */
 export const LAYOUT_ANNOTATION = "dynamokv.io/layout";
+/** The zone of a host, as Kubernetes labels it. */
+export const TOPOLOGY_ZONE_LABEL = "topology.kubernetes.io/zone";

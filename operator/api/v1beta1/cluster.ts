@@ -420,7 +420,6 @@ const zoneInName = (zone: string): string => `${zone}.lowerAscii().replace('_', 
 export const specSchema = {
   type: "object",
   description: "Desired state of the cluster.",
-  default: {},
   properties: {
     size: {
       type: "integer",

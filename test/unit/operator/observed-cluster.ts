@@ -6,7 +6,7 @@ import { TEMPLATE_HASH } from "../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster, DynamoClusterSpec } from "../../../operator/api/v1beta1/cluster.ts";
 import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
 import { zoneShares } from "../../../operator/resources/metadata.ts";
-import { statefulSet, templateHash } from "../../../operator/resources/statefulset.ts";
+import { resolveTemplates, statefulSet, templateHash } from "../../../operator/resources/statefulset.ts";
 
 /** Fixtures for the observed state: a healthy three-node cluster, with per-test overrides. */
 
@@ -85,8 +85,9 @@ export function makeObservedState(
   const claims: V1PersistentVolumeClaim[] = [];
   const reports: NodeReport[] = [];
   const names: string[] = [];
+  const templates = resolveTemplates({ cluster, statefulSets: [], provenTemplates: {} }, IMAGE);
   for (const share of zoneShares(cluster)) {
-    const set = { ...statefulSet(cluster, { share, image: IMAGE, live: undefined }) };
+    const set = statefulSet(cluster, { share, template: templates.get(share.statefulSet)!, live: undefined });
     sets.push({ ...set, metadata: { ...set.metadata, uid: `uid-of-${share.statefulSet}` } });
     for (let ordinal = 0; ordinal < share.nodes; ordinal++) names.push(`${share.statefulSet}-${ordinal}`);
   }
@@ -99,7 +100,6 @@ export function makeObservedState(
     pods.push(makePod(pod, set, overrides));
     reports.push(makeReport({ pod, id: ids[index]!, cluster, names, ids, overrides }));
   });
-  const templates = new Map(sets.map((set) => [set.metadata!.name!, templateHash(set.spec!.template)!]));
   const times = {
     now: "2026-01-01T00:00:00Z",
     recentCutoff: "2025-12-31T23:59:00Z",
@@ -109,7 +109,7 @@ export function makeObservedState(
     cluster,
     statefulSets: sets,
     templates,
-    deferredUpdates: [],
+    provenTemplates: {},
     pods,
     podCreationErrors: new Map(),
     areClientsBlocked: false,

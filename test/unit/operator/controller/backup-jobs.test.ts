@@ -27,10 +27,14 @@ describe("operator: backups", () => {
   /** In the future, so that no backup is overdue. */
   const timeOf = (day: number): string => `2126-01-0${day}T03:00:00Z`;
 
-  function finishJob(day: number, { exitCode, message }: { exitCode: number; message: string }): void {
+  function finishJob(
+    day: number,
+    { exitCode, message }: { exitCode: number; message: string },
+    name = `demo-backup-${day}`,
+  ): void {
     const finishedAt = timeOf(day);
     const metadata = {
-      name: `demo-backup-${day}`,
+      name,
       namespace: "shop",
       labels: { "app.kubernetes.io/component": "backup" },
       ownerReferences: [{ kind: "Job", name: `demo-backup-${day}`, uid: `job-${day}`, controller: true }],
@@ -51,6 +55,26 @@ describe("operator: backups", () => {
     });
     createJob(metadata.name, { conditions: [{ type: "Complete", status: "True" }] });
   }
+
+  it("repeats an incomplete backup once", async () => {
+    harness.create({ backup: BACKUP });
+    await harness.startOperator();
+    await harness.untilReady();
+    const incomplete = (id: string) => ({
+      exitCode: 7,
+      message: JSON.stringify({ id, complete: false, warnings: [], available: [id] }),
+    });
+    const retries = () =>
+      harness.api.objects
+        .list("Job")
+        .filter(({ metadata }) => metadata.ownerReferences?.[0]?.kind === "CronJob");
+    finishJob(1, incomplete("one"));
+    await harness.until("it is repeated", () => retries().length === 1);
+    finishJob(2, incomplete("two"), `${retries()[0]!.metadata.name}-pod`);
+    await harness.until("the second one is reported", () => harness.status?.backup?.available?.[0] === "two");
+    await harness.advance(60_000);
+    expect(retries()).to.have.length(1);
+  });
 
   it("creates a CronJob and reports the result of each backup in the status", async () => {
     harness.create({ backup: BACKUP });

@@ -38,6 +38,25 @@ describe("operator: the CA", () => {
     harness.api.objects.create({ apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", metadata, spec });
   }
 
+  it("is replaced, and the address corrected, in Secrets that were copied from another namespace", async () => {
+    const foreign = await generateCa("old/demo", ["demo.old.svc", "*.demo-nodes.old.svc"]);
+    harness.writeSecret("shop", "demo-ca", {
+      "ca.crt": foreign.certificate,
+      "issuer.pem": foreign.certificate + foreign.key,
+    });
+    const labels = { "dynamokv.io/user": "app", "app.kubernetes.io/managed-by": "dynamokv-operator" };
+    const binding = { password: "p".repeat(32), host: "demo.old.svc", uri: "https://demo.old.svc:8443" };
+    harness.writeSecret("shop", "demo-app", { ...binding, "ca.crt": foreign.certificate }, { labels });
+    await start();
+    await untilReason("UpToDate");
+    expect(roots()).to.have.length(1).and.not.include(foreign.certificate);
+    expect(harness.readSecret("shop", "demo-app")).to.include({
+      ...binding,
+      host: "demo.shop.svc",
+      uri: "https://demo.shop.svc:8443",
+    });
+  });
+
   it("is rotated in stages, each of which waits for the previous one, without restarting pods", async () => {
     await start();
     const pods = harness.api.objects.list("Pod").map(({ metadata }) => metadata.uid);

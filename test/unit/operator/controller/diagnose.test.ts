@@ -1,10 +1,13 @@
 import type { EventsV1Event } from "@kubernetes/client-node";
 import { expect } from "chai";
 import {
+  EventReader,
   getPinnedHosts,
   lastCreationError,
   lastingWarning,
 } from "../../../../operator/controller/diagnose.ts";
+import type { KubeClient } from "../../../../operator/kube/client.ts";
+import { makeCluster, makeObservedState } from "../observed-cluster.ts";
 
 describe("operator: getPinnedHosts", () => {
   const volumeWith = (...terms: { key: string; operator: string; values?: string[] }[][]) => ({
@@ -88,5 +91,23 @@ describe("operator: lastingWarning", () => {
       lastingWarning([{ ...podEvent("Warning", "Unhealthy", 11, 40), regarding: { fieldPath } }], at(45));
     expect(probed("spec.initContainers{proxy}")).to.equal("Unhealthy");
     expect(probed("spec.containers{node}")).to.equal(undefined);
+  });
+});
+
+describe("operator: EventReader", () => {
+  it("ignores the events of a deleted StatefulSet with the same name", async () => {
+    const observed = makeObservedState(makeCluster(), [{}, { missing: "pod" }]);
+    const errorsWith = (uid: string) => {
+      const failure = event(
+        `create Pod demo-1 in StatefulSet demo failed error: ${QUOTA_ERROR}`,
+        observed.now,
+      );
+      const labels = ["regarding.kind=StatefulSet", "regarding.name=demo", `regarding.uid=${uid}`];
+      const list = (_: unknown, { fields }: { fields: string }) =>
+        Promise.resolve(fields.split(",").every((term) => labels.includes(term)) ? [failure] : []);
+      return new EventReader({ list } as unknown as KubeClient).findCreationErrors(observed);
+    };
+    expect([...(await errorsWith("uid-of-demo")).keys()]).to.deep.equal(["demo-1"]);
+    expect((await errorsWith("earlier")).size).to.equal(0);
   });
 });

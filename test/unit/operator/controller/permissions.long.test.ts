@@ -69,6 +69,17 @@ describe("operator: permissions and CRDs", () => {
     });
   }
 
+  it("runs nodes as a ServiceAccount only if it opts in", async () => {
+    createAccount("deployer");
+    harness.create({ pod: { serviceAccountName: "deployer" } });
+    await harness.startOperator();
+    await harness.untilReason("Stalled", "ServiceAccountNotAllowed");
+    expect(count("StatefulSet")).to.equal(0);
+    const labels = { "dynamokv.io/allow-pods": "true" };
+    harness.api.objects.mergePatch("ServiceAccount", "shop", "deployer", { metadata: { labels } });
+    await harness.untilReady();
+  });
+
   it("never runs Jobs as its own ServiceAccount", async () => {
     [harness.namespace, harness.watchNamespaces] = ["shop", ["shop"]];
     createAccount("operator", { "dynamokv.io/allow-pods": "true" });

@@ -245,13 +245,12 @@ function templateSize(harness: OperatorHarness): string | undefined {
 
 /** Whether the new settings have reached all pods, so that none has the previous template. */
 function isApplied(harness: OperatorHarness): boolean {
-  const data = harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>;
   const set = harness.api.objects.find("StatefulSet", "shop", "demo");
   const template = set?.spec?.["template"] as
     { metadata: { annotations: Record<string, string> } } | undefined;
   const hash = template?.metadata.annotations["dynamokv.io/template-hash"];
   return (
-    data["DYNAMOKV_LOG_LEVEL"] === "debug" &&
+    JSON.stringify(template).includes('"debug"') &&
     pods(harness).length === 3 &&
     pods(harness).every(({ metadata }) => metadata.annotations?.["dynamokv.io/template-hash"] === hash)
   );

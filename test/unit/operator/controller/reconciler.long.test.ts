@@ -38,11 +38,11 @@ describe("operator: reconcile", () => {
     await harness.startOperator();
     await harness.untilReady();
     harness.api.objects.mergePatch("ConfigMap", "shop", "demo-nodes", {
-      data: { DYNAMOKV_WRITE_QUORUM: "1", MINE: "yes" },
+      data: { DYNAMOKV_SEEDS: "none", MINE: "yes" },
     });
     const data = (): Record<string, string> =>
       harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>;
-    await harness.until("the quorum is reverted", () => data()["DYNAMOKV_WRITE_QUORUM"] === "2");
+    await harness.until("the seeds are reverted", () => data()["DYNAMOKV_SEEDS"] !== "none");
     expect(data()["MINE"]).to.equal("yes");
   });
 
@@ -354,6 +354,22 @@ describe("operator: reconcile", () => {
     expect(harness.pods.bootstraps).to.have.length(1);
   });
 
+  it("lets a node rejoin after losing its volume while the API server rejects the Service", async () => {
+    harness.create();
+    await harness.startOperator();
+    await harness.untilReady();
+    harness.api.beforeWrite = (request) => {
+      if (request.endsWith("/services/demo"))
+        throw new StatusError(422, "Invalid", "port is already allocated");
+    };
+    harness.change({ service: { type: "NodePort" } });
+    await harness.untilReason("Reconciled", "Failed");
+    harness.api.objects.delete("PersistentVolumeClaim", "shop", "data-demo-1");
+    harness.api.objects.delete("Pod", "shop", "demo-1");
+    await harness.until("the node rejoins", () => harness.events.includes("NodeRejoined"));
+    expect(harness.condition("Reconciled")?.status).to.equal("False");
+  });
+
   it("survives a watch that is disconnected and then stalls", async () => {
     harness.create();
     await harness.startOperator();
@@ -365,11 +381,7 @@ describe("operator: reconcile", () => {
     });
     await harness.advance(2_000);
     harness.api.resumeWatches();
-    const level = (): string | undefined =>
-      (harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>)[
-        "DYNAMOKV_LOG_LEVEL"
-      ];
-    await harness.until("the change is applied", () => level() === "warn");
+    await harness.until("the change is applied", () => harness.events.includes("RolloutCompleted"));
   });
 
   it("reports the wait and retries when a node rejects a ring change as premature", async () => {

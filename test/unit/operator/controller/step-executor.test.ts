@@ -29,11 +29,24 @@ describe("operator: StepExecutor", () => {
     const header = { apiVersion: "v1", kind: "Pod", metadata: { name: "demo-0", namespace: "shop" } };
     const { uid, resourceVersion } = api.objects.create(header).metadata;
     const observed = makeObservedState(makeCluster(), [{ state: "read_only", upToDate: false }]);
-    await steps.execute({ ...nextStep(observed), uid, resourceVersion } as Step, observed, {
-      token: "",
-      ca: "",
-    });
+    await steps.execute(
+      { ...nextStep(observed), uid, resourceVersion } as Step,
+      { ...observed, pods: [] },
+      {
+        token: "",
+        ca: "",
+      },
+    );
     expect(api.requests.at(-1)).to.equal("DELETE /api/v1/namespaces/shop/pods/demo-0");
+  });
+
+  it("restarts no pod if another one was deleted after it was observed", async () => {
+    const observed = makeObservedState(makeCluster(), [{ upToDate: false }]);
+    const failure = await steps
+      .execute(nextStep(observed), observed, { token: "", ca: "" })
+      .catch((error: unknown) => error);
+    expect(isConflict(failure)).to.equal(true);
+    expect(api.requests.at(-1)).to.equal("GET /api/v1/namespaces/shop/pods");
   });
 
   for (const method of ["evict", "delete"] as const) {
@@ -48,10 +61,14 @@ describe("operator: StepExecutor", () => {
       const step = { kind: "restart_pod", pod: "demo-0", method, alongWith: [], ...description } as const;
       const { resourceVersion } = metadata;
       const restartWithUid = (uid: string) =>
-        steps.execute({ ...step, uid, resourceVersion }, makeObservedState(makeCluster()), {
-          token: "",
-          ca: "",
-        });
+        steps.execute(
+          { ...step, uid, resourceVersion },
+          { ...makeObservedState(), pods: [] },
+          {
+            token: "",
+            ca: "",
+          },
+        );
       const failure = await restartWithUid("another").then(
         () => undefined,
         (error: unknown) => error,

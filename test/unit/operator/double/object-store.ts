@@ -103,6 +103,8 @@ export class ObjectStore {
     const live = this.find(kind, metadata.namespace, metadata.name);
     if (live === undefined) {
       if (subresource !== "") throw new StatusError(404, "NotFound", `${kind} "${metadata.name}" not found`);
+      if (metadata.uid !== undefined)
+        throw new StatusError(409, "Conflict", `uid mismatch: the ${kind} does not exist`);
       this.#applied.set(key, structuredClone(object));
       return this.create(object);
     }

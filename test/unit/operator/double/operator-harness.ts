@@ -52,7 +52,10 @@ export class OperatorHarness {
   }
 
   create(spec: Partial<DynamoClusterSpec> = {}): void {
-    const { metadata, ...rest } = makeCluster(spec);
+    const { metadata, ...rest } = makeCluster({
+      update: { policy: "OnSpecChange", canarySeconds: 0 },
+      ...spec,
+    });
     this.api.objects.create({ ...rest, metadata: { name: metadata.name, namespace: metadata.namespace } });
   }
 
@@ -115,7 +118,7 @@ export class OperatorHarness {
     }
   }
 
-  /** Waits for virtual time to pass. The operator requeues an idle cluster every 30 seconds. */
+  /** Waits for virtual time to pass. The operator requeues an idle cluster every 10 seconds. */
   async advance(delayMs: number): Promise<void> {
     const targetMs = this.clock.nowMs() + delayMs;
     await this.until(`${delayMs} ms later`, () => this.clock.nowMs() >= targetMs);

@@ -1,12 +1,13 @@
 import type { AdminRing, BucketList } from "../../../../common/api/admin.ts";
 
-/** The simplified ring that the nodes of `PodsDouble` store. */
+/** The simplified ring that fake nodes store. */
 export interface RingDouble {
   readonly clusterId: string;
   readonly members: readonly string[];
   readonly epoch: number;
   readonly replicas: number;
   readonly buckets?: BucketList["buckets"];
+  readonly departed?: readonly string[];
   readonly change?: {
     readonly changeId: string;
     readonly type: string;
@@ -16,7 +17,7 @@ export interface RingDouble {
 }
 
 export function toAdminRing(ring: RingDouble, zoneOf: (id: string) => string): AdminRing {
-  const { clusterId, members, epoch, replicas, change, buckets = [] } = ring;
+  const { clusterId, members, epoch, replicas, change, buckets = [], departed = [] } = ring;
   const states = new Map<string, string>(members.map((id) => [id, "active"]));
   for (const id of change?.joining ?? []) states.set(id, "joining");
   for (const id of change?.leaving ?? []) states.set(id, "leaving");
@@ -37,7 +38,7 @@ export function toAdminRing(ring: RingDouble, zoneOf: (id: string) => string): A
         ? null
         : { changeId: change.changeId, type: change.type, phase: "transfer", nextOwners },
     minAcceptedEpoch: epoch,
-    departed: [],
+    departed,
     buckets,
   };
 }

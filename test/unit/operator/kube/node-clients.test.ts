@@ -9,6 +9,14 @@ import { type NodeCredentials, NodeClients } from "../../../../operator/kube/nod
 import { makeCluster, makeObservedState, nodeIdOf } from "../observed-cluster.ts";
 
 const RESPONSE_DELAY_MS = 150;
+const STATUS_AND_RING = {
+  node: { id: "a" },
+  state: "serving",
+  ring: { hash: "" },
+  storage: { keys: 0 },
+  hints: { count: 0, pending: {} },
+  epoch: 1,
+};
 const [A, B, UNREACHABLE] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"] as const;
 
 describe("operator: NodeClients", () => {
@@ -28,7 +36,7 @@ describe("operator: NodeClients", () => {
       const server = createServer({ SNICallback: (_, done) => done(null, context) }, (request, response) => {
         tokens.add(request.headers.authorization);
         request.on("data", (chunk) => dialed.push(`${address} ${chunk}`));
-        const body = request.url === "/admin/v1/members" ? { members: [] } : { epoch: 1, storage: {} };
+        const body = request.url === "/admin/v1/members" ? { members: [] } : STATUS_AND_RING;
         setTimeout(() => response.end(JSON.stringify(body)), RESPONSE_DELAY_MS);
       });
       server.listen(0, "127.0.0.1");

@@ -29,8 +29,6 @@ describe("operator: a new cluster over retained volumes", () => {
     [{}, { zones: ["a"] }, "zones is [a] in the spec, but unset on"],
     [{ zones: ["eu-1", "eu-2"] }, {}, "zones is unset in the spec, but [eu-1, eu-2] on"],
     [{ zones: ["a", "b"] }, { zones: ["a", "b", "c"] }, "zones is [a, b, c] in the spec, but [a, b] on"],
-    [{}, storage({ size: "1Gi" }), "storage.size is 1Gi in the spec, but 10Gi on"],
-    [{}, storage({ size: 2 ** 30 }), "storage.size is 1073741824 in the spec, but 10Gi on"],
     [{ zones: ["a"] }, { zones: ["A"] }, "zones is [A] in the spec, but [a] on"],
     [SINGLE, { ...SINGLE, ...storage({ className: "fast" }) }, "storage.className is fast in the spec"],
   ] satisfies [Spec, Spec, string][])
@@ -40,6 +38,10 @@ describe("operator: a new cluster over retained volumes", () => {
     const replication = { factor: 3, readQuorum: 1, writeQuorum: 3 };
     const after = { size: 6, zones: ["b", "a"], replication, ...storage({ size: "1Ti", className: "fast" }) };
     expect(recreate({ zones: ["a", "b"] }, after)).to.equal(undefined);
+  });
+
+  it("adopts volumes that are larger than its spec, such as one that was expanded by hand", () => {
+    expect(recreate(storage({ size: "20Gi" }), {})).to.equal(undefined);
   });
 
   it("ignores volumes that are being deleted", () => {

@@ -378,14 +378,14 @@ describe("operator: a lost volume", () => {
       expect(nextStep(withUnknownAddress())).to.deep.equal(adoptStep);
     });
 
-    it("does not infer the ID if the member could come back elsewhere or the pod could be another's", () => {
-      const unjoinedNode = {
-        id: "99999999-0000-4000-8000-000000000099",
-        hasRing: false,
-        state: "no_ring",
-      } as const;
+    it("gives the ID to the first of several new nodes", () => {
+      const unjoinedNode = { id: "99999999-0000-4000-8000-000000000099", hasRing: false } as const;
+      const scaledUp = { size: 4, pods: 4, nodeOverrides: { 1: emptyNode, 3: unjoinedNode } };
+      expect(nextStep(withUnknownAddress(scaledUp))).to.deep.equal(adoptStep);
+    });
+
+    it("does not infer the ID if the member could come back elsewhere", () => {
       const cases: [string, Partial<ScalingScenario>][] = [
-        ["two new nodes", { size: 4, pods: 4, nodeOverrides: { 1: emptyNode, 3: unjoinedNode } }],
         ["two members", { members: [0, 1, 2, 7] }],
         ["an unresponsive pod", { size: 4, pods: 4, nodeOverrides: { 1: emptyNode, 3: UNRESPONSIVE } }],
         ["a PVC without a pod", { claimCount: 4 }],

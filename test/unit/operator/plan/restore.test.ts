@@ -38,6 +38,13 @@ function finishedPod(message: string): FinishedPod {
 }
 
 describe("operator: planRestore", () => {
+  it("fails without a Job if the cluster was rebuilt under the same name", () => {
+    const cluster = { ...makeCluster(), status: { clusterId: "demo-new" } };
+    const { shouldCreateJob, status } = plan({ restore: makeRestore({ clusterId: "demo-old" }), cluster });
+    expect([shouldCreateJob, status.phase]).to.deep.equal([false, "Failed"]);
+    expect(status.message).to.include("demo-old").and.include("demo-new");
+  });
+
   const running = makeRestore({}, { phase: "Running", startTime: STARTED });
 
   it("waits while the cluster is paused by annotation", () => {

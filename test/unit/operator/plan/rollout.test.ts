@@ -162,3 +162,13 @@ describe("operator: a rollout across zones", () => {
     expect(groups).to.be.above(0);
   });
 });
+
+describe("operator: a rollout during a backup", () => {
+  it("restarts one pod at a time instead of a zone", () => {
+    const cluster = makeCluster({ size: 6, zones: ["a", "b", "c"] });
+    const observed = makeObservedState(cluster, [{}, {}, OUTDATED, OUTDATED]);
+    expect(restarted(observed)).to.have.length(2);
+    const activeBackup = { pod: "demo-backup-1", since: observed.now, problem: undefined };
+    expect(restarted({ ...observed, activeBackup })).to.have.length(1);
+  });
+});

@@ -4,7 +4,7 @@ import { certificateNames, podNames, zoneShares } from "../../../../operator/res
 import { clientService } from "../../../../operator/resources/network.ts";
 import { podSecurity, podTemplate } from "../../../../operator/resources/pod.ts";
 import { desiredObjects, disruptionBudget, managedSecret } from "../../../../operator/resources/resources.ts";
-import { statefulSet, resolveTemplate } from "../../../../operator/resources/statefulset.ts";
+import { resolveTemplate } from "../../../../operator/resources/statefulset.ts";
 import { makeCluster, IMAGE, makeObservedState } from "../observed-cluster.ts";
 
 const OPERATOR = {
@@ -14,7 +14,10 @@ const OPERATOR = {
   watchNamespaces: [],
   metricsPeers: [],
 };
-const emptyState = { statefulSets: [], pods: [], areClientsBlocked: false, isRestoring: false };
+
+function statefulSetOf(cluster = makeCluster()) {
+  return makeObservedState(cluster).statefulSets[0]!;
+}
 
 describe("operator: desired objects", () => {
   it("are deterministic", () => {
@@ -45,7 +48,7 @@ describe("operator: desired objects", () => {
 
   it("have no volume that makes kubectl drain or the cluster autoscaler refuse an eviction", () => {
     const backup = { schedule: "@daily", retentionCount: 1, destination: { volumeClaim: "backups" } };
-    const objects = desiredObjects({ ...emptyState, cluster: makeCluster({ backup }) }, OPERATOR);
+    const objects = desiredObjects(makeObservedState(makeCluster({ backup })), OPERATOR);
     expect(JSON.stringify(objects))
       .to.include("CronJob")
       .and.not.match(/emptyDir|hostPath/);
@@ -86,7 +89,7 @@ describe("operator: desired objects", () => {
 
   it("have valid names for any zone, and select hosts by its exact value", () => {
     const cluster = makeCluster({ zones: ["PHX_AD.1"] });
-    const set = desiredObjects({ cluster, ...emptyState }, OPERATOR).find(
+    const set = desiredObjects(makeObservedState(cluster), OPERATOR).find(
       ({ kind }) => kind === "StatefulSet",
     );
     expect(set?.metadata?.name).to.equal("demo-phx-ad-1");
@@ -95,7 +98,7 @@ describe("operator: desired objects", () => {
 
   it("request an integer storage size and an empty class as a PVC does", () => {
     const cluster = makeCluster({ storage: { ...makeCluster().spec.storage, size: 2 ** 30, className: "" } });
-    const set = statefulSet(cluster, { share: zoneShares(cluster)[0]!, image: IMAGE, live: undefined });
+    const set = statefulSetOf(cluster);
     expect(set.spec?.volumeClaimTemplates?.[0]?.spec).to.deep.include({
       storageClassName: "",
       resources: { requests: { storage: "1073741824" } },
@@ -112,7 +115,7 @@ describe("operator: desired objects", () => {
     expect(podNames(cluster)).to.deep.equal(["demo-a-0", "demo-a-1", "demo-b-0", "demo-b-1", "demo-c-0"]);
     const reordered = makeCluster({ size: 5, zones: ["c", "a", "b"] });
     expect(zoneShares(reordered)).to.deep.equal(zoneShares(cluster));
-    const sets = desiredObjects({ cluster, ...emptyState }, OPERATOR).filter(
+    const sets = desiredObjects(makeObservedState(cluster), OPERATOR).filter(
       ({ kind }) => kind === "StatefulSet",
     );
     expect(JSON.stringify(sets[1])).to.include(
@@ -120,12 +123,16 @@ describe("operator: desired objects", () => {
     );
   });
 
+  it("prefer distinct zones unless the spec spreads the pods in another way", () => {
+    const preferenceOf = (spec: object) =>
+      JSON.stringify(statefulSetOf(makeCluster(spec)).spec!.template.spec!.affinity?.podAntiAffinity ?? {});
+    expect(preferenceOf({})).to.include('"topologyKey":"topology.kubernetes.io/zone"');
+    for (const pod of [{ topologySpreadConstraints: [] }, { affinity: { podAntiAffinity: {} } }])
+      expect(preferenceOf({ pod })).to.equal("{}");
+  });
+
   it("meet the restricted Pod Security Standard and mount no ServiceAccount token", () => {
-    const set = statefulSet(makeCluster(), {
-      share: zoneShares(makeCluster())[0]!,
-      image: IMAGE,
-      live: undefined,
-    });
+    const set = statefulSetOf();
     const pod = set.spec!.template.spec!;
     expect(pod.automountServiceAccountToken).to.equal(false);
     expect(pod.securityContext).to.deep.include({
@@ -207,11 +214,7 @@ describe("operator: desired objects", () => {
   });
 
   it("never let Kubernetes delete PVCs automatically", () => {
-    const set = statefulSet(makeCluster(), {
-      share: zoneShares(makeCluster())[0]!,
-      image: IMAGE,
-      live: undefined,
-    });
+    const set = statefulSetOf();
     expect(set.spec!.persistentVolumeClaimRetentionPolicy).to.deep.equal({
       whenDeleted: "Retain",
       whenScaled: "Retain",
@@ -220,13 +223,11 @@ describe("operator: desired objects", () => {
 });
 
 describe("operator: pod templates", () => {
-  const share = zoneShares(makeCluster())[0]!;
-  const live = statefulSet(makeCluster(), { share, image: IMAGE, live: undefined });
+  const live = statefulSetOf();
 
   it("change with the settings and the image, but not with the size", () => {
     const hash = (cluster: ReturnType<typeof makeCluster>) =>
-      statefulSet(cluster, { share, image: cluster.spec.image ?? IMAGE, live }).spec!.template.metadata!
-        .annotations![TEMPLATE_HASH];
+      statefulSetOf(cluster).spec!.template.metadata!.annotations![TEMPLATE_HASH];
     const before = hash(makeCluster());
     expect(hash(makeCluster({ settings: { logLevel: "Debug" } }))).not.to.equal(before);
     expect(hash(makeCluster({ image: "example/dynamokv:2" }))).not.to.equal(before);
@@ -235,7 +236,7 @@ describe("operator: pod templates", () => {
 
   it("multiply the timeouts of the probes and the termination grace period by the timeout scale", () => {
     const cluster = makeCluster({ settings: { logLevel: "Info", timeoutScale: 3 } });
-    const pod = statefulSet(cluster, { share, image: IMAGE, live }).spec!.template.spec!;
+    const pod = statefulSetOf(cluster).spec!.template.spec!;
     expect(pod.terminationGracePeriodSeconds).to.equal(90);
     const [node] = pod.containers;
     expect([node!.livenessProbe!.timeoutSeconds, node!.readinessProbe!.timeoutSeconds]).to.deep.equal([

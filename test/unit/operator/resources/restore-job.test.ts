@@ -16,10 +16,27 @@ const backup = {
 function buildJob(spec: Partial<DynamoRestoreSpec>, cluster: Partial<DynamoClusterSpec> = {}) {
   const job = restoreJob(makeRestore(spec), makeCluster(cluster), IMAGE);
   const pod = job?.spec?.template.spec;
-  return { job, pod, container: pod?.containers[0], args: pod?.containers[0]?.args?.join(" ") };
+  const args = pod?.containers[0]?.args;
+  const once = args?.find((arg) => arg.startsWith("--once="));
+  return {
+    job,
+    pod,
+    container: pod?.containers[0],
+    args: args?.filter((arg) => arg !== once).join(" "),
+    once,
+  };
 }
 
 describe("operator: the restore Job", () => {
+  it("runs once for its name, backup, mode and buckets, wherever the backup is", () => {
+    const onceOf = (spec: Partial<DynamoRestoreSpec>) => buildJob({ volumeClaim: "nas", ...spec }).once;
+    expect(onceOf({ volumeClaim: "moved" }))
+      .to.equal(onceOf({}))
+      .and.match(/^--once=back-/);
+    for (const spec of [{ backup: "one" }, { mode: "Replace" }, { buckets: ["carts"] }] as const)
+      expect(onceOf(spec)).to.not.equal(onceOf({}));
+  });
+
   it("defaults to the cluster's backup location and credentials", () => {
     const { args, container, pod } = buildJob({}, { backup });
     expect(args).to.equal(

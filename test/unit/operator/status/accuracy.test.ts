@@ -43,7 +43,7 @@ describe("operator: Ready", () => {
     expect(condition(statusOf(rolling), "Ready")).to.include({ status: "False", reason: "RollingUpdate" });
     // The StatefulSet does not have this spec yet, as in the first reconcile after a change.
     const observed = makeObservedState();
-    const updated = { ...observed, templates: new Map([["demo", "new"]]) };
+    const updated = { ...observed, templates: makeObservedState(makeCluster({ image: "new" })).templates };
     expect(condition(statusOf(updated), "Ready")).to.include({ status: "False", reason: "RollingUpdate" });
     const cluster = makeCluster({ paused: true });
     expect(condition(statusOf({ ...updated, cluster }), "Ready").reason).to.equal("Paused");

@@ -148,6 +148,15 @@ describe("operator: conditions that must not stay True", () => {
     expect(on("a", "b", "a")?.message).to.include("demo-0, demo-2 run on host a");
   });
 
+  it("reports a zone whose failure would cost a quorum", () => {
+    const pods = healthy.pods.map((pod, i) => ({ ...pod, spec: { nodeName: `host-${i}`, containers: [] } }));
+    const inZones = (...zones: string[]) =>
+      statusOf({ ...healthy, pods, hostZones: new Map(zones.map((zone, i) => [`host-${i}`, zone])) })
+        .advice?.[0];
+    expect(inZones("a", "b", "c")).to.equal(undefined);
+    expect(inZones("a", "b", "a")?.message).to.include("demo-0, demo-2 run in zone a");
+  });
+
   it("does not claim a setting before the pods have it", () => {
     const spec = { containers: [{ name: "node", ports: [{ name: "plain", containerPort: 8080 }] }] };
     const pods = healthy.pods.map((pod) => ({ ...pod, spec }));

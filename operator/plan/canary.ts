@@ -1,0 +1,135 @@
+import {
+  describeFault,
+  type NodeView,
+  type ObservedState,
+  statefulSetOf,
+  unreadySince,
+} from "../observe/state.ts";
+import { templateHash } from "../resources/statefulset.ts";
+import { isLost } from "./volumes.ts";
+
+/**
+ * The trial of a new pod template, which costs at most one pod until that pod, the canary, has proved it.
+ *
+ * Not restarting the other pods is not enough, because a StatefulSet recreates a deleted or evicted pod from its
+ * current template. It therefore has the new template only while the canary is being created, and otherwise the
+ * proven one, of which the ConfigMap keeps a copy.
+ */
+
+export interface Trial {
+  /** The pods that have the new template. There are several if Kubernetes created them at the same time. */
+  readonly canaries: readonly NodeView[];
+  /** The StatefulSets may have the new template, because no canary exists and at most one pod would get it. */
+  readonly mayCreateCanary: boolean;
+  /** A pod is missing or terminating, so its StatefulSet is about to create it. */
+  readonly hasVacancy: boolean;
+  /** No pod is missing, and none has a template that an earlier trial did not prove. */
+  readonly isUndisturbed: boolean;
+}
+
+/** Undefined if the desired template has proved itself, or if no other one ever has. */
+export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): Trial | undefined {
+  const { provenTemplates, recentCutoff, cluster } = observed;
+  if (Object.keys(provenTemplates).every((set) => provenHash(set, observed) === desiredHash(set, observed)))
+    return undefined;
+  // A pod whose volume is lost says nothing about its template, and is about to be replaced.
+  const present = nodes.filter(
+    (node) => node.object !== undefined && !node.isTerminating && !isLost(observed, node),
+  );
+  const canaries = present.filter((node) => hasDesiredTemplate(node, observed));
+  const others = present.filter((node) => !canaries.includes(node));
+  if (canaries.some((canary) => hasPassed(canary, others, observed))) return undefined;
+  // A pod on a dead host never finishes terminating, so nothing is about to replace it.
+  const vacant = nodes.filter(
+    ({ object }) => object === undefined || String(object.metadata?.deletionTimestamp ?? "") > recentCutoff,
+  );
+  const exposed = vacant.length + others.filter((node) => hasAbandonedTemplate(node, observed)).length;
+  // If pods stay missing, Kubernetes rejects the proven template too, and the new one may be the fix.
+  const { progress, observedGeneration } = cluster.status ?? {};
+  const isStuck =
+    observedGeneration === cluster.metadata.generation &&
+    progress !== undefined &&
+    progress.time <= recentCutoff;
+  const exposesOnePod =
+    vacant.length === 0 || exposed === 1 || (isStuck && vacant.every(({ problem }) => problem !== undefined));
+  const mayCreateCanary = canaries.length === 0 && exposesOnePod;
+  return { canaries, mayCreateCanary, hasVacancy: vacant.length > 0, isUndisturbed: exposed === 0 };
+}
+
+/** The trial is cut short to this time if no other pod works, because waiting then only prolongs the outage. */
+const OUTAGE_CANARY_SECONDS = 15;
+
+function hasPassed(
+  canary: NodeView,
+  others: readonly NodeView[],
+  { cluster, recentCutoff }: ObservedState,
+): boolean {
+  const { report, problem, isReady } = canary;
+  if (report === undefined || problem !== undefined) return false;
+  // Without a working peer, even a sound template gives an isolated node. One without a ring is never ready.
+  const isFaulty = describeFault(canary) !== undefined || (report.status.state === "serving" && !isReady);
+  if (
+    isFaulty &&
+    others.some((node) => node.isReady && node.report !== undefined && describeFault(node) === undefined)
+  )
+    return false;
+  const isOutage =
+    others.length > 0 &&
+    others.every(
+      (node) => !node.isReady && node.problem !== undefined && unreadySince(node.object!) <= recentCutoff,
+    );
+  return (
+    report.status.uptimeSeconds >=
+    Math.min(cluster.spec.update.canarySeconds, isOutage ? OUTAGE_CANARY_SECONDS : Infinity)
+  );
+}
+
+/** Why replacing this outdated pod would not help or would cost a second pod, as a sentence. Undefined if it may be replaced. */
+export function findTemplateBlocker(
+  node: NodeView,
+  trial: Trial | undefined,
+  observed: ObservedState,
+): string | undefined {
+  const name = statefulSetOf(node.object!)!;
+  const installed = templateHash(
+    observed.statefulSets.find(({ metadata }) => metadata?.name === name)?.spec?.template,
+  );
+  const isDesired = installed === desiredHash(name, observed);
+  if (hasAbandonedTemplate(node, observed) && (isDesired || installed === provenHash(name, observed)))
+    return undefined;
+  const [canary] = trial?.canaries ?? [];
+  if (canary !== undefined) {
+    const cause =
+      canary.report === undefined
+        ? canary.noReportReason
+        : (describeFault(canary) ?? (canary.problem ?? canary.recentCrash)?.message);
+    const seconds = observed.cluster.spec.update.canarySeconds;
+    return `${canary.pod} must first run for ${seconds} s with the new template${cause === undefined ? "" : `: ${cause}`}`;
+  }
+  if (trial?.isUndisturbed === false) return "Another pod must get the new template first";
+  // Its host may be dead, and would then create the pod at an unknown time.
+  if (trial !== undefined && node.report === undefined && node.problem === undefined)
+    return `It cannot be the first to get the new template: ${node.noReportReason}`;
+  return isDesired ? undefined : `StatefulSet ${name} does not have the new template yet`;
+}
+
+function hasDesiredTemplate({ object }: NodeView, observed: ObservedState): boolean {
+  return templateHash(object) === desiredHash(statefulSetOf(object!) ?? "", observed);
+}
+
+/** Whether the pod has neither the desired nor the proven template, and has not shown that its own works. */
+function hasAbandonedTemplate(node: NodeView, observed: ObservedState): boolean {
+  const proven = provenHash(statefulSetOf(node.object!) ?? "", observed);
+  const own = templateHash(node.object);
+  const hasWorked =
+    node.isReady && (node.report?.status.uptimeSeconds ?? 0) >= observed.cluster.spec.update.canarySeconds;
+  return proven !== undefined && own !== proven && !hasDesiredTemplate(node, observed) && !hasWorked;
+}
+
+function provenHash(statefulSet: string, { provenTemplates }: ObservedState): string | undefined {
+  return templateHash(provenTemplates[statefulSet]?.template);
+}
+
+function desiredHash(statefulSet: string, { templates }: ObservedState): string | undefined {
+  return templateHash(templates.get(statefulSet)?.template);
+}
