@@ -426,7 +426,7 @@ describe("kubernetes: the CRD", function () {
 
   it("fills in all defaults for a spec that sets nothing", async () => {
     const annotations = { "dynamokv.io/paused": "true" };
-    await namespace.apply({ ...header("defaults"), metadata: { name: "defaults", annotations } });
+    await namespace.apply({ ...header("defaults"), metadata: { name: "defaults", annotations }, spec: {} });
     const { spec } = await namespace.cluster("defaults");
     expect(spec).to.deep.include({
       size: 3,

@@ -1,6 +1,7 @@
 /**
  * Upgrades from an earlier chart, in each of the usual ways, while a cluster runs in the operator's namespace,
- * where that chart's notes created it. previous-chart.tgz is the output of `helm package` for that chart.
+ * where that chart's notes created it. previous-chart.tgz is the output of `helm package` for that chart,
+ * with the CRDs of the first release except for the field access.passwordGraceSeconds.
  *
  * The earlier release runs the current image, unless DYNAMOKV_TEST_IMAGE_PREVIOUS names the one of its time.
  */

@@ -6,6 +6,7 @@
 # - kill api-server: pauses the API server and kills the controller manager and scheduler. Pods keep running.
 #   The API server is only paused because, if it exited, each kubelet would back off for up to half a minute.
 # - kill-container HOST POD-UID: sends SIGKILL to the main process of the pod's container, as soon as it exists.
+# - isolate|reconnect HOST POD-UID: drops or readmits the peer traffic of the pod, in its own network namespace.
 # - start HOST|api-server: restarts it.
 source "$(dirname "$0")/settings.sh"
 
@@ -28,6 +29,17 @@ kill_container() {
   return 1
 }
 
+# peer_rules -I|-D HOST POD-UID: adds or deletes the rules that drop the peer port in both directions.
+peer_rules() {
+  local sandbox pid chain side
+  sandbox=$(on_host "$2" containers ls --quiet "labels.\"io.kubernetes.pod.uid\"==$3,labels.\"io.cri-containerd.kind\"==sandbox")
+  pid=$(on_host "$2" tasks ls | awk -v id="$sandbox" '$1 == id {print $2}')
+  [ -n "$pid" ] || fail "pod $3 is not running on $2"
+  for chain in INPUT OUTPUT; do
+    for side in --dport --sport; do nsenter --target "$pid" --net iptables "$1" $chain -p tcp $side 7080 -j DROP; done
+  done
+}
+
 target=${2:-}
 if [ "$target" != api-server ] && { [ -z "$target" ] || [ ! -d "$DIR/hosts/$target" ]; }; then
   fail "unknown target '$target'; expected one of: api-server ${HOSTS[*]}"
@@ -35,9 +47,11 @@ fi
 case ${1:-} in
   kill) if [ "$target" = api-server ]; then kill_api_server; else kill_host "$target"; fi ;;
   kill-container) wait_until 20 "a container of pod ${3:?UID of a pod}" kill_container "$target" "$3" ;;
+  isolate) peer_rules -I "$target" "${3:?UID of a pod}" ;;
+  reconnect) peer_rules -D "$target" "${3:?UID of a pod}" ;;
   start)
     kill -CONT "$(pid_of kube-apiserver)"
     "$HARNESS/up.sh"
     ;;
-  *) fail "usage: fault.sh kill|start HOST|api-server, fault.sh kill-container HOST POD-UID" ;;
+  *) fail "usage: fault.sh kill|start HOST|api-server, fault.sh kill-container|isolate|reconnect HOST POD-UID" ;;
 esac
