@@ -5,6 +5,7 @@ import {
   statefulSetOf,
   unreadySince,
 } from "../observe/state.ts";
+import { secondsBetween } from "../observe/pod-problems.ts";
 import { templateHash } from "../resources/statefulset.ts";
 import { isLost } from "./volumes.ts";
 
@@ -62,7 +63,7 @@ const OUTAGE_CANARY_SECONDS = 15;
 function hasPassed(
   canary: NodeView,
   others: readonly NodeView[],
-  { cluster, recentCutoff }: ObservedState,
+  { cluster, now, recentCutoff }: ObservedState,
 ): boolean {
   const { report, problem, isReady } = canary;
   if (report === undefined || problem !== undefined) return false;
@@ -78,10 +79,10 @@ function hasPassed(
     others.every(
       (node) => !node.isReady && node.problem !== undefined && unreadySince(node.object!) <= recentCutoff,
     );
-  return (
-    report.status.uptimeSeconds >=
-    Math.min(cluster.spec.update.canarySeconds, isOutage ? OUTAGE_CANARY_SECONDS : Infinity)
-  );
+  const seconds = Math.min(cluster.spec.update.canarySeconds, isOutage ? OUTAGE_CANARY_SECONDS : Infinity);
+  // The report may come from the pod's predecessor, if that was replaced while the nodes were being queried.
+  const isTooYoung = secondsBetween(String(canary.object!.metadata?.creationTimestamp), now) < seconds;
+  return report.status.uptimeSeconds >= seconds && !isTooYoung;
 }
 
 /** Why replacing this outdated pod would not help or would cost a second pod, as a sentence. Undefined if it may be replaced. */

@@ -51,6 +51,12 @@ describe("operator: the canary", () => {
     expect(restarted(after(120))).to.equal("demo-1");
   });
 
+  it("is not judged by the uptime of the pod that it has just replaced", () => {
+    const observed = updating([{}, OLD, OLD]);
+    Object.assign(observed.pods[0]!.metadata!, { creationTimestamp: observed.now });
+    expect(restarted(observed)).to.equal(undefined);
+  });
+
   it("repairs a cluster in which no pod works, without the full wait", () => {
     expect(restarted(waiting(updating([DOWN, DOWN, DOWN]), [0, 1, 2], LONG_AGO))).to.equal("demo-0");
     expect(restarted(waiting(updating([{ uptimeSeconds: 15 }, DOWN, DOWN]), [1, 2], LONG_AGO))).to.equal(
