@@ -7,7 +7,7 @@ import {
   CONTAINER_SECRET_DIRECTORY,
   SECRET_FIELD,
 } from "../../common/api/deployment.ts";
-import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
+import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
@@ -142,7 +142,7 @@ class ManagedSecret {
         `Secret ${name} still belongs to a deleted cluster with the same name. A new one will be created ` +
           "once it is gone",
       );
-    const problem = this.#kind.findProblem(secret);
+    const problem = secret === this.lastValid(cluster) ? undefined : this.#kind.findProblem(secret);
     if (problem !== undefined) {
       const hasNoExpectedField = this.#kind.fields.every((field) => secret.data?.[field] === undefined);
       if (hasNoExpectedField && !belongsToCluster(secret, cluster)) throw nameConflictError(secret, cluster);

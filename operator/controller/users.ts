@@ -5,9 +5,9 @@ import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
 import { splitCertificates } from "../../common/name-constraints.ts";
-import { USER_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { DynamoUser } from "../api/v1alpha1/user.ts";
+import { USER_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import type { DynamoUser } from "../api/v1beta1/user.ts";
 import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { type ClusterCaches, userClusterKey } from "../kube/informer.ts";
@@ -21,7 +21,7 @@ import {
   bindingSecret,
   type ClusterUser,
   clusterUsers,
-  isNamespaceAllowed,
+  explainNotGranted,
   type AclUser,
   findRejectedUsers,
 } from "../resources/users.ts";
@@ -140,10 +140,13 @@ export class UserReconciler {
     }
     // Anyone can create such a user, including one whose status cannot be written, so errors here must not
     // affect the cluster.
-    for (const user of resources.filter((each) => !isNamespaceAllowed(cluster, each)))
-      await this.#updateStatus(user, namespaceNotAllowed(key)).catch((error: unknown) =>
-        this.#logStatusError(user, error),
-      );
+    for (const user of resources) {
+      const excess = explainNotGranted(cluster, user);
+      if (excess !== undefined)
+        await this.#updateStatus(user, notGranted(key, excess)).catch((error: unknown) =>
+          this.#logStatusError(user, error),
+        );
+    }
     return { ...state, secretsWithoutCa };
   }
 
@@ -200,8 +203,10 @@ export class UserReconciler {
       if (secret.kind === "generated" && isApplied && !isRedisDisabled)
         await polled.create(cluster, bindingSecret(cluster, user, { password: secret.password, ca }));
       if (secret.object !== undefined) {
-        const password = secret.kind === "stored" && isApplied ? secret.password : undefined;
-        const data = encodeSecretData(findOutdatedFields(cluster, user, secret.object, { password, ca }));
+        const isPasswordApplied = secret.kind === "stored" && isApplied;
+        const data = encodeSecretData(
+          findOutdatedFields(cluster, user, secret.object, { isPasswordApplied, ca }),
+        );
         const isManaged = isCreatedByOperator(secret.object);
         const inherits = isManaged && user.secret.namespace === cluster.metadata.namespace;
         const metadata = {
@@ -249,11 +254,11 @@ function redisDisabled(key: string): UserResult {
   return { reason: "RedisDisabled", message };
 }
 
-function namespaceNotAllowed(key: string): UserResult {
+function notGranted(key: string, excess: string): UserResult {
   const message =
-    `cluster ${key} does not accept users from this namespace. The cluster's owner can add the namespace ` +
-    "to spec.access.namespaces";
-  return { reason: "NamespaceNotAllowed", message };
+    `cluster ${key} does not grant this namespace ${excess}, so this user has no access at all. The cluster's ` +
+    "owner can extend spec.access.grants";
+  return { reason: "NotGranted", message };
 }
 
 /**
@@ -378,21 +383,26 @@ function hashOf(secret: SecretState): AclUser["sha256"] {
 const CA_FIELDS = [CA_FIELD, "certificates"];
 
 /**
- * The fields to update in an existing Secret. In a Secret that the operator created, these are the CA and the
- * URL, which can contain the password. In one that an administrator provided, they are the fields that hold the
+ * The fields to update in an existing Secret. In a Secret that the operator created, these are the CA, the
+ * host and the URL, which can contain the password. In one that an administrator provided, they are the fields that hold the
  * cluster's CA. A Secret that another controller owns is left alone, because it would revert the change.
  */
 function findOutdatedFields(
   cluster: DynamoCluster,
   user: ClusterUser,
   object: V1Secret,
-  { password, ca }: { readonly password: string | undefined; readonly ca: string },
+  { isPasswordApplied, ca }: { readonly isPasswordApplied: boolean; readonly ca: string },
 ): Record<string, string> {
   const owners = object.metadata?.ownerReferences ?? [];
   if (owners.some(({ controller, uid }) => controller === true && uid !== user.owner.uid)) return {};
-  const desired = bindingSecret(cluster, user, { password: password ?? "", ca }).stringData!;
+  const desired = bindingSecret(cluster, user, {
+    password: readSecretField(object, "password"),
+    ca,
+  }).stringData!;
+  // A Secret that was copied from another namespace must not keep sending applications to the original cluster.
+  const isCopy = readSecretField(object, "host") !== desired["host"];
   const fields = isCreatedByOperator(object)
-    ? [...CA_FIELDS, ...(password === undefined ? [] : ["uri"])]
+    ? [...CA_FIELDS, "host", ...(isPasswordApplied || isCopy ? ["uri"] : [])]
     : CA_FIELDS.filter((field) => countRoots(object, field, ca) > 0);
   const outdated = fields.filter((field) => readSecretField(object, field) !== desired[field]);
   return Object.fromEntries(outdated.map((field) => [field, desired[field]!]));

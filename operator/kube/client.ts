@@ -54,9 +54,11 @@ export class KubeClient {
     return (await this.#api.json<{ items: readonly T[] }>({ method: "GET", path })).items;
   }
 
-  create<T extends KubernetesObject>(object: T): Promise<T> {
+  /** A dry run only validates the object. */
+  create<T extends KubernetesObject>(object: T, { dryRun = false } = {}): Promise<T> {
     const path = collectionPath(findResourceKind(object), object.metadata?.namespace ?? "");
-    return this.#api.json<T>({ method: "POST", path: `${path}?fieldManager=${FIELD_MANAGER}`, body: object });
+    const query = `fieldManager=${FIELD_MANAGER}${dryRun ? "&dryRun=All" : ""}`;
+    return this.#api.json<T>({ method: "POST", path: `${path}?${query}`, body: object });
   }
 
   /** Creates or updates the object with a forced server-side apply. */
@@ -142,9 +144,9 @@ export interface ResourceKind {
 }
 
 export const RESOURCES = {
-  dynamoClusters: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", plural: "dynamoclusters" },
-  dynamoUsers: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", plural: "dynamousers" },
-  dynamoRestores: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoRestore", plural: "dynamorestores" },
+  dynamoClusters: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoCluster", plural: "dynamoclusters" },
+  dynamoUsers: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", plural: "dynamousers" },
+  dynamoRestores: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoRestore", plural: "dynamorestores" },
   statefulSets: { apiVersion: "apps/v1", kind: "StatefulSet", plural: "statefulsets" },
   pods: { apiVersion: "v1", kind: "Pod", plural: "pods" },
   claims: { apiVersion: "v1", kind: "PersistentVolumeClaim", plural: "persistentvolumeclaims" },

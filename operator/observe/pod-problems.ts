@@ -1,5 +1,5 @@
 import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
-import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
+import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
 import { BACKUP_CONTAINER, RESTORE_CONTAINER } from "../resources/metadata.ts";
 
 /** Translates what Kubernetes reports about the pods of nodes and Jobs into a cause and a remedy. */
@@ -19,6 +19,11 @@ const SETTLING_MS = 15_000;
 /** Whether a wait that began at `since` has lasted long enough to deserve an explanation. `now` is RFC 3339. */
 export function isPastSettling(since: Date | undefined, now: string): boolean {
   return Date.parse(now) - Date.parse(String(since ?? 0)) >= SETTLING_MS;
+}
+
+/** Both are RFC 3339 timestamps. */
+export function secondsBetween(earlier: string, later: string): number {
+  return (Date.parse(later) - Date.parse(earlier)) / 1_000;
 }
 
 /** Why the pod is not running right now. `claimWarning` is the latest warning of its PVC. */

@@ -22,14 +22,15 @@ import {
   API_VERSION,
   type DynamoCluster,
   type DynamoClusterSpec,
-} from "../api/v1alpha1/cluster.ts";
-import { SECRET_VOLUME } from "../api/v1alpha1/pod.ts";
-import { type DynamoRestore, RESTORE_KIND } from "../api/v1alpha1/restore.ts";
+} from "../api/v1beta1/cluster.ts";
+import { SECRET_VOLUME, sharedPodFields } from "../api/v1beta1/pod.ts";
+import { type DynamoRestore, RESTORE_KIND } from "../api/v1beta1/restore.ts";
 import { cliSettings, nodeUrls } from "./config-map.ts";
 import {
   BACKUP_CONTAINER,
   backupJobName,
   backupLabels,
+  computeDigest,
   initialRestoreName,
   type Labels,
   objectMetadata,
@@ -38,7 +39,7 @@ import {
   serviceAccountName,
   withInherited,
 } from "./metadata.ts";
-import { podSecurity, secretVolume, withDefaultResources } from "./pod.ts";
+import { pickFields, podSecurity, secretVolume, withDefaultResources } from "./pod.ts";
 
 /** Builds the backup CronJob and the restore Jobs. */
 
@@ -75,7 +76,7 @@ export const STARTING_DEADLINE_SECONDS = 3_600;
  * Redirects the result to the termination message, where the operator reads it, so the Job needs no API
  * permissions. Errors go to the log, which Kubernetes uses as the fallback termination message.
  */
-const COMMAND = ["sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
+const COMMAND = ["tini", "--", "sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
 
 /** Builds the CronJob for `spec.backup`. Undefined if backups are disabled. */
 export function backupJob(
@@ -142,11 +143,26 @@ export function backupJob(
   };
 }
 
+/** A Job that repeats a backup, like one from `kubectl create job --from`. */
+export function backupRetryJob({ apiVersion, kind, metadata, spec }: V1CronJob, name: string): V1Job {
+  const owner = {
+    apiVersion: apiVersion!,
+    kind: kind!,
+    name: metadata!.name!,
+    uid: metadata!.uid!,
+    controller: true,
+  };
+  const { jobTemplate } = spec!;
+  return {
+    apiVersion: "batch/v1",
+    kind: "Job",
+    metadata: { ...jobTemplate.metadata, name, namespace: metadata!.namespace!, ownerReferences: [owner] },
+    spec: jobTemplate.spec!,
+  };
+}
+
 /** The fields of `spec.jobPod`. The API server validates them as part of the Job. */
-type JobOverrides = Pick<
-  V1PodSpec,
-  "nodeSelector" | "tolerations" | "affinity" | "priorityClassName" | "volumes" | "initContainers"
-> &
+type JobOverrides = Pick<V1PodSpec, "affinity" | "volumes" | "initContainers"> &
   Pick<V1Container, "env" | "resources" | "volumeMounts"> & {
     readonly labels?: Labels;
     readonly annotations?: Labels;
@@ -158,9 +174,12 @@ function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec 
   const inherited = cluster.spec.pod as unknown as JobOverrides;
   const overrides = (cluster.spec.jobPod ?? {}) as JobOverrides;
   // The nodes' affinity often keeps pods off their hosts, and their volumes may allow only one host.
-  const { nodeSelector, tolerations, priorityClassName } = { ...inherited, ...overrides };
   const { affinity, initContainers, volumes = [] } = overrides;
-  const optional = { nodeSelector, tolerations, priorityClassName, affinity, initContainers };
+  const optional = {
+    ...pickFields({ ...inherited, ...overrides }, sharedPodFields),
+    affinity,
+    initContainers,
+  };
   return {
     metadata: withInherited(cluster, {
       labels: { ...inherited.labels, ...overrides.labels, ...options.labels },
@@ -253,8 +272,10 @@ function environment(
   { location: { s3 } }: JobOptions,
   { env: overrides = [] }: JobOverrides,
 ): V1EnvVar[] {
+  const { timeoutScale } = cluster.spec.settings;
   const settings = {
     ...cliSettings(cluster),
+    ...(timeoutScale !== undefined && { [ENV.timeoutScale]: String(timeoutScale) }),
     // Bypass the client Service, which has no endpoints while a new cluster is being restored.
     [CLI_ENV.endpoints]: nodeUrls(cluster, TLS_CLIENT_PORT),
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
@@ -305,7 +326,7 @@ export function initialRestore(cluster: DynamoCluster): Omit<DynamoRestore, "met
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: RESTORE_KIND,
     metadata: objectMetadata(cluster, initialRestoreName(cluster), { labels: restoreLabels(cluster) }),
-    spec: { cluster: name, mode: "Missing", ...cluster.spec.restoreFrom },
+    spec: { cluster: { name }, mode: "Missing", ...cluster.spec.restoreFrom },
   };
 }
 
@@ -327,7 +348,7 @@ export function restoreAccountName({ spec }: DynamoRestore, cluster: DynamoClust
 /** Returns undefined if no backup location is specified. */
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
-  const { backup, buckets = [], mode, signedBy, unverified, privateKeySecretName } = restore.spec;
+  const { backup, buckets = [], clusterId, mode, signedBy, unverified, privateKeySecretName } = restore.spec;
   const location = resolveRestoreLocation(restore, cluster);
   if (location === undefined) return undefined;
   const labels = restoreLabels(cluster);
@@ -357,6 +378,9 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           "json",
           // A retry must not pick a backup taken after the restore began, because it would be missing keys.
           backup === undefined ? `--before=${creationTimestamp}` : `--backup=${backup}`,
+          // These objects may be deleted and created again, so the nodes keep the record that the restore has run.
+          `--once=${name}-${computeDigest({ backup, mode, buckets: buckets.toSorted() })}`,
+          ...(clusterId === undefined ? [] : [`--cluster-id=${clusterId}`]),
           // The operator would revert settings that are not in spec.buckets.
           "--no-bucket-settings",
           ...(signedBy === undefined ? [] : [`--signed-by=${signedBy}`]),

@@ -14,8 +14,8 @@ import {
   TLS_ADMIN_PORT,
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
-import { CLUSTER_LABEL, RESTORING_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { CLUSTER_LABEL, RESTORING_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   clientServiceName,
   networkPolicyName,
@@ -42,7 +42,7 @@ export function clientService(
     kind: "Service",
     metadata: objectMetadata(cluster, clientServiceName(cluster), { labels, annotations }),
     spec: {
-      ...passedOn,
+      ...(passedOn as V1ServiceSpec),
       selector: { ...selectorLabels(cluster), ...(areClientsBlocked ? { [RESTORING_LABEL]: "true" } : {}) },
       ports: [
         ...own.map((port) => ({ ...port, ...ports.find(({ name }) => name === port.name) })),
@@ -53,12 +53,17 @@ export function clientService(
 }
 
 /**
- * Whether clients are blocked by the initial restore. The Service's selector records that they have been
- * admitted, which happens only once.
+ * Whether clients are blocked by the initial restore. They are admitted only once, which the Service's selector
+ * records at that moment, and the status in case the Service is deleted. The Service of a deleted cluster with the
+ * same name proves nothing.
  */
-export function shouldBlockClients({ spec }: DynamoCluster, live: V1Service | undefined): boolean {
-  if (spec.restoreFrom === undefined) return false;
-  return live === undefined || live.spec?.selector?.[RESTORING_LABEL] !== undefined;
+export function shouldBlockClients(
+  { metadata, spec, status }: DynamoCluster,
+  live: V1Service | undefined,
+): boolean {
+  if (spec.restoreFrom === undefined || status?.clientsAdmitted === true) return false;
+  const isOwn = live?.metadata?.ownerReferences?.some(({ uid }) => uid === metadata.uid) === true;
+  return !isOwn || live.spec?.selector?.[RESTORING_LABEL] !== undefined;
 }
 
 /**
@@ -152,7 +157,8 @@ const OWN_NAMESPACE: V1NetworkPolicyPeer = { podSelector: {} };
 function defaultClients({ spec }: DynamoCluster): readonly V1NetworkPolicyPeer[] | undefined {
   const { type, externalIPs } = spec.service as V1ServiceSpec;
   if (type !== "ClusterIP" || (externalIPs ?? []).length > 0) return undefined;
-  const namespaces = (spec.access.namespaces ?? []).map((namespace) => ({
+  const granted = new Set(spec.access.grants?.flatMap((grant) => grant.namespaces));
+  const namespaces = [...granted].map((namespace) => ({
     namespaceSelector: namespace === "*" ? {} : { matchLabels: { "kubernetes.io/metadata.name": namespace } },
   }));
   return [OWN_NAMESPACE, ...namespaces];

@@ -1,5 +1,5 @@
 import { nextScheduledTime } from "../api/schedule.ts";
-import type { ClusterCondition, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
+import type { ClusterCondition, DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 import type { ActivePod, ObservedState } from "../observe/state.ts";
 import { isHibernating } from "../plan/hibernation.ts";
 import { STARTING_DEADLINE_SECONDS } from "../resources/jobs.ts";
@@ -51,8 +51,16 @@ function latestStored({ cluster, backups = [] }: ObservedState): BackupFields["b
   const previous = cluster.status?.backup;
   const latest = backups.find(({ summary }) => summary !== undefined);
   if (latest?.summary === undefined || latest.finishedAt < (previous?.completionTime ?? "")) return previous;
-  const { id, signedBy, complete, keys, bytes } = latest.summary;
-  return { completionTime: latest.finishedAt, id, signedBy, complete, keys, bytes };
+  const { id, signedBy, complete, keys, bytes, available } = latest.summary;
+  return {
+    completionTime: latest.finishedAt,
+    id,
+    signedBy,
+    complete,
+    keys,
+    bytes,
+    ...(available && { available }),
+  };
 }
 
 function findFailure(

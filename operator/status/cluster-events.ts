@@ -1,4 +1,4 @@
-import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
+import type { DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 import type { StepEventReason } from "../plan/step.ts";
 
 /**
@@ -22,6 +22,7 @@ export type EventReason =
   | "CARotating"
   | "CARotated"
   | "CertificateProblem"
+  | "ServiceAccountNotAllowed"
   | "CRDOutdated"
   | "Forbidden"
   | "OperatorNamespace"

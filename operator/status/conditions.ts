@@ -1,7 +1,13 @@
-import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
+import type { ClusterCondition } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
-import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
-import { areSettingsEqual } from "../plan/bootstrap.ts";
+import {
+  type NodeView,
+  describeFault,
+  describeUnhealthy,
+  hibernatedPods,
+  isIsolated,
+} from "../observe/state.ts";
+import { areSettingsEqual, desiredBuckets } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
@@ -11,7 +17,6 @@ import { nodesToMove } from "../plan/storage-class.ts";
 import { formatClass, needsRemount } from "../plan/volumes.ts";
 import { caSecretName, claimName } from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
-import { collectAdvice } from "./advice.ts";
 import {
   type ClusterSummary,
   isJustBootstrapped,
@@ -22,6 +27,7 @@ import {
   quorumState,
   specDigest,
 } from "./cluster-summary.ts";
+import { explainStall } from "./progress.ts";
 
 /**
  * Evaluates a cluster's conditions, each as a pure function of the same summary. Reasons are
@@ -40,7 +46,6 @@ export type ConditionType =
   | "Bootstrapped"
   | "VolumesReady"
   | "Scaled"
-  | "Advisory"
   | "RequiresUpdate"
   | "Paused"
   | "Hibernated"
@@ -67,7 +72,6 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     bootstrapped(summary),
     volumesReady(summary),
     scaled(summary),
-    advisory(summary),
     requiresUpdate(summary),
     paused(summary),
     hibernated(summary),
@@ -83,7 +87,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
       const status = STATUS_WHILE_HIBERNATED[condition.type];
       return status === undefined ? condition : { type: condition.type, status, ...cause };
     });
-    return [readyWhileHibernated(summary, stopped), ...stopped];
+    return withDeadline(summary, readyWhileHibernated(summary, stopped), stopped);
   }
   const cause = explainUnknownNodes(summary);
   const masked = all.map((condition): ConditionResult =>
@@ -91,7 +95,23 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
       ? { type: condition.type, status: "Unknown", ...cause }
       : condition,
   );
-  return [ready(summary, masked), ...masked];
+  return withDeadline(summary, ready(summary, masked), masked);
+}
+
+/** All conditions, with Stalled made True if a cluster that is not Ready has missed its progress deadline. */
+function withDeadline(
+  summary: ClusterSummary,
+  readiness: ConditionResult,
+  others: readonly ConditionResult[],
+): readonly ConditionResult[] {
+  const symptom = others.find(({ type, status }) => type === "Degraded" && status === "True") ?? readiness;
+  const stall = readiness.status === "True" ? undefined : explainStall(summary, symptom.message);
+  const checked = others.map((condition) =>
+    condition.type === "Stalled" && condition.status === "False" && stall !== undefined
+      ? yes("Stalled", "ProgressDeadlineExceeded", stall)
+      : condition,
+  );
+  return [readiness, ...checked];
 }
 
 const STATUS_WHILE_HIBERNATED: Partial<Record<ConditionType, ConditionResult["status"]>> = {
@@ -184,7 +204,7 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
     const message = `${outdated.length} of ${nodes.length} pods must be restarted${qualifier}`;
     return no("Ready", summary.paused ? "Paused" : "RollingUpdate", message);
   }
-  const { buckets = [] } = summary.observed.cluster.spec;
+  const buckets = desiredBuckets(summary.observed.cluster);
   if (summary.ring !== undefined && !areSettingsEqual(summary.ring.buckets, buckets))
     return summary.paused
       ? no("Ready", "Paused", "spec.buckets must be applied, but the operator is paused")
@@ -236,7 +256,10 @@ function available(summary: ClusterSummary): ConditionResult {
     unreadablePartitions === 0
       ? "writes fail"
       : `reads fail in ${unreadablePartitions} of ${ring.parameters.partitions} partitions`;
-  const absent = summary.serving.filter((node) => !isServing(node));
+  const absent = [
+    ...summary.serving.filter((node) => !isServing(node)),
+    ...summary.serving.filter(isIsolated),
+  ];
   return no("Available", "QuorumLost", `${impact}: only ${servingText}${describeFirst(absent)}`);
 }
 
@@ -435,29 +458,12 @@ function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): 
   return no("Scaled", "ScalingInProgress", [...gap, step.message].join(": "));
 }
 
-/** Does not affect Ready. Kubernetes allows commas in a reason, so each piece of advice keeps its own. */
-function advisory(summary: ClusterSummary): ConditionResult {
-  const advice = collectAdvice(summary);
-  if (advice.length > 0)
-    return yes(
-      "Advisory",
-      advice.map(({ reason }) => reason).join(","),
-      advice.map(({ message }) => message).join(". "),
-    );
-  if (summary.ring === undefined) return unknown("Advisory", "NoRing", "no node reports a ring");
-  return no(
-    "Advisory",
-    "NoAdvice",
-    "the quorums overlap, and no zone or host is known to have more than its share",
-  );
-}
-
 function requiresUpdate({ observed }: ClusterSummary): ConditionResult {
-  if (observed.deferredUpdates.length === 0)
+  if (![...observed.templates.values()].some(({ isDeferred }) => isDeferred))
     return no("RequiresUpdate", "UpToDate", "the pod template is up to date with this operator version");
   const message =
     "this operator version generates a different pod template, which will be rolled out with the next " +
-    "spec change that restarts the pods. To roll it out now, set updatePolicy: Automatic";
+    "spec change that restarts the pods. To roll it out now, set update.policy: Automatic";
   return yes("RequiresUpdate", "OperatorChanged", message);
 }
 
@@ -497,10 +503,10 @@ function secured({ observed }: ClusterSummary): ConditionResult {
   const { cluster, users } = observed;
   const { anonymous, plaintext } = cluster.spec.access;
   if (users?.kind === "failed") return usersNotSynced(observed)!;
-  if (anonymous !== "none") {
-    const operations = anonymous === "write" ? "read and write" : "read";
+  if (anonymous !== "None") {
+    const operations = anonymous === "Write" ? "read and write" : "read";
     const advice =
-      "To require authentication, give the applications their Secrets, then set access.anonymous: none";
+      "To require authentication, give the applications their Secrets, then set access.anonymous: None";
     return no(
       "Secured",
       "AnonymousAccess",

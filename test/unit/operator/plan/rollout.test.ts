@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import type { AdminRing } from "../../../../common/api/admin.ts";
-import { RESTARTED_AT } from "../../../../operator/api/v1alpha1/annotations.ts";
-import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
+import { RESTARTED_AT } from "../../../../operator/api/v1beta1/annotations.ts";
+import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { latestRing, readOwners } from "../../../../operator/observe/members.ts";
 import { buildNodeViews, type ObservedState } from "../../../../operator/observe/state.ts";
 import { findEvictionBlocker } from "../../../../operator/plan/disruption.ts";
@@ -160,5 +160,15 @@ describe("operator: a rollout across zones", () => {
     });
     fc.assert(property, { examples: [[{ size: 9, zones: 3, factor: 3, updated: 1 }]] });
     expect(groups).to.be.above(0);
+  });
+});
+
+describe("operator: a rollout during a backup", () => {
+  it("restarts one pod at a time instead of a zone", () => {
+    const cluster = makeCluster({ size: 6, zones: ["a", "b", "c"] });
+    const observed = makeObservedState(cluster, [{}, {}, OUTDATED, OUTDATED]);
+    expect(restarted(observed)).to.have.length(2);
+    const activeBackup = { pod: "demo-backup-1", since: observed.now, problem: undefined };
+    expect(restarted({ ...observed, activeBackup })).to.have.length(1);
   });
 });
