@@ -23,7 +23,7 @@ const LARGE_VALUE_LOAD = `
   async function client(i) {
     for (let n = 0; Date.now() < untilMs; n++) {
       const url = process.env.DYNAMOKV_ENDPOINTS + "/v1/kv/large/" + i + "-" + (n % 8);
-      for (const options of [{ method: "PUT", body: value, headers }, { headers }]) {
+      for (const options of [{ method: "PUT", body: value, headers: { ...headers, "X-Dynamo-Context": "none" } }, { headers }]) {
         const status = await fetch(url, options).then(
           async (response) => (await response.arrayBuffer(), response.status),
           (error) => error.cause?.code ?? error.message,
