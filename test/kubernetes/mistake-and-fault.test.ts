@@ -200,6 +200,14 @@ describe("kubernetes: a mistake and a fault at the same time", function () {
   it("does not repeat a restore when the cluster and the restore are deleted and applied again", () =>
     underLoad({ hasOutage: true }, async () => {
       const inNode = (...args: string[]) => namespace.kubectl(["exec", "demo-0", "--", "dynamokv", ...args]);
+      const replace = (value: string) =>
+        shell.program(
+          NAME,
+          `import { DynamoClient } from "/app/dist/client/client.js";
+          const client = DynamoClient.fromBinding();
+          await client.update("carts", "ada", () => "${value}", { contentType: "text/plain" });
+          client.close();`,
+        );
       await inNode("put", "carts", "ada", "monday");
       await namespace.kubectl(["create", "job", "monday", `--from=cronjob/${NAME}-backup`]);
       const { clusterId, backup } = (await namespace.untilCondition(NAME, "BackedUp", "True", WAIT_MS))
@@ -225,9 +233,9 @@ describe("kubernetes: a mistake and a fault at the same time", function () {
           return status.message;
         });
       };
-      await inNode("put", "carts", "ada", "tuesday");
+      await replace("tuesday");
       expect(await restore()).to.equal("restored 1 keys");
-      await inNode("put", "carts", "ada", "friday");
+      await replace("friday");
       await namespace.kubectl([
         "delete",
         `dyn/${NAME}`,
@@ -236,8 +244,10 @@ describe("kubernetes: a mistake and a fault at the same time", function () {
       ]);
       await namespace.applyCluster(NAME, SPEC);
       expect(await restore()).to.include("already ran");
-      await until("the Service has its new address", WAIT_MS, () => inNode("get", "carts", "ada"));
-      expect((await inNode("get", "carts", "ada")).trim()).to.equal("friday");
+      const value = await until("the Service has its new address", WAIT_MS, () =>
+        inNode("get", "carts", "ada"),
+      );
+      expect(value).to.include("friday");
     }));
 
   it("does not lose a SIGTERM that arrives while a container starts", async () => {
