@@ -11,6 +11,7 @@ describe("cluster: a restore that a scheduler may start again", () => {
   const restore = (code: number, ...flags: string[]) =>
     run(code, "restore", "--from", location, "--replace", ...flags);
   const put = (value: string) => run(0, "put", "carts", "ada", value);
+  const replace = (value: string) => run(0, "delete", "carts", "ada").then(() => put(value));
   const get = async (): Promise<string> => (await run(0, "get", "carts", "ada")).out.trim();
 
   before(async () => {
@@ -25,17 +26,17 @@ describe("cluster: a restore that a scheduler may start again", () => {
   });
 
   it("writes nothing the second time", async () => {
-    await put("tuesday");
+    await replace("tuesday");
     await restore(0, "--once", "finished", "--job", "1");
     expect(await get()).to.equal("monday");
-    await put("friday");
+    await replace("friday");
     expect((await restore(0, "--once", "finished", "--job", "2")).out).to.include("already finished");
     expect(await get()).to.equal("friday");
   });
 
   it("is continued after a failure only by the same job", async () => {
     await restore(2, "--once", "failed", "--job", "1", "--bucket", "carts", "misspelled");
-    await put("friday");
+    await replace("friday");
     expect((await restore(2, "--once", "failed", "--job", "2")).err).to.include("did not finish");
     expect(await get()).to.equal("friday");
     await restore(0, "--once", "failed", "--job", "1");

@@ -261,17 +261,19 @@ describe("operator: reconcile", () => {
       if (/^PATCH .*statefulsets/.test(request))
         throw new StatusError(422, "Invalid", 'metadata.labels: "a b"');
     };
-    // A simultaneous storage change must not unblock the other steps.
-    const storage = { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" };
-    harness.change({ pod: { labels: { team: "a b" } }, storage });
+    harness.change({ pod: { labels: { team: "a b" } } });
     await harness.until("the cluster is Degraded", () => harness.status?.phase === "Degraded");
     expect(harness.status?.message).to.contain('metadata.labels: "a b"');
     expect(harness.condition("Ready")?.status).to.equal("False");
     expect(harness.condition("Progressing")).to.include({ status: "False", reason: "Blocked" });
     await harness.advance(60_000);
-    expect(harness.events)
-      .to.not.include.members(["RolloutStarted"])
-      .and.not.include.members(["NodeRestarted"]);
+    expect(harness.events).to.not.include("RolloutStarted");
+    // Expansion does not depend on the StatefulSet, but replacing it would leave the pods without one.
+    harness.change({ storage: { size: "20Gi" } });
+    await harness.until("the volumes are expanded", () => harness.status?.volumeSize === "20Gi");
+    await harness.advance(60_000);
+    expect(harness.events).to.not.include("NodeRestarted");
+    expect(harness.api.objects.list("StatefulSet")).to.have.length(1);
     harness.api.beforeWrite = () => undefined;
     harness.change({ pod: { labels: { team: "ab" } } });
     await harness.until("the rollout is complete", () => harness.events.includes("RolloutCompleted"));
@@ -452,6 +454,6 @@ describe("operator: reconcile", () => {
     await harness.until("the leave is canceled", () => harness.pods.changes.includes("cancel leave"));
     await harness.untilReady();
     expect(harness.status).to.include({ size: 5, readyNodes: 5 });
-    expect(harness.events).to.include("ScalingCanceled");
+    await harness.until("the event is recorded", () => harness.events.includes("ScalingCanceled"));
   });
 });

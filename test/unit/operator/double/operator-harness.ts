@@ -127,7 +127,9 @@ export class OperatorHarness {
   async untilReady(): Promise<void> {
     await this.until("Ready and not Progressing", () => {
       const progressing = this.status?.conditions?.find(({ type }) => type === "Progressing");
-      return this.status?.phase === "Ready" && progressing?.status === "False";
+      const { generation } = this.api.objects.find("DynamoCluster", "shop", "demo")?.metadata ?? {};
+      const isCurrent = progressing?.observedGeneration === generation;
+      return isCurrent && this.status?.phase === "Ready" && progressing?.status === "False";
     });
   }
 }

@@ -1,4 +1,3 @@
-import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
@@ -19,7 +18,7 @@ function stalledAfter(minutes: number, before: ObservedState, after = before) {
 
 function withFirstPod(status: object, cluster = makeCluster()): ObservedState {
   const observed = makeObservedState(cluster, [UNRESPONSIVE]);
-  return { ...observed, pods: observed.pods.with(0, { ...observed.pods[0], status } as V1Pod) };
+  return { ...observed, pods: observed.pods.with(0, { ...observed.pods[0], status }) };
 }
 
 describe("operator: the progress deadline", () => {
