@@ -95,6 +95,8 @@ export type ViolationKind =
    * something from before a put or delete.
    */
   | "delete_undone"
+  /** An attempt of a put or delete was executed although its read had to find an earlier one. */
+  | "retry_applied_again"
   /** A counter's value differs from the number of acknowledged increments. */
   | "increment_lost"
   /** An increment counts twice, or a retry of an update was not recognized. */

@@ -22,11 +22,7 @@ import {
   put,
 } from "../../../../../../node/core/version/record.ts";
 import { MAX_CARRIED_ATTEMPTS } from "../../../../../../node/core/version/superseded.ts";
-import {
-  ActorAllocator,
-  type Dot,
-  parseActorId,
-} from "../../../../../../node/core/version/vector-clock.ts";
+import { ActorAllocator, type Dot, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, OWNER_B, requestHashOf, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
