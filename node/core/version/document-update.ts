@@ -16,6 +16,7 @@ import {
   type LoggedRequest,
   NEVER,
   type Path,
+  type Register,
   stringsOf,
   toPath,
 } from "./cells.ts";
@@ -143,12 +144,20 @@ function convertAddressedArrays(
     const array = typeOfCells(old, path) === "register" ? newestRegister(old) : undefined;
     const strings = array && stringsOf(array);
     if (!strings || !operation.members.some((each) => operation.op === "add" || strings.has(each))) continue;
-    arrays.add(array);
+    for (const copy of copiesOf(array, old)) arrays.add(copy);
     paths.add(path);
   }
   if (arrays.size === 0) return cells;
   const withoutHidden = cells.filter((cell) => !paths.has(cell.path) || arrays.has(cell));
   return arraysToSets(withoutHidden, (cell) => arrays.has(cell));
+}
+
+/**
+ * A request that ran twice has left its array twice. If an operation dropped the hidden copy, the visible one would count
+ * as its duplicate (cells.ts), and the array would be lost.
+ */
+function copiesOf({ value }: Register, cells: readonly Cell[]): Cell[] {
+  return cells.filter((cell) => cell.kind === "register" && cell.value === value);
 }
 
 function applyOperation(
@@ -171,7 +180,7 @@ function applyOperation(
   const array = type === "register" && members !== undefined ? newestRegister(old) : undefined;
   if (op === "remove" && array !== undefined && stringsOf(array) !== undefined) {
     // It would have been converted if it had one of the members, but an array that it hides may have one.
-    markRemoved(draft, cells.splice(start, old.length, array));
+    markRemoved(draft, cells.splice(start, old.length, ...copiesOf(array, old)));
     draft.isIncomplete = true;
     return undefined;
   }

@@ -344,6 +344,14 @@ describe("documents", () => {
       expect(shown(merge(first, deleted(second)))).to.equal("");
     });
 
+    it("keeps the strings of an array that both have written when an update addresses it", () => {
+      const [a, b] = [2, 3].map((node) => update(EMPTY, [set([], ["x", "y"])], { node, id: 7 }));
+      const results = [add([], "z"), remove([], ["x"]), remove([], ["z"])].map((operation) =>
+        shown(update(merge(a!, b!), [operation])),
+      );
+      expect(results).to.deep.equal(['["x","y","z"]', '["y"]', '["x","y"]']);
+    });
+
     it("keeps a field that two requests have overwritten in opposite orders", () => {
       const run = (node: number, startMs: number, ids: number[]): KeyRecord =>
         ids.reduce(
