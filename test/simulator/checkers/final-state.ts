@@ -26,6 +26,8 @@ export interface FinalState {
   readonly mayBePruned?: boolean;
   /** The IDs of writes that were present until they were purged. */
   readonly purgedIds?: ReadonlySet<string>;
+  /** Covers the dots of the purged records. */
+  readonly purgedClock?: VectorClock;
   /** Cluster time. A superseded value that has expired by then is harmless. */
   readonly nowMs?: number;
 }
@@ -35,7 +37,7 @@ type UntimedViolation = Omit<Violation, "atMs">;
 export function checkFinalStates(cluster: Cluster, keys: readonly string[]): void {
   const { history, registry, executions, expiry } = cluster;
   for (const key of keys) {
-    const { writes: purgedIds } = cluster.purgedWrites(key);
+    const { writes: purgedIds, vectorClock: purgedClock } = cluster.purgedWrites(key);
     for (const { id } of history.writesOf(key)) if (expiry.mayHaveExpired(id)) purgedIds.add(id);
     const record = mergeAllReplicas(cluster.hosts, key);
     const state: FinalState = {
@@ -44,6 +46,7 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
       history,
       registry,
       purgedIds,
+      purgedClock,
       nowMs: expiry.timeMs,
       foundBy: (id) => executions.of(id).seen,
       isRemembered: ({ dot, writeId }) =>
@@ -87,9 +90,10 @@ export function findLostWrites(state: FinalState): UntimedViolation[] {
   ]);
   // A tombstone hides nothing, so a write may drop one that it has not seen. The vector clock still has its effect.
   const hasEffect = ({ dot }: KnownDot): boolean =>
-    record !== undefined &&
-    (covers(record.vectorClock, dot) ||
-      (mayBePruned === true && maxCounter(record.vectorClock, dot.actor) === 0));
+    (state.purgedClock !== undefined && covers(state.purgedClock, dot)) ||
+    (record !== undefined &&
+      (covers(record.vectorClock, dot) ||
+        (mayBePruned === true && maxCounter(record.vectorClock, dot.actor) === 0)));
   for (const { kind, id } of writes)
     if (kind === "delete" && registry.dotsOf(id).some(hasEffect)) presentIds.add(id);
   const supersededBy = new Map(

@@ -96,7 +96,12 @@ class Watcher {
       const response = await callNode(cluster, this.#host, call, random);
       const outcome = response.kind === "response" ? response.result : undefined;
       cluster.trace.line(cluster.loop.nowMs, `${call.label}: ${outcome?.kind ?? response.kind}`);
-      if (outcome?.kind === "changed" && outcome.result?.kind === "read")
+      // This check goes by the context, which a document does not have.
+      if (
+        outcome?.kind === "changed" &&
+        outcome.result?.kind === "read" &&
+        outcome.result.context !== undefined
+      )
         checkGuarantee(cluster, { key: this.#key, r, result: outcome.result, guarantee });
       this.#tag = outcome?.tag ?? this.#tag;
       await cluster.sleep(outcome?.tag === undefined ? random.between(100, 500) : random.skewed(1, 300));
