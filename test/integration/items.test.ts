@@ -128,7 +128,8 @@ describe("cluster: items on four real nodes", () => {
     const contents = async (): Promise<unknown[]> =>
       (await send("GET", "items/cli/k")).body.items.map(({ sort, siblings }) => [
         sort,
-        siblings.map(({ value, expires }) => [value, expires]),
+        // Siblings have no order.
+        siblings.map(({ value, expires }) => `${value} ${expires}`).sort(),
       ]);
     const original = await contents();
     const [file, backups] = [
