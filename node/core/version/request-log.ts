@@ -8,7 +8,8 @@ import { compareDots } from "./vector-clock.ts";
 /**
  * The logs by which documents and conditional writes recognize retries. They are bounded, so every request has a *stamp*: the cluster time
  * at which its first attempt was sent. A retry that is not in the log is executed only if its stamp is later than
- * that of every request that the log has dropped. A wrong clock can thus get a retry refused, but never repeated.
+ * that of every request that the log has dropped. A first attempt without a stamp can still run after its retry
+ * has been dropped (exception 1 in docs/concepts/data-model.md).
  */
 
 /**
