@@ -92,7 +92,7 @@ export function checkExecution(run: Execution, rules: Rules): Finding | undefine
     request.isUnstamped === true ||
     earlier.some(({ latestMs }) => latestMs > earliestMs + 2 * MAX_CLOCK_SKEW_MS);
   const isRepeated = (first: Execution): boolean =>
-    first.request === request && !(isUntimed && forgotAttempt(first, run, earlier, rules));
+    first.request === request && !(isUntimed && forgotAttempt(first, [run], earlier, rules));
   if (kind !== "renewal" && earlier.some(isRepeated))
     return { kind: "update_applied_twice", detail: `${id} ran again after reading its result` };
   if (kind === "if_new" && earlier.length > 0)
@@ -121,7 +121,7 @@ interface Write {
 function checkShown(write: Write): Finding["kind"] | undefined {
   const { effect, runs, read, past } = write;
   const isForgotten = runs.some((a) =>
-    runs.some((b) => a !== b && forgotAttempt(a, b, past.possible, write.rules)),
+    runs.some((b) => a !== b && forgotAttempt(a, [b], past.possible, write.rules)),
   );
   if (read.shown.get(effect.token)! > (isForgotten ? runs.length : 1)) return "update_applied_twice";
 
@@ -228,28 +228,27 @@ function foundIncrement(run: Execution, { effect, read }: Write): boolean {
 
 /** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced. */
 function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
-  if (
-    run.request.kind === "put" ||
-    forgotAttempt(run, other, past.possible, rules) ||
-    forgotAttempt(other, run, past.possible, rules)
-  )
+  const droppers = past.certain.filter((each) => hasDropped(each, other, effect));
+  // A side that has both executions can forget one before it learns that the other is gone.
+  const isForgotten = [run, other].some((each) => forgotAttempt(each, droppers, past.possible, rules));
+  if (run.request.kind === "put" || isForgotten || forgotAttempt(other, [run], past.possible, rules))
     return true;
   const replacedMore = (each: Execution): boolean =>
     isEnd(each) || (effect.kind === "value" && each !== run && effectAt(each, effect.path) !== undefined);
   return [...run.saw].some((each) => !other.saw.has(each) && replacedMore(each));
 }
 
-/** Exception 1: a document remembers only so many requests, for a day. It forgot `run` before it met `other`. */
+/** Exception 1: a document remembers only so many requests, for a day. It forgot `run` before it met any of `others`. */
 function forgotAttempt(
   run: Execution,
-  other: Execution,
+  others: readonly Execution[],
   history: readonly Execution[],
   rules: Rules,
 ): boolean {
   return history.some(
     ({ saw, latestMs }) =>
       saw.has(run) &&
-      !saw.has(other) &&
+      !others.some((each) => saw.has(each)) &&
       (saw.size - run.saw.size >= rules.maxLoggedRequests ||
         latestMs - run.earliestMs >= rules.documentIdleMs),
   );
