@@ -66,7 +66,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "compaction_takes_new_dot",
-    breaks: "a compacted cell gets the dot of the update that compacts it",
+    breaks: "a compacted cell gets a new dot, so two nodes that compact concurrently count it twice",
     needs: ["document_aging"],
     edits: [
       {
@@ -74,13 +74,9 @@ const MUTANTS: readonly Mutant[] = [
         search: "applyDocumentOperations({ ...found, cells },",
         replace:
           "applyDocumentOperations({ ...found, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
-          "{ ...cell, dot: execution.dot, last: execution.dot.n })).sort(compareCells) },",
+          "{ ...cell, dot: execution.dot, last: execution.dot.n, modifiedMs: nowMs })).sort(compareCells) },",
       },
-      {
-        file: UPDATE,
-        search: "import { emptyDocument,",
-        replace: "import { compareCells, emptyDocument,",
-      },
+      { file: UPDATE, search: "import { emptyDocument,", replace: "import { compareCells, emptyDocument," },
     ],
   },
   {
@@ -150,6 +146,7 @@ const MUTANTS: readonly Mutant[] = [
     name: "duplicate_takes_later_write_along",
     breaks:
       "a duplicate is dropped although it has replaced a later write, so an earlier value or none remains",
+    needs: ["document_aging"],
     edits: [{ file: CELLS, search: "other.executedMs > cell.replacedMs &&", replace: "" }],
   },
   {
@@ -203,6 +200,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "expired_history_joins_successor",
     breaks: "heads form one document even if their lifetimes do not overlap",
+    needs: ["document_aging"],
     edits: [{ file: DOCUMENT, search: "originOf(head).ms >= expiresAtMs &&", replace: "false &&" }],
   },
   {
@@ -268,6 +266,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "renewal_begins_history",
     breaks: "a renewal brings back a document that a concurrent put or delete has ended",
+    needs: ["document_aging"],
     edits: [
       {
         file: RENEW,

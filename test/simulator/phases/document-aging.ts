@@ -3,7 +3,7 @@ import { mergeAllReplicas } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { DOCUMENT_PREFIX } from "../workload/bucket.ts";
-import { DocumentClients } from "../workload/document-clients.ts";
+import { DocumentClients, SPLIT_MIXES } from "../workload/document-clients.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
@@ -13,6 +13,9 @@ const DAY_MS = 120_000;
 /** How long all members must have been up before a node compacts, with a margin. */
 const HOUR_MS = DAY_MS / 24 + 1_000;
 const DAYS = 4;
+const SPLIT_KEYS = 10;
+/** After this time, nodes no longer wait for the other side of a network partition. */
+const DETECTION_MS = 4_000;
 const KEYS = ["counting", "removing", "session"].map((kind) => `${DOCUMENT_PREFIX}-aging-${kind}`);
 
 /**
@@ -47,6 +50,7 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
   };
   let isPartitioned = false;
   await heal();
+  await checkSplit(cluster, random.fork("split"));
   for (let day = 1; day <= DAYS && cluster.violations.length === 0; day++) {
     if (!isPartitioned && random.chance(0.4)) {
       partition(cluster, random);
@@ -76,6 +80,26 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
   await heal();
   if (hosts.some(hasClockJumped)) return;
   for (const [i, key] of KEYS.entries()) if (touched?.[i] === true) checkCompacted(cluster, key);
+}
+
+/** Clients of many documents take turns on both sides of a network partition, and retry on either. */
+async function checkSplit(cluster: Cluster, random: SeededRandom): Promise<void> {
+  const documents = Object.keys(SPLIT_MIXES).flatMap((kind) =>
+    Array.from(
+      { length: SPLIT_KEYS },
+      (_, i) => new DocumentClients(cluster, `${DOCUMENT_PREFIX}-split${i}-${kind}`),
+    ),
+  );
+  const forAll = (action: (each: DocumentClients, i: number) => Promise<unknown>): Promise<unknown> =>
+    cluster.complete("the requests around a network partition", Promise.all(documents.map(action)));
+  await forAll((each) => each.takeTurns(1));
+  partition(cluster, random);
+  await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
+  await forAll((each, i) => each.takeTurns(4 + (i % 5)));
+  cluster.network.heal();
+  await awaitConvergence(cluster, "after a network partition");
+  await reconnect(cluster);
+  await forAll((each) => each.checkContent());
 }
 
 function checkCompacted(cluster: Cluster, key: string): void {

@@ -20,16 +20,29 @@ import { DocumentRequests, unset, type UpdateChange } from "./document-requests.
 import { allOf, inBursts, type Workload } from "./workload.ts";
 
 /**
- * The mix of requests for each kind of document, which is the last word of its key: the probabilities that an operation
- * removes something, that a request is a put or delete, that an update has `if_exists`, and that a write has a TTL.
+ * The probabilities that an operation removes something, that a request is a put or delete, that an update has
+ * `if_exists`, that a write has a TTL, that a request is a renewal, and that it is a retry across a network partition.
  */
-const MIXES: Readonly<Record<string, { removes: number; ends: number; ifExists: number; ttls: number }>> = {
-  counting: { removes: 0, ends: 0, ifExists: 0, ttls: 0 },
-  removing: { removes: 0.3, ends: 0, ifExists: 0.1, ttls: 0 },
-  replaced: { removes: 0.15, ends: 0.3, ifExists: 0.3, ttls: 0 },
-  deleted: { removes: 0, ends: 0.7, ifExists: 0, ttls: 0 },
-  expiring: { removes: 0.15, ends: 0, ifExists: 0.2, ttls: 1 },
-  session: { removes: 0.1, ends: 0.25, ifExists: 0.7, ttls: 0.9 },
+type Mix = Partial<Record<"removes" | "ends" | "ifExists" | "ttls" | "renewals" | "retries", number>> & {
+  readonly ttlsMs?: readonly number[];
+};
+
+/** By the kind of document, which is the last word of its key. */
+const MIXES: Readonly<Record<string, Mix>> = {
+  counting: {},
+  removing: { removes: 0.3, ifExists: 0.1 },
+  replaced: { removes: 0.15, ends: 0.3, ifExists: 0.3 },
+  deleted: { ends: 0.7 },
+  expiring: { removes: 0.15, ifExists: 0.2, ttls: 1, renewals: 0.15 },
+  session: { removes: 0.1, ends: 0.25, ifExists: 0.7, ttls: 0.9, renewals: 0.135 },
+};
+
+/** The kinds for `DocumentClients.takeTurns`. Each aims at a race that the others rarely reach. */
+export const SPLIT_MIXES: Readonly<Record<string, Mix>> = {
+  retried: { retries: 0.5 },
+  rewritten: { removes: 0.3, ends: 0.2, retries: 0.4 },
+  renewed: { ends: 0.25, ifExists: 0.8, ttls: 1, ttlsMs: [600_000], renewals: 0.35 },
+  recreated: { ttls: 1, ttlsMs: [100, 100, 100, 600_000] },
 };
 
 const CLIENTS = 3;
@@ -59,11 +72,13 @@ export class DocumentClients implements Workload {
   readonly key: string;
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
-  readonly #mix: (typeof MIXES)[string];
+  readonly #mix: Required<Mix>;
   readonly #requests = new DocumentRequests();
   readonly #history: DocumentHistory;
   /** The requests that failed as definitely not applied. */
   readonly #rejected: DocumentRequest[] = [];
+  /** Set by `takeTurns`. Each sends the next attempt of an earlier write. */
+  #retries: (() => Promise<boolean>)[] | undefined;
   #count = 0;
 
   constructor(cluster: Cluster, key: string) {
@@ -71,7 +86,17 @@ export class DocumentClients implements Workload {
     this.#cluster = cluster;
     cluster.keys.add(key);
     this.#random = cluster.random.fork("document", key);
-    this.#mix = MIXES[key.split("-").at(-1)!]!;
+    const mix = { ...MIXES, ...SPLIT_MIXES }[key.split("-").at(-1)!];
+    this.#mix = {
+      removes: 0,
+      ends: 0,
+      ifExists: 0,
+      ttls: 0,
+      renewals: 0,
+      retries: 0,
+      ttlsMs: TTLS_MS,
+      ...mix,
+    };
     this.#history = new DocumentHistory(cluster, key, this.#requests);
   }
 
@@ -84,18 +109,26 @@ export class DocumentClients implements Workload {
 
   /** Each client sends `count` requests. */
   async burst(count: number, maxThinkMs: number): Promise<void> {
-    const { removes, ends, ttls } = this.#mix;
     const runClient = async (): Promise<void> => {
       for (let n = 0; n < count; n++) {
         const [id, random] = this.#nextRequest();
         await this.#cluster.sleep(random.between(0, maxThinkMs));
         if (random.chance(0.1)) await this.#get(random);
-        else if (random.chance(0.15 * ttls)) await this.#renew(random);
-        else if (random.chance(ends)) await this.#putOrDelete(id, random);
-        else await this.#update(id, this.#requests.generateUpdate(id, removes, random), random);
+        else await this.#change(id, random);
       }
     };
     await Promise.all(Array.from({ length: CLIENTS }, runClient));
+  }
+
+  /** Sends one request at a time with R = W = 1, which either side of a network partition can serve. */
+  async takeTurns(count: number): Promise<void> {
+    const retries = (this.#retries ??= []);
+    for (let n = 0; n < count; n++) {
+      const [id, random] = this.#nextRequest();
+      await this.#cluster.sleep(random.between(20, 200));
+      if (retries.length > 0 && random.chance(this.#mix.retries)) await random.pick(retries.slice(-3))();
+      else await this.#change(id, random);
+    }
   }
 
   /** Sends an update that changes nothing. Resolves to whether it was acknowledged. */
@@ -145,14 +178,26 @@ export class DocumentClients implements Workload {
     await Promise.all([["counters"], ["tags"], ["owner"], []].map(remove));
   }
 
+  async #change(id: string, random: SeededRandom): Promise<void> {
+    const { renewals, ends, removes } = this.#mix;
+    if (random.chance(renewals)) await this.#renew(random);
+    else if (random.chance(ends)) await this.#putOrDelete(id, random);
+    else await this.#update(id, this.#requests.generateUpdate(id, removes, random), random);
+  }
+
   async #get(random: SeededRandom): Promise<void> {
     const request = { ...bucketAndKey(this.key), requestId: "", options: DEFAULTS };
     await this.#call("get", random, (node) => node.get(request));
   }
 
   async #renew(random: SeededRandom): Promise<void> {
-    const [ttlMs, sentMs] = [random.pick(TTLS_MS), this.#cluster.loop.nowMs];
-    const request = { ...bucketAndKey(this.key), requestId: "", options: generateOptions(random), ttlMs };
+    const [ttlMs, sentMs] = [random.pick(this.#mix.ttlsMs), this.#cluster.loop.nowMs];
+    const request = {
+      ...bucketAndKey(this.key),
+      requestId: "",
+      options: this.#generateOptions(random),
+      ttlMs,
+    };
     this.#history.onSendRenewal(Math.ceil(ttlMs * RENEWAL_FACTOR));
     const response = await this.#call("renew", random, (node) => node.renew(request));
     if (response.kind === "response" && response.result.kind === "renewed")
@@ -175,8 +220,14 @@ export class DocumentClients implements Workload {
 
   #generateTtl(random: SeededRandom): Pick<DocumentRequest, "ttlMs" | "maxAgeMs"> {
     if (!random.chance(this.#mix.ttls)) return {};
-    const ttlMs = random.pick(TTLS_MS);
+    const ttlMs = random.pick(this.#mix.ttlsMs);
     return { ttlMs, maxAgeMs: random.pick([undefined, ttlMs, 2 * ttlMs, 10 * ttlMs]) };
+  }
+
+  /** A read from one replica misses more of what other clients have done. */
+  #generateOptions(random: SeededRandom): UpdateRequest["options"] {
+    if (this.#retries !== undefined) return { ...DEFAULTS, r: 1, w: 1 };
+    return { ...DEFAULTS, r: random.chance(0.25) ? 1 : undefined };
   }
 
   /** Sends a write and its retries. Resolves to whether an attempt was acknowledged. */
@@ -192,7 +243,7 @@ export class DocumentClients implements Workload {
       ...bucketAndKey(this.key),
       ...("operations" in body ? body : toPut(body)),
       requestId: `${this.key}.${id}`,
-      options: generateOptions(random),
+      options: this.#generateOptions(random),
       timeToLive: ttlMs === undefined ? undefined : { ttlMs, maxAgeMs },
       attempt: 1,
       firstSentMs,
@@ -221,6 +272,11 @@ export class DocumentClients implements Workload {
       isAcknowledged = true;
       return true;
     };
+    if (this.#retries !== undefined) {
+      let attempt = 1;
+      this.#retries.push(() => send(++attempt));
+      return send(1);
+    }
     const overtaken = random.chance(0.15)
       ? cluster.sleep(random.skewed(0.1, 500)).then(() => send(1))
       : undefined;
@@ -268,9 +324,4 @@ export class DocumentClients implements Workload {
 function toPut({ json, ifNew }: { readonly json?: string; readonly ifNew?: boolean }) {
   const value = new TextEncoder().encode(json);
   return { tombstone: json === undefined, value, contentType: "application/json", context: undefined, ifNew };
-}
-
-/** A read from one replica misses more of what other clients have done. */
-function generateOptions(random: SeededRandom): UpdateRequest["options"] {
-  return { ...DEFAULTS, r: random.chance(0.25) ? 1 : undefined };
 }
