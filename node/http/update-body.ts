@@ -9,7 +9,8 @@ import {
   withoutZeroFraction,
 } from "../core/codec/json.ts";
 import type { DocumentOperation } from "../core/version/document-update.ts";
-import { MAX_DOCUMENT_ELEMENTS, MAX_JSON_ELEMENTS } from "../core/version/document.ts";
+import { MAX_JSON_ELEMENTS } from "../core/version/document.ts";
+import { recordLimits } from "../core/version/limits.ts";
 import { HttpError } from "./errors.ts";
 import {
   isJsonObject,
@@ -20,7 +21,7 @@ import {
 } from "./validation.ts";
 
 /** Enough to replace every member of a full document. */
-const MAX_MEMBERS = 2 * MAX_DOCUMENT_ELEMENTS;
+const MAX_MEMBERS = 2 * recordLimits.elements;
 
 /**
  * Parses the body of an update, which is an UpdateRequest.

@@ -7,7 +7,8 @@ import {
   type OperationError,
   type Outcome,
 } from "../core/coordinator/key-operations.ts";
-import { MAX_DOCUMENT_BYTES, MAX_DOCUMENT_ELEMENTS } from "../core/version/document.ts";
+import { MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
+import { recordLimits } from "../core/version/limits.ts";
 import {
   type Command,
   mapConcurrently,
@@ -265,7 +266,7 @@ function toRedisError(error: OperationError, { node }: Keyspace): RedisError {
     case "too_large":
       return new RedisError(
         "TOOLARGE",
-        `a hash or set is limited to ${MAX_DOCUMENT_ELEMENTS} elements and ${Math.min(node.maxValueBytes >> 1, MAX_DOCUMENT_BYTES)} bytes: use several keys`,
+        `a hash or set is limited to ${recordLimits.elements} elements and ${Math.min(node.maxValueBytes >> 1, MAX_DOCUMENT_BYTES)} bytes: use several keys`,
       );
   }
 }

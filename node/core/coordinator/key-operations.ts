@@ -13,12 +13,8 @@ import {
   varint,
 } from "../codec/codec.ts";
 import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
-import {
-  DOCUMENT_CONTENT_TYPE,
-  formatInteger,
-  MAX_DOCUMENT_ELEMENTS,
-  MAX_JSON_ELEMENTS,
-} from "../version/document.ts";
+import { DOCUMENT_CONTENT_TYPE, formatInteger, MAX_JSON_ELEMENTS } from "../version/document.ts";
+import { recordLimits } from "../version/limits.ts";
 import { compareBytes, type Expiry, expiryCodec, NO_EXPIRY } from "../version/record.ts";
 import { timeToLiveCodec, toExpiry } from "./plan.ts";
 import type { GetRequest, RequestedTimeToLive, TimeToLive } from "./types.ts";
@@ -329,7 +325,7 @@ export class KeyState {
     this.#elementBytes ??= countBytes(this.#elements);
     const addedElements = elements.size - replaced.size;
     const addedBytes = countBytes(elements) - countBytes(replaced);
-    if (addedElements > 0 && this.#elements.size + addedElements > MAX_DOCUMENT_ELEMENTS) return false;
+    if (addedElements > 0 && this.#elements.size + addedElements > recordLimits.elements) return false;
     if (addedBytes > 0 && this.#elementBytes + addedBytes > this.#maxElementBytes) return false;
     this.#elementBytes += addedBytes;
     for (const [name, value] of elements) this.#elements.set(name, value);

@@ -13,13 +13,13 @@ import {
 import { type Cell, compareCells, type Head, type LoggedRequest, type StoredDocument } from "./cells.ts";
 import { ballotCodec, type Consensus } from "./consensus.ts";
 import { DOCUMENT_CONTENT_TYPE } from "./document.ts";
+import { recordLimits } from "./limits.ts";
 import {
   type Attempt,
   compareAttempts,
   NO_EXPIRY,
   type KeyRecord,
   type Lifetime,
-  MAX_ATTEMPTS,
   type Sibling,
   timeCodec,
   type UnknownField,
@@ -503,7 +503,7 @@ export const vectorClockCodec: Codec<VectorClock> = {
 
 const attemptsCodec: Codec<readonly Attempt[]> = list(
   struct({ requestHash: requestHashCodec, dot: dotCodec, timeMs: varint }),
-  MAX_ATTEMPTS,
+  recordLimits.attempts,
 );
 
 const instantCodec = struct({ ms: varint, tieBreak: varint });

@@ -24,7 +24,6 @@ import { bigintCodec, MAX_RECORD_BYTES } from "./codec.ts";
 import {
   counterValue,
   type DocumentView,
-  MAX_DOCUMENT_ELEMENTS,
   MAX_PATH_NAMES,
   MAX_STORED_LENGTH,
   newestRegister,
@@ -32,6 +31,7 @@ import {
   toCells,
   typeOfCells,
 } from "./document.ts";
+import { recordLimits } from "./limits.ts";
 import { type KeyRecord, latest, type Lifetime, NO_EXPIRY, type Sibling } from "./record.ts";
 import { appendToLog } from "./request-log.ts";
 import { type Dot, onlyActors, withDot } from "./vector-clock.ts";
@@ -105,7 +105,7 @@ export function applyDocumentOperations(
   limitFactor = 1,
 ): ChangedCells | DocumentError {
   const { maxDocumentBytes } = execution.settings;
-  const limits = { elements: limitFactor * MAX_DOCUMENT_ELEMENTS, bytes: limitFactor * maxDocumentBytes };
+  const limits = { elements: limitFactor * recordLimits.elements, bytes: limitFactor * maxDocumentBytes };
   // The limits apply from here, so that a restored set that a merge had grown beyond them can shrink.
   const before = convertAddressedArrays(found.cells, operations);
   if (before === undefined) return tooLarge(limits);
@@ -468,11 +468,9 @@ function recentMarkers(markers: readonly Counter[], { nowMs, settings }: Executi
   return markers
     .filter(({ modifiedMs }) => modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
     .sort((a, b) => b.modifiedMs - a.modifiedMs)
-    .slice(0, MAX_MARKERS)
+    .slice(0, recordLimits.markers)
     .filter(({ path }) => (pathLength += path.length) <= settings.maxDocumentBytes);
 }
-
-const MAX_MARKERS = 1_000;
 
 const EMPTY = new Uint8Array(0);
 

@@ -33,8 +33,6 @@ export const DOCUMENT_CONTENT_TYPE = "application/vnd.dynamokv.document+json";
 
 /** The most names in a path. An object at that depth is a register. */
 export const MAX_PATH_NAMES = 8;
-/** An update cannot grow a document beyond this many fields and members. */
-export const MAX_DOCUMENT_ELEMENTS = 2_000;
 /** The highest limit on the size of a document's paths and values. */
 export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024;
 /**

@@ -2,6 +2,7 @@ import { bool, type Codec, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import { type Head, mergeDocuments, type StoredDocument } from "./cells.ts";
 import { type Consensus, type ConsensusSummary, ballotCodec, mergeConsensus } from "./consensus.ts";
+import { recordLimits } from "./limits.ts";
 import {
   compareDots,
   type VectorClock,
@@ -367,14 +368,7 @@ export function findAttempts(
     .map(({ dot }) => dot);
 }
 
-/**
- * A record remembers this many attempts, at about 25 bytes each, until GC prunes them. It must be the same on all nodes.
- * A node that crashes or stalls causes one for each write of the key that it has in flight, which can be hundreds, and
- * its own attempts return as new writes if they have been forgotten by then.
- */
-export const MAX_ATTEMPTS = 1_024;
-
-/** The latest `MAX_ATTEMPTS` of both lists, latest first. Commutative, associative and idempotent. */
+/** The latest `recordLimits.attempts` of both lists, latest first. Commutative, associative and idempotent. */
 export function joinAttempts(
   left: readonly Attempt[] = [],
   right: readonly Attempt[] = [],
@@ -385,7 +379,7 @@ export function joinAttempts(
     const name = `${each.dot.actor}.${each.dot.n}`;
     if (!byDot.has(name)) byDot.set(name, each);
   }
-  return [...byDot.values()].slice(0, MAX_ATTEMPTS);
+  return [...byDot.values()].slice(0, recordLimits.attempts);
 }
 
 export function compareAttempts(left: Attempt, right: Attempt): number {

@@ -1,3 +1,4 @@
+import { recordLimits } from "./limits.ts";
 import {
   type Attempt,
   hasDot,
@@ -19,9 +20,6 @@ import {
  * siblings does it copy the first attempt into that log. It is enough for one node to know, because the others merge
  * that record.
  */
-
-/** A hint carries this many replaced writes. */
-export const MAX_CARRIED_ATTEMPTS = 128;
 
 /** A client's retry, as a replica looks it up. */
 export interface Retry {
@@ -69,7 +67,7 @@ export function addAttempts(record: KeyRecord, attempts: readonly Attempt[]): Ke
 export function attachSuperseded(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
   return attempts.length === 0
     ? record
-    : { ...record, superseded: joinAttempts([], attempts).slice(0, MAX_CARRIED_ATTEMPTS) };
+    : { ...record, superseded: joinAttempts([], attempts).slice(0, recordLimits.carriedAttempts) };
 }
 
 /** Strips the replaced writes, which owners do not store in their records. */

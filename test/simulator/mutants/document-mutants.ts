@@ -27,7 +27,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "removed_counter_leaves_no_marker",
     breaks: "a remove discards the increments that it has not seen",
-    edits: [{ file: OPERATIONS, search: "MAX_MARKERS = 1_000", replace: "MAX_MARKERS = 0" }],
+    edits: [{ file: OPERATIONS, search: ".slice(0, recordLimits.markers)", replace: ".slice(0, 0)" }],
   },
   {
     name: "marker_lost_in_merge",

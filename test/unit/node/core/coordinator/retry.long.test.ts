@@ -1,8 +1,8 @@
 import { expect } from "chai";
-import { MAX_ATTEMPTS } from "../../../../../node/core/version/record.ts";
 import type { TestNode } from "../cluster-harness.ts";
 import { noOptions } from "./coordinator-harness.ts";
 import { connect, type KeyClient, textsOf, type Write } from "./key-client.ts";
+import { recordLimits } from "../../../../../node/core/version/limits.ts";
 
 const WRITE_INTERVAL_MS = 4;
 const ATTEMPT_TIMEOUT_MS = 300;
@@ -153,7 +153,7 @@ for (const bucket of ["carts", "sessions.lww"])
       await client.write({ ...first, options: { ...noOptions, w: 1 } }, owners[2]);
       owners[2].crash();
       await client.write({ ...first, attempt: 2 });
-      for (let n = 0; n <= MAX_ATTEMPTS; n++) {
+      for (let n = 0; n <= recordLimits.attempts; n++) {
         const firstSentMs = Math.floor(owners[0].core.clusterClock.nowMs());
         const lost = { text: `v${n}`, requestId: `w${n}`, firstSentMs };
         for (const write of [lost, {}, { ...lost, attempt: 2 }]) await cluster.run(client.send(write));

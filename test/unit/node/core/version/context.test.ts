@@ -10,11 +10,11 @@ import {
   type ContextScope,
   vectorClockForRead,
   verifyContext,
-  MAX_READ_DOTS,
   signContext,
   type CausalContext,
   contextForRecord,
 } from "../../../../../node/core/version/context.ts";
+import { recordLimits } from "../../../../../node/core/version/limits.ts";
 import { emptyRecord, type KeyRecord, put } from "../../../../../node/core/version/record.ts";
 import {
   type VectorClock,
@@ -210,7 +210,7 @@ describe("a context", () => {
         const writerContext = i < writers - 100 ? record.vectorClock : emptyVectorClock;
         return put(record, { seen: writerContext, dot: { actor: writer, n: 1 }, value: VALUE });
       }, emptyRecord(NAME));
-    const few = recordWithWriters(MAX_READ_DOTS);
+    const few = recordWithWriters(recordLimits.readDots);
     expect(vectorClockForRead(few)).to.equal(few.vectorClock);
     const many = recordWithWriters(2_000);
     const bytes = signContext(contextForRecord(many), scope, hash);

@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import { policyOf } from "../../../../../node/core/version/kind.ts";
+import { recordLimits } from "../../../../../node/core/version/limits.ts";
 import {
   type Attempt,
   emptyRecord,
@@ -10,7 +11,6 @@ import {
   isSameRequest,
   joinAttempts,
   type KeyRecord,
-  MAX_ATTEMPTS,
   merge,
   put,
   type Sibling,
@@ -138,13 +138,16 @@ describe("the log of attempts", () => {
   });
 
   it("keeps the latest attempts", () => {
-    const all = Array.from({ length: MAX_ATTEMPTS + 2 }, (_, n) => attemptAt(n, n));
+    const all = Array.from({ length: recordLimits.attempts + 2 }, (_, n) => attemptAt(n, n));
     expect(joinAttempts([], all)).to.deep.equal(all.slice(2).reverse());
   });
 
   it("merges as a join, also beyond its limit and if one attempt has two times", () => {
     const log = fc
-      .array(fc.tuple(fc.nat(2 * MAX_ATTEMPTS), fc.nat(20)), { maxLength: 2 * MAX_ATTEMPTS, size: "max" })
+      .array(fc.tuple(fc.nat(2 * recordLimits.attempts), fc.nat(20)), {
+        maxLength: 2 * recordLimits.attempts,
+        size: "max",
+      })
       .map((entries) =>
         joinAttempts(
           [],

@@ -12,6 +12,7 @@ import { checkRow, resolveHint } from "../../../../../../node/core/storage/rows.
 import { applyCoordinated, applyIncoming } from "../../../../../../node/core/storage/writer/apply.ts";
 import { SupersededLog } from "../../../../../../node/core/storage/superseded-log.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { recordLimits } from "../../../../../../node/core/version/limits.ts";
 import {
   findAttempts,
   keepSiblings,
@@ -21,7 +22,6 @@ import {
   type NewValue,
   put,
 } from "../../../../../../node/core/version/record.ts";
-import { MAX_CARRIED_ATTEMPTS } from "../../../../../../node/core/version/superseded.ts";
 import { ActorAllocator, type Dot, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, OWNER_B, requestHashOf, seenBytes, writeOf } from "../sample-writes.ts";
@@ -387,7 +387,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
       overwrites.push(recordWith(`new ${n}`, 300 + n, dotOf(2, n), { read: overwrites.at(-1)! }));
     const hint = (records: KeyRecord[]) => storeAll(new MemoryDatabase(), [...records, retry], [OWNER_A]);
     expect(visibleValues(await hint(overwrites.slice(0, -1)))).to.deep.equal(["new 128"]);
-    expect((await hint(overwrites)).superseded).to.have.lengthOf(MAX_CARRIED_ATTEMPTS);
+    expect((await hint(overwrites)).superseded).to.have.lengthOf(recordLimits.carriedAttempts);
   });
 
   it("is listed only in hint deliveries, while reads and replication get the record as owners store it", async () => {
