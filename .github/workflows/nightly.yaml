@@ -20,7 +20,7 @@ jobs:
           cache: npm
       - run: PROPERTY_SEED=$((RUN + 1)) PROPERTY_SCALE=10 make --keep-going test test-long ARGS="--timeout 600000"
       - if: ${{ !cancelled() }}
-        run: make sim ARGS="--from $((RUN * 5000)) --seeds 5000 --jobs 4"
+        run: make sim ARGS="--seeds 5000 --jobs 4"
       - if: ${{ !cancelled() }}
         run: make sim ARGS="--mutants --jobs 4"
 

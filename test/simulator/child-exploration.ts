@@ -8,6 +8,7 @@ import {
   type ExplorationRange,
   listSeeds,
 } from "./exploration.ts";
+import type { Selection } from "./scenario.ts";
 
 /** Runs ranges of seeds in child processes. */
 
@@ -80,10 +81,10 @@ export async function exploreInChild(
   main: string,
   range: Omit<ExplorationRange, "progress"> & Progress,
 ): Promise<Exploration> {
-  const { from, count, features = [], workloads, stopAtFirst, signal, progress } = range;
+  const { from, count, features = [], stopAtFirst, signal, progress } = range;
   const seeds = ["--json", "--seeds", String(count), "--from", String(from)];
   if (features.length > 0) seeds.push("--with", features.join());
-  if (workloads !== undefined) seeds.push("--only-workloads", workloads.join());
+  seeds.push(...selectionOptions(range));
   const args = [...NODE_OPTIONS, main, ...seeds, ...(stopAtFirst ? ["--stop-at-first"] : [])];
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit", "ipc"] });
   let output = "";
@@ -107,6 +108,14 @@ export async function exploreInChild(
     signal?.removeEventListener("abort", stop);
   }
   return JSON.parse(output) as Exploration;
+}
+
+/** The command-line options for a selection. */
+export function selectionOptions({ workloads, phases }: Selection): string[] {
+  return [
+    ...(workloads === undefined ? [] : [`--only-workloads=${workloads.join()}`]),
+    ...(phases === undefined ? [] : [`--only-phases=${phases.join()}`]),
+  ];
 }
 
 function total(snapshots: readonly ExplorationProgress[], field: keyof ExplorationProgress): number {

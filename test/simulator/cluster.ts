@@ -23,6 +23,7 @@ import { rowKeyFor } from "./checkers/durable-records.ts";
 import { ExpiryChecker } from "./checkers/expiry.ts";
 import { ClaimChecker } from "./checkers/false-claims.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
+import type { KeyHistory, Span } from "./checkers/key-history.ts";
 import { HintChecker } from "./checkers/hints.ts";
 import { MergeLawChecker } from "./checkers/merge-laws.ts";
 import { SiblingLimitChecker } from "./checkers/sibling-limit.ts";
@@ -31,9 +32,10 @@ import { RingChangeChecker } from "./checkers/ring-changes.ts";
 import { RingChecker } from "./checkers/rings.ts";
 import { TombstoneGcChecker } from "./checkers/tombstone-gc.ts";
 import { decodeValidRecord } from "./checkers/valid-record.ts";
+import { Verdicts } from "./checkers/verdicts.ts";
 import { Combinations } from "./combinations.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
-import { ChangeRoleTracker, markEvent, markHintMarkers } from "./event-marks.ts";
+import { ChangeRoleTracker, markEvent, markHintMarkers, markLimits } from "./event-marks.ts";
 import { RingObserver } from "./ring-observer.ts";
 import { RoundObserver } from "./round-observer.ts";
 import type { Scenario } from "./scenario.ts";
@@ -69,8 +71,11 @@ export class Cluster {
   readonly combinations = new Combinations();
   /** The keys whose replicas must converge, named as in workload/bucket.ts. Each workload adds its own. */
   readonly keys: Set<string>;
+  /** What the clients of each key have seen (workload/observed-key.ts). */
+  readonly histories = new Map<string, KeyHistory>();
+  readonly verdicts = new Verdicts(({ kind, detail }) => this.reportViolation(kind, detail));
   /** By row key: called when a process passes an encoded record to its store. */
-  readonly storeObservers = new Map<string, (record: Uint8Array) => void>();
+  readonly storeObservers = new Map<string, (record: Uint8Array, node: NodeId) => void>();
   readonly hints = new HintChecker({
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
@@ -150,8 +155,9 @@ export class Cluster {
   readonly corruptTrees = new Set<NodeId>();
   readonly violations: Violation[] = [];
   readonly exemptions: Exemptions = new Exemptions(this);
-  /** Recorded only in seeds with conditional writes or documents. */
   readonly clocks = new ClockReadings();
+  /** By node: its readings minus virtual time. */
+  readonly #clockOffsets = new Map<NodeId, ClockReadings>();
   readonly rounds = new RoundObserver();
   readonly #changeRoles = new ChangeRoleTracker();
   readonly #purgeDelayer = new PurgeDelayer(this);
@@ -290,8 +296,43 @@ export class Cluster {
     );
   }
 
+  /** The time from `startMs` until now on these nodes. If none has read its clock, that counts as right. */
+  spanOn(nodes: readonly NodeId[], startMs: number): Span {
+    const [offsets, endMs] = [nodes.map((id) => this.#clockOffsets.get(id)!), this.loop.nowMs];
+    const minOffsetMs = Math.min(...offsets.map((each) => each.minSince(startMs)));
+    const maxOffsetMs = Math.max(...offsets.map((each) => each.maxSince(startMs)));
+    if (minOffsetMs <= maxOffsetMs) return { startMs, endMs, minOffsetMs, maxOffsetMs };
+    const offsetMs = this.expiry.timeMs - endMs;
+    return { startMs, endMs, minOffsetMs: offsetMs, maxOffsetMs: offsetMs };
+  }
+
+  /** Records that a node has executed a write. */
+  recordRun(key: string, writeId: string, node: NodeId, sinceMs: number): void {
+    const write = this.histories.get(key)?.writes.findLast(({ id }) => id === writeId);
+    write?.runs.push(this.spanOn([node], sinceMs));
+  }
+
+  /** The owners that every running node is connected to, and considers up and fully recovered. */
+  availableOwners(key: string): NodeId[] {
+    return this.preferenceList(key).owners.filter(
+      (id) => this.network.isReachable(id) && this.#isConsideredUp(id) && this.countsForQuorum(id),
+    );
+  }
+
+  /** Two running nodes exchange no data if their GC epochs conflict. */
+  mayExchange(a: NodeId, b: NodeId): boolean {
+    const accepts = (from: NodeId, to: NodeId): boolean =>
+      this.host(from).node!.recovery.staleData.mayExchange(to);
+    return a === b || (accepts(a, b) && accepts(b, a));
+  }
+
+  /** The hashes of the rings that running nodes have. Empty if the ring never changes. */
+  activeRings(): ReadonlySet<string> {
+    return new Set(this.changesRing ? this.hostsByActiveRing().map(({ node }) => node!.ring.hash()) : []);
+  }
+
   /** Whether every running node considers this node healthy. */
-  isConsideredUp(node: NodeId): boolean {
+  #isConsideredUp(node: NodeId): boolean {
     return this.hosts.every((host) => host.node?.membership.isHealthy(node) ?? true);
   }
 
@@ -422,6 +463,7 @@ export class Cluster {
           registry.onStore(record);
           this.#siblingLimit.onWrite(record);
           this.mergeLaws.onWrite(record);
+          markLimits(record, marks);
         },
         onCommitStart: (durationMs) => {
           trace.line(loop.nowMs, `${id.slice(-2)} commits for ${durationMs.toFixed(3)} ms`);
@@ -434,6 +476,9 @@ export class Cluster {
         },
       },
     });
+    this.#clockOffsets.set(id, new ClockReadings());
+    for (const file of [host.disk.data, host.disk.hints])
+      file.onReadFailed = () => this.recordDisruption("read failed", [id]);
     host.disk.data.onSynced = (changes) => {
       if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
       this.expiry.onDataCommit(host, changes);
@@ -455,7 +500,7 @@ export class Cluster {
   #createNode(ports: NodePorts): DynamoNode {
     const store = ports.store.store.bind(ports.store);
     ports.store.store = (incoming) => {
-      this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record);
+      this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports.self);
       return store(incoming);
     };
     // A node that is the only owner of a key purges it without sending a request.
@@ -471,15 +516,29 @@ export class Cluster {
     };
     const node = new DynamoNode({ ...ports, quarantineData });
     this.writeObserver?.observe(node, ports);
-    if (this.scenario.conditional === undefined && !this.scenario.workloads.includes("documents"))
-      return node;
-    const readClock = node.clusterClock.nowMs.bind(node.clusterClock);
-    node.clusterClock.nowMs = () => {
+    this.#observeClock(node, this.#clockOffsets.get(ports.self)!);
+    return node;
+  }
+
+  /** A margin that a node adds to a TTL counts as a reading that is later by so much. */
+  #observeClock({ clusterClock }: DynamoNode, offsets: ClockReadings): void {
+    const { clocks, loop } = this;
+    const [readClock, readMargin] = [
+      clusterClock.nowMs.bind(clusterClock),
+      clusterClock.ttlMarginMs.bind(clusterClock),
+    ];
+    clusterClock.nowMs = () => {
       const readingMs = readClock();
-      this.clocks.record(this.loop.nowMs, readingMs);
+      clocks.record(loop.nowMs, readingMs);
+      offsets.record(loop.nowMs, readingMs - loop.nowMs);
       return readingMs;
     };
-    return node;
+    clusterClock.ttlMarginMs = () => {
+      const marginMs = readMargin();
+      clocks.maxTtlMarginMs = Math.max(clocks.maxTtlMarginMs, marginMs);
+      offsets.record(loop.nowMs, readClock() + marginMs - loop.nowMs);
+      return marginMs;
+    };
   }
 
   #onCorruptDatabaseReplaced(host: SimulatedHost, isData: boolean): void {

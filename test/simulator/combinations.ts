@@ -19,6 +19,8 @@ export type Pair = `${WorkloadName} + ${string}`;
 
 export class Combinations {
   readonly pairs = new Set<Pair>();
+  /** Everything that has been recorded, such as the faults that were really injected. */
+  readonly #happened = new Set<string>();
   readonly #running = new Set<WorkloadName>();
 
   /** Workloads must start in the order of `WORKLOAD_NAMES`. */
@@ -31,7 +33,15 @@ export class Combinations {
 
   /** Pairs this with every workload that is running. */
   record(other: WorkloadName | FaultKind | (typeof TASKS)[number]): void {
+    this.#happened.add(other);
     for (const name of this.#running) this.pairs.add(`${name} + ${other}`);
+  }
+
+  /** Whether no other kind of fault has been injected. */
+  hasOnlyFaults(kinds: ReadonlySet<FaultKind>): boolean {
+    return [...FAULT_KINDS, ...RARE_FAULT_KINDS].every(
+      (kind) => kinds.has(kind) || !this.#happened.has(kind),
+    );
   }
 }
 

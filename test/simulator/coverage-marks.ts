@@ -1,5 +1,3 @@
-import type { Exemption } from "./checkers/exemptions.ts";
-
 /**
  * Counts coverage marks, also known as "sometimes" assertions: situations that an exploration must reach,
  * because a run without violations proves nothing about code that it never exercised. A long exploration must
@@ -143,9 +141,13 @@ export const REQUIRED_MARKS = [
   "session renewed and deleted during a network partition",
   "last-write-wins key written concurrently",
   "old values imported",
-  "last-write-wins key checked",
   "update executed twice",
-  "final document checked",
+  "missing key left the disks",
+  "limit of siblings reached",
+  "limit of a context's dots exceeded",
+  "limit of logged attempts reached",
+  "limit of a document's elements reached",
+  "limit of a document's log exceeded",
   "compacted counter checked",
   "conditional request answered",
   "conditional request uncertain",
@@ -154,7 +156,6 @@ export const REQUIRED_MARKS = [
   "conditional round unchanged",
   "conditional round conflict",
   "conditional round unreachable",
-  "conditional history checked",
   "conditional key removed from all disks",
   "conditional request with a majority during an outage",
   "scripted race checked",
@@ -190,14 +191,13 @@ export const RARE_MARKS = [
   "reverse range finished under a different ring",
   "snapshot restored after a GC round",
   "stale data detected",
+  "limit of a document's markers reached",
+  "limit of a hint's attempts reached",
   "proposal stranded on a silent owner",
   "proposal stranded on a former owner",
 ] as const;
 
-/** These need not occur. They show what share of the checked histories the guarantees did not cover. */
-type CountedMark =
-  | `conditional history with ${Exemption}`
-  | `conditional history excused by ${Exemption}`
-  | "conditional history too large to search";
+/** This need not occur. It shows how many histories could not be judged. */
+type CountedMark = "conditional history too large to search";
 
 export type Mark = (typeof REQUIRED_MARKS)[number] | (typeof RARE_MARKS)[number] | CountedMark;

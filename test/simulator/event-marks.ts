@@ -2,6 +2,10 @@ import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
 import { KIND } from "../../node/core/rpc/messages.ts";
 import { isMarker } from "../../node/core/storage/rows.ts";
+import { isLive } from "../../node/core/version/cells.ts";
+import { vectorClockForRead } from "../../node/core/version/context.ts";
+import { recordLimits } from "../../node/core/version/limits.ts";
+import type { KeyRecord } from "../../node/core/version/record.ts";
 import type { CoverageMarks, Mark } from "./coverage-marks.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Changes } from "./world/simulated-disk.ts";
@@ -146,3 +150,15 @@ const SOURCE_KILLED = {
   transfer: "source killed in transfer",
   cutover: "source killed after cutover",
 } as const;
+
+/** Marks the limits that a stored record has reached. */
+export function markLimits(record: KeyRecord, marks: CoverageMarks): void {
+  const { vectorClock, attempts, superseded, document } = record;
+  if (vectorClockForRead(record) !== vectorClock) marks.hit("limit of a context's dots exceeded");
+  if (attempts?.length === recordLimits.attempts) marks.hit("limit of logged attempts reached");
+  if (superseded?.length === recordLimits.carriedAttempts) marks.hit("limit of a hint's attempts reached");
+  if (document === undefined) return;
+  if (document.trimmedMs > 0) marks.hit("limit of a document's log exceeded");
+  if (document.cells.filter((cell) => !isLive(cell)).length >= recordLimits.markers)
+    marks.hit("limit of a document's markers reached");
+}

@@ -1,4 +1,6 @@
 import { readFileSync, writeFileSync } from "node:fs";
+import { EXCUSES, type Excuse } from "./checkers/excuses.ts";
+import { DATA_WORKLOADS, FORGERIES, type VerdictCounts } from "./checkers/verdicts.ts";
 import { ALL_PAIRS, type Pair } from "./combinations.ts";
 import { type Mark, RARE_MARKS, REQUIRED_MARKS } from "./coverage-marks.ts";
 import { type Exploration, missingMarks } from "./exploration.ts";
@@ -33,6 +35,7 @@ export interface ExplorationSummary {
   readonly rechecked?: { readonly commit: string; readonly seeds: readonly number[] };
   readonly marksNeverHit: readonly Mark[];
   readonly pairsNeverCombined: readonly Pair[];
+  readonly verdicts: VerdictCounts;
 }
 
 export function summarize(
@@ -52,6 +55,7 @@ export function summarize(
     violated: result.failed.map(({ seed }) => seed).toSorted((a, b) => a - b),
     marksNeverHit: missingMarks(result, [...REQUIRED_MARKS, ...RARE_MARKS]),
     pairsNeverCombined: ALL_PAIRS.filter((pair) => result.pairs[pair] === undefined),
+    verdicts: Object.fromEntries(Object.entries(result.verdicts).sort(([a], [b]) => (a < b ? -1 : 1))),
   };
 }
 
@@ -97,6 +101,31 @@ export function summaryLine(summary: ExplorationSummary): string {
     `${acknowledgedWrites} acknowledged writes, ${events} events; failed seeds: ` +
     `${summary.violated.length}; marks never hit: ${missedMarks}`
   );
+}
+
+/** Returns two tables: how many keys needed each excuse, and how many doctored histories the checkers caught. */
+export function formatVerdicts(counts: VerdictCounts): string {
+  const excuses = Object.entries(EXCUSES).map(
+    ([name, meaning]) => `${String(counts[name as Excuse] ?? 0).padStart(8)}  ${name}: ${meaning}`,
+  );
+  const row = ([first, ...cells]: readonly string[]): string =>
+    `  ${first!.padEnd(20)}${cells.map((cell) => cell.padStart(20)).join("")}`;
+  const shares = DATA_WORKLOADS.map((workload) => {
+    const cells = FORGERIES.map((forgery) => {
+      const [tried, caught = 0] = (["tried", "caught"] as const).map(
+        (each) => counts[`${each} ${forgery} in ${workload}`],
+      );
+      return tried === undefined ? "-" : `${Math.floor((100 * caught) / tried)} % of ${tried}`;
+    });
+    return row([workload, ...cells]);
+  });
+  return [
+    `of ${counts.keys ?? 0} keys, so many needed an excuse:`,
+    ...excuses,
+    "doctored histories that were caught, in seeds with N = 3 and R = W = 2:",
+    row(["", ...FORGERIES]),
+    ...shares,
+  ].join("\n");
 }
 
 export function readSummary(file: string): ExplorationSummary {

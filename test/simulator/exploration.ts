@@ -1,6 +1,7 @@
+import type { VerdictCounts } from "./checkers/verdicts.ts";
 import type { Pair } from "./combinations.ts";
 import type { Mark } from "./coverage-marks.ts";
-import { generateScenario, hasFeature, type WorkloadName } from "./scenario.ts";
+import { generateScenario, hasFeature, type Selection } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 import type { Violation } from "./violation.ts";
 
@@ -19,17 +20,16 @@ export interface Exploration {
   readonly convergedMs: number[];
   readonly failed: { readonly seed: number; readonly violations: readonly Violation[] }[];
   readonly marks: Partial<Record<Mark, number>>;
+  readonly verdicts: VerdictCounts;
   /** The number of seeds in which each pair occurred. */
   readonly pairs: Partial<Record<Pair, number>>;
 }
 
-export interface ExplorationRange {
+export interface ExplorationRange extends Selection {
   readonly from: number;
   readonly count: number;
   /** Skips the seeds that lack one of these features (`hasFeature`). They do not count. */
   readonly features?: readonly string[] | undefined;
-  /** Replaces the workloads of every seed. */
-  readonly workloads?: readonly WorkloadName[] | undefined;
   readonly stopAtFirst: boolean;
   /** Stops the exploration after the current seed. The result covers the seeds that ran until then. */
   readonly signal?: AbortSignal | undefined;
@@ -54,6 +54,7 @@ export function emptyExploration(): Exploration {
     convergedMs: [],
     failed: [],
     marks: {},
+    verdicts: {},
     pairs: {},
   };
 }
@@ -65,22 +66,22 @@ export function listSeeds({
   from,
   count,
   features = [],
-  workloads,
+  ...selection
 }: Omit<ExplorationRange, "progress">): number[] {
   const seeds: number[] = [];
   for (let seed = from; seeds.length < count; seed++) {
     if (seed - (seeds.at(-1) ?? from) > MAX_SKIPPED_SEEDS)
       throw new Error(`no seed has ${features.join(" and ")}`);
-    if (features.every((name) => hasFeature(generateScenario(seed, workloads), name))) seeds.push(seed);
+    if (features.every((name) => hasFeature(generateScenario(seed, selection), name))) seeds.push(seed);
   }
   return seeds;
 }
 
 export async function explore(range: ExplorationRange): Promise<Exploration> {
-  const { workloads, stopAtFirst, signal, progress } = range;
+  const { stopAtFirst, signal, progress } = range;
   const totals = emptyExploration();
   for (const seed of listSeeds(range)) {
-    const report = await simulate(generateScenario(seed, workloads));
+    const report = await simulate(generateScenario(seed, range));
     totals.seeds += 1;
     totals.operations += report.operations;
     totals.acknowledged += report.acknowledged;
@@ -90,6 +91,7 @@ export async function explore(range: ExplorationRange): Promise<Exploration> {
     totals.staleReads += report.staleReads;
     if (report.convergedMs !== undefined) totals.convergedMs.push(Math.round(report.convergedMs));
     addCounts(totals.marks, report.marks.counts());
+    addCounts(totals.verdicts, report.verdicts);
     for (const pair of report.pairs) addCounts(totals.pairs, { [pair]: 1 });
     if (report.violations.length > 0) totals.failed.push({ seed, violations: report.violations });
     progress(totals);
@@ -113,6 +115,7 @@ export function addExploration(totals: Exploration, part: Exploration): void {
   totals.convergedMs.push(...part.convergedMs);
   totals.failed.push(...part.failed);
   addCounts(totals.marks, part.marks);
+  addCounts(totals.verdicts, part.verdicts);
   addCounts(totals.pairs, part.pairs);
 }
 

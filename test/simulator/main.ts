@@ -1,12 +1,14 @@
+import { randomInt } from "node:crypto";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { treeCommit } from "../tree-commit.ts";
-import { exploreInChildren } from "./child-exploration.ts";
+import { exploreInChildren, selectionOptions } from "./child-exploration.ts";
 import { ALL_PAIRS, type Pair } from "./combinations.ts";
 import { type Exploration, type ExplorationProgress, explore } from "./exploration.ts";
 import {
   type ExplorationSummary,
   formatFailure,
+  formatVerdicts,
   wasInterrupted,
   SEEDS_FOR_MARKS,
   listFailures,
@@ -22,6 +24,7 @@ import {
   describe,
   FEATURE_NAMES,
   generateScenario,
+  PHASE_NAMES,
   type Scenario,
   TRAIT_NAMES,
   WORKLOAD_NAMES,
@@ -40,7 +43,7 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
                                       or a run of ${SEEDS_FOR_MARKS} seeds or more misses a required coverage mark
                                       or never combines some workload with another or with a fault
       [--with A,B]                      only seeds that have these workloads, phases, faults or traits
-      [--from N] [--jobs J]             first seed (1), number of processes (1)
+      [--from N] [--jobs J]             first seed (a random one, which is printed), number of processes (1)
       [--write]                         save the summary in test/simulator/exploration.json
   npm run sim -- --recheck            run the failed seeds of exploration.json again, and record those that pass
   npm run sim -- --mutants            apply each mutant to a copy of the sources; all must be detected
@@ -52,17 +55,20 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
       [--violation KIND]                the violation to preserve (the first)
   npm run sim -- --replay FILE        replay a regression
   --only-workloads A,B                with --seed, --seeds or --shrink: replace the seed's workloads
+  --only-phases=A,B                   the same for its phases; an empty list leaves none
   --quiet                             with --seed: do not print the trace
   --json                              print the result as one line of JSON
 
 On SIGINT or SIGTERM, --seeds and --mutants finish the running seeds and report the results so far.
 
 Workloads: ${WORKLOAD_NAMES.join(", ")}
+Phases: ${PHASE_NAMES.join(", ")}, awaits_gc
 Traits: ${TRAIT_NAMES.join(", ")}
 `;
 
 /** The maximum number of failed seeds that are listed individually. */
 const MAX_LISTED_FAILURES = 20;
+const MAX_FIRST_SEED = 1_000_000_000;
 const MAX_SHRINK_RUNS = 1_500;
 const EXPLORATION = join(ROOT, "test/simulator/exploration.json");
 /** The interval between progress lines. On a terminal, each line overwrites the previous one. */
@@ -81,6 +87,7 @@ const { values } = parseArgs({
     only: { type: "string" },
     with: { type: "string" },
     "only-workloads": { type: "string" },
+    "only-phases": { type: "string" },
     violation: { type: "string" },
     shrink: { type: "string" },
     out: { type: "string" },
@@ -102,6 +109,8 @@ if (workloads?.every((name) => ["scans", "watches", "quotas"].includes(name)) ==
   process.exit(2);
 }
 
+const selection = { workloads, phases: namesOption("only-phases", [...PHASE_NAMES, "awaits_gc"]) };
+
 process.exitCode = await main();
 
 async function main(): Promise<number> {
@@ -116,7 +125,7 @@ async function main(): Promise<number> {
   if (values.recheck === true) return recheck();
   if (values.shrink !== undefined) return shrinkSeed(integerOption("shrink", 1));
   if (values.replay !== undefined) return replay(readRegression(values.replay).schedule);
-  if (values.seed !== undefined) return replay(generateScenario(integerOption("seed", 1), workloads));
+  if (values.seed !== undefined) return replay(generateScenario(integerOption("seed", 1), selection));
   if (values.seeds !== undefined) return runExploration();
   process.stdout.write(HELP);
   return values.help === true ? 0 : 2;
@@ -124,14 +133,12 @@ async function main(): Promise<number> {
 
 async function shrinkSeed(seed: number): Promise<number> {
   if (values.only !== undefined) {
-    const options = (["only-workloads", "violation"] as const).flatMap((name) =>
-      values[name] === undefined ? [] : `--${name}=${values[name]}`,
-    );
+    const options = values.violation === undefined ? [] : [`--violation=${values.violation}`];
     return shrinkMutant(values.only, seed, { out: values.out, options });
   }
   const progress = (steps: number, runs: number): void =>
     void process.stderr.write(`${steps} operations and faults remain after ${runs} runs\n`);
-  const shrunk = await shrink(generateScenario(seed, workloads), {
+  const shrunk = await shrink(generateScenario(seed, selection), {
     kind: values.violation,
     maxRuns: MAX_SHRINK_RUNS,
     progress,
@@ -174,22 +181,23 @@ async function runExploration(): Promise<number> {
   const startedMs = performance.now();
   const commit = treeCommit(ROOT);
   const range = {
-    from: integerOption("from", 1),
+    from: integerOption("from", randomInt(1, MAX_FIRST_SEED)),
     count: integerOption("seeds", 100),
     features: namesOption("with", FEATURE_NAMES),
-    workloads,
+    ...selection,
     stopAtFirst: values["stop-at-first"] === true,
     signal: stopSignal(),
   };
   if (
     values.write === true &&
-    (range.count < SEEDS_FOR_MARKS || (range.features ?? workloads) !== undefined)
+    (range.count < SEEDS_FOR_MARKS || (range.features ?? workloads ?? range.phases) !== undefined)
   ) {
     process.stderr.write(
-      `--write requires --seeds ${SEEDS_FOR_MARKS} or more, without --with or --only-workloads\n`,
+      `--write requires --seeds ${SEEDS_FOR_MARKS} or more, without --with, --only-workloads or --only-phases\n`,
     );
     return 2;
   }
+  if (values.from === undefined) process.stderr.write(`starting at a random seed: --from ${range.from}\n`);
   const jobs = integerOption("jobs", 1);
   const reportProgress = (snapshot: ExplorationProgress): void =>
     printProgress(snapshot, range.count, performance.now() - startedMs);
@@ -262,9 +270,10 @@ function printReport(result: Exploration, summary: ExplorationSummary, elapsedMs
     print(`  sometimes ${mark}: ${hits}`);
   for (const mark of summary.marksNeverHit) print(`  NEVER ${mark}`);
   print(formatPairs(summary.pairsNeverCombined));
+  print(formatVerdicts(result.verdicts));
   print(`stale reads: ${result.staleReads} of ${result.reads}; ${formatConvergence(result.convergedMs)}`);
-  const option = workloads === undefined ? "" : ` --only-workloads ${workloads.join()}`;
-  for (const each of failed.slice(0, MAX_LISTED_FAILURES)) print(formatFailure(each) + option);
+  const options = selectionOptions(selection);
+  for (const each of failed.slice(0, MAX_LISTED_FAILURES)) print([formatFailure(each), ...options].join(" "));
   print(summaryLine(summary));
   const failures = listFailures(summary);
   print(failures.length === 0 ? "no violation" : failures.join("\n"));
@@ -295,10 +304,10 @@ function formatConvergence(timesMs: readonly number[]): string {
 
 /** Returns the names in a comma-separated option, in the order of `known`. */
 function namesOption<Name extends string>(
-  option: "with" | "only-workloads",
+  option: "with" | "only-workloads" | "only-phases",
   known: readonly Name[],
 ): Name[] | undefined {
-  const names = values[option]?.split(",");
+  const names = values[option]?.split(",").filter((name) => name !== "");
   const unknown = names?.find((name) => !known.includes(name as Name));
   if (unknown === undefined) return names && known.filter((name) => names.includes(name));
   process.stderr.write(`--${option}: ${JSON.stringify(unknown)} is not one of ${known.join(", ")}\n`);

@@ -1,5 +1,6 @@
 import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
+import type { recordLimits } from "../../node/core/version/limits.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
 import type { NetworkConditions } from "./world/simulated-network.ts";
 
@@ -178,7 +179,7 @@ export interface Scenario {
   readonly maxThinkMs: number;
   /** How long all clients are idle halfway through the run, so that GC rounds and the expiry sweep can complete. */
   readonly idleMs?: number;
-  /** Whether the healed cluster must collect its tombstones before the final checks, which takes a minute. */
+  /** Whether missing keys must leave the disks of the healed cluster before the final checks, which takes minutes. */
   readonly awaitsGc: boolean;
   /** If set, some values have a TTL, and clients renew them. */
   readonly expiry?: ExpiryScenario;
@@ -203,6 +204,8 @@ export interface Scenario {
   readonly networkConditions: NetworkConditions;
   readonly maxPipeDelayMs: number;
   readonly settings: ScenarioSettings;
+  /** The limits that the seed lowers while its workloads run, so that they are crossed. */
+  readonly recordLimits?: Partial<typeof recordLimits>;
   /** The number of leaf changes that the Merkle tree accumulates before folding them into a block. */
   readonly changesPerFold: number | undefined;
   /** The maximum clock drift: 0.001 is one millisecond per second. */
@@ -225,8 +228,6 @@ export interface ExpiryScenario {
 export interface ConditionalScenario {
   /** The probability of each enabled round fault at a message of a round. */
   readonly roundFaultRate: number;
-  /** Whether keys without a value must disappear from all disks in the end, which takes minutes. */
-  readonly awaitsRemoval: boolean;
 }
 
 export interface BootstrapCrash {
@@ -238,8 +239,24 @@ export interface BootstrapCrash {
   readonly losesRing: boolean;
 }
 
-/** `workloads` replaces the seed's own choice. */
-export function generateScenario(seed: number, workloads = generateWorkloads(seed)): Scenario {
+/** Replaces the seed's own choices. The wait for tombstone GC counts as the phase "awaits_gc". */
+export interface Selection {
+  readonly workloads?: readonly WorkloadName[] | undefined;
+  readonly phases?: readonly (PhaseName | "awaits_gc")[] | undefined;
+}
+
+/** Selects the workloads and phases among these features and nothing else, which makes a seed several times faster. */
+export function selectOnly(features: readonly FeatureName[]): Required<Selection> {
+  const phases = [...PHASE_NAMES, "awaits_gc" as const].filter((name) => features.includes(name));
+  const required = [
+    ...features,
+    ...PHASE_NAMES.flatMap((name) => (phases.includes(name) && PHASE_ODDS[name][0]) || []),
+  ];
+  return { workloads: withWriter(WORKLOAD_NAMES.filter((name) => required.includes(name))), phases };
+}
+
+export function generateScenario(seed: number, selection: Selection = {}): Scenario {
+  const { workloads = generateWorkloads(seed), phases } = selection;
   const random = SeededRandom.fromSeed(seed).fork("scenario");
   const baseCluster = generateCluster(random.fork("cluster"));
   const expiry = workloads.includes("expiry") ? generateExpiry(random.fork("expiry")) : undefined;
@@ -260,7 +277,7 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
   const corruptsMetadata = hasLossyFaults && random.fork("metadata").chance(idle === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
   const conditional = workloads.includes("conditional_writes")
-    ? generateConditional(random.fork("conditional"), hasTombstoneGc)
+    ? { roundFaultRate: random.fork("conditional").pick([0.003, 0.01, 0.03]) }
     : undefined;
   // The seeds that target a race of tombstone GC need its rounds to succeed.
   const roundFaults = ROUND_FAULT_KINDS.filter(
@@ -278,6 +295,7 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
     ...generateBootstrapCrash(random.fork("formation"), nodes),
     workloads,
     phases: PHASE_NAMES.filter((name) => {
+      if (phases !== undefined) return phases.includes(name);
       const [workload, odds] = PHASE_ODDS[name];
       return (
         (workload === undefined || workloads.includes(workload)) && random.fork("phase", name).chance(odds)
@@ -298,7 +316,9 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
     ...(idle && { idleMs: idle.idleMs }),
     ...overrides?.tombstoneGc,
     ...(idle?.idleMs === UNTIL_SWEEP_MS && { idleMs: UNTIL_SWEEP_MS }),
-    awaitsGc: hasTombstoneGc && random.fork("awaits GC").chance(idle === undefined ? 0.2 : 0.7),
+    awaitsGc:
+      hasTombstoneGc &&
+      (phases?.includes("awaits_gc") ?? random.fork("awaits GC").chance(idle === undefined ? 0.2 : 0.7)),
     ...(expiry && { expiry }),
     ...(conditional && { conditional }),
     settings: {
@@ -308,6 +328,7 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
       ...idle?.settings,
       ...(conditional && { maxLoggedRequests: 3, maxPromises: 4, ballotBoundStep: 4 }),
     },
+    recordLimits: generateRecordLimits(random.fork("record limits")),
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
     faults: new Set([
@@ -329,6 +350,9 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
 
 /** What a search for seeds can ask for, besides workloads, phases and faults. */
 const TRAITS = {
+  default_quorums: ({ replicas, readQuorum, writeQuorum, nodes, unjoinedNodes = [] }: Scenario) =>
+    replicas === 3 && readQuorum === 2 && writeQuorum === 2 && nodes.length - unjoinedNodes.length >= 3,
+  awaits_gc: ({ awaitsGc }: Scenario) => awaitsGc,
   idle: ({ idleMs }: Scenario) => idleMs !== undefined,
   three_replicas: ({ nodes, replicas }: Scenario) => Math.min(nodes.length, replicas) >= 3,
   spare_owner: ({ nodes, unjoinedNodes = [], replicas, readQuorum, writeQuorum }: Scenario) =>
@@ -359,10 +383,13 @@ export const FEATURE_NAMES = [
 ] as const;
 export type FeatureName = (typeof FEATURE_NAMES)[number];
 
-/** Scans, watches and quotas observe the keys of others, so a seed that would write no key gets registers. */
 function generateWorkloads(seed: number): readonly WorkloadName[] {
   const random = SeededRandom.fromSeed(seed).fork("workloads");
-  const chosen = WORKLOAD_NAMES.filter((name) => random.fork(name).chance(WORKLOAD_ODDS[name]));
+  return withWriter(WORKLOAD_NAMES.filter((name) => random.fork(name).chance(WORKLOAD_ODDS[name])));
+}
+
+/** Scans, watches and quotas observe the keys of others, so a seed that would write no key gets registers. */
+function withWriter(chosen: readonly WorkloadName[]): readonly WorkloadName[] {
   const writesKeys = chosen.some((name) => !["scans", "watches", "acl", "quotas"].includes(name));
   return writesKeys ? chosen : ["registers", ...chosen];
 }
@@ -438,13 +465,6 @@ function generateExpiry(random: SeededRandom): ExpiryScenario {
   return { maxTtlMs: random.pick([2_000, 10_000, 30_000]) };
 }
 
-function generateConditional(random: SeededRandom, hasTombstoneGc: boolean): ConditionalScenario {
-  return {
-    roundFaultRate: random.pick([0.003, 0.01, 0.03]),
-    awaitsRemoval: hasTombstoneGc && random.chance(0.15),
-  };
-}
-
 function generateSettings(random: SeededRandom): ScenarioSettings {
   return {
     handoffIntervalMs: random.fork("handoff").pick([300, 2_000, 10_000]),
@@ -462,8 +482,26 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
   };
 }
 
+/** Each limit is lowered in one of eight seeds. `generateSettings` lowers those that are settings. */
+function generateRecordLimits(random: SeededRandom): Partial<typeof recordLimits> {
+  const lowered = {
+    readDots: [2, 4, 8],
+    attempts: [1, 3],
+    carriedAttempts: [1],
+    elements: [6, 12],
+    markers: [1],
+  };
+  return Object.fromEntries(
+    Object.entries(lowered)
+      .filter(([name]) => random.fork(name).chance(1 / 8))
+      .map(([name, values]) => [name, random.fork(name, "value").pick(values)]),
+  );
+}
+
+/** Together with the seeds that pick the defaults by chance, more than half have N = 3 and R = W = 2. */
 function generateCluster(random: SeededRandom) {
-  const count = random.pick([1, 3, 3, 3, 5, 5, 5, 7]);
+  const hasDefaults = random.fork("defaults").chance(0.4);
+  const count = Math.max(random.pick([1, 3, 3, 3, 5, 5, 5, 7]), hasDefaults ? 3 : 1);
   const zones = random.pick([0, 0, 3]);
   const nodes = Array.from({ length: count }, (_, i) => ({
     id: nodeIdOf(i),
@@ -483,10 +521,10 @@ function generateCluster(random: SeededRandom) {
   ]);
   return {
     nodes,
-    replicas,
+    replicas: hasDefaults ? 3 : replicas,
     partitions: random.pick([8, 16]),
-    readQuorum: Math.min(readQuorum, n),
-    writeQuorum: Math.min(writeQuorum, n),
+    readQuorum: hasDefaults ? 2 : Math.min(readQuorum, n),
+    writeQuorum: hasDefaults ? 2 : Math.min(writeQuorum, n),
     requestTimeoutMs: random.pick([300, 1_000, 2_000]),
   };
 }
@@ -521,6 +559,11 @@ export function describe(scenario: Scenario): string {
     `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
     `operations on ${scenario.keys.length} keys, ` +
     `workloads: ${scenario.workloads.join(" ")}, phases: ${scenario.phases.join(" ") || "none"}, ` +
+    `lowered limits: ${
+      Object.entries(scenario.recordLimits ?? {})
+        .map((each) => each.join("="))
+        .join(" ") || "none"
+    }, ` +
     `tombstone GC ${scenario.settings.tombstoneGcIntervalMs === undefined ? "off" : "on"}, faults: ${[...scenario.faults].join(" ") || "none"}, ` +
     `may lose data: ${[...scenario.dataLossNodes].map((id) => id.slice(-2)).join(" ") || "none"}`
   );

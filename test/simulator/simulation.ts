@@ -1,4 +1,6 @@
+import { recordLimits } from "../../node/core/version/limits.ts";
 import { ExecutionChecker } from "./checkers/executions.ts";
+import type { VerdictCounts } from "./checkers/verdicts.ts";
 import { Cluster } from "./cluster.ts";
 import type { Pair } from "./combinations.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
@@ -11,6 +13,7 @@ import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkExpiry } from "./phases/expire.ts";
+import { checkGarbageRemoved } from "./phases/garbage.ts";
 import { checkGcRaces } from "./phases/gc-races.ts";
 import { checkLateRetries } from "./phases/late-retry.ts";
 import { checkLongOutage } from "./phases/long-outage.ts";
@@ -32,6 +35,8 @@ import { allOf, type Workload } from "./workload/workload.ts";
 import { Trace } from "./world/trace.ts";
 
 /** Runs one simulation: the workloads of a scenario together under its faults, and then its phases one by one. */
+
+const REAL_LIMITS = { ...recordLimits };
 
 type Recorded = readonly ScheduledOperation[] | undefined;
 
@@ -69,6 +74,7 @@ export interface RunReport {
   readonly scenario: Scenario;
   readonly violations: readonly Violation[];
   readonly marks: CoverageMarks;
+  readonly verdicts: VerdictCounts;
   readonly pairs: ReadonlySet<Pair>;
   /** Identical for every run of the same seed. */
   readonly traceHash: string;
@@ -105,10 +111,12 @@ export async function simulate(
   const nemesis = new Nemesis(cluster, recorded?.faults);
   let convergedMs: number | undefined;
   try {
+    Object.assign(recordLimits, scenario.recordLimits);
     convergedMs = await run(cluster, nemesis, recorded?.operations);
   } catch (error) {
     cluster.reportViolation("core_threw", errorText(error));
   } finally {
+    Object.assign(recordLimits, REAL_LIMITS);
     process.off("unhandledRejection", onUnhandledError);
     process.off("uncaughtException", onUnhandledError);
   }
@@ -116,6 +124,7 @@ export async function simulate(
     scenario,
     violations: cluster.violations,
     marks,
+    verdicts: cluster.verdicts.counts,
     pairs: cluster.combinations.pairs,
     traceHash: trace.hash(),
     events: cluster.loop.events,
@@ -138,6 +147,8 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
     cluster.reportViolation("wrongly_rejected", "the ring could not be bootstrapped");
     return undefined;
   }
+  // The cluster remembers these, for the times when no running node has a ring.
+  for (const key of cluster.keys) cluster.preferenceList(key);
   cluster.onCommitting((host, durationMs) => nemesis.onCommitStart(host, durationMs));
   cluster.rounds.onStep = (step) => nemesis.onRoundStep(step);
   nemesis.start();
@@ -149,8 +160,10 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
   await settle(cluster);
   const convergedMs = await converge(cluster);
   await reconnect(cluster);
+  if (scenario.awaitsGc && cluster.violations.length === 0) await checkGarbageRemoved(cluster);
   await cluster.complete("the final checks", allOf(workloads).check());
   await checkServes(cluster);
+  Object.assign(recordLimits, REAL_LIMITS);
   for (const name of scenario.phases) if (cluster.violations.length === 0) await PHASES[name](cluster);
   const brokenLaw = cluster.mergeLaws.findBrokenLaw(cluster.random.fork("merge laws"));
   if (brokenLaw !== undefined) cluster.reportViolation("merge_depends_on_order", brokenLaw);

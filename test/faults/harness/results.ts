@@ -2,6 +2,7 @@
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { markdownRow, replaceGeneratedSection } from "../../../bench/report.ts";
+import { DATA_WORKLOADS, type DataWorkload, FORGERIES } from "../../simulator/checkers/verdicts.ts";
 import { type ExplorationSummary, listFailures } from "../../simulator/exploration-summary.ts";
 import type { Detection } from "../../simulator/mutants/detection.ts";
 import type { RunResult, WorkloadResult } from "./fault-run.ts";
@@ -87,6 +88,7 @@ export function updateResultsTable(
       results.filter(({ coverage }) => coverage !== undefined),
     ),
     simulatorRow(exploration),
+    doctoringRow(exploration),
     mutantsRow(detections),
   ];
   return replaceGeneratedSection(page, "results", rows.join("\n"));
@@ -118,12 +120,25 @@ function simulatorRow(exploration: ExplorationSummary): string {
   return markdownRow([
     "Simulator",
     `${commits([exploration])}, ${at.slice(0, 10)}` +
-      (rechecked === undefined
-        ? ""
-        : `; seed ${rechecked.seeds.join(", ")} again on ${commits([rechecked])}`),
+      (rechecked === undefined ? "" : `; ${rechecked.seeds.length} seeds again on ${commits([rechecked])}`),
     `${seeds} seeds, ${operations} operations`,
     listFailures(exploration).join("; ") || "no violations",
   ]);
+}
+
+function doctoringRow(exploration: ExplorationSummary): string {
+  const sum = (outcome: "tried" | "caught", workloads: readonly DataWorkload[]): number =>
+    workloads
+      .flatMap((workload) =>
+        FORGERIES.map((each) => exploration.verdicts[`${outcome} ${each} in ${workload}`]),
+      )
+      .reduce((total: number, count = 0) => total + count, 0);
+  const shares = DATA_WORKLOADS.map(
+    (each) =>
+      `${each.replaceAll("_", " ")} ${Math.floor((100 * sum("caught", [each])) / sum("tried", [each]))} %`,
+  );
+  const size = `${sum("tried", DATA_WORKLOADS)} responses`;
+  return markdownRow(["Forgeries", commits([exploration]), size, `caught: ${shares.join(", ")}`]);
 }
 
 function mutantsRow(detections: readonly Detection[]): string {

@@ -5,6 +5,8 @@
 export class ClockReadings {
   /** The highest reading so far. */
   maxMs = -Infinity;
+  /** The most that any node has added to a TTL, because it distrusted the clocks (`ClusterClock.ttlMarginMs`). */
+  maxTtlMarginMs = 0;
   /** The readings that are lower than all later ones, in order. `atMs` is virtual time. */
   readonly #minima: { readonly atMs: number; readonly readingMs: number }[] = [];
   /** Likewise those that are higher. */
@@ -21,6 +23,11 @@ export class ClockReadings {
   /** The lowest reading at or after this virtual time, or Infinity if there was none. */
   minSince(sinceMs: number): number {
     return this.#minima[this.#minima.findLastIndex(({ atMs }) => atMs < sinceMs) + 1]?.readingMs ?? Infinity;
+  }
+
+  /** Returns the readings that are higher than all later ones, which answer `maxSince` as of now. */
+  peaks(): { readonly atMs: number; readonly readingMs: number }[] {
+    return [...this.#maxima];
   }
 
   /** The highest reading at or after this virtual time, or -Infinity if there was none. */

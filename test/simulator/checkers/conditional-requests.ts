@@ -1,13 +1,13 @@
 import type { Answer, Command } from "../workload/conditional-commands.ts";
 import {
   type Attempt,
-  type Finding,
   isBinding,
   type Request,
   type Response,
   toAnswer,
   uncertainUntil,
 } from "../workload/conditional-history.ts";
+import type { Finding } from "./key-history.ts";
 import { checkLinearizable, MISMATCH, type Operation, type Value } from "./linearizability.ts";
 
 /** C1 to C3: judges the history of a key whose writes are all conditional, from requests and responses alone. */
@@ -15,8 +15,8 @@ import { checkLinearizable, MISMATCH, type Operation, type Value } from "./linea
 export interface Rules {
   /** Bounds the cluster time of a request that got no response. */
   readonly clocks: { minSince(sinceMs: number): number; readonly maxMs: number };
-  /** Whether a node may lengthen a TTL, because it distrusts the clocks (`ClusterClock.ttlMarginMs`). */
-  readonly hasTtlMargin: boolean;
+  /** By how much a node may have lengthened a TTL, because it distrusted the clocks. */
+  readonly ttlMarginMs: number;
   onTooLarge(): void;
 }
 
@@ -100,7 +100,7 @@ function step(
   answer: Answer | undefined,
   value: Value | undefined,
   { minClockMs, maxClockMs }: Pick<Operation, "minClockMs" | "maxClockMs">,
-  { hasTtlMargin }: Rules,
+  { ttlMarginMs }: Rules,
 ): ReturnType<Operation["step"]> {
   const { reply, write } = command.specify(value?.text);
   if (answer !== undefined && answer.reply !== reply) return MISMATCH;
@@ -110,7 +110,7 @@ function step(
     const expiry =
       ttlMs === undefined
         ? (value ?? { minExpiryMs: Infinity, maxExpiryMs: Infinity })
-        : { minExpiryMs: minClockMs + ttlMs, maxExpiryMs: hasTtlMargin ? Infinity : maxClockMs + ttlMs };
+        : { minExpiryMs: minClockMs + ttlMs, maxExpiryMs: maxClockMs + ttlMs + ttlMarginMs };
     next = text === undefined ? undefined : { ...expiry, text };
   }
   const expiryMs = answer?.expiresAtMs;

@@ -1,339 +1,125 @@
-import type { NodeSettings } from "../../../node/core/settings.ts";
-import { type Expiry, MAX_CLOCK_SKEW_MS } from "../../../node/core/version/record.ts";
-import type { Violation } from "../violation.ts";
+import { earliestClockMs, type Effect, type Finding, type View, type Write } from "./key-history.ts";
 
-/**
- * The oracle for documents. It knows what clients sent, the JSON and the lifetime in each response, and which
- * executions each had read. It knows nothing of cells or heads. A difference is excused only by one of the five
- * exceptions of docs/concepts/data-model.md, and only for the writes that its cause has touched.
- */
-
-export interface DocumentRequest {
-  readonly id: string;
-  readonly kind: "update" | "if_exists" | "put" | "if_new" | "delete" | "renewal";
-  /** The paths at and below which it removes or overwrites what it finds, such as "/tags/". */
-  readonly removes: readonly string[];
-  readonly effects: readonly Effect[];
-  readonly ttlMs?: number | undefined;
-  readonly maxAgeMs?: number | undefined;
-  /** Whether it lacks the time of its first attempt. */
-  readonly isUnstamped?: boolean;
-}
-
-/** Something that a read can show. Every write has a *signature*: a field of its own, which nothing overwrites. */
-export interface Effect {
-  readonly kind: "signature" | "member" | "value" | "increment" | "take";
-  readonly path: string;
-  /** Unique in its document. */
-  readonly token: string;
-}
-
-/** A response. Its cluster time is between `earliestMs` and `latestMs`. */
-export interface Read {
-  /** How often it shows each token. */
-  readonly shown: ReadonlyMap<string, number>;
-  /** Both are 0 if the document is missing. */
-  readonly lifetime: Expiry;
-  readonly earliestMs: number;
-  readonly latestMs: number;
-}
-
-/** A request has several if it reached coordinators that did not know of each other. Its response may have been lost. */
-export interface Execution extends Read {
-  readonly request: DocumentRequest;
-  /** Itself and what it had read, transitively. */
-  readonly saw: ReadonlySet<Execution>;
-  /** Whether a wall clock had jumped, for which a node may lengthen TTLs (`ClusterClock.ttlMarginMs`). */
-  readonly hasTtlMargin: boolean;
-}
-
-/** What a read certainly includes, and what it may include. */
-export interface Past {
-  readonly certain: readonly Execution[];
-  readonly possible: readonly Execution[];
-}
-
-type Rules = Pick<NodeSettings, "maxLoggedRequests" | "documentIdleMs">;
-type Finding = Omit<Violation, "atMs">;
-
-export function signatureOf({ id }: Pick<DocumentRequest, "id">): string {
-  return `/by/${id}/ ${id}`;
-}
-
-export function checkDocumentRead(read: Read, past: Past, rules: Rules): Finding[] {
-  const findings: Finding[] = [];
-  const unexplained = new Set(read.shown.keys());
-  for (const request of new Set(past.possible.map((each) => each.request))) {
-    const runs = past.possible.filter((each) => each.request === request);
-    const isIncluded = runs.some((each) => past.certain.includes(each));
-    for (const effect of request.effects) {
-      const write = { effect, runs, read, past, rules };
-      const kind = unexplained.delete(effect.token) ? checkShown(write) : undefined;
-      const finding = kind ?? (isIncluded && isLost(write) ? lossOf(effect) : undefined);
-      if (finding === undefined) continue;
-      const detail = `${effect.token} is shown ${read.shown.get(effect.token) ?? 0} times`;
-      findings.push({ kind: finding, detail });
+/** The rules for a read of a document, as a client would apply them (key-history.ts). */
+export function checkDocument(view: View): Finding | undefined {
+  for (const write of view.writes)
+    for (const effect of write.effects) {
+      const times = view.read.shown.get(effect.token) ?? 0;
+      const kind = times === 0 ? checkMissing(view, write, effect) : checkShown(view, write, effect, times);
+      if (kind !== undefined) return { kind, detail: `${effect.token} is shown ${times} times` };
     }
-  }
-  for (const token of unexplained)
-    findings.push({ kind: "corrupt_value_served", detail: `${token} is shown` });
-  const wrongLifetime = read.shown.size === 0 ? undefined : findWrongLifetime(read, past);
-  if (wrongLifetime !== undefined) findings.push({ kind: "lifetime_altered", detail: wrongLifetime });
-  return findings;
-}
-
-/** Checks that an execution has respected its request, given what it had read. */
-export function checkExecution(run: Execution, rules: Rules): Finding | undefined {
-  const { request, lifetime, earliestMs } = run;
-  const { id, kind, ttlMs, maxAgeMs = Infinity } = request;
-  const earlier = [...run.saw].filter((each) => each !== run);
-  // Exception 1: a forgotten request is refused because of its stamp, unless it has none or a clock was ahead.
-  const isUntimed =
-    request.isUnstamped === true ||
-    earlier.some(({ latestMs }) => latestMs > earliestMs + 2 * MAX_CLOCK_SKEW_MS);
-  const isRepeated = (first: Execution): boolean =>
-    first.request === request && !(isUntimed && forgotAttempt(first, [run], earlier, rules));
-  if (kind !== "renewal" && earlier.some(isRepeated))
-    return { kind: "update_applied_twice", detail: `${id} ran again after reading its result` };
-  if (kind === "if_new" && earlier.length > 0)
-    return { kind: "condition_ignored", detail: `${id} was put although the key was not new` };
-  if (!shows(run, run)) return undefined;
-  const creates = basesOf(run).length === 0;
-  if (kind === "if_exists" && creates)
-    return { kind: "condition_ignored", detail: `${id} created the document` };
-  const { expiresAtMs, renewableUntilMs } = lifetime;
-  const dueMs = Math.min(earliestMs + (ttlMs ?? (creates ? Infinity : 0)), renewableUntilMs);
-  if (expiresAtMs < dueMs || (creates && renewableUntilMs < earliestMs + maxAgeMs))
-    return { kind: "expired_too_early", detail: `${id} got less than the lifetime that it asked for` };
   return undefined;
 }
 
-/** One effect of a request, as one read has it. */
-interface Write {
-  readonly effect: Effect;
-  /** The executions of the request that the read may include. */
-  readonly runs: readonly Execution[];
-  readonly read: Read;
-  readonly past: Past;
-  readonly rules: Rules;
+/** Nobody removed it, so it exists. A `take` that finds nothing leaves nothing. */
+function checkMissing(view: View, write: Write, effect: Effect): Finding["kind"] | undefined {
+  if (effect.kind === "take" || !view.due.includes(write)) return undefined;
+  const mayRemove = (other: Write): boolean => {
+    if (other === write || !covers(other, effect)) return false;
+    // These replace what is earlier. An unset removes only what it finds.
+    if (isEnd(other) || effect.kind === "value") return !view.follows(write, other);
+    return other.kind !== "if_new" && write.startMs < view.actsUntilMs(other);
+  };
+  if (view.writes.some(mayRemove) || view.mayHaveExpired(write, promisedUntilMs(view, write)))
+    return undefined;
+  if (wasBuiltOnEnded(view, write) || (hasExpired(view) && view.hasRunTwice(write))) return undefined;
+  if (effect.kind !== "increment") return "acknowledged_write_lost";
+  return mayLoseCounter(view, write, effect) ? undefined : "increment_lost";
 }
 
-function checkShown(write: Write): Finding["kind"] | undefined {
-  const { effect, runs, read, past } = write;
-  const isForgotten = runs.some((a) =>
-    runs.some((b) => a !== b && forgotAttempt(a, [b], past.possible, write.rules)),
-  );
-  if (read.shown.get(effect.token)! > (isForgotten ? runs.length : 1)) return "update_applied_twice";
-
-  // What read as gone stays gone. A `take` that finds nothing leaves nothing.
-  const wrote = runs.filter((run) => effect.kind !== "take" || run.shown.has(effect.token));
-  const gone = wrote.filter((run) => past.certain.some((each) => hasDropped(each, run, effect)));
-  const stays = (run: Execution): boolean =>
-    !gone.includes(run) && gone.every((other) => actsAsNewRequest(write, run, other));
-  if (!wrote.some(stays)) return "removed_element_resurrected";
-
-  if (effect.kind !== "signature") return undefined;
-  if (runs.every((run) => past.certain.some((end) => mustEnd(end, run, write)))) return "delete_undone";
-  if (runs.every((run) => finalExpiryMs(run, past) <= read.earliestMs)) return "expired_value_returned";
-  return undefined;
+/** The expiry in the write's response. An update that was not told one has joined a document of unknown lifetime. */
+function promisedUntilMs(view: View, write: Write): number {
+  const told = write.attempts.flatMap(({ expiresAtMs }) => expiresAtMs ?? []);
+  if (told.length > 0) return Math.min(...told);
+  const bases = write.kind === "put" ? [write] : view.writes.filter(({ kind }) => kind !== "renewal");
+  return Math.min(...bases.map((each) => earliestClockMs(each) + (each.ttlMs ?? Infinity)));
 }
 
-/** Whether `later` had read `run`, and left the document without this effect. A concurrent value can hide a value. */
-function hasDropped(later: Execution, run: Execution, effect: Effect): boolean {
-  if (later === run || !later.saw.has(run)) return false;
-  const token = effect.kind === "value" ? signatureOf(run.request) : effect.token;
-  return removes(later, effect) || !later.shown.has(token);
-}
-
-/** A put or delete ends what began before it, whether or not it has read that. Of two puts, one wins whole. */
-function mustEnd(end: Execution, run: Execution, { read, past }: Write): boolean {
-  if (!isEnd(end) || end.request === run.request || run.saw.has(end)) return false;
-  const isRival = run.request.kind === "put" && shows(read, end);
-  if (!isRival && [...run.saw].some((each) => mayBeginAfter(each, end))) return false;
-  // Exception 4: two creations that an update has merged are one document, which began with the later one.
-  const isMerged = (a: Execution, b: Execution): boolean =>
-    past.possible.some(
-      ({ saw }) =>
-        saw.has(a) && !saw.has(b) && [...saw].some((each) => !isEnd(each) && mayBeginAfter(each, b)),
+/** Exception 2: the update has changed a document that a put or delete, which it did not know of, had ended. */
+function wasBuiltOnEnded(view: View, write: Write): boolean {
+  const untilMs = view.actsUntilMs(write);
+  const hasBase = (end: Write): boolean =>
+    view.writes.some(
+      (base) =>
+        base !== end &&
+        base !== write &&
+        base.effects.length > 0 &&
+        base.startMs < untilMs &&
+        !view.follows(base, end),
     );
-  return !isMerged(run, end) && !(isRival && isMerged(end, run));
-}
-
-function mayBeginAfter(run: Execution, end: Execution): boolean {
-  return mayCreate(run) && run.latestMs >= end.earliestMs;
-}
-
-/** The latest time to which requests can have prolonged the document without a gap. */
-function finalExpiryMs(run: Execution, { possible }: Past): number {
-  const parts = new Set([run]);
-  let untilMs = 0;
-  for (const part of parts) {
-    untilMs = Math.max(untilMs, part.lifetime.expiresAtMs);
-    for (const each of possible)
-      if (each.request.kind === "renewal" ? shows(each, part) : each.earliestMs < untilMs) parts.add(each);
-  }
-  return untilMs;
-}
-
-function lossOf({ kind }: Effect): Finding["kind"] {
-  return kind === "increment" || kind === "take" ? "increment_lost" : "acknowledged_write_lost";
-}
-
-/** Nobody removed it, so it exists. */
-function isLost(write: Write): boolean {
-  const { effect, runs, read, past } = write;
-  if (read.shown.has(effect.token)) return false;
-  // A write ends or expires as a whole, which its signature is checked for.
-  if (effect.kind !== "signature" && !shows(read, runs[0]!)) return false;
-  if (effect.kind === "value") return isValueLost(write);
-  if (effect.kind === "take" && !runs.every((run) => foundIncrement(run, write))) return false;
-  // If an earlier response lacked it, that one has been checked.
-  const isRemoved = (run: Execution): boolean =>
-    past.possible.some(
-      (each) =>
-        each.saw.has(run) &&
-        ((each !== run && removes(each, effect)) ||
-          (each.shown !== read.shown && !each.shown.has(effect.token))),
-    );
-  if (runs.some(isRemoved)) return false;
-  if (effect.kind === "signature" || runs.length > 1)
-    if (runs.some((run) => wasBuiltOnEnded(run, run, past) || mayHaveExpired(run, write))) return false;
+  const isUnknown = (end: Write): boolean => !view.hasSeen(write, end) || view.hasRunTwice(end);
   return (
-    effect.kind === "signature" || effect.kind === "member" || !runs.some((run) => lostItsCounter(run, write))
+    write.kind !== "put" &&
+    view.writes.some((end) => end !== write && isEnd(end) && isUnknown(end) && hasBase(end)) &&
+    view.allows("exception 2")
   );
 }
 
-/** A field that nobody has unset has a value, and that is not from an earlier write. */
-function isValueLost({ effect, runs, read, past }: Write): boolean {
-  const writers = past.possible.filter((each) => effectAt(each, effect.path)?.kind === "value");
-  const successors = new Set(runs);
-  for (const run of successors)
-    for (const each of writers) if (each.saw.has(run) || each.request === run.request) successors.add(each);
-  const unsets = past.possible.filter((each) => removes(each, effect) && !writers.includes(each));
-  for (const run of successors)
-    if (!shows(read, run) || unsets.some((each) => each !== run && each.saw.has(run))) return false;
-  const earliestMs = Math.min(...runs.map((run) => run.earliestMs));
-  return !writers.some(
-    (each) => read.shown.has(effectAt(each, effect.path)!.token) && each.latestMs >= earliestMs,
+/** Whether another side, which did not know of the increment, can have dropped the counter and forgotten that. */
+function mayLoseCounter(view: View, write: Write, effect: Effect): boolean {
+  const unaware = view.writes.filter((each) => each !== write && !view.hasSeen(each, write));
+  if (unaware.length > 0 && hasExpired(view) && view.allows("exception 3")) return true;
+  const { markers, idleMs } = view.causes.memory;
+  const hasTooManyMarkers = view.writes.filter(({ effects }) => effects.some(isAmount)).length > markers;
+  const isForgotten = (unset: Write): boolean =>
+    hasTooManyMarkers || view.latestClockMs(view.read.endMs) - earliestClockMs(unset) >= idleMs / 4;
+  return (
+    unaware.some((each) => covers(each, effect) && !view.hasSeen(write, each) && isForgotten(each)) &&
+    view.allows("exception 5")
   );
 }
 
-/** A simulated `take` is smaller than any increment, so it counts if it has found one. */
-function foundIncrement(run: Execution, { effect, read }: Write): boolean {
-  return [...run.saw].some((each) => {
-    const found = effectAt(each, effect.path);
-    return found?.kind === "increment" && read.shown.has(found.token) && run.shown.has(found.token);
-  });
-}
-
-/** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced. */
-function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
-  const droppers = past.certain.filter((each) => hasDropped(each, other, effect));
-  // A side that has both executions can forget one before it learns that the other is gone.
-  const isForgotten = [run, other].some((each) => forgotAttempt(each, droppers, past.possible, rules));
-  if (run.request.kind === "put" || isForgotten || forgotAttempt(other, [run], past.possible, rules))
-    return true;
-  const replacedMore = (each: Execution): boolean =>
-    isEnd(each) || (effect.kind === "value" && each !== run && effectAt(each, effect.path) !== undefined);
-  return [...run.saw].some((each) => !other.saw.has(each) && replacedMore(each));
-}
-
-/** Exception 1: a document remembers only so many requests, for a day. It forgot `run` before it met any of `others`. */
-function forgotAttempt(
-  run: Execution,
-  others: readonly Execution[],
-  history: readonly Execution[],
-  rules: Rules,
-): boolean {
-  return history.some(
-    ({ saw, latestMs }) =>
-      saw.has(run) &&
-      !others.some((each) => saw.has(each)) &&
-      (saw.size - run.saw.size >= rules.maxLoggedRequests ||
-        latestMs - run.earliestMs >= rules.documentIdleMs),
+/** An increment counts once, and what was gone stays gone. */
+function checkShown(view: View, write: Write, effect: Effect, times: number): Finding["kind"] | undefined {
+  if (times > 1 && !(times <= write.runs.length && mayBeForgotten(view, write) && view.hasRunTwice(write)))
+    return "update_applied_twice";
+  const remover = view.due.find(
+    (each) =>
+      each !== write &&
+      each.kind !== "if_new" &&
+      covers(each, effect) &&
+      (view.hasSeen(each, write) ||
+        (isEnd(each) && view.follows(each, write) && !mayBeMerged(view, write, each))) &&
+      !(each.kind !== "delete" && hasExpired(view) && view.allows("exception 3")),
   );
+  if (remover !== undefined && !view.hasRunTwice(write))
+    return isEnd(remover) ? "delete_undone" : "removed_element_resurrected";
+  // A concurrent value can hide a value for a while.
+  if (effect.kind === "value" || view.findReadWithout(write, effect) === undefined) return undefined;
+  if (hasExpired(view) && view.allows("exception 3")) return undefined;
+  const isUndone = (end: Write): boolean =>
+    isEnd(end) && !view.hasSeen(end, write) && mayBeMerged(view, write, end);
+  return view.writes.some(isUndone) ? undefined : "removed_element_resurrected";
 }
 
-/** Exception 2: a put or delete that `run` did not know of removes everything earlier, and what was built on it. */
-function wasBuiltOnEnded(run: Execution, base: Execution, { possible }: Past): boolean {
-  const beganMs = Math.min(...[base, ...basesOf(base)].map(({ earliestMs }) => earliestMs));
-  return possible.some(
-    (end) => isEnd(end) && end.request !== run.request && !run.saw.has(end) && beganMs <= end.latestMs,
-  );
+/** Exception 1: a document remembers only so many requests, for a day. */
+function mayBeForgotten(view: View, write: Write): boolean {
+  const { requests, idleMs } = view.causes.memory;
+  const since = view.writes.filter((each) => each !== write && view.actsUntilMs(each) > write.startMs);
+  return since.length >= requests || view.latestClockMs(view.read.endMs) - earliestClockMs(write) >= idleMs;
 }
 
-/** Exception 3: each side judges expiry alone, by its own time and the renewals that it has heard of. */
-function mayHaveExpired(run: Execution, { read, past }: Write): boolean {
-  const heard = past.certain.filter(
-    (each) => each.saw.has(run) && each.shown !== read.shown && shows(each, run),
-  );
-  const untilMs = Math.max(...[run, ...heard].map(({ lifetime }) => lifetime.expiresAtMs));
-  return [read, ...past.possible].some(({ latestMs }) => latestMs >= untilMs);
+/** Exception 4: the write's document has merged with one that was created after `end`, unaware of both. */
+function mayBeMerged(view: View, write: Write, end: Write): boolean {
+  const mayCreateLater = (each: Write): boolean =>
+    (each.kind === "update" || each.kind === "if_new") && each !== write && !view.follows(end, each);
+  const merges = (each: Write): boolean => !isEnd(each) && each !== write && !view.hasSeen(each, end);
+  return view.writes.some(mayCreateLater) && view.writes.some(merges) && view.allows("exception 4");
 }
 
-/** Whether `run` added to a counter that another side has dropped. */
-function lostItsCounter(run: Execution, { effect, past, rules }: Write): boolean {
-  const elsewhere = past.possible.filter(({ saw }) => !saw.has(run));
-  const earlier = [...run.saw].filter(
-    (each) => each !== run && (effectAt(each, effect.path) ?? removes(each, effect)) !== false,
-  );
-  // Exception 3: if L has written an expired document anew, its old fields can be gone.
-  const hasExpired = (base: Execution): boolean =>
-    elsewhere.some(
-      (each) => each.saw.has(base) && each.latestMs >= base.lifetime.expiresAtMs && !shows(each, base),
-    );
-  // Exception 5: after an unset, the other side's increments survive for a quarter of a day.
-  const isRemovalForgotten = elsewhere.some(
-    ({ saw, latestMs }) =>
-      latestMs - run.earliestMs >= rules.documentIdleMs / 4 && [...saw].some((each) => removes(each, effect)),
-  );
-  return isRemovalForgotten || earlier.some((base) => wasBuiltOnEnded(run, base, past) || hasExpired(base));
+/** Whether some node can have taken the document for expired. */
+function hasExpired(view: View): boolean {
+  return view.writes.some((each) => each.kind !== "renewal" && view.mayHaveExpired(each));
 }
 
-/** A document lives as long as any of its writes was promised, and no longer than one has asked for. */
-function findWrongLifetime(read: Read, { certain, possible }: Past): string | undefined {
-  const { expiresAtMs, renewableUntilMs } = read.lifetime;
-  if (expiresAtMs > renewableUntilMs) return "it outlives its maximum age";
-  const promised = certain.find(
-    (run) =>
-      shows(read, run) &&
-      (expiresAtMs < run.lifetime.expiresAtMs || renewableUntilMs < run.lifetime.renewableUntilMs) &&
-      possible.every((each) => each === run || each.request !== run.request),
-  );
-  if (promised !== undefined) return `it has less time than ${promised.request.id} was told`;
-  const current = possible.filter(
-    (run) => !certain.some((end) => isEnd(end) && end !== run && end.saw.has(run)),
-  );
-  const allows = (run: Execution, durationMs: number | undefined, untilMs: number): boolean =>
-    durationMs === undefined ? mayCreate(run) : run.hasTtlMargin || run.latestMs + durationMs >= untilMs;
-  if (!current.some((run) => allows(run, run.request.ttlMs, expiresAtMs)))
-    return "no request asked for its expiry";
-  if (!current.some((run) => mayCreate(run) && allows(run, run.request.maxAgeMs, renewableUntilMs)))
-    return "no creation asked for its maximum age";
-  return undefined;
+function isAmount({ kind }: Effect): boolean {
+  return kind === "increment" || kind === "take";
 }
 
-function mayCreate(run: Execution): boolean {
-  return ["update", "put", "if_new"].includes(run.request.kind) && basesOf(run).length === 0;
+function isEnd({ kind }: Write): boolean {
+  return kind === "put" || kind === "delete";
 }
 
-/** The earlier writes that its response shows. */
-function basesOf(run: Execution): Execution[] {
-  return [...run.saw].filter((each) => each !== run && shows(run, each));
-}
-
-function shows({ shown }: Read, { request }: Execution): boolean {
-  return shown.has(signatureOf(request));
-}
-
-function isEnd({ request }: Execution): boolean {
-  return request.kind === "put" || request.kind === "delete";
-}
-
-function removes({ request }: Execution, { path }: Effect): boolean {
-  return request.removes.some((prefix) => path.startsWith(prefix));
-}
-
-function effectAt({ request }: Execution, path: string): Effect | undefined {
-  return request.effects.find((each) => each.path === path);
+function covers({ removes }: Write, { path }: Effect): boolean {
+  return removes.some((prefix) => path.startsWith(prefix));
 }

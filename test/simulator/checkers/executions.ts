@@ -34,6 +34,8 @@ interface Attempt {
   readonly available: readonly NodeId[];
   /** The earlier executions of its request, each with the owners that remembered it when the attempt arrived. */
   readonly earlier: readonly { readonly dot: Dot; readonly owners: readonly NodeId[] }[];
+  /** If it fails over, it is passed on again, but as the same write. */
+  hasRun: boolean;
 }
 
 /** A put gives up on its read after a quarter of its timeout. */
@@ -107,27 +109,28 @@ export class ExecutionChecker {
     if (!cluster.keys.has(key)) return undefined;
     const isRemembered = ({ firstSeenMs }: KnownDot): boolean =>
       cluster.loop.nowMs - firstSeenMs < RETRY_WINDOW_MS && cluster.expiry.areClocksValid;
-    // A delayed first attempt looks for its retry only if it reads anyway.
-    const dots = request.attempt > 1 || isPlain(request) ? cluster.registry.dotsOf(request.requestId) : [];
+    // A delayed first attempt looks for its retry only if it reads anyway, and only in the key's log.
+    const looks = request.attempt > 1 || (isPlain(request) && !cluster.registry.mayForgetRetries(key));
+    const dots = looks ? cluster.registry.dotsOf(request.requestId) : [];
     const earlier = dots
       .filter(isRemembered)
       .map(({ dot }) => ({ dot, owners: ownersRemembering(cluster, key, dot) }));
     const guarantee = captureReadGuarantee(cluster, key, this.#readQuorum(request));
-    const mayExchange = (from: NodeId, to: NodeId): boolean =>
-      from === to || cluster.host(from).node!.recovery.staleData.mayExchange(to);
-    const available = [...guarantee.availableOwners].filter(
-      (id) => mayExchange(node, id) && mayExchange(id, node),
-    );
-    return { node, key, request, requestHash, guarantee, available, earlier };
+    const available = [...guarantee.availableOwners].filter((id) => cluster.mayExchange(node, id));
+    return { node, key, request, requestHash, guarantee, available, earlier, hasRun: false };
   }
 
   #onExecution(process: DynamoNode, requestHash: string, seen: VectorClock): void {
     const cluster = this.#cluster;
     const id = cluster.registry.writeIdOf({ requestHash });
-    cluster.executions.onExecution(id, seen, cluster.loop.nowMs);
-    const [attempt, other] = [...this.#pending.get(process)!].filter(
-      (each) => each.requestHash === requestHash,
-    );
+    cluster.executions.onExecution(id, seen);
+    const attempts = [...this.#pending.get(process)!].filter((each) => each.requestHash === requestHash);
+    const unrecorded = attempts.find(({ hasRun }) => !hasRun);
+    if (unrecorded !== undefined) {
+      unrecorded.hasRun = true;
+      cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs);
+    }
+    const [attempt, other] = attempts;
     if (attempt === undefined || other !== undefined || hasNewRing(cluster, attempt.guarantee)) return;
     const { key, request, guarantee, earlier } = attempt;
     const label = `${id} of ${key}, attempt ${request.attempt} on ${attempt.node.slice(-2)},`;
@@ -144,7 +147,7 @@ export class ExecutionChecker {
           `${label} ran although it could find ${formatDot(dot)}`,
         );
     }
-    if (!isPlain(request)) return;
+    if (!isPlain(request) || cluster.registry.mayShortenContexts(key)) return;
     const intactOwners = cluster
       .preferenceList(key)
       .owners.filter((each) => cluster.dataLossMs(each) === undefined);
@@ -172,8 +175,7 @@ export class ExecutionChecker {
     if (holders.length === 0 || guarantee.rings.size > 1) return false;
     if (owners.length - holders.length < pr) return true;
     const timeoutMs = request.options.timeoutMs ?? scenario.requestTimeoutMs;
-    if (loop.nowMs - guarantee.atMs > READ_SHARE * timeoutMs || scenario.faults.has("failing_read"))
-      return false;
+    if (loop.nowMs - guarantee.atMs > READ_SHARE * timeoutMs) return false;
     // The hint of a fallback node counts at once.
     const hasHint = hosts.some((host) => !owners.includes(host.id) && readDurableRecords(host, key).hint);
     if (hasHint || hints.removedSince(rowKeyFor(key), guarantee.atMs)) return false;

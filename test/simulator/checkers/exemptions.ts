@@ -1,9 +1,10 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { rowKeyFor } from "./durable-records.ts";
+import type { Excuse } from "./excuses.ts";
 
-/** The events that the guarantees of conditional requests do not cover (docs/concepts/conditional-requests.md). */
-export type Exemption = "ring recovery" | "two lost disks" | "an undetected rollback" | "a damaged row";
+/** The events after which a read can miss a write although their quorums overlap (docs/concepts/guarantees.md). */
+type Exemption = Extract<Excuse, "ring recovery" | "two lost disks" | "undetected rollback" | "damaged row">;
 
 interface ExemptionsDeps {
   readonly loop: { readonly nowMs: number };
@@ -37,6 +38,10 @@ export class Exemptions {
 
   constructor(cluster: ExemptionsDeps) {
     this.#cluster = cluster;
+  }
+
+  get hasRecoveredRing(): boolean {
+    return this.#ringRecoveredMs < Infinity;
   }
 
   onRingRecovery(): void {
@@ -88,8 +93,8 @@ export class Exemptions {
     const found: { reason: Exemption; sinceMs: number }[] = [
       { reason: "ring recovery", sinceMs: this.#ringRecoveredMs },
       { reason: "two lost disks", sinceMs: second?.atMs ?? Infinity },
-      { reason: "an undetected rollback", sinceMs: undetected?.atMs ?? Infinity },
-      { reason: "a damaged row", sinceMs: damaged?.atMs ?? Infinity },
+      { reason: "undetected rollback", sinceMs: undetected?.atMs ?? Infinity },
+      { reason: "damaged row", sinceMs: damaged?.atMs ?? Infinity },
     ];
     return found.filter(({ sinceMs }) => sinceMs < Infinity).sort((a, b) => a.sinceMs - b.sinceMs)[0];
   }

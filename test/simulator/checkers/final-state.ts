@@ -48,9 +48,11 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
       purgedIds,
       purgedClock,
       nowMs: expiry.timeMs,
-      foundBy: (id) => executions.of(id).seen,
+      foundBy: (id) => executions.seenBy(id),
       isRemembered: ({ dot, writeId }) =>
-        !expiry.mayHaveExpired(writeId) && ownersRemembering(cluster, key, dot).length > 0,
+        !registry.mayForgetRetries(key) &&
+        !expiry.mayHaveExpired(writeId) &&
+        ownersRemembering(cluster, key, dot).length > 0,
       mayBePruned: cluster.hasTombstoneGc,
     };
     const violations = [...findLostWrites(state), ...findResurrectedWrites(state)];

@@ -1,127 +1,107 @@
-import type { Violation } from "../violation.ts";
+import {
+  earliestClockMs,
+  type Finding,
+  isAcknowledged,
+  MAX_SKEW_MS,
+  MIN_RETENTION_MS,
+  type View,
+  type Write,
+} from "./key-history.ts";
 
 /**
- * Checks the guarantees of a last-write-wins bucket using only what clients can observe: when their requests
- * started and were acknowledged, what their reads returned, and the clock skew between the nodes. Times are
- * in virtual milliseconds.
+ * The rules for a read of a last-write-wins value, as a client would apply them (key-history.ts). A put without a
+ * context, or with that of a read that found nothing, begins a *history*, and other puts continue one.
  */
-export interface LwwHistory {
-  readonly key: string;
-  /**
-   * Whether every read quorum intersects every write quorum, in which case the order does not depend on
-   * clocks.
-   */
-  readonly quorumsOverlap: boolean;
-  readonly writes: LwwWrite[];
-  /** Cluster time minus true time, sampled on every node that received a request. */
-  readonly clockOffsetsMs: number[];
+export function checkLww(view: View): Finding | undefined {
+  const winner = view.writes.find((each) => view.shows(each));
+  return winner === undefined ? checkMissing(view) : checkWinner(view, winner);
 }
 
-export interface LwwWrite {
-  readonly id: string;
-  readonly kind: "put" | "delete";
-  readonly context: LwwContext | undefined;
-  readonly ttlMs: number | undefined;
-  readonly startMs: number;
-  /** Infinity if it was never acknowledged. */
-  ackedMs: number;
-  /**
-   * When a node last executed it. That can be after `ackedMs`, if an attempt could not find the others
-   * (executions.ts).
-   */
-  lastRunMs: number;
+/** Nobody removed it, so it exists: some delete or expiry must come after every put. */
+function checkMissing(view: View): Finding | undefined {
+  const puts = view.due.filter((each) => each.kind === "put" && !mayLoseToDelete(view, each));
+  const isLast = (end: Write): boolean =>
+    (end.kind === "delete" || view.mayHaveExpired(end)) && !puts.some((put) => view.follows(put, end));
+  if (puts.length === 0 || view.writes.some(isLast)) return undefined;
+  return {
+    kind: "acknowledged_write_lost",
+    detail: `${puts.at(-1)!.id} is missing, although nobody removed it`,
+  };
 }
 
-/** The read that a write's context came from. */
-export interface LwwContext {
-  readonly bytes: Uint8Array;
-  readonly startMs: number;
-  readonly endMs: number;
-  /** The put whose value the read returned. Undefined if it returned none. */
-  readonly returned: LwwWrite | undefined;
-}
-
-/**
- * The documented bound on clock skew. The context of a read that found no value is treated as this much
- * older.
- */
-const CLOCK_BOUND_MS = 1_000;
-/** No tombstone or expired value is purged sooner than this after it was written. */
-const MIN_RETENTION_MS = 30_000;
-
-/**
- * Checks one key. `valueId` is the put whose value the converged cluster returns at `nowMs`, or undefined if
- * it returns none.
- */
-export function checkLwwKey(
-  history: LwwHistory,
-  valueId: string | undefined,
-  nowMs: number,
-): Omit<Violation, "atMs">[] {
-  const { key, writes, clockOffsetsMs } = history;
-  // Timestamps are rounded, and each write can add 1 ms to exceed the timestamps that it has observed.
-  const skewMs = Math.max(...clockOffsetsMs) - Math.min(...clockOffsetsMs) + writes.length + 1;
-  const isClockIndependent = history.quorumsOverlap && skewMs < MIN_RETENTION_MS;
-  const finishedMs = (write: LwwWrite): number =>
-    isClockIndependent && write.ackedMs < Infinity ? write.ackedMs : write.lastRunMs + skewMs;
-
-  // The final state must result from some write that no later acknowledged write was required to override.
-  const winner = writes.find(({ id }) => id === valueId);
-  // A put that was never acknowledged may take effect at any later time.
-  if (winner?.ackedMs === Infinity) return [];
-  const causes =
-    winner === undefined
-      ? writes.filter(({ kind, ttlMs }) => kind === "delete" || ttlMs !== undefined)
-      : [winner];
-  const effectiveWrites = writes.filter(
-    (write) =>
-      write.ackedMs < Infinity && (write.ttlMs === undefined || nowMs - write.startMs < MIN_RETENTION_MS),
-  );
-  const mayBeDeleted = (write: LwwWrite): boolean =>
-    write.context !== undefined &&
-    writes.some(
-      (other) =>
-        other.kind === "delete" && basisTimeMs(write, other) <= other.lastRunMs + skewMs && other !== write,
-    );
-  const findOverride = (cause: LwwWrite): LwwWrite | undefined =>
-    effectiveWrites.find(
-      (write) =>
-        basisTimeMs(write, cause) > finishedMs(cause) && (cause.kind === "delete" || !mayBeDeleted(write)),
-    );
-  if (causes.every(findOverride)) {
-    const [cause] = causes.toSorted((a, b) => b.lastRunMs - a.lastRunMs);
-    const hidden = cause === undefined ? effectiveWrites[0] : findOverride(cause);
-    const by = cause === undefined ? "nothing" : `the earlier ${cause.kind} ${cause.id}`;
-    if (hidden !== undefined)
-      return [
-        { kind: "later_write_hidden", detail: `${key}: ${hidden.kind} ${hidden.id} is hidden by ${by}` },
-      ];
+function checkWinner(view: View, winner: Write): Finding | undefined {
+  const { id } = winner;
+  if (view.mustHaveExpired(winner))
+    return { kind: "expired_value_returned", detail: `${id} is shown after its expiry` };
+  for (const write of view.due) {
+    if (view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayBeForgotten(view, write, winner))
+      return { kind: "later_write_hidden", detail: `${id} hides the later ${write.kind} ${write.id}` };
+    if (write.kind === "delete" && endsHistory(view, write, winner))
+      return { kind: "delete_undone", detail: `${id} has undone the delete ${write.id}` };
   }
-
-  // A delete is final unless a put starts a new history concurrently or later, either without a context or
-  // after a read that found nothing.
-  if (winner === undefined) return [];
-  const freshMs = writes.flatMap((write) => {
-    if (write.kind === "delete" || write.context?.returned !== undefined) return [];
-    return write.context === undefined ? write.lastRunMs : write.context.endMs;
-  });
-  const undone = effectiveWrites.find(
-    ({ kind, startMs }) =>
-      kind === "delete" &&
-      startMs > Math.max(...freshMs) + skewMs &&
-      winner.lastRunMs + skewMs < startMs + MIN_RETENTION_MS,
-  );
-  if (undone === undefined) return [];
-  return [{ kind: "delete_undone", detail: `${key}: ${winner.id} undid the delete ${undone.id}` }];
+  const earlier = view.findReadWithout(winner, winner.effects[0]!);
+  if (earlier === undefined || view.mayHaveExpired(winner, undefined, earlier)) return undefined;
+  const mayStopHiding = (each: Write): boolean =>
+    each !== winner &&
+    each.startMs < earlier.endMs &&
+    !view.follows(winner, each) &&
+    (mayLoseToDelete(view, each) || mayBeForgotten(view, each, winner));
+  if (view.writes.some(mayStopHiding)) return undefined;
+  return {
+    kind: "superseded_value_resurrected",
+    detail: `${id} is back, after it was gone at ${earlier.endMs}`,
+  };
 }
 
-/**
- * Returns the time of the state that `write` is based on: it must override `other` if that had finished by
- * then. Relative to a delete, a context is as old as the first put of the history that it continues.
- */
-function basisTimeMs({ context, startMs }: LwwWrite, other: LwwWrite): number {
-  if (context === undefined) return startMs;
-  if (other.kind === "put") return context.startMs;
-  if (context.returned === undefined) return context.startMs - CLOCK_BOUND_MS;
-  return Math.min(context.startMs, basisTimeMs(context.returned, other));
+/** A put with a context loses to a delete since that read, or since the history began if the read has missed it. */
+function mayLoseToDelete(view: View, put: Write): boolean {
+  const read = put.context?.read;
+  if (put.kind === "delete" || read === undefined) return false;
+  return view.writes.some((end) => {
+    if (end.kind !== "delete") return false;
+    const endMs = view.actsUntilMs(end);
+    if (endMs >= read.startMs) return true;
+    if (view.hasSeen(put, end) && !view.hasRunTwice(end)) return false;
+    return view.latestClockMs(endMs) >= earliestOriginMs(view, put) && view.allows("exception 2");
+  });
+}
+
+/** Whether the put continues a history that certainly began before the delete. */
+function endsHistory(view: View, end: Write, put: Write): boolean {
+  if (put.context === undefined) return false;
+  const beganMs = latestBeginning(view, put);
+  if (beganMs >= end.startMs) return false;
+  if (view.latestClockMs(beganMs) >= earliestClockMs(end) && view.allows("clock skew")) return false;
+  const isLate = view.latestClockMs(view.actsUntilMs(put)) >= earliestClockMs(end) + MIN_RETENTION_MS;
+  return !(isLate && view.allows("exception 5")) && !mayBeForgotten(view, end, put);
+}
+
+function earliestOriginMs(view: View, put: Write): number {
+  const { ids, read } = put.context ?? {};
+  if (read === undefined) return earliestClockMs(put);
+  const shown = view.writes.find(({ id }) => ids!.includes(id));
+  return shown === undefined ? read.startMs + read.minOffsetMs - MAX_SKEW_MS : earliestOriginMs(view, shown);
+}
+
+/** In virtual time. A put continues the youngest history that its read has met, even if that one was hidden. */
+function latestBeginning(view: View, put: Write): number {
+  const { ids, read } = put.context ?? {};
+  if (read === undefined) return view.actsUntilMs(put);
+  if (ids!.length === 0) return read.endMs;
+  const beginnings = view.writes
+    .filter(({ kind, startMs, context }) => kind === "put" && startMs < read.endMs && !context?.ids.length)
+    .map((each) => Math.min(latestBeginning(view, each), read.endMs));
+  return Math.max(...beginnings);
+}
+
+/** Whether `write` can have left the disks before it met `winner`, which it had not seen. */
+function mayBeForgotten(view: View, write: Write, winner: Write): boolean {
+  const { endMs, maxOffsetMs } = view.read;
+  const isOld = endMs + maxOffsetMs >= earliestClockMs(write) + MIN_RETENTION_MS;
+  if (!isOld || (view.hasSeen(write, winner) && !view.hasRunTwice(winner))) return false;
+  const hasFailed = !isAcknowledged(winner) || !isAcknowledged(write);
+  if (write.kind === "delete" && hasFailed && view.allows("failed write")) return true;
+  // Exception 3 for the write itself. A delete is forgotten with a later value that has taken its place.
+  const expired = view.writes.filter((each) => view.mayHaveExpired(each) && !view.follows(write, each));
+  return expired.length > 0 && view.allows(write.kind === "delete" ? "exception 5" : "exception 3");
 }

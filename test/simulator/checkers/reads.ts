@@ -59,16 +59,17 @@ export function captureReadGuarantee(cluster: Cluster, key: string, r: number): 
   const dots = cluster.registry
     .all(key)
     .filter(({ dot }) => ownerSets.every((ownerSet) => isDurable(ownerSet, dot)) || isAcknowledged(dot));
-  const availableOwners = new Set(
-    owners.filter(
-      (owner) =>
-        cluster.network.isReachable(owner) && cluster.isConsideredUp(owner) && cluster.countsForQuorum(owner),
-    ),
-  );
+  const availableOwners = new Set(cluster.availableOwners(key));
   const dotsBeforeLoss = cluster.losses.guaranteedDots(key, minHolders);
-  const ringHashes = new Set(rings.map(({ node }) => node!.ring.hash()));
   const holdersOf = (dot: Dot): NodeId[] => owners.filter((owner) => covers(clockOf(owner), dot));
-  return { atMs: cluster.loop.nowMs, dots, holdersOf, dotsBeforeLoss, availableOwners, rings: ringHashes };
+  return {
+    atMs: cluster.loop.nowMs,
+    dots,
+    holdersOf,
+    dotsBeforeLoss,
+    availableOwners,
+    rings: cluster.activeRings(),
+  };
 }
 
 function requiredHolders(owners: readonly NodeId[], r: number): number {
@@ -92,7 +93,7 @@ export function checkRead(
   if (result.context.length === 0) {
     if (observedIds.length > 0)
       cluster.reportViolation("context_covers_too_little", `${key}: values returned with the context none`);
-    return { key, bytes: result.context, vectorClock, observedIds: [] };
+    return { key, bytes: result.context, vectorClock, observedIds: [], shown: { ids: [] } };
   }
   const clusterId =
     cluster.hosts.find(({ node }) => node !== undefined)?.node?.ring.current()?.clusterId ?? "";
@@ -105,7 +106,7 @@ export function checkRead(
   checkReadContext(cluster, { key, vectorClock, returnedIds: new Set(observedIds) });
   if (observedIds.length > 1) cluster.marks.hit("siblings returned");
   if (observedIds.length === 0) cluster.marks.hit("read found only tombstones");
-  return { key, bytes: result.context, vectorClock, observedIds };
+  return { key, bytes: result.context, vectorClock, observedIds, shown: { ids: observedIds } };
 }
 
 /**
@@ -160,6 +161,7 @@ export function checkGuarantee(
     return;
   }
   if (hasOwnerLostData(cluster, key, guarantee) || hasNewRing(cluster, guarantee)) return;
+  if (cluster.registry.mayShortenContexts(key)) return;
   cluster.marks.hit("read checked against durable replicas");
   const vectorClock = join(decodeContextClock(result.context), cluster.purgedWrites(key).vectorClock);
   const prefix = `${key}: r=${r}, ${result.ownersResponded} owners responded`;
@@ -178,8 +180,7 @@ export function hasOwnerLostData(cluster: Cluster, key: string, { atMs }: ReadGu
 
 /** The guarantee applies only to the owners in the rings that were active when it was captured. */
 export function hasNewRing(cluster: Cluster, { rings }: ReadGuarantee): boolean {
-  if (!cluster.changesRing) return false;
-  return cluster.hostsByActiveRing().some(({ node }) => !rings.has(node!.ring.hash()));
+  return [...cluster.activeRings()].some((hash) => !rings.has(hash));
 }
 
 function listMissingWrites(dots: readonly KnownDot[], vectorClock: VectorClock): string {

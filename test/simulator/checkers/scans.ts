@@ -53,7 +53,7 @@ export class ScanChecker {
     this.#cluster = cluster;
     this.#r = r;
     this.#initialGuarantees = this.captureGuarantees();
-    this.#rings = activeRingHashes(cluster);
+    this.#rings = cluster.activeRings();
   }
 
   /** Captures what the next page is guaranteed to include. Must be called before the page is requested. */
@@ -114,7 +114,7 @@ export class ScanChecker {
       if (missed !== "")
         cluster.reportViolation("scan_missed_key", `${key}: r=${this.#r}, missing ${missed}`);
     }
-    const hasRingChanged = [...activeRingHashes(cluster)].some((ring) => !this.#rings.has(ring));
+    const hasRingChanged = [...cluster.activeRings()].some((ring) => !this.#rings.has(ring));
     cluster.marks.hit(`${this.#order.name} finished${hasRingChanged ? " under a different ring" : ""}`);
   }
 
@@ -138,8 +138,4 @@ export class ScanChecker {
       this.#hidden.add(writeId);
     return this.#hidden.has(writeId);
   }
-}
-
-function activeRingHashes(cluster: Cluster): ReadonlySet<string> {
-  return new Set(cluster.changesRing ? cluster.hostsByActiveRing().map(({ node }) => node!.ring.hash()) : []);
 }

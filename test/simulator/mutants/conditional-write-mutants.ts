@@ -7,11 +7,12 @@ const acceptor = editing("coordinator/acceptor.ts");
 const proposer = editing("coordinator/proposer.ts");
 const requests = editing("coordinator/conditional-request.ts");
 
-const MUTANTS: readonly Mutant[] = [
+/** Mutants of conditional writes. */
+export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "accept_ignores_promise",
     breaks: "an owner stores a proposal below the ballot that it has promised",
-    needs: ["spare_owner", "round_delay"],
+    needs: ["conditional_writes", "spare_owner", "round_delay"],
     edits: [
       acceptor("const refusal = this.#promise(ballot, name);", "const refusal = this.#checkRing(ballot);"),
     ],
@@ -25,7 +26,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "proposal_not_adopted",
     breaks: "a proposer builds on the committed versions alone",
-    needs: ["spare_owner", "proposer_cut_off"],
+    needs: ["conditional_writes", "spare_owner", "proposer_cut_off"],
     edits: [proposer("merge(versions, decodeRecord(proposal))", "versions")],
   },
   {
@@ -54,13 +55,13 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "expiry_not_decided",
     breaks: "an expired value is reported as absent without a decision",
-    needs: ["wall_jump"],
+    needs: ["conditional_writes", "wall_jump"],
     edits: [requests("key.removeIfExpired();", "")],
   },
   {
     name: "reply_before_commit",
     breaks: "the client is answered after the accept",
-    needs: ["spare_owner"],
+    needs: ["conditional_writes", "spare_owner"],
     edits: [
       proposer(
         "const tracker = await storeAndReplicate(",
@@ -175,9 +176,3 @@ const MUTANTS: readonly Mutant[] = [
     ],
   },
 ];
-
-/** Mutants of conditional writes. Most need a race that few seeds have, so they run without other workloads. */
-export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = MUTANTS.map((mutant) => ({
-  workloads: ["conditional_writes"],
-  ...mutant,
-}));

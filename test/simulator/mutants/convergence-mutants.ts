@@ -215,8 +215,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "recovering_replica_counts_for_r",
     breaks: 'a "not found" from a node that lost its data counts toward R',
-    needs: ["three_replicas", "lost_database", "read_quorum_1"],
-    workloads: ["registers"],
+    needs: ["registers", "three_replicas", "lost_database", "read_quorum_1"],
     edits: [
       {
         file: "node/core/replica.ts",
@@ -258,8 +257,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "prefill_counts_as_synced",
     breaks: "a prefill misses a row, and the leaves are not compared after it",
-    needs: ["file_order", "lost_database"],
-    workloads: ["registers"],
+    needs: ["registers", "file_order", "lost_database"],
     edits: [
       {
         file: "node/core/repair/anti-entropy/exchange.ts",

@@ -8,7 +8,8 @@ const OPERATIONS = "node/core/version/document-update.ts";
 const RENEW = "node/core/coordinator/renew.ts";
 const UPDATE = "node/core/coordinator/update.ts";
 
-const MUTANTS: readonly Mutant[] = [
+/** Mutants of documents. */
+export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "cells_merge_by_union",
     breaks: "a merge keeps the cells that the other replica has removed",
@@ -188,7 +189,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: "empty_document_kept",
     breaks: "tombstone GC takes a document without cells for a live value",
-    needs: ["idle"],
+    needs: ["documents", "awaits_gc"],
     edits: [
       {
         file: KIND,
@@ -281,6 +282,3 @@ const MUTANTS: readonly Mutant[] = [
     edits: [{ file: RENEW, search: "{ ...view.history!, ...expiry }", replace: "view.history" }],
   },
 ];
-
-/** Mutants of documents. No other workload would notice them. */
-export const DOCUMENT_MUTANTS = MUTANTS.map((mutant): Mutant => ({ ...mutant, workloads: ["documents"] }));

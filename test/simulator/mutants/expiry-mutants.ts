@@ -5,8 +5,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "time_from_one_clock",
     breaks: "a node expires values by its own wall clock instead of the median of all clocks",
-    needs: ["three_replicas", "wall_jump"],
-    workloads: ["registers", "expiry", "scans"],
+    needs: ["registers", "expiry", "scans", "three_replicas", "wall_jump"],
     edits: [
       {
         file: "node/core/membership/cluster-clock.ts",
@@ -18,7 +17,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "sweep_trusts_median_of_some_clocks",
     breaks: "a node sweeps once it has heard from a majority, even if most of those clocks are ahead",
-    needs: ["expiry", "fallback_nodes", "wall_jump"],
+    needs: ["registers", "expiry", "idle", "fallback_nodes", "wall_jump"],
     edits: [
       {
         file: "node/core/membership/cluster-clock.ts",

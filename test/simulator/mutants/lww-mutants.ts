@@ -5,6 +5,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "buckets_configured_during_ring_change",
     breaks: "bucket settings can be changed during a membership change",
+    needs: ["ring_change"],
     edits: [
       {
         file: "node/core/reconfig/transitions.ts",
@@ -96,7 +97,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "hidden_value_never_collected",
     breaks: "a value that a tombstone hides keeps its record from tombstone GC",
-    needs: ["last_write_wins", "idle"],
+    needs: ["last_write_wins", "awaits_gc"],
     edits: [
       { file: "node/core/version/kind.ts", search: "policyOf(record) === lastWriteWins", replace: "false" },
     ],

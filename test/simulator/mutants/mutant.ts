@@ -1,4 +1,4 @@
-import type { FeatureName, WorkloadName } from "../scenario.ts";
+import { type FeatureName, type Selection, selectOnly } from "../scenario.ts";
 
 /**
  * A deliberate bug, expressed as exact text edits to the sources. A checker that has never failed proves
@@ -9,16 +9,21 @@ export interface Mutant {
   readonly name: string;
   /** A description of the faulty behavior. */
   readonly breaks: string;
-  /** What a seed must have to detect it. The search skips other seeds. */
+  /**
+   * What a seed must have to detect it. It runs with the workloads and phases among these and no others, or with
+   * registers if there are none. The search skips the seeds that lack one of the faults or traits.
+   */
   readonly needs?: readonly FeatureName[];
-  /** Replaces the workloads of each seed, which speeds up the search for a mutant that few seeds detect. */
-  readonly workloads?: readonly WorkloadName[];
   readonly edits: readonly Edit[];
 }
 
 /** Gives these needs to the mutants that state none of their own. */
 export function needing(needs: readonly FeatureName[], mutants: readonly Mutant[]): Mutant[] {
   return mutants.map((mutant) => ({ needs, ...mutant }));
+}
+
+export function selectionFor({ needs = [] }: Mutant): Selection {
+  return selectOnly(needs);
 }
 
 export interface Edit {

@@ -2,26 +2,23 @@ import { spawn } from "node:child_process";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
-import { fileURLToPath } from "node:url";
 import { treeCommit } from "../../tree-commit.ts";
 import { exploreInChild } from "../child-exploration.ts";
+import { generateScenario } from "../scenario.ts";
+import { simulate } from "../simulation.ts";
 import { type Detection, mergeDetections, readDetections, writeDetections } from "./detection.ts";
 import { buildMutant, type MutatedBuild, ROOT } from "./mutated-build.ts";
-import type { Mutant } from "./mutant.ts";
+import { type Mutant, selectionFor } from "./mutant.ts";
 import { MUTANTS } from "./mutants.ts";
 
 /** Mutation testing: runs the simulator against each mutant until a seed detects it. */
 
-/** The entry point of the unmodified simulator. */
-const UNMODIFIED_MAIN = fileURLToPath(new URL("../main.ts", import.meta.url));
-
 export type MutantResult = Omit<Detection, "name" | "commit">;
 
 /**
- * Applies a mutant to a copy of the sources and runs seeds until one fails. The seed that detected it last
- * time is tried first because it usually does so again, followed by those of the seeds 1, 2, … that have what the
- * mutant needs, and finally by its saved schedule. The failing seed must pass without the mutant, or it would
- * prove nothing.
+ * Applies a mutant to a copy of the sources and runs seeds until one fails. The seed that detected it last time is tried
+ * first because it usually does so again, followed by its saved schedule, and then by those of the seeds 1, 2, … that have
+ * what the mutant needs. The failing seed must pass without the mutant, or it would prove nothing.
  */
 export async function runMutant(
   mutant: Mutant,
@@ -29,27 +26,23 @@ export async function runMutant(
   signal?: AbortSignal,
 ): Promise<MutantResult> {
   const build = await buildMutant(mutant);
-  try {
-    const run = (
-      from: number,
-      count: number,
-      features?: Mutant["needs"],
-    ): ReturnType<typeof exploreInChild> =>
-      exploreInChild(build.main, {
-        from,
-        count,
-        features,
-        workloads: mutant.workloads,
-        stopAtFirst: true,
-        signal,
-      });
-    const previousSeed = readDetections().find(({ name }) => name === mutant.name)?.seed ?? undefined;
-    let result = previousSeed === undefined ? undefined : await run(previousSeed, 1);
-    if (result === undefined || result.failed.length === 0) result = await run(1, maxSeeds, mutant.needs);
-    const [failed] = result.failed;
+  const search = async (from: number, count: number, features?: Mutant["needs"]): Promise<MutantResult> => {
+    const range = { from, count, features, ...selectionFor(mutant), stopAtFirst: true, signal };
+    const {
+      failed: [failed],
+      seeds,
+    } = await exploreInChild(build.main, range);
     if (failed !== undefined) await assertPassesUnmodified(failed.seed, mutant);
-    const caughtBy = failed?.violations[0]!.kind ?? (await replaySchedule(mutant.name, build)) ?? "";
-    return { seed: failed?.seed ?? null, caughtBy, seedsTried: result.seeds };
+    return { seed: failed?.seed ?? null, caughtBy: failed?.violations[0]!.kind ?? "", seedsTried: seeds };
+  };
+  try {
+    const previousSeed = readDetections().find(({ name }) => name === mutant.name)?.seed ?? undefined;
+    const again = previousSeed === undefined ? undefined : await search(previousSeed, 1);
+    if (again !== undefined && again.seed !== null) return again;
+    const caughtBy = await replaySchedule(mutant.name, build);
+    return caughtBy === undefined
+      ? await search(1, maxSeeds, mutant.needs)
+      : { seed: null, caughtBy, seedsTried: 0 };
   } finally {
     build.remove();
   }
@@ -65,21 +58,15 @@ export async function replaySchedule(name: string, build: MutatedBuild): Promise
   return /^VIOLATED at \S+ ms (\w+)/m.exec(await readText(child.stdout))?.[1];
 }
 
-/** By seed and workloads. Many mutants are detected by the same few. */
-const unmodifiedRuns = new Map<string, ReturnType<typeof exploreInChild>>();
+/** These runs share this process, whose code is already compiled, so they must take turns. */
+let lastUnmodifiedRun: Promise<unknown> = Promise.resolve();
 
-async function assertPassesUnmodified(seed: number, { name, workloads }: Mutant): Promise<void> {
-  const key = [seed, workloads].join();
-  if (!unmodifiedRuns.has(key))
-    unmodifiedRuns.set(
-      key,
-      exploreInChild(UNMODIFIED_MAIN, { from: seed, count: 1, workloads, stopAtFirst: true }),
-    );
-  const { failed } = await unmodifiedRuns.get(key)!;
-  const violation = failed[0]?.violations[0];
-  if (violation !== undefined) {
-    throw new Error(`seed ${seed} also fails without the mutant ${name}: ${violation.detail}`);
-  }
+async function assertPassesUnmodified(seed: number, mutant: Mutant): Promise<void> {
+  const run = lastUnmodifiedRun.then(() => simulate(generateScenario(seed, selectionFor(mutant))));
+  lastUnmodifiedRun = run;
+  const [violation] = (await run).violations;
+  if (violation !== undefined)
+    throw new Error(`seed ${seed} also fails without the mutant ${mutant.name}: ${violation.detail}`);
 }
 
 export interface MutantRunOptions {
@@ -137,7 +124,5 @@ export async function runMutants({ seeds, only, jobs, write, signal }: MutantRun
 
 function formatResult({ seed, seedsTried, caughtBy }: MutantResult): string {
   if (seed !== null) return `seed ${seed}, ${caughtBy}`;
-  return caughtBy === ""
-    ? `SURVIVED ${seedsTried} seeds`
-    : `saved schedule after ${seedsTried} seeds, ${caughtBy}`;
+  return caughtBy === "" ? `SURVIVED ${seedsTried} seeds` : `saved schedule, ${caughtBy}`;
 }

@@ -41,8 +41,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "range_ends_at_furthest_owner",
     breaks: "a page of a range extends beyond the point at which one owner's list stopped",
-    needs: ["three_replicas", "overlapping_quorums"],
-    workloads: ["items"],
+    needs: ["items", "three_replicas", "overlapping_quorums"],
     edits: [
       {
         file: "node/core/coordinator/page.ts",

@@ -1,5 +1,7 @@
 import { spawnSync } from "node:child_process";
+import { selectionOptions } from "../child-exploration.ts";
 import { readRegression, writeRegression } from "../regression.ts";
+import { selectionFor } from "./mutant.ts";
 import { buildMutant } from "./mutated-build.ts";
 import { MUTANTS } from "./mutants.ts";
 
@@ -23,6 +25,7 @@ export async function shrinkMutant(
       build.main,
       "--shrink",
       String(seed),
+      ...selectionOptions(selectionFor(mutant)),
       ...options,
       ...(out === undefined ? [] : ["--out", out]),
     ];

@@ -241,8 +241,7 @@ async function run(cluster: Cluster, scripts: Record<string, Script>): Promise<v
     await cluster.complete("the final get", history.readFinal());
     judgeLinearizable(cluster, history);
     cluster.marks.hit("scripted race checked");
-    if (cluster.scenario.conditional!.awaitsRemoval)
-      await cluster.complete("the removal", checkRemoved(cluster, history));
+    if (cluster.scenario.awaitsGc) await cluster.complete("the removal", checkRemoved(cluster, history));
   }
 }
 

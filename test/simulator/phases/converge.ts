@@ -14,15 +14,13 @@ import { readDurableRecords } from "../checkers/durable-records.ts";
 import { findUnindexedRow } from "../checkers/expiry.ts";
 import { findOutdatedEntry } from "../checkers/gossip.ts";
 import { countPendingHints } from "../checkers/hints.ts";
-import { findRemainingTombstone } from "../checkers/tombstone-gc.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { LOSSLESS_FAULTS, type Scenario } from "../scenario.ts";
 import { settle } from "./settle.ts";
 
 /**
- * The convergence phase: after faults stop, checks that replicas converge, tombstones are purged and the data
- * then stays unchanged.
+ * The convergence phase: after faults stop, checks that replicas converge and the data then stays unchanged.
  */
 
 /** The interval between convergence checks. */
@@ -31,17 +29,6 @@ const RECOVERY_EVERY_POLLS = 200;
 /** Enough gossip rounds for an update to reach seven nodes, with a margin. */
 const GOSSIP_ROUNDS = 12;
 const UNLIMITED_HINT_BYTES = 2 ** 30;
-
-const GC_POLL_INTERVAL_MS = 500;
-/** GC takes a value for expired after the sweep that follows its expiry by a minute. */
-const SWEEP_LAG_MS = 120_000;
-/**
- * One GC round may be in progress when the last fault ends, one succeeds, and one resends lost purge
- * requests.
- */
-const MAX_GC_ROUNDS = 3;
-/** The maximum duration of a GC round, including retries but not the grace period. */
-const MAX_ROUND_MS = 30_000;
 
 /**
  * The sum of the longest backoffs: after a failed handoff, after a corrupt row with no valid replica, and for
@@ -84,7 +71,7 @@ export async function converge(cluster: Cluster): Promise<number> {
       cluster.reportViolation("expired_row_not_purged", `${host.id.slice(-2)} ${unindexed}`);
   }
   let problem = findDivergence(cluster);
-  let expectsHandoffOnly = mustConvergeByHints(scenario);
+  let expectsHandoffOnly = mustConvergeByHints(cluster);
   for (let poll = 1; problem !== undefined && loop.nowMs - startedMs < convergenceLimitMs(scenario); poll++) {
     if (expectsHandoffOnly && hosts.every((host) => countPendingHints(host) === 0)) {
       expectsHandoffOnly = false;
@@ -97,7 +84,6 @@ export async function converge(cluster: Cluster): Promise<number> {
   const elapsedMs = loop.nowMs - startedMs;
   if (problem !== undefined)
     cluster.reportViolation("not_converged", `${problem}, ${elapsedMs.toFixed(0)} ms after the last fault`);
-  else if (scenario.awaitsGc) await checkTombstonesPurged(cluster);
   return elapsedMs;
 }
 
@@ -129,14 +115,14 @@ export async function awaitConvergence(cluster: Cluster, when: string): Promise<
  * Whether hinted handoff alone must make the replicas equal. That is the case if no data was lost and the
  * hint limit is large enough, because every missed write then has a hint on some node.
  */
-function mustConvergeByHints({ faults, settings, maxPurgeDelayMs }: Scenario): boolean {
+function mustConvergeByHints({ scenario, combinations }: Cluster): boolean {
+  const { settings, maxPurgeDelayMs } = scenario;
   return (
     // A node that purges a tombstone after a new write retains more of the old vector clock until
     // anti-entropy runs.
     maxPurgeDelayMs === undefined &&
-    !faults.has("ring_change") &&
     settings.maxHintBytes >= UNLIMITED_HINT_BYTES &&
-    [...faults].every((kind) => LOSSLESS_FAULTS.has(kind))
+    combinations.hasOnlyFaults(LOSSLESS_FAULTS)
   );
 }
 
@@ -151,20 +137,6 @@ function checkHandoffComplete(cluster: Cluster): void {
   );
   if (difference !== undefined)
     cluster.reportViolation("owner_missed_by_handoff", `all hints were delivered, but ${difference}`);
-}
-
-/** I4: all nodes are up, so a few GC rounds must purge every deleted or expired key on every node. */
-export async function checkTombstonesPurged(cluster: Cluster): Promise<void> {
-  const { loop, hosts, scenario } = cluster;
-  const { tombstoneGcIntervalMs = 0, tombstoneGcGraceMs = 0 } = scenario.settings;
-  const untilMs =
-    loop.nowMs + MAX_GC_ROUNDS * (2 * tombstoneGcIntervalMs + 1.1 * tombstoneGcGraceMs + MAX_ROUND_MS);
-  const expiredBeforeMs = cluster.expiry.timeMs - SWEEP_LAG_MS;
-  const isCollected = (): boolean =>
-    findRemainingTombstone(hosts, expiredBeforeMs) === undefined && findDivergence(cluster) === undefined;
-  while (!isCollected() && loop.nowMs < untilMs) await loop.runUntil(loop.nowMs + GC_POLL_INTERVAL_MS);
-  const problem = findRemainingTombstone(hosts, expiredBeforeMs) ?? findDivergence(cluster);
-  if (problem !== undefined) cluster.reportViolation("tombstone_not_collected", problem);
 }
 
 /**

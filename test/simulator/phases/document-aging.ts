@@ -45,7 +45,7 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
     await reconnect(cluster);
     await cluster.complete(
       "the reads",
-      Promise.all([...documents, ...abandoned].map((each) => each.checkContent())),
+      Promise.all([...documents, ...abandoned].map((each) => each.check())),
     );
   };
   let isPartitioned = false;
@@ -99,7 +99,7 @@ async function checkSplit(cluster: Cluster, random: SeededRandom): Promise<void>
   cluster.network.heal();
   await awaitConvergence(cluster, "after a network partition");
   await reconnect(cluster);
-  await forAll((each) => each.checkContent());
+  await forAll((each) => each.check());
 }
 
 function checkCompacted(cluster: Cluster, key: string): void {

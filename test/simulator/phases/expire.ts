@@ -4,7 +4,7 @@ import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { checkTombstonesPurged } from "./converge.ts";
+import { checkGarbageRemoved } from "./garbage.ts";
 
 /** The expiry phase: checks TTLs, renewals and the expiry sweep on a healthy cluster. */
 
@@ -70,7 +70,7 @@ export async function checkExpiry(cluster: Cluster): Promise<void> {
   }
   cluster.marks.hit("expired rows purged in time");
   // An expired value that superseded one without a TTL is left to tombstone GC.
-  if (cluster.hasTombstoneGc) await checkTombstonesPurged(cluster);
+  if (cluster.hasTombstoneGc) await checkGarbageRemoved(cluster);
 }
 
 /**

@@ -170,7 +170,7 @@ export class Quotas implements Workload {
     const { members, keys, marks, scenario } = this.#cluster;
     // A finished count follows every write exactly, so the next count must not get to hide an error in that.
     const isExact =
-      scenario.expiry === undefined && [...scenario.faults].every((kind) => HARMLESS_FAULTS.has(kind));
+      scenario.expiry === undefined && this.#cluster.combinations.hasOnlyFaults(HARMLESS_FAULTS);
     const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: 8_000 };
     if (members[0]!.node!.quotas.status().length === 0) return undefined;
     const visible: string[] = [];

@@ -17,6 +17,7 @@ import { checkAcknowledgment } from "../checkers/acknowledgments.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
 import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import { checkFinalStates } from "../checkers/final-state.ts";
+import { valueEffects, type Write } from "../checkers/key-history.ts";
 import { type Page, type PageOrder, ScanChecker, scanOrder } from "../checkers/scans.ts";
 import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
@@ -25,6 +26,7 @@ import type { SeededRandom } from "../world/seeded-random.ts";
 import { BUCKET, bucketAndKey, keyText, splitItem } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./history.ts";
+import { ObservedKey } from "./observed-key.ts";
 import type { Workload } from "./workload.ts";
 import { encodeValue } from "./written-value.ts";
 
@@ -61,7 +63,7 @@ export function keyClients(
   role: Role,
   recorded: readonly ScheduledOperation[] | undefined,
 ): Workload {
-  const { clients, keys } = cluster.scenario;
+  const { clients, keys, workloads } = cluster.scenario;
   const count = { registers: clients, items: Math.min(clients, 3), expiry: 1, scans: 1 }[role];
   const first = 10 * Object.keys(ROLES).indexOf(role);
   const all = Array.from({ length: count }, (_, i) => new Client(cluster, first + i));
@@ -70,10 +72,17 @@ export function keyClients(
       await Promise.all(all.map((each) => (recorded === undefined ? each.run(role) : each.replay(recorded))));
     },
     check: async () => {
-      if (role === "scans") await all[0]!.scan(cluster.random.fork("last scan"));
-      else checkFinalStates(cluster, keys.filter(ROLES[role].uses));
+      if (role === "scans") return all[0]!.scan(cluster.random.fork("last scan"));
+      // The other roles leave their keys to that of expiry, which uses all of them.
+      const own = role === "expiry" || !workloads.includes("expiry") ? keys.filter(ROLES[role].uses) : [];
+      checkFinalStates(cluster, own);
+      for (const key of own) await observe(cluster, key).check();
     },
   };
+}
+
+function observe(cluster: Cluster, key: string): ObservedKey {
+  return new ObservedKey(cluster, key, isItem(key) ? "items" : "registers");
 }
 
 function isItem(key: string): boolean {
@@ -163,8 +172,9 @@ export class Client {
     const options = this.#options(random, "get");
     const r = Math.max(options.r ?? scenario.readQuorum, options.pr ?? 0);
     const guarantee = captureReadGuarantee(this.#cluster, key, r);
-    const request = { ...bucketAndKey(key), requestId: "", options };
-    const response = await this.#call(random, "get", (node) => node.get(request));
+    const response = await this.#call(random, "get", (node) =>
+      observe(this.#cluster, key).get(node, options),
+    );
     if (response.kind !== "response") return undefined;
     const { result } = response;
     trace.line(loop.nowMs, `${this.#name} get ${key}: ${result.kind}`);
@@ -198,7 +208,11 @@ export class Client {
     const guarantee = captureReadGuarantee(this.#cluster, key, scenario.readQuorum);
     const live = guarantee.dots.filter(({ writeId }) => !expiry.mayHaveExpired(writeId));
     const request = { ...bucketAndKey(key), requestId: "", options: NO_OPTIONS, ttlMs };
-    const response = await this.#call(random, `renew ${key}`, (node) => node.renew(request));
+    const observed = observe(this.#cluster, key);
+    const renewal = observed.add({ id: "renewal", kind: "renewal", removes: [], effects: [], ttlMs });
+    const response = await this.#call(random, `renew ${key}`, (node) =>
+      observed.attempt(renewal, { node, options: NO_OPTIONS, number: 1 }, () => node.renew(request)),
+    );
     if (response.kind !== "response" || response.result.kind !== "renewed") return;
     marks.hit("value renewed");
     const { expiresAtMs } = response.result;
@@ -361,12 +375,18 @@ export class Client {
       context: fixed === undefined ? context?.bytes : fixed.sent,
       firstSentMs: random.fork("stamp").chance(0.5) ? Math.floor(this.#cluster.expiry.timeMs) : undefined,
     };
+    const observed = observe(this.#cluster, key);
+    const effects = kind === "put" ? valueEffects(id) : [];
+    const write = observed.add({ id, kind, removes: [], effects, ...timeToLive, context: context?.shown });
     const invoke = (node: DynamoNode, attempt: number): Promise<WriteResult> =>
-      kind === "delete"
-        ? node.delete({ ...common, attempt })
-        : node.put({ ...common, attempt, value: value.slice(), contentType: "text/plain", timeToLive });
+      observed.attempt(write, { node, options, number: attempt }, () =>
+        kind === "delete"
+          ? node.delete({ ...common, attempt })
+          : node.put({ ...common, attempt, value: value.slice(), contentType: "text/plain", timeToLive }),
+      );
     await this.#attempt(operation, {
       random,
+      write,
       invoke,
       w: Math.max(options.w ?? scenario.writeQuorum, options.pw ?? 0),
     });
@@ -376,6 +396,7 @@ export class Client {
     operation: WriteOperation,
     call: {
       random: SeededRandom;
+      write: Write;
       invoke: (node: DynamoNode, attempt: number) => Promise<WriteResult>;
       w: number;
     },
@@ -407,14 +428,14 @@ export class Client {
         operation.ackContext = decodeContextClock(result.context);
         operation.expiresAtMs ??= result.expiresAtMs;
         checkAcknowledgment(this.#cluster, operation, { w: call.w, isRepeat });
-        this.#saveContext(operation, result.context);
+        this.#saveContext(operation, call.write, result.context);
         // The response may get lost on its way from the node, which has made its promise all the same.
         if (!(isDelayed && attempt === 2) && !random.fork("lost").chance(0.12)) break;
       } else {
         if (result !== undefined) this.#checkErrorCode(result.code, `${kind} ${id}`);
         if (result !== undefined && result.context.length > 0) {
           this.#cluster.registry.onFailedWrite(key, decodeContextClock(result.context));
-          if (random.chance(0.3)) this.#saveContext(operation, result.context);
+          if (random.chance(0.3)) this.#saveContext(operation, call.write, result.context);
         }
         maybeApplied ||= result === undefined ? response.kind === "no_response" : result.maybeApplied;
         if (random.chance(0.3)) break;
@@ -429,7 +450,11 @@ export class Client {
    * without a context reads on the client's behalf, so a client that continues with its context counts as
    * having observed everything that it covers.
    */
-  #saveContext({ key, observedIds, sentContext, id, kind }: WriteOperation, bytes: Uint8Array): void {
+  #saveContext(
+    { key, observedIds, sentContext, id, kind }: WriteOperation,
+    { context }: Write,
+    bytes: Uint8Array,
+  ): void {
     if (bytes.length === 0) return;
     const vectorClock = decodeContextClock(bytes);
     const coveredIds =
@@ -441,6 +466,7 @@ export class Client {
       bytes,
       vectorClock,
       observedIds: [...new Set(coveredIds)].filter((write) => write !== id || kind === "put"),
+      shown: { ids: [...(context?.ids ?? []), id] },
     };
     this.#contexts.set(key, received);
     this.#cluster.history.recordContext(received);
@@ -449,7 +475,13 @@ export class Client {
   #contextFor(key: string, random: SeededRandom): ReceivedContext | undefined {
     const { dropsContext, replaysContext } = this.#cluster.scenario;
     if (random.chance(dropsContext)) {
-      const none = { key, bytes: new Uint8Array(0), vectorClock: emptyVectorClock, observedIds: [] };
+      const none = {
+        key,
+        bytes: new Uint8Array(0),
+        vectorClock: emptyVectorClock,
+        observedIds: [],
+        shown: { ids: [] },
+      };
       return random.fork("none").pick([undefined, none]);
     }
     const pastContexts = random.chance(replaysContext) ? this.#cluster.history.contextsOf(key) : [];
@@ -495,10 +527,11 @@ export class Client {
   /** Checks an error code. These clients send only valid requests, so some errors must never occur. */
   #checkErrorCode(code: string, label: string): void {
     if (code === "quorum_unreachable") this.#cluster.marks.hit("quorum unreachable");
-    const { rings, changesRing, scenario } = this.#cluster;
+    if (code === "too_many_siblings") this.#cluster.marks.hit("limit of siblings reached");
+    const { rings, changesRing, exemptions } = this.#cluster;
     const unexpectedCodes = ["invalid_context", "context_mismatch", "key_collision"];
     // A ring that was recovered after a lost majority may have fewer than N members.
-    if (!scenario.faults.has("lost_majority")) unexpectedCodes.push("invalid_quorum");
+    if (!exemptions.hasRecoveredRing) unexpectedCodes.push("invalid_quorum");
     if (!rings.wasAnyStoreLost && !changesRing) unexpectedCodes.push("no_ring");
     if (unexpectedCodes.includes(code))
       this.#cluster.reportViolation("wrongly_rejected", `${label}: ${code}`);

@@ -1,11 +1,14 @@
 import { checkConditionalRequests } from "../checkers/conditional-requests.ts";
 import { rowKeyFor } from "../checkers/durable-records.ts";
-import { hasClockJumped } from "../checkers/expiry.ts";
+import type { Allows } from "../checkers/excuses.ts";
+import { MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
+import type { Finding } from "../checkers/key-history.ts";
+import type { Forgery } from "../checkers/verdicts.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import * as commands from "./conditional-commands.ts";
-import type { Command, Condition, Tagged } from "./conditional-commands.ts";
+import type { Answer, Command, Condition, Tagged } from "./conditional-commands.ts";
 import { ConditionalHistory } from "./conditional-history.ts";
 import { SharedKey } from "./conditional-shared-key.ts";
 import { allOf, inBursts, type Workload } from "./workload.ts";
@@ -95,6 +98,7 @@ class ConditionalKey implements Workload {
   readonly #readRatio: number;
   readonly #seen: Tagged[] = [];
   #lastToken = "none";
+  #lastAmount: number | undefined;
   #count = 0;
 
   constructor(
@@ -127,11 +131,30 @@ class ConditionalKey implements Workload {
 
   async check(): Promise<void> {
     // A record stays until the values that it replaced would have expired.
-    const mustGo = this.#cluster.scenario.conditional!.awaitsRemoval && !this.#ttlsMs.includes(LONG_TTL_MS);
+    const mustGo = this.#cluster.scenario.awaitsGc && !this.#ttlsMs.includes(LONG_TTL_MS);
     // This comes first, because a consistent get would clear away any proposal that was left behind.
     if (mustGo) await checkRemoved(this.#cluster, this.#history);
-    await this.#history.readFinal();
-    judgeLinearizable(this.#cluster, this.#history);
+    const final = await this.#history.readFinal();
+    judgeLinearizable(
+      this.#cluster,
+      this.#history,
+      final === undefined ? [] : this.#doctor(final.tagged!.text),
+    );
+  }
+
+  /** Forges final answers: no value, one that has been replaced, and a counter with an amount twice. */
+  #doctor(text: string | undefined): [Forgery, Answer][] {
+    const forge = (forgery: Forgery, reply: string): [Forgery, Answer] => [
+      forgery,
+      { kind: "answer", reply, isChange: false },
+    ];
+    const replaced = this.#seen.findLast((each) => each.text !== text)?.text;
+    const isCounter = this.#kind === "counter" && text !== undefined && this.#lastAmount !== undefined;
+    return [
+      ...(text === undefined ? [] : [forge("dropped write", "none")]),
+      ...(replaced === undefined ? [] : [forge("revived write", replaced)]),
+      ...(isCounter ? [forge("doubled increment", String(Number(text) + this.#lastAmount!))] : []),
+    ];
   }
 
   async #request(maxThinkMs: number): Promise<void> {
@@ -154,35 +177,43 @@ class ConditionalKey implements Workload {
     // Otherwise one outage would use up all requests.
     if (answer === undefined) await this.#cluster.sleep(random.between(0, MAX_BACKOFF_MS));
     if (answer?.isChange === true && command.name.startsWith("SET")) this.#lastToken = word(choice);
+    if (answer?.isChange === true && command.name.startsWith("INCRBY")) this.#lastAmount = choice.amount;
     const seen = answer?.tagged;
     if (seen?.text !== undefined) this.#seen.push(seen);
   }
 }
 
 export function judgeLinearizable(
-  { clocks, hosts, marks, scenario }: Cluster,
+  { clocks, marks }: Cluster,
   history: ConditionalHistory,
+  forgeries?: readonly [Forgery, Answer][],
 ): void {
-  const hasTtlMargin = scenario.faults.has("wall_jump") && hosts.length > 1;
   const onTooLarge = (): void => marks.hit("conditional history too large to search");
-  history.judge((requests) => checkConditionalRequests(requests, { clocks, hasTtlMargin, onTooLarge }));
+  history.judge((requests, allows) => {
+    const ttlMarginMs = allows("clock skew") ? clocks.maxTtlMarginMs : 0;
+    return checkConditionalRequests(requests, { clocks, ttlMarginMs, onTooLarge });
+  }, forgeries);
 }
 
 /** A minute until the record may go, and then two sweeps or a few rounds of tombstone GC. */
 const REMOVAL_LIMIT_MS = 400_000;
 
-/** C6: no disk keeps anything of a key that has no value. Wrong clocks suspend the sweep. */
+/** C6: no disk keeps anything of a key that has no value. */
 export async function checkRemoved(cluster: Cluster, history: ConditionalHistory): Promise<void> {
-  const { hosts, loop, marks, members } = cluster;
+  const { clocks, expiry, hosts, loop, marks, members, verdicts } = cluster;
   const { key } = history;
   const answer = await history.sendTo(members[0]!, commands.get({ pr: undefined }), 8_000);
-  if (answer === undefined || answer.tagged!.text !== undefined || hosts.some(hasClockJumped)) return;
-  const findHolder = () =>
-    hosts.find(({ disk }) => [disk.data, disk.hints].some(({ rows }) => rows.has(rowKeyFor(key))));
+  if (answer === undefined || answer.tagged!.text !== undefined) return;
+  const findRow = (allows: Allows): Finding | undefined => {
+    const holder = hosts.find(({ disk }) =>
+      [disk.data, disk.hints].some(({ rows }) => rows.has(rowKeyFor(key))),
+    );
+    const wasAhead = clocks.maxMs + clocks.maxTtlMarginMs > expiry.timeMs + MAX_TIME_ERROR_MS;
+    if (holder === undefined || ((wasAhead || !expiry.isClusterTimeReliable) && allows("clock skew")))
+      return undefined;
+    return { kind: "tombstone_not_collected", detail: `${holder.id.slice(-2)} still has a record of it` };
+  };
   const untilMs = loop.nowMs + REMOVAL_LIMIT_MS;
-  while (findHolder() !== undefined && loop.nowMs < untilMs) await cluster.sleep(2_000);
-  const holder = findHolder();
-  if (holder === undefined) marks.hit("conditional key removed from all disks");
-  else
-    cluster.reportViolation("tombstone_not_collected", `${holder.id.slice(-2)} still has a record of ${key}`);
+  while (findRow(() => true) !== undefined && loop.nowMs < untilMs) await cluster.sleep(2_000);
+  if (verdicts.judge(key, findRow)) marks.hit("conditional key removed from all disks");
 }

@@ -1,7 +1,10 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
+import type { Allows } from "../checkers/excuses.ts";
+import type { Finding } from "../checkers/key-history.ts";
+import type { Forgery } from "../checkers/verdicts.ts";
 import type { Cluster } from "../cluster.ts";
-import type { Violation } from "../violation.ts";
+import { hasFeature } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { bucketAndKey } from "./bucket.ts";
@@ -33,7 +36,7 @@ export interface Response {
   readonly maxClockMs: number;
 }
 
-export type Finding = Omit<Violation, "atMs">;
+type Check = (requests: readonly Request[], allows: Allows) => Finding | undefined;
 
 const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 2_000;
@@ -134,27 +137,33 @@ export class ConditionalHistory {
   }
 
   /**
-   * Reports what `check` finds in the history. After an event that the guarantees do not cover, a finding is only
-   * counted, provided that the responses before that event pass.
+   * Reports what `check` finds in the history. An event that the guarantees do not cover excuses only the responses
+   * after it. If nothing is found, `check` is measured with each of `forgeries` as the last answer.
    */
-  judge(check: (requests: readonly Request[]) => Finding | undefined): void {
-    const { exemptions, loop, marks, trace } = this.#cluster;
+  judge(check: Check, forgeries: readonly (readonly [Forgery, Answer])[] = []): void {
+    const { exemptions, scenario, verdicts } = this.#cluster;
     const times = this.requests
       .flatMap(({ attempts }) => attempts)
       .map(({ startMs, response }) => ({ startMs, endMs: response?.endMs ?? Infinity }));
     const exemption = exemptions.find(this.key, times);
-    let finding = check(this.requests);
-    marks.hit("conditional history checked");
-    if (exemption !== undefined) marks.hit(`conditional history with ${exemption.reason}`);
-    if (finding !== undefined && exemption !== undefined) {
-      trace.line(
-        loop.nowMs,
-        `${this.key} has ${exemption.reason} at ${exemption.sinceMs}: ${finding.detail}`,
+    const checkCovered = (requests: readonly Request[]) => (allows: Allows) =>
+      exemption !== undefined && allows(exemption.reason)
+        ? check(
+            requests.map((request) => truncate(request, exemption.sinceMs)),
+            allows,
+          )
+        : check(requests, allows);
+    if (!verdicts.judge(this.key, checkCovered(this.requests)) || !hasFeature(scenario, "default_quorums"))
+      return;
+    for (const [forgery, result] of forgeries) {
+      const last = this.requests.at(-1)!;
+      const attempts = last.attempts.map((each) => ({ ...each, response: { ...each.response!, result } }));
+      verdicts.measure(
+        "conditional_writes",
+        forgery,
+        checkCovered([...this.requests.slice(0, -1), { ...last, attempts }]),
       );
-      marks.hit(`conditional history excused by ${exemption.reason}`);
-      finding = check(this.requests.map((request) => truncate(request, exemption.sinceMs)));
     }
-    if (finding !== undefined) this.#cluster.reportViolation(finding.kind, `${this.key}: ${finding.detail}`);
   }
 
   #add(command: Command, firstSentMs: number | undefined): Request {

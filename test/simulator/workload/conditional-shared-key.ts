@@ -1,12 +1,12 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import { findDisagreement } from "../checkers/conditional-requests.ts";
+import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import { type Answer, type Command, get, put } from "./conditional-commands.ts";
 import {
   ConditionalHistory,
-  type Finding,
   isBinding,
   type Request,
   toAnswer,

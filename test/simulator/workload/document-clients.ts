@@ -7,9 +7,9 @@ import type {
 import { prepareUpdate } from "../../../node/core/coordinator/update.ts";
 import { isError } from "../../../node/core/errors.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
-import { removableAt } from "../../../node/core/version/record.ts";
-import type { DocumentRequest } from "../checkers/documents.ts";
-import { mergeAllReplicas } from "../checkers/durable-records.ts";
+import { recordLimits } from "../../../node/core/version/limits.ts";
+import type { DocumentRequest } from "../checkers/document-executions.ts";
+import { RENEWAL_FACTOR } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -17,6 +17,7 @@ import { bucketAndKey, DOCUMENT_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import { DocumentHistory } from "./document-history.ts";
 import { DocumentRequests, unset, type UpdateChange } from "./document-requests.ts";
+import { ObservedKey } from "./observed-key.ts";
 import { allOf, inBursts, type Workload } from "./workload.ts";
 
 /**
@@ -49,9 +50,6 @@ const CLIENTS = 3;
 const REQUESTS_PER_HALF = 7;
 const MAX_ATTEMPTS = 3;
 const TTLS_MS = [100, 300, 1_000, 3_000, 60_000, 600_000];
-/** A renewal adds a sixteenth to its TTL. */
-const RENEWAL_FACTOR = 17 / 16;
-const FINAL_TIMEOUT_MS = 8_000;
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const WRONG_ERRORS = ["wrong_type", "out_of_range", "record_too_large", "wrong_bucket_kind", "invalid_ttl"];
 
@@ -66,7 +64,7 @@ type Result = ReadResult | WriteResult | RenewResult;
 
 /**
  * The clients of one document. They update, read, renew, put and delete it through random nodes. Responses get lost, and
- * retries overtake first attempts. Every response is checked (checkers/documents.ts).
+ * retries overtake first attempts. Every response is checked (checkers/documents.ts and document-executions.ts).
  */
 export class DocumentClients implements Workload {
   readonly key: string;
@@ -74,6 +72,7 @@ export class DocumentClients implements Workload {
   readonly #random: SeededRandom;
   readonly #mix: Required<Mix>;
   readonly #requests = new DocumentRequests();
+  readonly #observed: ObservedKey;
   readonly #history: DocumentHistory;
   /** The requests that failed as definitely not applied. */
   readonly #rejected: DocumentRequest[] = [];
@@ -84,7 +83,7 @@ export class DocumentClients implements Workload {
   constructor(cluster: Cluster, key: string) {
     this.key = key;
     this.#cluster = cluster;
-    cluster.keys.add(key);
+    this.#observed = new ObservedKey(cluster, key, "documents", (siblings) => this.#requests.parse(siblings));
     this.#random = cluster.random.fork("document", key);
     const mix = { ...MIXES, ...SPLIT_MIXES }[key.split("-").at(-1)!];
     this.#mix = {
@@ -137,36 +136,15 @@ export class DocumentClients implements Workload {
     return this.#update(id, unset(["missing"]), random);
   }
 
-  /** Reads the document from all of its owners. The cluster must have converged. Resolves to whether it is missing. */
-  async checkContent(): Promise<boolean> {
-    const { members, marks, loop } = this.#cluster;
+  /** The cluster must have converged. */
+  async check(): Promise<void> {
     for (const { request } of this.#history.executions)
       if (this.#rejected.includes(request))
         this.#history.report({
           kind: "rejected_write_applied",
           detail: `${request.id} was rejected but executed`,
         });
-    const r = this.#cluster.preferenceList(this.key).owners.length;
-    const options = { ...DEFAULTS, r, pr: r, timeoutMs: FINAL_TIMEOUT_MS };
-    const sentMs = loop.nowMs;
-    const result = await members[0]!.node!.get({ ...bucketAndKey(this.key), requestId: "", options });
-    if (result.kind !== "read") return false;
-    marks.hit("final document checked");
-    this.#history.checkFinalRead(result.siblings, sentMs);
-    return result.siblings.length === 0;
-  }
-
-  /** Once tombstone GC has run, a missing document must be gone or left to the sweep. An expired one may be too recent. */
-  async check(): Promise<void> {
-    const { scenario, hosts } = this.#cluster;
-    const isMissing = await this.checkContent();
-    if (!isMissing || !scenario.awaitsGc || this.#mix.ttls > 0) return;
-    const record = mergeAllReplicas(hosts, this.key);
-    if (record !== undefined && removableAt(record) === Infinity)
-      this.#history.report({
-        kind: "tombstone_not_collected",
-        detail: "it reads as missing, but stays on disk",
-      });
+    await this.#observed.check((siblings, { startMs }) => this.#history.finalCheck(siblings, startMs));
   }
 
   /** Empties the document with concurrent updates that each remove a part, and one that removes what is left. */
@@ -186,8 +164,7 @@ export class DocumentClients implements Workload {
   }
 
   async #get(random: SeededRandom): Promise<void> {
-    const request = { ...bucketAndKey(this.key), requestId: "", options: DEFAULTS };
-    await this.#call("get", random, (node) => node.get(request));
+    await this.#call("get", random, (node) => this.#observed.get(node, DEFAULTS));
   }
 
   async #renew(random: SeededRandom): Promise<void> {
@@ -199,7 +176,12 @@ export class DocumentClients implements Workload {
       ttlMs,
     };
     this.#history.onSendRenewal(Math.ceil(ttlMs * RENEWAL_FACTOR));
-    const response = await this.#call("renew", random, (node) => node.renew(request));
+    const renewal = this.#observed.add({ id: "renewal", kind: "renewal", removes: [], effects: [], ttlMs });
+    const response = await this.#call("renew", random, (node) =>
+      this.#observed.attempt(renewal, { node, options: request.options, number: 1 }, () =>
+        node.renew(request),
+      ),
+    );
     if (response.kind === "response" && response.result.kind === "renewed")
       this.#history.onRenewed(response.result.expiresAtMs ?? Infinity, ttlMs, sentMs);
   }
@@ -255,13 +237,16 @@ export class DocumentClients implements Workload {
     });
     if (isError(prepared)) throw new Error(prepared.message);
     this.#history.onSend(request, prepared.requestHash);
+    const write = this.#observed.add(request);
 
     let [isAcknowledged, maybeApplied] = [false, false];
     /** Resolves to whether the response is final. */
     const send = async (attempt: number): Promise<boolean> => {
       const each = { ...message, attempt };
       const response = await this.#call(`${id}#${attempt}`, random.fork("attempt", attempt), (node) =>
-        "operations" in each ? node.update(each) : each.tombstone ? node.delete(each) : node.put(each),
+        this.#observed.attempt<Result>(write, { node, options: each.options, number: attempt }, () =>
+          "operations" in each ? node.update(each) : each.tombstone ? node.delete(each) : node.put(each),
+        ),
       );
       const result = response.kind === "response" ? response.result : undefined;
       if (result === undefined || result.kind === "failed") {
@@ -309,7 +294,11 @@ export class DocumentClients implements Workload {
     const result = response.kind === "response" ? response.result : undefined;
     const code = result?.kind === "failed" ? result.code : (result?.kind ?? response.kind);
     trace.line(loop.nowMs, `${label} on ${host.id.slice(-2)}: ${code}`);
-    if (WRONG_ERRORS.includes(code)) this.#cluster.reportViolation("wrongly_rejected", `${label}: ${code}`);
+    const elements = this.#observed.history.writes.flatMap(({ effects }) => effects).length;
+    if (code === "record_too_large" && elements > recordLimits.elements)
+      this.#cluster.marks.hit("limit of a document's elements reached");
+    else if (WRONG_ERRORS.includes(code))
+      this.#cluster.reportViolation("wrongly_rejected", `${label}: ${code}`);
     if (result?.kind === "read") this.#history.checkRead(result.siblings, sentMs);
     return response;
   }

@@ -1,3 +1,4 @@
+import type { NodeId } from "../../../node/core/node-id.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import { type VisibleSibling, visibleValues } from "../../../node/core/version/kind.ts";
 import { compareBytes, type KeyRecord, merge } from "../../../node/core/version/record.ts";
@@ -10,11 +11,11 @@ import {
   type Past,
   type Read,
   signatureOf,
-} from "../checkers/documents.ts";
+} from "../checkers/document-executions.ts";
 import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
-import { hasClockJumped } from "../checkers/expiry.ts";
+import type { Allows } from "../checkers/excuses.ts";
+import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
-import type { Violation } from "../violation.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { DocumentRequests } from "./document-requests.ts";
 
@@ -49,7 +50,7 @@ export class DocumentHistory {
     this.#cluster = cluster;
     this.#key = key;
     this.#requests = requests;
-    cluster.storeObservers.set(rowKeyFor(key), (record) => this.#onStore(decodeRecord(record)));
+    cluster.storeObservers.set(rowKeyFor(key), (record, node) => this.#onStore(decodeRecord(record), node));
   }
 
   get executions(): Execution[] {
@@ -100,30 +101,39 @@ export class DocumentHistory {
     if (!shown.some(isInBatch)) this.#check("a read", read, { certain, possible: executions });
   }
 
-  /** Checks a read from all owners of a converged cluster, which includes everything that was acknowledged. */
-  checkFinalRead(siblings: readonly VisibleSibling[], sentMs: number): void {
-    const { hosts, clocks, expiry } = this.#cluster;
-    const record = mergeAllReplicas(hosts, this.#key);
-    const stored = record === undefined ? [] : this.#seenBy(record.vectorClock);
-    // Exception 3: an expired key forgets its removals. A delete does not expire.
-    const swept = this.#seenBy(expiry.vectorClockAt(rowKeyFor(this.#key)));
-    const acknowledged = this.#commonPast(this.#acknowledged).filter(
-      (run) => run.request.kind === "delete" || !swept.includes(run),
-    );
-    // Any node may have judged expiry in the meantime.
-    const read = { ...this.#toRead(siblings, sentMs), latestMs: clocks.maxMs };
-    this.#check("the final read", read, { certain: [...stored, ...acknowledged], possible: this.executions });
+  /**
+   * Returns the check of a read from all owners of a converged cluster, which includes everything that was acknowledged.
+   * It takes what that read shows, so that it can be doctored.
+   */
+  finalCheck(siblings: readonly VisibleSibling[], sentMs: number) {
+    const { hosts, clocks, expiry, settings } = this.#cluster;
     const law = this.#findBrokenMergeLaw();
     if (law !== undefined) this.report({ kind: "merge_depends_on_order", detail: `the merge is not ${law}` });
+    const record = mergeAllReplicas(hosts, this.#key);
+    const stored = record === undefined ? [] : this.#seenBy(record.vectorClock);
+    const swept = this.#seenBy(expiry.vectorClockAt(rowKeyFor(this.#key)));
+    const acknowledged = this.#commonPast(this.#acknowledged);
+    const read = this.#toRead(siblings, sentMs);
+    return (shown: Read["shown"], allows: Allows): Finding | undefined => {
+      // An expired key forgets its removals. A delete does not expire.
+      const isKept = (run: Execution): boolean =>
+        run.request.kind === "delete" || !swept.includes(run) || !allows("exception 3");
+      const past = { certain: [...stored, ...acknowledged.filter(isKept)], possible: this.executions };
+      // Any node may have judged expiry in the meantime.
+      const latestMs = allows("clock skew") ? clocks.maxMs : read.latestMs;
+      if (!this.#isComplete) return undefined;
+      const finding = checkDocumentRead({ ...read, shown, latestMs }, past, { ...settings, allows });
+      return finding && { ...finding, detail: `in the final read, ${finding.detail}` };
+    };
   }
 
-  report({ kind, detail }: Omit<Violation, "atMs">): void {
+  report({ kind, detail }: Finding): void {
     if (this.#isComplete) this.#cluster.reportViolation(kind, `${this.#key}: ${detail}`);
   }
 
   /** Only the coordinator stores a head that is not known yet. The requests of one batch share its result. */
-  #onStore(record: KeyRecord): void {
-    const { hosts, loop, marks, trace } = this.#cluster;
+  #onStore(record: KeyRecord, node: NodeId): void {
+    const { clocks, loop, marks, trace } = this.#cluster;
     const isNew = ({ dot }: { readonly dot: Dot }): boolean =>
       ![...this.#dots.values()].some((each) => sameDot(each, dot));
     const head = record.siblings.find(isNew);
@@ -138,7 +148,8 @@ export class DocumentHistory {
     );
     const { expiresAtMs, renewableUntilMs } = head.lifetime;
     let saw = new Set(this.#seenBy(record.vectorClock));
-    for (const { dot, request } of batch) {
+    for (const { dot, request, atMs } of batch) {
+      if (request.kind !== "renewal") this.#cluster.recordRun(this.#key, request.id, node, atMs);
       this.#isComplete &&= dot.n === 1 || !isNew({ dot: { ...dot, n: dot.n - 1 } });
       if (request.kind !== "renewal" && this.#runsOf(request).length > 0) marks.hit("update executed twice");
       const latest = [...saw].filter(
@@ -148,7 +159,7 @@ export class DocumentHistory {
       const latestMs = Math.max(result.latestMs, ...latest.map((each) => each.latestMs + 1));
       saw = new Set(saw);
       const lifetime = { expiresAtMs, renewableUntilMs };
-      const run = { ...result, lifetime, latestMs, request, saw, hasTtlMargin: hosts.some(hasClockJumped) };
+      const run = { ...result, lifetime, latestMs, request, saw, ttlMarginMs: clocks.maxTtlMarginMs };
       saw.add(run);
       this.#dots.set(run, dot);
       const names = [run, ...latest].map((each) => `${each.request.id}@${this.executions.indexOf(each)}`);
@@ -156,8 +167,7 @@ export class DocumentHistory {
         loop.nowMs,
         `${this.#key}: ${names[0]} runs after [${names.slice(1).join(" ")}]: ${format(run)}`,
       );
-      const finding = checkExecution(run, this.#cluster.settings);
-      if (finding !== undefined) this.report(finding);
+      this.#judge((allows) => checkExecution(run, { ...this.#cluster.settings, allows }));
     }
     this.#check(`the result of ${batch.at(-1)!.request.id}`, result, {
       certain: [...saw],
@@ -166,15 +176,21 @@ export class DocumentHistory {
   }
 
   #check(name: string, read: Read, past: Past): void {
-    for (const { kind, detail } of checkDocumentRead(read, past, this.#cluster.settings))
-      this.report({ kind, detail: `in ${name}, ${detail}` });
+    this.#judge((allows) => {
+      const finding = checkDocumentRead(read, past, { ...this.#cluster.settings, allows });
+      return finding && { ...finding, detail: `in ${name}, ${finding.detail}` };
+    });
   }
 
-  #toRead([value]: readonly VisibleSibling[], sentMs: number): Read {
+  #judge(check: (allows: Allows) => Finding | undefined): void {
+    if (this.#isComplete) this.#cluster.verdicts.judge(this.#key, check);
+  }
+
+  #toRead(siblings: readonly VisibleSibling[], sentMs: number): Read {
     const { clocks } = this.#cluster;
     return {
-      shown: this.#requests.parse(value === undefined ? "{}" : new TextDecoder().decode(value.value)),
-      lifetime: value?.lifetime ?? { expiresAtMs: 0, renewableUntilMs: 0 },
+      shown: this.#requests.parse(siblings),
+      lifetime: siblings[0]?.lifetime ?? { expiresAtMs: 0, renewableUntilMs: 0 },
       earliestMs: clocks.minSince(sentMs),
       latestMs: clocks.maxSince(sentMs),
     };

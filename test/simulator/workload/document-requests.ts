@@ -1,5 +1,6 @@
 import type { DocumentOperation } from "../../../node/core/version/document-update.ts";
-import { type DocumentRequest, type Effect, type Read, signatureOf } from "../checkers/documents.ts";
+import { type DocumentRequest, type Read, signatureOf } from "../checkers/document-executions.ts";
+import type { Effect } from "../checkers/key-history.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 
 /** A simulated document. Large totals are strings. */
@@ -62,7 +63,8 @@ export class DocumentRequests {
   }
 
   /** Returns what a document shows. */
-  parse(json: string): Read["shown"] {
+  parse([sibling]: readonly { readonly value: Uint8Array }[]): Read["shown"] {
+    const json = sibling === undefined ? "{}" : new TextDecoder().decode(sibling.value);
     const { by = {}, counters = {}, tags = [], owner } = JSON.parse(json) as Document;
     const effects = [
       ...Object.keys(by).map(signature),

@@ -9,26 +9,19 @@ import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import { formatDot } from "./dot-registry.ts";
 
-/** What all executions of a put or delete have done together. */
-interface Executed {
-  /** The versions that they have replaced. */
-  readonly seen: VectorClock;
-  /** When the last one began, or 0 if there was none. */
-  readonly lastMs: number;
-}
-
 /** Records what the puts and deletes of values have replaced, and who has stored them (checkers/executions.ts). */
 export class ExecutionLog {
-  readonly #executed = new Map<string, Executed>();
+  /** By write ID: the versions that all its executions have replaced. */
+  readonly #seen = new Map<string, VectorClock>();
   /** By node and row key: the dots of all siblings that the row has had since it was created. */
   readonly #storedDots = new Map<string, Set<string>>();
 
-  onExecution(writeId: string, seen: VectorClock, nowMs: number): void {
-    this.#executed.set(writeId, { seen: join(this.of(writeId).seen, seen), lastMs: nowMs });
+  onExecution(writeId: string, seen: VectorClock): void {
+    this.#seen.set(writeId, join(this.seenBy(writeId), seen));
   }
 
-  of(writeId: string): Executed {
-    return this.#executed.get(writeId) ?? { seen: emptyVectorClock, lastMs: 0 };
+  seenBy(writeId: string): VectorClock {
+    return this.#seen.get(writeId) ?? emptyVectorClock;
   }
 
   onDataCommit(node: NodeId, changes: Changes): void {

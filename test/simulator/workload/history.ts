@@ -1,5 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { VectorClock } from "../../../node/core/version/vector-clock.ts";
+import type { Context } from "../checkers/key-history.ts";
 
 /**
  * The operation history: the requests that clients sent and the responses that they received. The checkers
@@ -37,6 +38,8 @@ export interface ReceivedContext {
   readonly bytes: Uint8Array;
   readonly vectorClock: VectorClock;
   readonly observedIds: readonly string[];
+  /** Those of them that a client can know of without decoding it. */
+  readonly shown: Context;
 }
 
 export class History {

@@ -1,13 +1,13 @@
 import type { RequestOptions, WriteResult } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
-import { checkLwwKey, type LwwContext, type LwwHistory, type LwwWrite } from "../checkers/lww.ts";
+import { type Context, type Read, valueEffects } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
-import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { bucketAndKey, LWW_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
+import { ObservedKey } from "./observed-key.ts";
 import { allOf, inBursts, type Workload } from "./workload.ts";
-import { decodeValue, encodeValue } from "./written-value.ts";
+import { encodeValue } from "./written-value.ts";
 
 const OPERATIONS = [
   "put",
@@ -21,8 +21,9 @@ const OPERATIONS = [
 const KEYS = 15;
 const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 3_000;
-const FINAL_READ_TIMEOUT_MS = 2_000;
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
+
+type ReadContext = Context & { readonly bytes: Uint8Array };
 
 /** The last-write-wins workload. Some keys are written in both bursts, so that writes meet what GC has left. */
 export function lwwClients(cluster: Cluster): Workload {
@@ -43,27 +44,24 @@ export function lwwClients(cluster: Cluster): Workload {
 
 /**
  * The clients of one key in a last-write-wins bucket. They put and delete through random nodes, with or
- * without a context, and record what they observe for checkers/lww.ts. Only the final value of a key is
- * checked, so a run uses many keys with a few operations each.
+ * without a context. Later writes hide what earlier ones have done, so a run uses many keys with a few operations each.
  */
 export class LwwClients {
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
   readonly #options: RequestOptions;
-  readonly #history: LwwHistory;
+  readonly #observed: ObservedKey;
   #count = 0;
 
   constructor(cluster: Cluster, key: string) {
-    const { faults, nodes, replicas } = cluster.scenario;
+    const { nodes, replicas } = cluster.scenario;
     this.#cluster = cluster;
-    cluster.keys.add(key);
+    this.#observed = new ObservedKey(cluster, key, "last_write_wins");
     this.#random = cluster.random.fork("lww", key);
     // Like the Redis listener, some clients require a majority of the owners for a quorum.
     const isStrict = !cluster.changesRing && this.#random.fork("strict").chance(0.4);
     const majority = Math.floor(Math.min(replicas, nodes.length) / 2) + 1;
     this.#options = isStrict ? { ...DEFAULTS, pr: majority, pw: majority } : DEFAULTS;
-    const quorumsOverlap = isStrict && ![...faults].some((kind) => DESTRUCTIVE_FAULTS.has(kind));
-    this.#history = { key, quorumsOverlap, writes: [], clockOffsetsMs: [] };
   }
 
   /** Runs 2 to 5 possibly overlapping operations, each after a delay chosen by `delayMs`. */
@@ -74,24 +72,14 @@ export class LwwClients {
         const i = this.#count++;
         const random = this.#random.fork("operation", i);
         await this.#cluster.sleep(delayMs(random));
-        await this.#operate(`${this.#history.key}.${i}`, random);
+        await this.#operate(`${this.#observed.key}.${i}`, random);
       }),
     );
   }
 
-  /** Reads the key from all of its owners and checks the result. The cluster must have converged. */
+  /** The cluster must have converged. */
   async check(): Promise<void> {
-    const { members, loop, marks, expiry } = this.#cluster;
-    const { key } = this.#history;
-    const r = this.#cluster.preferenceList(key).owners.length;
-    const options = { ...DEFAULTS, r, pr: r, timeoutMs: FINAL_READ_TIMEOUT_MS };
-    const result = await members[0]!.node!.get({ ...bucketAndKey(key), requestId: "", options });
-    if (result.kind !== "read" || !expiry.areClocksValid) return;
-    marks.hit("last-write-wins key checked");
-    for (const write of this.#history.writes) write.lastRunMs = this.#cluster.executions.of(write.id).lastMs;
-    const valueId = result.siblings[0] && decodeValue(result.siblings[0].value)?.id;
-    for (const { kind, detail } of checkLwwKey(this.#history, valueId, loop.nowMs))
-      this.#cluster.reportViolation(kind, detail);
+    await this.#observed.check();
   }
 
   async #operate(id: string, random: SeededRandom): Promise<void> {
@@ -104,25 +92,24 @@ export class LwwClients {
     return this.#write({ id, kind, context }, random);
   }
 
-  async #read(random: SeededRandom): Promise<LwwContext | undefined> {
-    const { loop } = this.#cluster;
-    const { key, writes } = this.#history;
-    const startMs = loop.nowMs;
-    const request = { ...bucketAndKey(key), requestId: "", options: this.#options };
-    const response = await this.#call(`get ${key}`, random, (node) => node.get(request));
+  async #read(random: SeededRandom): Promise<ReadContext | undefined> {
+    let read: Read | undefined;
+    const response = await this.#call(`get ${this.#observed.key}`, random, (node) =>
+      this.#observed.get(node, this.#options, (each) => (read = each)),
+    );
     if (response.kind !== "response" || response.result.kind !== "read") return undefined;
-    const { context: bytes, siblings } = response.result;
-    const valueId = siblings[0] && decodeValue(siblings[0].value)?.id;
-    return { bytes: bytes!, startMs, endMs: loop.nowMs, returned: writes.find(({ id }) => id === valueId) };
+    return { bytes: response.result.context!, ids: [...read!.shown.keys()], read };
   }
 
-  async #write(fields: Pick<LwwWrite, "id" | "kind" | "context">, random: SeededRandom): Promise<void> {
+  async #write(
+    { id, kind, context }: { id: string; kind: "put" | "delete"; context: ReadContext | undefined },
+    random: SeededRandom,
+  ): Promise<void> {
     const { loop, trace } = this.#cluster;
-    const { key, writes } = this.#history;
-    const { id, kind, context } = fields;
+    const { key } = this.#observed;
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
-    const write: LwwWrite = { ...fields, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
-    writes.push(write);
+    const effects = kind === "put" ? valueEffects(id) : [];
+    const write = this.#observed.add({ id, kind, removes: [], effects, ttlMs, context });
     const none = random.fork("none").chance(0.3) ? new Uint8Array(0) : undefined;
     const common = {
       ...bucketAndKey(key),
@@ -138,7 +125,9 @@ export class LwwClients {
     const send = async (attempt: number): Promise<WriteResult | undefined> => {
       if (attempt > 1) this.#cluster.registry.onRetry(id);
       const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) =>
-        kind === "delete" ? node.delete({ ...common, attempt }) : node.put({ ...common, ...body, attempt }),
+        this.#observed.attempt(write, { node, options: this.#options, number: attempt }, () =>
+          kind === "delete" ? node.delete({ ...common, attempt }) : node.put({ ...common, ...body, attempt }),
+        ),
       );
       const result = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${kind} ${id}, attempt ${attempt}: ${result?.kind ?? response.kind}`);
@@ -151,7 +140,6 @@ export class LwwClients {
     const delayed = isDelayed && this.#cluster.sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
     for (let attempt = isDelayed ? 2 : 1; attempt <= MAX_ATTEMPTS; attempt++) {
       if ((await send(attempt))?.kind === "written") {
-        write.ackedMs = Math.min(write.ackedMs, loop.nowMs);
         // The response may get lost on its way from the node, which has made its promise all the same.
         if (!random.fork("lost", attempt).chance(0.2)) break;
         await this.#cluster.sleep(random.between(0, MAX_DELAY_MS));
@@ -161,22 +149,14 @@ export class LwwClients {
     await delayed;
   }
 
-  /** Sends a request to a random node and samples that node's cluster time before and after it. */
   #call<T>(
     label: string,
     random: SeededRandom,
-    send: (node: DynamoNode) => Promise<T>,
+    invoke: (node: DynamoNode) => Promise<T>,
   ): Promise<CallResult<T>> {
-    const { hosts, loop, scenario } = this.#cluster;
+    const { hosts, scenario } = this.#cluster;
     const timeoutMs = scenario.requestTimeoutMs;
     const clientTimeoutMs = random.chance(0.2) ? random.between(1, timeoutMs) : 3 * timeoutMs + 5_000;
-    const invoke = (node: DynamoNode): Promise<T> => {
-      const recordClock = (): void => {
-        this.#history.clockOffsetsMs.push(node.clusterClock.nowMs() - loop.nowMs);
-      };
-      recordClock();
-      return send(node).finally(recordClock);
-    };
     return callNode(this.#cluster, random.pick(hosts), { label, timeoutMs, clientTimeoutMs, invoke }, random);
   }
 }

@@ -380,6 +380,7 @@ export class SimulatedReaderDatabase implements Database {
 function injectReadFailure(file: DatabaseFile): void {
   if (file.failingReads === 0) return;
   file.failingReads -= 1;
+  file.onReadFailed();
   throw new DatabaseError("io_error", "disk I/O error");
 }
 

@@ -32,6 +32,7 @@ export class DatabaseFile {
   readonly #rowIds = new Map<string, number>();
   /** The number of upcoming row reads, in any thread, that fail with io_error. */
   failingReads = 0;
+  onReadFailed: () => void = () => undefined;
   /** If true, readers find no hints by owner until the writer rebuilds the indexes. */
   hasCorruptIndex = false;
   /** Called when a commit's fsync finishes, before its changes are applied to `rows`. */

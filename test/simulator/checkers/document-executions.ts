@@ -1,0 +1,339 @@
+import type { NodeSettings } from "../../../node/core/settings.ts";
+import { type Expiry, MAX_CLOCK_SKEW_MS } from "../../../node/core/version/record.ts";
+import { recordLimits } from "../../../node/core/version/limits.ts";
+import type { Allows } from "./excuses.ts";
+import type { Effect, Finding, Request } from "./key-history.ts";
+
+/**
+ * A second oracle for documents, which is stricter than a client can be (documents.ts), because it also knows which
+ * executions each one had read, and the responses that were lost. It knows nothing of cells or heads.
+ */
+
+export interface DocumentRequest extends Request {
+  /** Whether it lacks the time of its first attempt. */
+  readonly isUnstamped?: boolean;
+}
+
+/** A response. Its cluster time is between `earliestMs` and `latestMs`. */
+export interface Read {
+  /** How often it shows each token. */
+  readonly shown: ReadonlyMap<string, number>;
+  /** Both are 0 if the document is missing. */
+  readonly lifetime: Expiry;
+  readonly earliestMs: number;
+  readonly latestMs: number;
+}
+
+/** A request has several if it reached coordinators that did not know of each other. Its response may have been lost. */
+export interface Execution extends Read {
+  readonly request: DocumentRequest;
+  /** Itself and what it had read, transitively. */
+  readonly saw: ReadonlySet<Execution>;
+  /** The most that any node had added to a TTL by then, because it distrusted the clocks. */
+  readonly ttlMarginMs: number;
+}
+
+/** What a read certainly includes, and what it may include. */
+export interface Past {
+  readonly certain: readonly Execution[];
+  readonly possible: readonly Execution[];
+}
+
+type Rules = Pick<NodeSettings, "maxLoggedRequests" | "documentIdleMs"> & { readonly allows: Allows };
+
+export function signatureOf({ id }: Pick<DocumentRequest, "id">): string {
+  return `/by/${id}/ ${id}`;
+}
+
+export function checkDocumentRead(read: Read, past: Past, rules: Rules): Finding | undefined {
+  const unexplained = new Set(read.shown.keys());
+  for (const request of new Set(past.possible.map((each) => each.request))) {
+    const runs = past.possible.filter((each) => each.request === request);
+    const isIncluded = runs.some((each) => past.certain.includes(each));
+    for (const effect of request.effects) {
+      const write = { effect, runs, read, past, rules };
+      const wrong = unexplained.delete(effect.token) ? checkShown(write) : undefined;
+      const kind = wrong ?? (isIncluded && isLost(write) ? lossOf(effect) : undefined);
+      if (kind !== undefined)
+        return { kind, detail: `${effect.token} is shown ${read.shown.get(effect.token) ?? 0} times` };
+    }
+  }
+  const [unknown] = unexplained;
+  if (unknown !== undefined) return { kind: "corrupt_value_served", detail: `${unknown} is shown` };
+  const detail = read.shown.size === 0 ? undefined : findWrongLifetime(read, past, rules);
+  return detail === undefined ? undefined : { kind: "lifetime_altered", detail };
+}
+
+/** Checks that an execution has respected its request, given what it had read. */
+export function checkExecution(run: Execution, rules: Rules): Finding | undefined {
+  const { request, lifetime, earliestMs } = run;
+  const { id, kind, ttlMs, maxAgeMs = Infinity } = request;
+  const earlier = [...run.saw].filter((each) => each !== run);
+  // Exception 1: a forgotten request is refused because of its stamp, unless it has none or a clock was ahead.
+  const isUntimed =
+    request.isUnstamped === true ||
+    earlier.some(({ latestMs }) => latestMs > earliestMs + 2 * MAX_CLOCK_SKEW_MS);
+  const isRepeated = (first: Execution): boolean =>
+    first.request === request && !(isUntimed && forgotAttempt(first, [run], earlier, rules));
+  if (kind !== "renewal" && earlier.some(isRepeated))
+    return { kind: "update_applied_twice", detail: `${id} ran again after reading its result` };
+  if (kind === "if_new" && earlier.length > 0)
+    return { kind: "condition_ignored", detail: `${id} was put although the key was not new` };
+  if (!shows(run, run)) return undefined;
+  const creates = basesOf(run).length === 0;
+  if (kind === "if_exists" && creates)
+    return { kind: "condition_ignored", detail: `${id} created the document` };
+  const { expiresAtMs, renewableUntilMs } = lifetime;
+  const dueMs = Math.min(earliestMs + (ttlMs ?? (creates ? Infinity : 0)), renewableUntilMs);
+  if (expiresAtMs < dueMs || (creates && renewableUntilMs < earliestMs + maxAgeMs))
+    return { kind: "expired_too_early", detail: `${id} got less than the lifetime that it asked for` };
+  return undefined;
+}
+
+/** One effect of a request, as one read has it. */
+interface Write {
+  readonly effect: Effect;
+  /** The executions of the request that the read may include. */
+  readonly runs: readonly Execution[];
+  readonly read: Read;
+  readonly past: Past;
+  readonly rules: Rules;
+}
+
+function checkShown(write: Write): Finding["kind"] | undefined {
+  const { effect, runs, read, past } = write;
+  const isForgotten = runs.some((a) =>
+    runs.some((b) => a !== b && forgotAttempt(a, [b], past.possible, write.rules)),
+  );
+  if (read.shown.get(effect.token)! > (isForgotten ? runs.length : 1)) return "update_applied_twice";
+
+  // What read as gone stays gone. A `take` that finds nothing leaves nothing.
+  const wrote = runs.filter((run) => effect.kind !== "take" || run.shown.has(effect.token));
+  const gone = wrote.filter((run) => past.certain.some((each) => hasDropped(each, run, effect)));
+  const stays = (run: Execution): boolean =>
+    !gone.includes(run) && gone.every((other) => actsAsNewRequest(write, run, other));
+  if (!wrote.some(stays)) return "removed_element_resurrected";
+
+  if (effect.kind !== "signature") return undefined;
+  if (runs.every((run) => past.certain.some((end) => mustEnd(end, run, write)))) return "delete_undone";
+  if (runs.every((run) => finalExpiryMs(run, past) <= read.earliestMs)) return "expired_value_returned";
+  return undefined;
+}
+
+/** Whether `later` had read `run`, and left the document without this effect. A concurrent value can hide a value. */
+function hasDropped(later: Execution, run: Execution, effect: Effect): boolean {
+  if (later === run || !later.saw.has(run)) return false;
+  const token = effect.kind === "value" ? signatureOf(run.request) : effect.token;
+  return removes(later, effect) || !later.shown.has(token);
+}
+
+/** A put or delete ends what began before it, whether or not it has read that. Of two puts, one wins whole. */
+function mustEnd(end: Execution, run: Execution, { read, past, rules }: Write): boolean {
+  if (!isEnd(end) || end.request === run.request || run.saw.has(end)) return false;
+  const isRival = run.request.kind === "put" && shows(read, end);
+  if (!isRival && [...run.saw].some((each) => mayBeginAfter(each, end))) return false;
+  // Exception 4: two creations that an update has merged are one document, which began with the later one.
+  const isMerged = (a: Execution, b: Execution): boolean =>
+    past.possible.some(
+      ({ saw }) =>
+        saw.has(a) && !saw.has(b) && [...saw].some((each) => !isEnd(each) && mayBeginAfter(each, b)),
+    );
+  return !((isMerged(run, end) || (isRival && isMerged(end, run))) && rules.allows("exception 4"));
+}
+
+function mayBeginAfter(run: Execution, end: Execution): boolean {
+  return mayCreate(run) && run.latestMs >= end.earliestMs;
+}
+
+/** The latest time to which requests can have prolonged the document without a gap. */
+function finalExpiryMs(run: Execution, { possible }: Past): number {
+  const parts = new Set([run]);
+  let untilMs = 0;
+  for (const part of parts) {
+    untilMs = Math.max(untilMs, part.lifetime.expiresAtMs);
+    for (const each of possible)
+      if (each.request.kind === "renewal" ? shows(each, part) : each.earliestMs < untilMs) parts.add(each);
+  }
+  return untilMs;
+}
+
+function lossOf({ kind }: Effect): Finding["kind"] {
+  return kind === "increment" || kind === "take" ? "increment_lost" : "acknowledged_write_lost";
+}
+
+/** Nobody removed it, so it exists. */
+function isLost(write: Write): boolean {
+  const { effect, runs, read, past } = write;
+  if (read.shown.has(effect.token)) return false;
+  // A write ends or expires as a whole, which its signature is checked for.
+  if (effect.kind !== "signature" && !shows(read, runs[0]!)) return false;
+  if (effect.kind === "value") return isValueLost(write);
+  if (effect.kind === "take" && !runs.every((run) => foundIncrement(run, write))) return false;
+  // If an earlier response lacked it, that one has been checked.
+  const isRemoved = (run: Execution): boolean =>
+    past.possible.some(
+      (each) =>
+        each.saw.has(run) &&
+        ((each !== run && removes(each, effect)) ||
+          (each.shown !== read.shown && !each.shown.has(effect.token))),
+    );
+  if (runs.some(isRemoved)) return false;
+  if (effect.kind === "signature" || runs.length > 1)
+    if (runs.some((run) => wasBuiltOnEnded(run, run, write) || mayHaveExpired(run, write))) return false;
+  return (
+    effect.kind === "signature" || effect.kind === "member" || !runs.some((run) => lostItsCounter(run, write))
+  );
+}
+
+/** A field that nobody has unset has a value, and that is not from an earlier write. */
+function isValueLost({ effect, runs, read, past }: Write): boolean {
+  const writers = past.possible.filter((each) => effectAt(each, effect.path)?.kind === "value");
+  const successors = new Set(runs);
+  for (const run of successors)
+    for (const each of writers) if (each.saw.has(run) || each.request === run.request) successors.add(each);
+  const unsets = past.possible.filter((each) => removes(each, effect) && !writers.includes(each));
+  for (const run of successors)
+    if (!shows(read, run) || unsets.some((each) => each !== run && each.saw.has(run))) return false;
+  const earliestMs = Math.min(...runs.map((run) => run.earliestMs));
+  return !writers.some(
+    (each) => read.shown.has(effectAt(each, effect.path)!.token) && each.latestMs >= earliestMs,
+  );
+}
+
+/** A simulated `take` is smaller than any increment, so it counts if it has found one. */
+function foundIncrement(run: Execution, { effect, read }: Write): boolean {
+  return [...run.saw].some((each) => {
+    const found = effectAt(each, effect.path);
+    return found?.kind === "increment" && read.shown.has(found.token) && run.shown.has(found.token);
+  });
+}
+
+/** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced. */
+function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
+  if (!rules.allows("exception 1")) return false;
+  const droppers = past.certain.filter((each) => hasDropped(each, other, effect));
+  // A side that has both executions can forget one before it learns that the other is gone.
+  const isForgotten = [run, other].some((each) => forgotAttempt(each, droppers, past.possible, rules));
+  if (run.request.kind === "put" || isForgotten || forgotAttempt(other, [run], past.possible, rules))
+    return true;
+  const replacedMore = (each: Execution): boolean =>
+    isEnd(each) || (effect.kind === "value" && each !== run && effectAt(each, effect.path) !== undefined);
+  return [...run.saw].some((each) => !other.saw.has(each) && replacedMore(each));
+}
+
+/** Exception 1: a document remembers only so many requests, for a day. It forgot `run` before it met any of `others`. */
+function forgotAttempt(
+  run: Execution,
+  others: readonly Execution[],
+  history: readonly Execution[],
+  rules: Rules,
+): boolean {
+  return (
+    rules.allows("exception 1") &&
+    history.some(
+      ({ saw, latestMs }) =>
+        saw.has(run) &&
+        !others.some((each) => saw.has(each)) &&
+        (saw.size - run.saw.size >= rules.maxLoggedRequests ||
+          latestMs - run.earliestMs >= rules.documentIdleMs),
+    )
+  );
+}
+
+/** Exception 2: a put or delete that `run` did not know of removes everything earlier, and what was built on it. */
+function wasBuiltOnEnded(run: Execution, base: Execution, { past, rules }: Write): boolean {
+  const parts = rules.allows("exception 2") ? [base, ...basesOf(base)] : [run];
+  const beganMs = Math.min(...parts.map(({ earliestMs }) => earliestMs));
+  return past.possible.some(
+    (end) => isEnd(end) && end.request !== run.request && !run.saw.has(end) && beganMs <= end.latestMs,
+  );
+}
+
+/** Exception 3: each side judges expiry alone, by its own time and the renewals that it has heard of. */
+function mayHaveExpired(run: Execution, { read, past, rules }: Write): boolean {
+  const heard = past.certain.filter(
+    (each) => each.saw.has(run) && each.shown !== read.shown && shows(each, run),
+  );
+  const untilMs = Math.max(...[run, ...heard].map(({ lifetime }) => lifetime.expiresAtMs));
+  const isLate = ({ latestMs }: Read): boolean => latestMs >= untilMs;
+  return isLate(read) || (past.possible.some(isLate) && rules.allows("clock skew"));
+}
+
+/** Whether `run` added to a counter that another side has dropped. */
+function lostItsCounter(run: Execution, write: Write): boolean {
+  const { effect, past, rules } = write;
+  const elsewhere = past.possible.filter(({ saw }) => !saw.has(run));
+  const earlier = [...run.saw].filter(
+    (each) => each !== run && (effectAt(each, effect.path) ?? removes(each, effect)) !== false,
+  );
+  // Exception 3: if L has written an expired document anew, its old fields can be gone.
+  const hasExpired = (base: Execution): boolean =>
+    elsewhere.some(
+      (each) => each.saw.has(base) && each.latestMs >= base.lifetime.expiresAtMs && !shows(each, base),
+    );
+  // Exception 5: after an unset, the other side's increments survive for a quarter of a day, and so many more removals.
+  const isRemovalForgotten = elsewhere.some(({ saw, latestMs }) => {
+    const counted = [...saw].filter(({ request }) =>
+      request.effects.some(({ path }) => path.startsWith("/counters/")),
+    );
+    const isOld =
+      latestMs - run.earliestMs >= rules.documentIdleMs / 4 || counted.length > recordLimits.markers;
+    return isOld && [...saw].some((each) => removes(each, effect));
+  });
+  return (
+    (isRemovalForgotten && rules.allows("exception 5")) ||
+    earlier.some(
+      (base) => wasBuiltOnEnded(run, base, write) || (hasExpired(base) && rules.allows("exception 3")),
+    )
+  );
+}
+
+/** A document lives as long as any of its writes was promised, and no longer than one has asked for. */
+function findWrongLifetime(read: Read, { certain, possible }: Past, rules: Rules): string | undefined {
+  const { expiresAtMs, renewableUntilMs } = read.lifetime;
+  if (expiresAtMs > renewableUntilMs) return "it outlives its maximum age";
+  const promised = certain.find(
+    (run) =>
+      shows(read, run) &&
+      (expiresAtMs < run.lifetime.expiresAtMs || renewableUntilMs < run.lifetime.renewableUntilMs) &&
+      possible.every((each) => each === run || each.request !== run.request),
+  );
+  if (promised !== undefined) return `it has less time than ${promised.request.id} was told`;
+  const current = possible.filter(
+    (run) => !certain.some((end) => isEnd(end) && end !== run && end.saw.has(run)),
+  );
+  const grants = (run: Execution, durationMs: number | undefined, untilMs: number): boolean =>
+    durationMs === undefined
+      ? mayCreate(run)
+      : run.latestMs + durationMs + (rules.allows("clock skew") ? run.ttlMarginMs : 0) >= untilMs;
+  if (!current.some((run) => grants(run, run.request.ttlMs, expiresAtMs)))
+    return "no request asked for its expiry";
+  if (!current.some((run) => mayCreate(run) && grants(run, run.request.maxAgeMs, renewableUntilMs)))
+    return "no creation asked for its maximum age";
+  return undefined;
+}
+
+function mayCreate(run: Execution): boolean {
+  return ["update", "put", "if_new"].includes(run.request.kind) && basesOf(run).length === 0;
+}
+
+/** The earlier writes that its response shows. */
+function basesOf(run: Execution): Execution[] {
+  return [...run.saw].filter((each) => each !== run && shows(run, each));
+}
+
+function shows({ shown }: Read, { request }: Execution): boolean {
+  return shown.has(signatureOf(request));
+}
+
+function isEnd({ request }: Execution): boolean {
+  return request.kind === "put" || request.kind === "delete";
+}
+
+function removes({ request }: Execution, { path }: Effect): boolean {
+  return request.removes.some((prefix) => path.startsWith(prefix));
+}
+
+function effectAt({ request }: Execution, path: string): Effect | undefined {
+  return request.effects.find((each) => each.path === path);
+}

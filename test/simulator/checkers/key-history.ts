@@ -1,0 +1,270 @@
+import type { Violation } from "../violation.ts";
+import type { Allows, Excuse } from "./excuses.ts";
+
+/**
+ * What the clients of one key have sent and received, and what follows from that for any kind of bucket. It knows
+ * nothing of records, dots or contexts' contents. values.ts, lww.ts and documents.ts have the rules of each kind.
+ *
+ * Times are virtual, and taken at the node, because a client could be that fast. Names that end in `ClockMs`, and
+ * expiry times, are cluster time.
+ */
+
+export interface KeyHistory {
+  readonly writes: Write[];
+  readonly reads: Read[];
+  readonly causes: Causes;
+}
+
+/** What has really happened to the key, as far as an excuse depends on it. */
+export interface Causes {
+  /** N, or the number of nodes if that is less. */
+  readonly replicas: number;
+  /** An event after which even quorums that overlap can miss a write (exemptions.ts). */
+  damage: { readonly reason: Excuse; readonly sinceMs: number } | undefined;
+  /** When a node last lost data, or -1. */
+  lastLossMs: number;
+  /** Whether its version vector can have been too long for a context. */
+  hasLongVector: boolean;
+  /** How many requests and removed counters it remembers, and for how long. */
+  readonly memory: { readonly requests: number; readonly markers: number; readonly idleMs: number };
+}
+
+export interface Request {
+  readonly id: string;
+  readonly kind: "put" | "delete" | "renewal" | "update" | "if_exists" | "if_new";
+  /** The paths of a document at and below which it removes or overwrites what it finds, such as "/tags/". */
+  readonly removes: readonly string[];
+  readonly effects: readonly Effect[];
+  readonly ttlMs?: number | undefined;
+  readonly maxAgeMs?: number | undefined;
+  /** Undefined if it has none, so that the node reads the key. */
+  readonly context?: Context | undefined;
+}
+
+/** Something that a read can show. The *signature* of a write is its value, or a field that no other write sets. */
+export interface Effect {
+  readonly kind: "signature" | "member" | "value" | "increment" | "take";
+  readonly path: string;
+  /** Unique within its key. */
+  readonly token: string;
+}
+
+/** All that a client knows about a context is where it came from. */
+export interface Context {
+  /** The writes that were shown with it, and those that have returned it since. */
+  readonly ids: readonly string[];
+  readonly read?: Read | undefined;
+}
+
+export interface Write extends Request {
+  readonly startMs: number;
+  /** Those that reached a node, in that order. */
+  readonly attempts: Attempt[];
+  /** When nodes really executed it. That only limits excuses: a write that ran once gets none for having run twice. */
+  readonly runs: Span[];
+}
+
+/** The time that a node spent on a request, and by how much its cluster time was ahead of virtual time meanwhile. */
+export interface Span {
+  readonly startMs: number;
+  readonly endMs: number;
+  readonly minOffsetMs: number;
+  readonly maxOffsetMs: number;
+}
+
+export interface Reader extends Pick<Span, "startMs" | "endMs"> {
+  /** How many of the key's owners it has certainly heard from. Infinity for the final read of a converged cluster. */
+  readonly readOwners: number;
+}
+
+export interface Attempt extends Span, Reader {
+  readonly outcome: "acknowledged" | "rejected" | "unknown";
+  /** How many of the owners have certainly stored it, if it was acknowledged. */
+  readonly writeOwners: number;
+  /** The expiry that it was told, or undefined if it was told none. */
+  readonly expiresAtMs: number | undefined;
+}
+
+export interface Read extends Span, Reader {
+  /** How often it shows each token. */
+  readonly shown: ReadonlyMap<string, number>;
+  /** The highest cluster time that any node has read since each of these times, which are ascending. */
+  readonly peaks: readonly { readonly atMs: number; readonly readingMs: number }[];
+}
+
+export type Finding = Omit<Violation, "atMs">;
+
+/** The rules of one kind of bucket. Returns the first one that the read breaks. */
+export type Rules = (view: View) => Finding | undefined;
+
+/** A renewal adds a sixteenth to its TTL. */
+export const RENEWAL_FACTOR = 17 / 16;
+
+/** Nothing that is deleted or has expired leaves a disk sooner than this. */
+export const MIN_RETENTION_MS = 30_000;
+
+/** The history as it bears on one read. Each excuse that is allowed makes it certain of less. */
+export class View {
+  readonly read: Read;
+  readonly causes: Causes;
+  readonly allows: Allows;
+  /** The writes that can have affected the read, in the order in which they began. */
+  readonly writes: readonly Write[];
+  /** Those of them that it must reflect. */
+  readonly due: readonly Write[];
+  readonly #history: KeyHistory;
+  readonly #latestClocksMs = new Map<number, number>();
+
+  constructor(history: KeyHistory, read: Read, allows: Allows) {
+    this.#history = history;
+    this.read = read;
+    this.causes = history.causes;
+    this.allows = allows;
+    const isShown = ({ effects }: Write): boolean =>
+      effects.some(
+        ({ token }) => read.shown.has(token) || history.reads.some(({ shown }) => shown.has(token)),
+      );
+    const hasFailedAndRun = ({ attempts, runs }: Write): boolean =>
+      runs.length > 0 && attempts.some(({ outcome }) => outcome === "unknown");
+    this.writes = history.writes.filter(
+      (write) =>
+        write.startMs < read.endMs &&
+        (isAcknowledged(write) || isShown(write) || (hasFailedAndRun(write) && allows("failed write"))),
+    );
+    this.due = this.writes.filter((write) => this.mustSee(read, write));
+  }
+
+  get isFinal(): boolean {
+    return this.read.readOwners === Infinity;
+  }
+
+  shows({ effects }: Write): boolean {
+    return effects.some(({ kind, token }) => kind === "signature" && this.read.shown.has(token));
+  }
+
+  /** A read sees every write that was acknowledged before it began, or a successor. */
+  mustSee({ startMs, endMs, readOwners }: Reader, { attempts }: Write): boolean {
+    const { replicas, damage } = this.causes;
+    const isSeen = attempts.some(
+      (each) =>
+        each.outcome === "acknowledged" &&
+        each.endMs < startMs &&
+        (each.writeOwners + readOwners > replicas || !this.allows("stale read")),
+    );
+    const isDamaged = damage !== undefined && damage.sinceMs < endMs && readOwners < Infinity;
+    return isSeen && !(isDamaged && this.allows(damage.reason));
+  }
+
+  /** Whether `later` was certainly based on a state that included `earlier`. Any of its attempts may be the one that ran. */
+  hasSeen(later: Write, earlier: Write): boolean {
+    const { context, attempts } = later;
+    if (context === undefined)
+      return attempts.every((each) => each.outcome === "rejected" || this.mustSee(each, earlier));
+    return (
+      context.ids.includes(earlier.id) || (context.read !== undefined && this.mustSee(context.read, earlier))
+    );
+  }
+
+  /** Whether `later` certainly comes after `earlier` where writes are ordered by time. */
+  follows(later: Write, earlier: Write): boolean {
+    if (later === earlier) return false;
+    if (this.hasSeen(later, earlier) && !this.hasRunTwice(earlier)) return true;
+    const endMs = this.actsUntilMs(earlier);
+    if (later.startMs <= endMs) return false;
+    return this.latestClockMs(endMs) < earliestClockMs(later) || !this.allows("clock skew");
+  }
+
+  /** A write has taken effect by the time that it is first acknowledged. */
+  actsUntilMs(write: Write): number {
+    const { attempts, runs } = write;
+    let ackedMs = Infinity;
+    for (const { outcome, endMs } of attempts)
+      if (outcome === "acknowledged") ackedMs = Math.min(ackedMs, endMs);
+    if (ackedMs < Infinity && !this.hasRunTwice(write)) return ackedMs;
+    return Math.max(...[...attempts, ...runs].map(({ endMs }) => endMs));
+  }
+
+  /**
+   * Exception 1. It does not apply if every other attempt had to find the first, and the key has room for all retries.
+   * A single attempt can run twice on a document, which is the only kind of data whose writes remove paths.
+   */
+  hasRunTwice(write: Write): boolean {
+    const [first, ...others] = write.attempts;
+    if (write.runs.length < 2 || !this.allows("exception 1")) return false;
+    const retried = this.#history.writes.filter(({ attempts }) => attempts.length > 1);
+    if (write.removes.length > 0 || retried.length > this.causes.memory.requests) return true;
+    const firstOnly = { ...write, attempts: [first!] };
+    const isOnTime = (each: Span): boolean => Math.abs(each.maxOffsetMs - first!.minOffsetMs) < MAX_SKEW_MS;
+    return !others.every(
+      (each) => this.mustSee(each, firstOnly) && (isOnTime(each) || !this.allows("clock skew")),
+    );
+  }
+
+  /** The latest timestamp that a write can have had at this time. It is later than all that it has read, by 1 ms each. */
+  latestClockMs(atMs: number): number {
+    let latestMs = this.#latestClocksMs.get(atMs);
+    if (latestMs !== undefined) return latestMs;
+    const { writes, reads } = this.#history;
+    const spans = [...reads, ...writes.flatMap(({ attempts, runs }) => [...attempts, ...runs])].filter(
+      ({ startMs }) => startMs < atMs,
+    );
+    latestMs = spans.length + Math.max(...spans.map((each) => Math.min(each.endMs, atMs) + each.maxOffsetMs));
+    this.#latestClocksMs.set(atMs, latestMs);
+    return latestMs;
+  }
+
+  /** Whether what this write was promised until `untilMs` can have expired by the time of the read. */
+  mayHaveExpired(
+    write: Write,
+    untilMs = earliestClockMs(write) + (write.ttlMs ?? Infinity),
+    read = this.read,
+  ): boolean {
+    if (untilMs <= read.endMs + read.maxOffsetMs) return true;
+    const peak = read.peaks.find(({ atMs }) => atMs >= write.startMs);
+    return peak !== undefined && untilMs <= peak.readingMs && this.allows("clock skew");
+  }
+
+  /** Whether a value must have expired before the read, even with all renewals. */
+  mustHaveExpired(write: Write): boolean {
+    const { ttlMs = Infinity, maxAgeMs = ttlMs, attempts } = write;
+    const renewals = this.writes.filter(({ kind }) => kind === "renewal");
+    if (ttlMs === Infinity) return false;
+    const untilMs = Math.max(...attempts.map(({ endMs, maxOffsetMs }) => endMs + maxOffsetMs));
+    const lifeMs = renewals.length === 0 ? ttlMs : maxAgeMs;
+    return untilMs + lifeMs < this.read.startMs + this.read.minOffsetMs;
+  }
+
+  /** What was gone stays gone: finds an earlier read that had to see this write, but lacked what the final one shows. */
+  findReadWithout(write: Write, { token }: Effect): Read | undefined {
+    if (!this.isFinal || this.hasRunTwice(write)) return undefined;
+    return this.#history.reads.find(
+      (each) =>
+        !each.shown.has(token) &&
+        this.mustSee(each, write) &&
+        !(this.causes.lastLossMs >= each.startMs && this.#hasFailedWrite(each) && this.allows("lost disk")),
+    );
+  }
+
+  #hasFailedWrite({ endMs }: Read): boolean {
+    return this.#history.writes.some(
+      (each) => each.startMs < endMs && each.runs.length > 0 && !isAcknowledged(each),
+    );
+  }
+}
+
+/** The documented bound on the difference between two nodes' cluster time. */
+export const MAX_SKEW_MS = 1_000;
+
+export function isAcknowledged({ attempts }: Write): boolean {
+  return attempts.some(({ outcome }) => outcome === "acknowledged");
+}
+
+/** The earliest timestamp that a write can have. */
+export function earliestClockMs({ attempts, runs }: Write): number {
+  return Math.min(...[...attempts, ...runs].map(({ startMs, minOffsetMs }) => startMs + minOffsetMs));
+}
+
+/** The effects of a put of a value. */
+export function valueEffects(id: string): Effect[] {
+  return [{ kind: "signature", path: "/", token: id }];
+}

@@ -1,0 +1,312 @@
+import type {
+  ReadResult,
+  RenewResult,
+  RequestOptions,
+  WriteResult,
+} from "../../../node/core/coordinator/types.ts";
+import type { NodeId } from "../../../node/core/node-id.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
+import type { VisibleSibling } from "../../../node/core/version/kind.ts";
+import { recordLimits } from "../../../node/core/version/limits.ts";
+import { checkDocument } from "../checkers/documents.ts";
+import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
+import type { Allows } from "../checkers/excuses.ts";
+import {
+  type Attempt,
+  type Finding,
+  isAcknowledged,
+  type KeyHistory,
+  type Read,
+  type Request,
+  type Rules,
+  type Span,
+  View,
+  type Write,
+} from "../checkers/key-history.ts";
+import { checkLww } from "../checkers/lww.ts";
+import { checkValues } from "../checkers/values.ts";
+import type { DataWorkload, Forgery } from "../checkers/verdicts.ts";
+import type { Cluster } from "../cluster.ts";
+import { hasFeature } from "../scenario.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { bucketAndKey } from "./bucket.ts";
+import { decodeValue } from "./written-value.ts";
+
+type Workload = Exclude<DataWorkload, "conditional_writes">;
+type Result = ReadResult | WriteResult | RenewResult;
+type Parse = (siblings: readonly VisibleSibling[]) => Read["shown"];
+
+const RULES: Record<Workload, Rules> = {
+  registers: checkValues,
+  items: checkValues,
+  last_write_wins: checkLww,
+  documents: checkDocument,
+};
+
+/** A put gives up on its read after a quarter of its timeout. */
+const READ_SHARE = 0.2;
+const FINAL_ATTEMPTS = 5;
+const FINAL_TIMEOUT_MS = 8_000;
+const FORGERIES_PER_KEY = 3;
+
+/**
+ * Records the history of one key as its clients see it, with the faults that touch each request, and has it judged
+ * (checkers/key-history.ts). All instances for one key share that history.
+ */
+export class ObservedKey {
+  readonly key: string;
+  readonly history: KeyHistory;
+  readonly #cluster: Cluster;
+  readonly #workload: Workload;
+  readonly #parse: Parse;
+  /** How many of the reads have been judged. */
+  #judged = 0;
+
+  constructor(cluster: Cluster, key: string, workload: Workload, parse: Parse = parseValues) {
+    const { scenario, hosts, settings } = cluster;
+    this.key = key;
+    this.#cluster = cluster;
+    this.#workload = workload;
+    this.#parse = parse;
+    const requests = workload === "documents" ? settings.maxLoggedRequests : recordLimits.attempts;
+    const causes = {
+      replicas: Math.min(scenario.replicas, hosts.length),
+      damage: undefined,
+      lastLossMs: -1,
+      hasLongVector: false,
+      memory: { requests, markers: recordLimits.markers, idleMs: settings.documentIdleMs },
+    };
+    this.history = cluster.histories.get(key) ?? { writes: [], reads: [], causes };
+    cluster.keys.add(key);
+    cluster.histories.set(key, this.history);
+  }
+
+  /** Must be called before the first attempt is sent. */
+  add(request: Request): Write {
+    const write = { ...request, startMs: this.#cluster.loop.nowMs, attempts: [], runs: [] };
+    this.history.writes.push(write);
+    return write;
+  }
+
+  /** Passes a get to a node. `onRead` gets what the history has recorded of its response. */
+  async get(node: DynamoNode, options: RequestOptions, onRead?: (read: Read) => void): Promise<ReadResult> {
+    const startMs = this.#cluster.loop.nowMs;
+    const result = await node.get({ ...bucketAndKey(this.key), requestId: "", options });
+    if (result.kind === "failed") return result;
+    const read = this.#toRead(result.siblings, spanOnAll(this.#cluster, startMs), result.ownersResponded);
+    this.history.reads.push(read);
+    onRead?.(read);
+    return result;
+  }
+
+  /** Records an attempt that `send` passes to this node. It ends with its response, or with the process. */
+  async attempt<T extends Result>(
+    write: Write,
+    { node, options, number }: { node: DynamoNode; options: RequestOptions; number: number },
+    send: () => Promise<T>,
+  ): Promise<T> {
+    const cluster = this.#cluster;
+    const [host, startMs] = [cluster.hosts.find((each) => each.node === node)!, cluster.loop.nowMs];
+    const countOwners = this.#watchOwners(host, options);
+    const open = { startMs, endMs: Infinity, minOffsetMs: Infinity, maxOffsetMs: -Infinity };
+    const unknown = { outcome: "unknown", readOwners: 0, writeOwners: 0, expiresAtMs: undefined } as const;
+    const index = write.attempts.push({ ...open, ...unknown }) - 1;
+    const unsubscribe = host.onDeath(() => {
+      write.attempts[index] = { ...cluster.spanOn([host.id], startMs), ...unknown };
+    });
+    const result: Result = await send();
+    if (host.node !== node) return result as T;
+    unsubscribe();
+    const hasValues = this.#workload !== "documents" && write.kind !== "renewal";
+    // The node that receives a put or delete of a value gives it its timestamp.
+    const span = hasValues ? cluster.spanOn([host.id], startMs) : spanOnAll(cluster, startMs);
+    const owners = countOwners({
+      mayGiveUp: hasValues && (write.kind === "put" || write.context !== undefined),
+    });
+    // The first attempt of a write with a context reads nothing.
+    const readOwners = write.context !== undefined && number === 1 ? 0 : owners.read;
+    const read = result.kind === "read" ? this.#toRead(result.siblings, span, readOwners) : undefined;
+    if (read !== undefined) this.history.reads.push(read);
+    write.attempts[index] = {
+      ...span,
+      ...toOutcome(write, result, read),
+      readOwners,
+      writeOwners: owners.write,
+    };
+    return result as T;
+  }
+
+  /**
+   * Reads the key from all owners of a converged cluster, and judges that response and all earlier ones. `alsoCheck` is
+   * another check of the final response, which doctored ones must pass too.
+   */
+  async check(
+    alsoCheck?: (
+      siblings: readonly VisibleSibling[],
+      read: Read,
+    ) => (shown: Read["shown"], allows: Allows) => Finding | undefined,
+  ): Promise<void> {
+    const { verdicts, scenario } = this.#cluster;
+    const { history, key } = this;
+    const final = await readFromAllOwners(this.#cluster, key);
+    if (final === undefined) return;
+    const read = this.#toRead(final.siblings, final.span, Infinity);
+    this.#recordCauses();
+    const rules = (each: Read, allows: Allows): Finding | undefined => {
+      const finding = RULES[this.#workload](new View(history, each, allows));
+      const name = each.readOwners === Infinity ? "the final read" : `the read at ${each.endMs.toFixed(3)}`;
+      return finding && { ...finding, detail: `in ${name}, ${finding.detail}` };
+    };
+    const other = alsoCheck?.(final.siblings, read);
+    const checkFinal = (shown: Read["shown"]) => (allows: Allows) =>
+      rules({ ...read, shown }, allows) ?? other?.(shown, allows);
+    const isCorrect =
+      history.reads
+        .slice(this.#judged)
+        .every((each) => verdicts.judge(key, (allows) => rules(each, allows))) &&
+      verdicts.judge(key, checkFinal(read.shown));
+    this.#judged = history.reads.length;
+    if (isCorrect && hasFeature(scenario, "default_quorums"))
+      for (const [forgery, shown] of this.#doctor(read.shown))
+        verdicts.measure(this.#workload, forgery, checkFinal(shown));
+  }
+
+  /** Forges final responses: without something that was acknowledged, with something that is gone, or with an increment twice. */
+  #doctor(shown: Read["shown"]): [Forgery, Read["shown"]][] {
+    const random = this.#cluster.random.fork("forgeries", this.key);
+    const all = this.history.writes
+      .filter(isAcknowledged)
+      .flatMap((write) =>
+        write.effects.filter(({ kind }) => kind !== "take").map((effect) => ({ write, effect })),
+      );
+    const pick = (isCandidate: (each: (typeof all)[number]["effect"]) => boolean): typeof all =>
+      random.shuffled(all.filter(({ effect }) => isCandidate(effect))).slice(0, FORGERIES_PER_KEY);
+    const change = (
+      from: Read["shown"],
+      { write, effect }: (typeof all)[number],
+      times: number,
+    ): Read["shown"] => {
+      // A signature stands for its whole write.
+      const tokens = (effect.kind === "signature" ? write.effects : [effect]).map(({ token }) => token);
+      const counts = [...from, ...tokens.map((token) => [token, times] as const)];
+      return new Map([...new Map(counts)].filter(([, count]) => count > 0));
+    };
+    const others = this.#workload === "last_write_wins" ? new Map() : shown;
+    const forge = (forgery: Forgery, candidates: typeof all, from: Read["shown"], times: number) =>
+      candidates.map((each): [Forgery, Read["shown"]] => [forgery, change(from, each, times)]);
+    return [
+      ...forge(
+        "dropped write",
+        pick(({ token }) => shown.has(token)),
+        shown,
+        0,
+      ),
+      ...forge(
+        "revived write",
+        pick(({ token }) => !shown.has(token)),
+        others,
+        1,
+      ),
+      ...forge(
+        "doubled increment",
+        pick(({ kind, token }) => kind === "increment" && shown.get(token) === 1),
+        shown,
+        2,
+      ),
+    ];
+  }
+
+  /**
+   * Returns a function that tells, when the request ends, how many owners its read and its write have certainly reached.
+   * A fallback node counts toward W once it has a hint, and toward R if it has one or too few owners are healthy.
+   */
+  #watchOwners(host: SimulatedHost, options: RequestOptions) {
+    const cluster = this.#cluster;
+    const { hosts, hints, loop, scenario } = cluster;
+    const { key } = this;
+    const startMs = loop.nowMs;
+    const { pr = 0, pw = 0 } = options;
+    const r = Math.max(options.r ?? scenario.readQuorum, pr);
+    const w = Math.max(options.w ?? scenario.writeQuorum, pw);
+    const rings = cluster.activeRings();
+    const available = cluster.availableOwners(key).filter((id) => cluster.mayExchange(host.id, id));
+    const isHealthy = (id: NodeId): boolean =>
+      cluster.countsForQuorum(id) && cluster.isUndisruptedSince(id, startMs);
+    return ({ mayGiveUp }: { mayGiveUp: boolean }): { read: number; write: number } => {
+      const { owners } = cluster.preferenceList(key);
+      const others = cluster.changesRing ? hosts : hosts.filter(({ id }) => !owners.includes(id));
+      const mayHaveHint = (each: SimulatedHost): boolean =>
+        readDurableRecords(each, key).hint !== undefined ||
+        hints.removedSince(rowKeyFor(key), startMs) ||
+        (cluster.dataLossMs(each.id) ?? -1) >= startMs;
+      const hasHint = others.some(mayHaveHint);
+      const isHealthyQuorum =
+        loop.nowMs - startMs < READ_SHARE * (options.timeoutMs ?? scenario.requestTimeoutMs) &&
+        available.filter(isHealthy).length >= r &&
+        new Set([...rings, ...cluster.activeRings()]).size <= 1;
+      const needsR = !mayGiveUp || options.r !== undefined || pr > 0;
+      const hasR = (isHealthyQuorum && !hasHint) || (needsR && others.length === 0);
+      return { read: hasR ? r : pr, write: hasHint ? pw : w };
+    };
+  }
+
+  #recordCauses(): void {
+    const { exemptions, hosts, registry } = this.#cluster;
+    const { causes, reads, writes } = this.history;
+    causes.damage = exemptions.find(this.key, [...reads, ...writes.flatMap(({ attempts }) => attempts)]);
+    causes.lastLossMs = Math.max(...hosts.map(({ id }) => this.#cluster.dataLossMs(id) ?? -1));
+    causes.hasLongVector = registry.mayShortenContexts(this.key);
+  }
+
+  #toRead(siblings: readonly VisibleSibling[], span: Span, readOwners: number): Read {
+    return { ...span, readOwners, shown: this.#parse(siblings), peaks: this.#cluster.clocks.peaks() };
+  }
+}
+
+/** A get that a healed cluster must serve. Resolves to undefined, and reports a violation, if it does not. */
+export async function readFromAllOwners(
+  cluster: Cluster,
+  key: string,
+): Promise<{ siblings: readonly VisibleSibling[]; span: Span } | undefined> {
+  let reason = "";
+  for (let attempt = 1; attempt <= FINAL_ATTEMPTS; attempt++) {
+    const [host, startMs] = [cluster.members[0]!, cluster.loop.nowMs];
+    const r = cluster.preferenceList(key).owners.length;
+    const options = { r, w: undefined, pr: r, pw: undefined, timeoutMs: FINAL_TIMEOUT_MS };
+    const result = await host.node!.get({ ...bucketAndKey(key), requestId: "", options });
+    if (result.kind === "read") return { siblings: result.siblings, span: spanOnAll(cluster, startMs) };
+    reason = result.message;
+    await cluster.sleep(3_000);
+  }
+  cluster.reportViolation("wrongly_rejected", `a healed cluster serves no get of ${key}: ${reason}`);
+  return undefined;
+}
+
+/** Any node can have read the clock for a request that may be forwarded. */
+function spanOnAll(cluster: Cluster, startMs: number): Span {
+  return cluster.spanOn(
+    cluster.hosts.map(({ id }) => id),
+    startMs,
+  );
+}
+
+function toOutcome(
+  write: Write,
+  result: Result,
+  read: Read | undefined,
+): Pick<Attempt, "outcome" | "expiresAtMs"> {
+  if (result.kind === "failed")
+    return { outcome: result.maybeApplied ? "unknown" : "rejected", expiresAtMs: undefined };
+  if (result.kind === "renewed") return { outcome: "acknowledged", expiresAtMs: result.expiresAtMs };
+  // The response to a retry may be about a later document.
+  const isOwn = result.kind === "read" && write.effects.some(({ token }) => read!.shown.has(token));
+  return {
+    outcome: "acknowledged",
+    expiresAtMs: isOwn ? result.siblings[0]!.lifetime.expiresAtMs : undefined,
+  };
+}
+
+/** checkers/reads.ts reports bytes that no client wrote. */
+function parseValues(siblings: readonly VisibleSibling[]): Read["shown"] {
+  return new Map(siblings.map(({ value }) => [decodeValue(value)?.id ?? "", 1]));
+}
