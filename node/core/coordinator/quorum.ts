@@ -92,12 +92,13 @@ function checkRange(name: string, value: number | undefined, min: number, n: num
  * responses count toward R:
  *
  * - an owner's record or not-found;
- * - a record that a fallback node holds as a hint;
+ * - a record that a fallback node holds as a hint for an owner that is down;
  * - any other response from a non-owner, but only after all healthy owners have responded.
  *
  * The last rule exists because a fallback node that never saw the key knows nothing about it, and two of them
  * could form a quorum without the owner that has it. Likewise, a previous owner still has its replica after a
- * ring change but receives no new writes.
+ * ring change but receives no new writes. Nor does a hint whose owner is back: with an owner that has missed the
+ * latest write, it would outvote the two that have it and are merely slow.
  *
  * If a healthy owner fails to respond, because its send window is full or its row is corrupt, responses of
  * the third kind do not count: unavailable is not the same as not found. The same applies if an owner returns
@@ -160,15 +161,15 @@ export class ReadQuorumTracker {
   get reached(): boolean {
     let counted = 0;
     let ownerResponses = 0;
-    let fallbacksWithoutHint = 0;
+    let otherResponses = 0;
     for (const [node, response] of this.#responses) {
       const isOwner = this.#owners.includes(node);
       if (isOwner) ownerResponses += 1;
-      if (isOwner || isHint(response)) counted += 1;
-      else fallbacksWithoutHint += 1;
+      if (isOwner || this.#standsInForOwner(response)) counted += 1;
+      else otherResponses += 1;
     }
-    if (counted < this.#quorum.r && fallbacksWithoutHint > 0 && this.#allOwnersResponded())
-      counted += fallbacksWithoutHint;
+    if (counted < this.#quorum.r && otherResponses > 0 && this.#allOwnersResponded())
+      counted += otherResponses;
     return counted >= this.#quorum.r && ownerResponses >= this.#quorum.pr;
   }
 
@@ -192,6 +193,12 @@ export class ReadQuorumTracker {
     this.#recoveringRecords?.forEach((found, node) => visit(node, found));
   }
 
+  #standsInForOwner(response: ReadResponse): boolean {
+    const isDown = (owner: NodeId): boolean =>
+      this.#owners.includes(owner) && !this.#healthyOwners.includes(owner);
+    return response.kind === "found" && response.hintFor.some(isDown);
+  }
+
   /** A recovering owner's not-found counts as a response only if another node has the key. */
   #allOwnersResponded(): boolean {
     for (const owner of this.#healthyOwners) {
@@ -206,10 +213,6 @@ export class ReadQuorumTracker {
     for (const response of this.#responses.values()) if (response.kind === "found") return true;
     return false;
   }
-}
-
-function isHint(response: ReadResponse): boolean {
-  return response.kind === "found" && response.hintFor.length > 0;
 }
 
 export interface FoundResponse {

@@ -204,20 +204,19 @@ function checkWaitedForOwners(
   if (guarantee.rings.size > 1 || hasNewRing(cluster, guarantee)) return;
   if (loop.nowMs - guarantee.atMs > scenario.requestTimeoutMs * 0.8) return;
   const { owners } = cluster.preferenceList(key);
-  // A record from a fallback node counts immediately, and this check cannot see which nodes formed the
-  // quorum.
-  const hasFound = (result.context?.length ?? 0) > 0;
-  const fallbackRecords = hosts
-    .filter(({ id }) => !owners.includes(id))
-    .map((host) => readDurableRecords(host, key));
-  if (hasFound && fallbackRecords.some(({ hint }) => hint !== undefined)) return;
-  if (hasFound && cluster.hints.removedSince(rowKeyFor(key), guarantee.atMs)) return;
   const availableOwners = owners.filter(
     (owner) =>
       guarantee.availableOwners.has(owner) &&
       cluster.countsForQuorum(owner) &&
       cluster.isUndisruptedSince(owner, guarantee.atMs),
   );
+  // A hint for an owner that is down counts immediately, and this check cannot see which nodes formed the quorum.
+  const mayCountHint = availableOwners.length < owners.length && (result.context?.length ?? 0) > 0;
+  const fallbackRecords = hosts
+    .filter(({ id }) => !owners.includes(id))
+    .map((host) => readDurableRecords(host, key));
+  if (mayCountHint && fallbackRecords.some(({ hint }) => hint !== undefined)) return;
+  if (mayCountHint && cluster.hints.removedSince(rowKeyFor(key), guarantee.atMs)) return;
   if (availableOwners.length <= result.ownersResponded) return;
   const detail = `${key}: the read waited for only ${result.ownersResponded} of ${availableOwners.length} available owners`;
   cluster.reportViolation("not_found_too_early", detail);

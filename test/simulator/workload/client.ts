@@ -15,7 +15,6 @@ import { toStoredName } from "../../../node/core/version/item-name.ts";
 import { emptyVectorClock, includes } from "../../../node/core/version/vector-clock.ts";
 import { checkAcknowledgment } from "../checkers/acknowledgments.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
-import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import { checkFinalStates } from "../checkers/final-state.ts";
 import { valueEffects, type Write } from "../checkers/key-history.ts";
 import { type Page, type PageOrder, ScanChecker, scanOrder } from "../checkers/scans.ts";
@@ -197,15 +196,18 @@ export class Client {
 
   /**
    * Reads the key and renews it. Every value that a read from R owners must see then has to live until the
-   * returned expiry time. That is not required if a node was down or a fallback node has a hint for the key,
-   * because a fallback node without the value may have responded.
+   * returned expiry time. That is not required if a node was down or still marked down, because a fallback node
+   * without the value may have responded.
    */
   async #renew(key: string, random: SeededRandom): Promise<void> {
-    const { history, scenario, expiry, loop, marks, hosts, hints } = this.#cluster;
+    const { history, scenario, expiry, loop, marks } = this.#cluster;
     await this.get(key, random.fork("shown"));
     const sinceMs = loop.nowMs;
     const { ttlMs } = generateTimeToLive(random.fork("life"), scenario.expiry!);
     const guarantee = captureReadGuarantee(this.#cluster, key, scenario.readQuorum);
+    const wereAllUp = this.#cluster
+      .preferenceList(key)
+      .owners.every((id) => this.#cluster.isConsideredUp(id));
     const live = guarantee.dots.filter(({ writeId }) => !expiry.mayHaveExpired(writeId));
     const request = { ...bucketAndKey(key), requestId: "", options: NO_OPTIONS, ttlMs };
     const observed = observe(this.#cluster, key);
@@ -218,8 +220,7 @@ export class Client {
     const { expiresAtMs } = response.result;
     if (expiresAtMs === undefined || !expiry.isClusterTimeReliable) return;
     if (!this.#cluster.isStableFor(loop.nowMs - sinceMs)) return;
-    if (hosts.some((host) => readDurableRecords(host, key).hint !== undefined)) return;
-    if (hints.removedSince(rowKeyFor(key), sinceMs)) return;
+    if (!wereAllUp) return;
     for (const { writeId } of live) {
       const write = history.write(writeId);
       if (write?.expiresAtMs !== undefined) write.expiresAtMs = Math.max(write.expiresAtMs, expiresAtMs);

@@ -4,6 +4,7 @@ import type { RequestOptions } from "../../../../../node/core/coordinator/types.
 import { startCluster, type TestNode } from "../cluster-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
 import { CART, noOptions } from "./coordinator-harness.ts";
+import { connect, type KeyClient } from "./key-client.ts";
 
 /**
  * For each two pairs of nodes, puts a value while only the first pair is up, and gets it while only the second is.
@@ -57,5 +58,48 @@ describe("a get after an acknowledged put, whichever two nodes serve each", () =
   it("is current or fails with pr=2 and pw=2 on four nodes", async () => {
     const options = { ...noOptions, pr: 2, pw: 2 };
     expect(await readAfterWrite(4, options)).to.deep.equal(["current", "quorum_unreachable"]);
+  });
+});
+
+describe("a request that reads while all owners are up, and those with the current value are slow", () => {
+  const timeToLive = { ttlMs: 10_000, maxAgeMs: 600_000 };
+  let client: KeyClient;
+
+  // The coordinator has missed the current value, and a fallback node still has a hint with the old one.
+  beforeEach(async () => {
+    client = await connect("sessions", 4);
+    const { cluster, owners, fallbacks } = client;
+    const [a, b, c] = owners;
+    c.crash();
+    await cluster.settle();
+    expect(await client.write({ text: "old", timeToLive })).to.equal("ok");
+    const { context } = await client.get();
+    cluster.drop(({ from, endpoint }) => from === fallbacks[0] && /^(replicate|handoff)/.test(endpoint));
+    await c.restart();
+    await cluster.advance(2_000);
+    cluster.drop(
+      ({ to, endpoint, isResponse }) => endpoint === "replicate" && !isResponse && to !== b && to !== c,
+    );
+    expect(await client.write({ text: "current", context, timeToLive }, b)).to.equal("ok");
+    cluster.drop(({ from, to, endpoint, deliver }) => {
+      const isSlow = endpoint === "read" && to === a && (from === b || from === c);
+      if (isSlow) cluster.loop.after(400, deliver);
+      return isSlow;
+    });
+  });
+
+  it("gets the current value", async () => {
+    expect((await client.get()).values).to.deep.equal(["current"]);
+  });
+
+  it("renews the current value", async () => {
+    expect(await client.renew(60_000)).to.equal("ok");
+    await client.cluster.advance(30_000);
+    expect(await client.values()).to.deep.equal(["current"]);
+  });
+
+  it("deletes the current value", async () => {
+    expect(await client.write({})).to.equal("ok");
+    expect(await client.values()).to.deep.equal([]);
   });
 });

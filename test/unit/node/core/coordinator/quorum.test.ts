@@ -56,7 +56,7 @@ describe("ReadQuorumTracker", () => {
     expect(tracker.ownersResponded).to.equal(2);
   });
 
-  it("counts a fallback node's record immediately", () => {
+  it("counts a hint for an owner that is down immediately", () => {
     const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
     tracker.recordResponse(fallback, hint);
     tracker.recordResponse(a, notFound);
