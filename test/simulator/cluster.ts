@@ -512,6 +512,8 @@ export class Cluster {
     const quarantineData: NodePorts["quarantineData"] = (parts, reason) => {
       if (reason === "corrupt")
         this.#onCorruptDatabaseReplaced(this.host(ports.self), parts.includes("data"));
+      if (reason === "corrupt" && parts.includes("hints")) this.rings.onHintsReplaced(ports.self);
+      if (parts.includes("ring")) this.rings.onRingStoreLost(ports.self, "quarantine");
       ports.quarantineData(parts, reason);
     };
     const node = new DynamoNode({ ...ports, quarantineData });
@@ -617,16 +619,13 @@ type LossEvent = Extract<CoreEvent, { kind: "recovery_started" | "stale_data_det
 
 /**
  * I13, first half: only a node that actually lost data may detect a loss, because otherwise every restart
- * would remove a replica from read quorums. A node with stale data restarts without the affected databases,
- * and also without its ring store if data.db is among them.
+ * would remove a replica from read quorums. A node with stale data restarts without the affected databases.
  */
 function checkDetectedLoss(cluster: Cluster, id: NodeId, event: LossEvent): void {
   if (event.kind === "stale_data_detected") {
     // checkers/false-claims.ts checks whether the node was allowed to do this.
     cluster.recordDataLoss(cluster.host(id));
-    if (!event.databases.includes("data")) return;
-    cluster.rings.onRingStoreLost(id);
-    cluster.exemptions.onLoss(cluster.host(id));
+    if (event.databases.includes("data")) cluster.exemptions.onLoss(cluster.host(id));
   } else if (cluster.dataLossMs(id) !== undefined) cluster.marks.hit("data loss detected");
   else if (cluster.rings.hasEverLostStore(id)) cluster.marks.hit("ring store loss detected");
   else if (!cluster.claims.allowsRecovery(cluster.host(id), event.reason))

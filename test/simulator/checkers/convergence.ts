@@ -65,15 +65,21 @@ function findUnsettledRing(cluster: Cluster): string | undefined {
  */
 function findUnadmittedRingStore(cluster: Cluster): string | undefined {
   const ring = cluster.hostsByActiveRing()[0]?.node?.ring.current();
-  if (ring === undefined || !hasVotingMajority(cluster, ring)) return undefined;
+  if (ring === undefined || hasLostMajority(cluster, ring)) return undefined;
   const unlistedMember = ring.members.find((member) => !isListed(cluster, member));
   return unlistedMember && `the ring store of ${unlistedMember.id.slice(-2)} has not been admitted`;
 }
 
-/** Whether most voters still have the ring store with which the ring lists them. */
-export function hasVotingMajority(cluster: Cluster, ring: Ring): boolean {
+/**
+ * Whether faults have cost half of the voters the ring stores with which the ring lists them, which breaks an assumption
+ * in docs/concepts/guarantees.md. A store that its node has given up without cause does not count.
+ */
+export function hasLostMajority(cluster: Cluster, ring: Ring): boolean {
   const voters = votersOf(ring);
-  return 2 * voters.filter((voter) => isListed(cluster, voter)).length > voters.length;
+  const lost = voters.filter(
+    (voter) => !isListed(cluster, voter) && cluster.rings.hadCauseToLoseStore(voter.id),
+  );
+  return 2 * lost.length >= voters.length;
 }
 
 function isListed(cluster: Cluster, { id, ringStore }: RingMember): boolean {

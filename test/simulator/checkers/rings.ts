@@ -14,8 +14,22 @@ export class RingChecker {
   /** Nodes that lost their ring store at any point in this run. */
   readonly #nodesWithLostStore = new Set<NodeId>();
 
+  /** Nodes on which a fault has hit the ring store, or the file that shows whether that store is current. */
+  readonly #nodesWithCause = new Set<NodeId>();
+
+  /** Records that a fault has replaced hints.db or its identity, so the node must take stale data for a restored volume. */
+  onHintsReplaced(node: NodeId): void {
+    this.#nodesWithCause.add(node);
+  }
+
+  /** Whether a fault explains why the node no longer has its ring store. */
+  hadCauseToLoseStore(node: NodeId): boolean {
+    return this.#nodesWithCause.has(node);
+  }
+
   /** Records that the node lost its ring store, so its next ring comes from a peer. */
-  onRingStoreLost(node: NodeId): void {
+  onRingStoreLost(node: NodeId, by: "fault" | "quarantine" = "fault"): void {
+    if (by === "fault") this.#nodesWithCause.add(node);
     this.#ringNumbers.delete(node);
     this.#nodesWithoutRing.add(node);
     this.#nodesWithLostStore.add(node);

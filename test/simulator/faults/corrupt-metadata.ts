@@ -72,6 +72,7 @@ function flipIdentityBit(cluster: Cluster, host: SimulatedHost, random: SeededRa
   host.disk[name].replaceIdentity(decodeIdentity(bytes, simulatedHash));
   if (name === "data") cluster.losses.onDatabaseLoss(host.id, "emptied");
   if (name === "data") cluster.exemptions.onLoss(host);
+  if (name === "hints") cluster.rings.onHintsReplaced(host.id);
   cluster.recordDataLoss(host);
   cluster.claims.markPossiblyStale(host.id);
   cluster.marks.hit("bit flipped in an identity row");

@@ -274,6 +274,7 @@ export class FaultExecutor {
         (rowKey) => file.rows.get(rowKey) !== image.rows.get(rowKey),
       );
       if (file === host.disk.data) this.#cluster.exemptions.onLoss(host, image === emptyFile ? [] : changed);
+      if (file === host.disk.hints) this.#cluster.rings.onHintsReplaced(host.id);
       file.restore(image);
     }
   }

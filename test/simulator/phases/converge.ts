@@ -8,7 +8,7 @@ import {
   findReplicaDifference,
   findDivergence,
   findInconsistentLeaf,
-  hasVotingMajority,
+  hasLostMajority,
 } from "../checkers/convergence.ts";
 import { readDurableRecords } from "../checkers/durable-records.ts";
 import { findUnindexedRow } from "../checkers/expiry.ts";
@@ -87,14 +87,11 @@ export async function converge(cluster: Cluster): Promise<number> {
   return elapsedMs;
 }
 
-/**
- * A quarantine takes the ring store with it, which can leave the voters without a majority. An administrator then
- * recovers the ring with all members (docs/how-to/recovery.md).
- */
+/** If faults have left the voters without a majority, an administrator recovers the ring (docs/how-to/recovery.md). */
 function recoverRingIfStuck(cluster: Cluster): void {
   const [latest] = cluster.hostsByActiveRing();
   const ring = latest?.node?.ring.current();
-  if (ring === undefined || hasVotingMajority(cluster, ring)) return;
+  if (ring === undefined || !hasLostMajority(cluster, ring)) return;
   const survivors = votersOf(ring).map(({ id }) => id);
   const { generation, epoch } = ring;
   cluster.onRingRecovered();

@@ -371,8 +371,10 @@ export class StaleDataDetector {
     while (this.#needsConfirmation() && !(await this.#isRefillConfirmed()))
       await sleep(CONFIRM_RETRY_MS, timers);
     this.#isQuarantining = false;
-    // Most likely the entire volume was restored, so the ring store has lost its Paxos promises too.
-    const ring = this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
+    // If both databases have missed the round, the entire volume was restored, so the ring store has lost its Paxos
+    // promises too. Otherwise the node must keep its vote, which may be needed for a majority.
+    const isVolumeRestored = DATABASES.every((name) => this.#epochs[name].reached < this.#missedRound);
+    const ring = isVolumeRestored && this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
     if (this.isStale) quarantine([...this.#staleDatabases, ...ring], "stale");
   }
 

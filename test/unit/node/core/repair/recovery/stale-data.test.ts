@@ -91,6 +91,13 @@ describe("StaleDataDetector", () => {
     expect([...y.quarantined, ...z.quarantined]).to.deep.equal([]);
   });
 
+  it("keeps its ring store, and so its vote, if only the identity row of data.db is corrupt", async () => {
+    await runGcRound(100);
+    await x.restart(() => x.disk.data.replaceIdentity(undefined));
+    await cluster.advance(1_000);
+    expect(x.quarantined[0]).to.deep.equal(["data"]);
+  });
+
   it("does not wait for an owner whose recovery ends at the cutover, which depends on this node", async () => {
     const snapshot = takeSnapshot(x);
     await runGcRound(100);
