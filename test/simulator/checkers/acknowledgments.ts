@@ -1,3 +1,4 @@
+import type { PartitionRoutes } from "../../../node/core/ring/preference-list.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { covers } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
@@ -43,15 +44,25 @@ export function checkAcknowledgment(
     const dataLossMs = cluster.dataLossMs(host.id);
     if (hasWrite || (dataLossMs !== undefined && dataLossMs >= operation.invokedMs)) replicaCount += 1;
   }
-  // After a lost majority, the recovered ring may have fewer than W owners. All of them must then have the
-  // write.
-  const required = Math.min(w, ...cluster.ownerSets(key).map(({ length }) => length));
+  const required = Math.min(
+    w,
+    ...cluster.hostsByActiveRing().map((host) => fewestCopies(cluster.routesAt(host, key), w)),
+  );
   if (replicaCount < required) {
     cluster.reportViolation(
       "acknowledged_before_durable",
       `${id} of ${key}: only ${replicaCount} durable replicas for w=${w}`,
     );
   }
+}
+
+/**
+ * The fewest nodes that can hold a write which has W copies in each replica set. After a lost majority, a set may have
+ * fewer than W owners, and then needs one copy for each. One node can count in both sets, as an owner in one and a
+ * fallback node in the other.
+ */
+function fewestCopies({ writeSets }: PartitionRoutes, w: number): number {
+  return Math.min(w, Math.max(...writeSets.map(({ owners }) => owners.length)));
 }
 
 /**
