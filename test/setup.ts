@@ -3,6 +3,11 @@
  * worker.
  */
 import { execFileSync } from "node:child_process";
+import { checkRecords } from "./simulator/checkers/record-invariants.ts";
+
+checkRecords((problem) => {
+  throw new Error(`invalid record: ${problem}`);
+});
 
 // Tests run from source, but the nodes and commands that they spawn run from dist, as they do for users.
 if (process.env["MOCHA_WORKER_ID"] === undefined)

@@ -1,6 +1,7 @@
 import { recordLimits } from "../../node/core/version/limits.ts";
 import { ExecutionChecker } from "./checkers/executions.ts";
 import type { VerdictCounts } from "./checkers/verdicts.ts";
+import { checkRecords } from "./checkers/record-invariants.ts";
 import { Cluster } from "./cluster.ts";
 import type { Pair } from "./combinations.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
@@ -108,6 +109,7 @@ export async function simulate(
   const onUnhandledError = (error: unknown): void => cluster.reportViolation("core_threw", errorText(error));
   process.on("unhandledRejection", onUnhandledError);
   process.on("uncaughtException", onUnhandledError);
+  const stopCheckingRecords = checkRecords((problem) => cluster.reportViolation("invalid_record", problem));
   const nemesis = new Nemesis(cluster, recorded?.faults);
   let convergedMs: number | undefined;
   try {
@@ -117,6 +119,7 @@ export async function simulate(
     cluster.reportViolation("core_threw", errorText(error));
   } finally {
     Object.assign(recordLimits, REAL_LIMITS);
+    stopCheckingRecords();
     process.off("unhandledRejection", onUnhandledError);
     process.off("uncaughtException", onUnhandledError);
   }

@@ -136,6 +136,8 @@ export type ViolationKind =
   | "anti_entropy_incomplete"
   /** A write was rejected as definitely not applied, but was applied. */
   | "rejected_write_applied"
+  /** I16: a record that was built or merged breaks one of its invariants (checkers/record-invariants.ts). */
+  | "invalid_record"
   /** A node forwarded a write that had been forwarded to it. */
   | "forwarded_twice"
   /** A node marked a peer down based on time during which the node itself was paused. */

@@ -32,7 +32,7 @@ import {
   typeOfCells,
 } from "./document.ts";
 import { recordLimits } from "./limits.ts";
-import { type KeyRecord, latest, type Lifetime, NO_EXPIRY, type Sibling } from "./record.ts";
+import { built, type KeyRecord, latest, type Lifetime, NO_EXPIRY, type Sibling } from "./record.ts";
 import { appendToLog } from "./request-log.ts";
 import { type Dot, onlyActors, withDot } from "./vector-clock.ts";
 
@@ -440,7 +440,7 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion, execu
   };
   const log = entry === undefined ? document : appendToLog(document, entry, nowMs, settings);
   const { bucket, key, unknownFields } = record;
-  return { bucket, key, vectorClock, siblings: [head], document: { ...log, cells }, unknownFields };
+  return built({ bucket, key, vectorClock, siblings: [head], document: { ...log, cells }, unknownFields });
 }
 
 /** The record stays until the heads that this one replaces have expired, and for the retries of its request. */

@@ -92,6 +92,18 @@ export interface UnknownField {
   readonly bytes: Uint8Array;
 }
 
+/**
+ * Sees every record that is built or merged. Tests check the record's invariants here
+ * (test/simulator/checkers/record-invariants.ts), which a node cannot afford on every write.
+ */
+export const recordHook: { onBuilt: ((record: KeyRecord) => void) | undefined } = { onBuilt: undefined };
+
+/** Every function that builds a record returns it through this one. */
+export function built(record: KeyRecord): KeyRecord {
+  recordHook.onBuilt?.(record);
+  return record;
+}
+
 /** The initial record of a key, to which the first put or merge is applied. */
 export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Array }): KeyRecord {
   return { bucket, key, vectorClock: emptyVectorClock, siblings: [], unknownFields: [] };
@@ -112,16 +124,16 @@ export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
   if ((left.document ?? right.document) !== undefined)
-    return { ...versions, document: mergeDocuments(left, right) };
+    return built({ ...versions, document: mergeDocuments(left, right) });
   const merged = withAttempts(versions, joinAttempts(left.attempts, right.attempts));
-  return withConsensus(merged, mergeConsensus(left.consensus, right.consensus));
+  return built(withConsensus(merged, mergeConsensus(left.consensus, right.consensus)));
 }
 
 /** Replaces the field, or removes it if `consensus` is undefined. */
 export function withConsensus(record: KeyRecord, consensus: Consensus | undefined): KeyRecord {
   if (consensus === record.consensus) return record;
   const { consensus: _, ...versions } = record;
-  return consensus === undefined ? versions : { ...versions, consensus };
+  return built(consensus === undefined ? versions : { ...versions, consensus });
 }
 
 /** A merge join of the two sorted sibling lists. */
@@ -319,7 +331,7 @@ export function put(record: KeyRecord, write: Put): KeyRecord {
     unknownFields,
   };
   const retry = firstSentMs === undefined ? undefined : [{ requestHash, dot, timeMs: firstSentMs }];
-  return withConsensus(withAttempts(after, joinAttempts(attempts, retry)), consensus);
+  return built(withConsensus(withAttempts(after, joinAttempts(attempts, retry)), consensus));
 }
 
 /** Extends the new sibling's `retainUntilMs` to cover all siblings that its put dropped. */
@@ -526,7 +538,7 @@ export function renewRecord(record: KeyRecord, nowMs: number, untilMs: number): 
     };
     return { ...sibling, lifetime };
   });
-  return { ...record, siblings };
+  return built({ ...record, siblings });
 }
 
 /** Encodes Infinity as 0, and any other time t as t + 1. */

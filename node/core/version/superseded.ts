@@ -1,6 +1,7 @@
 import { recordLimits } from "./limits.ts";
 import {
   type Attempt,
+  built,
   hasDot,
   joinAttempts,
   type KeyRecord,
@@ -60,14 +61,16 @@ export function findReplacedAttempts(
 
 /** Adds attempts to the record's log. Returns `record` itself if there are none. */
 export function addAttempts(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
-  return attempts.length === 0 ? record : withAttempts(record, joinAttempts(record.attempts, attempts));
+  return attempts.length === 0
+    ? record
+    : built(withAttempts(record, joinAttempts(record.attempts, attempts)));
 }
 
 /** Attaches the latest of these replaced writes to a hint, or to the result of a retry's read. */
 export function attachSuperseded(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
   return attempts.length === 0
     ? record
-    : { ...record, superseded: joinAttempts([], attempts).slice(0, recordLimits.carriedAttempts) };
+    : built({ ...record, superseded: joinAttempts([], attempts).slice(0, recordLimits.carriedAttempts) });
 }
 
 /** Strips the replaced writes, which owners do not store in their records. */

@@ -84,7 +84,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "plain_put_drops_consensus",
     breaks: "a plain put rebuilds the record without its consensus field",
-    edits: [editing("version/record.ts")("retry)), consensus);", "retry)), undefined);")],
+    edits: [editing("version/record.ts")("retry)), consensus));", "retry)), undefined));")],
   },
   {
     name: "bound_not_durable",
@@ -163,6 +163,11 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       proposer("deps.isRingSettled(ring) && (await promises.awaitAll())", "(await promises.awaitAll())"),
     ],
+  },
+  {
+    name: "decision_not_retained",
+    breaks: "a decision about a key without values can be swept at once, with the log of its requests",
+    edits: [proposer("Math.max(nowMs, retainUntilMs, ", "Math.max(retainUntilMs, ")],
   },
   {
     name: "gc_ignores_proposal",

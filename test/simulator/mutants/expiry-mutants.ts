@@ -104,7 +104,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "    return { ...sibling, lifetime };\n  });\n  return { ...record, siblings };",
+        search: "    return { ...sibling, lifetime };\n  });\n  return built({ ...record, siblings });",
         replace:
           "    return { ...sibling, lifetime, dot: { ...sibling.dot, n: sibling.dot.n + 1_000 } };\n" +
           "  });\n" +

@@ -32,7 +32,7 @@ function withWrite(
 ): KeyRecord {
   const value = {
     tombstone,
-    value: new Uint8Array([n]),
+    value: new Uint8Array(tombstone ? [] : [n]),
     contentType: "",
     modifiedMs: 0,
     requestHash: requestHashOf(`r${n}`),

@@ -208,7 +208,7 @@ function withWrite(
     ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: atMs + (maxAgeMs ?? ttlMs) };
   const value = {
     tombstone,
-    value: key.key,
+    value: tombstone ? new Uint8Array(0) : key.key,
     contentType: "",
     modifiedMs: atMs,
     requestHash: "",
