@@ -315,7 +315,7 @@ export class Cluster {
   /** The owners that every running node is connected to, and considers up and fully recovered. */
   availableOwners(key: string): NodeId[] {
     return this.preferenceList(key).owners.filter(
-      (id) => this.network.isReachable(id) && this.#isConsideredUp(id) && this.countsForQuorum(id),
+      (id) => this.network.isReachable(id) && this.isConsideredUp(id) && this.countsForQuorum(id),
     );
   }
 
@@ -332,7 +332,7 @@ export class Cluster {
   }
 
   /** Whether every running node considers this node healthy. */
-  #isConsideredUp(node: NodeId): boolean {
+  isConsideredUp(node: NodeId): boolean {
     return this.hosts.every((host) => host.node?.membership.isHealthy(node) ?? true);
   }
 

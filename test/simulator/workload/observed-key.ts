@@ -218,7 +218,7 @@ export class ObservedKey {
 
   /**
    * Returns a function that tells, when the request ends, how many owners its read and its write have certainly reached.
-   * A fallback node counts toward W once it has a hint, and toward R if it has one or too few owners are healthy.
+   * A fallback node counts toward W once it has a hint, and toward R if that is for an owner that is down, or too few owners are healthy.
    */
   #watchOwners(host: SimulatedHost, options: RequestOptions) {
     const cluster = this.#cluster;
@@ -240,12 +240,14 @@ export class ObservedKey {
         hints.removedSince(rowKeyFor(key), startMs) ||
         (cluster.dataLossMs(each.id) ?? -1) >= startMs;
       const hasHint = others.some(mayHaveHint);
+      const healthy = available.filter(isHealthy);
       const isHealthyQuorum =
+        (healthy.length === owners.length || !hasHint) &&
         loop.nowMs - startMs < READ_SHARE * (options.timeoutMs ?? scenario.requestTimeoutMs) &&
-        available.filter(isHealthy).length >= r &&
+        healthy.length >= r &&
         new Set([...rings, ...cluster.activeRings()]).size <= 1;
       const needsR = !mayGiveUp || options.r !== undefined || pr > 0;
-      const hasR = (isHealthyQuorum && !hasHint) || (needsR && others.length === 0);
+      const hasR = isHealthyQuorum || (needsR && others.length === 0);
       return { read: hasR ? r : pr, write: hasHint ? pw : w };
     };
   }
