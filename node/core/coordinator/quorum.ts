@@ -92,7 +92,7 @@ function checkRange(name: string, value: number | undefined, min: number, n: num
  * responses count toward R:
  *
  * - an owner's record or not-found;
- * - a record that a fallback node holds as a hint for an owner that is down;
+ * - a record that a fallback node holds as a hint for an owner that is down, once for each such owner;
  * - any other response from a non-owner, but only after all healthy owners have responded.
  *
  * The last rule exists because a fallback node that never saw the key knows nothing about it, and two of them
@@ -162,10 +162,11 @@ export class ReadQuorumTracker {
     let counted = 0;
     let ownerResponses = 0;
     let otherResponses = 0;
+    const replaced: NodeId[] = [];
     for (const [node, response] of this.#responses) {
       const isOwner = this.#owners.includes(node);
       if (isOwner) ownerResponses += 1;
-      if (isOwner || this.#standsInForOwner(response)) counted += 1;
+      if (isOwner || this.#standsInForOwner(response, replaced)) counted += 1;
       else otherResponses += 1;
     }
     if (counted < this.#quorum.r && otherResponses > 0 && this.#allOwnersResponded())
@@ -193,10 +194,14 @@ export class ReadQuorumTracker {
     this.#recoveringRecords?.forEach((found, node) => visit(node, found));
   }
 
-  #standsInForOwner(response: ReadResponse): boolean {
+  /** Each owner that is down has at most one stand-in. Adds that owner to `replaced`. */
+  #standsInForOwner(response: ReadResponse, replaced: NodeId[]): boolean {
+    if (response.kind !== "found") return false;
     const isDown = (owner: NodeId): boolean =>
       this.#owners.includes(owner) && !this.#healthyOwners.includes(owner);
-    return response.kind === "found" && response.hintFor.some(isDown);
+    const owner = response.hintFor.find((each) => isDown(each) && !replaced.includes(each));
+    if (owner !== undefined) replaced.push(owner);
+    return owner !== undefined;
   }
 
   /** A recovering owner's not-found counts as a response only if another node has the key. */

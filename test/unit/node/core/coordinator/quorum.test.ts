@@ -63,6 +63,13 @@ describe("ReadQuorumTracker", () => {
     expect(tracker.reached).to.equal(true);
   });
 
+  it("counts two hints for the same owner as one until the healthy owners have responded", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    tracker.recordResponse(fallback, hint);
+    tracker.recordResponse(other, hint);
+    expect(tracker.reached).to.equal(false);
+  });
+
   it("counts a record left on a former owner no earlier than a fallback node's not-found", () => {
     const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
     tracker.recordResponse(a, found);
