@@ -170,6 +170,8 @@ export class Cluster {
     this.reportViolation(kind, detail),
   );
   #requestsUntilMs = 0;
+  /** Whether a change of the ring has really begun, in a seed that `changesRing`. */
+  hasChangedRing = false;
   #commitHandler: (host: SimulatedHost, durationMs: number) => void = () => undefined;
 
   constructor(scenario: Scenario, trace: Trace, marks: CoverageMarks) {
@@ -600,7 +602,10 @@ export class Cluster {
       this.#antiEntropy.onExchangeFinished(id, event, this.loop.nowMs);
     if (event.kind === "ring_installed" && this.rings.isWithoutRing(id))
       this.marks.hit("ring learned from a peer");
-    if (event.kind === "ring_installed" && this.changesRing) this.#ringObserver.onInstalled(this.host(id));
+    if (event.kind === "ring_installed" && this.changesRing) {
+      this.hasChangedRing ||= compareRings(event, FIRST_RING_VERSION) > 0;
+      this.#ringObserver.onInstalled(this.host(id));
+    }
     const violation =
       event.kind === "ring_installed"
         ? this.rings.onInstalled(id, event, event.hash)

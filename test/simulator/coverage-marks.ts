@@ -197,7 +197,10 @@ export const RARE_MARKS = [
   "proposal stranded on a former owner",
 ] as const;
 
-/** This need not occur. It shows how many histories could not be judged. */
-type CountedMark = "conditional history too large to search";
+/** These need not occur. They show how often a check could not judge. */
+type CountedMark =
+  | "conditional history too large to search"
+  | "document with unnoticed executions"
+  | "key whose contexts may be shortened";
 
 export type Mark = (typeof REQUIRED_MARKS)[number] | (typeof RARE_MARKS)[number] | CountedMark;

@@ -103,7 +103,7 @@ export function summaryLine(summary: ExplorationSummary): string {
   );
 }
 
-/** Returns two tables: how many keys needed each excuse, and how many doctored histories the checkers caught. */
+/** Returns two tables: how many keys needed each excuse, and how many forged histories the checkers caught. */
 export function formatVerdicts(counts: VerdictCounts): string {
   const excuses = Object.entries(EXCUSES).map(
     ([name, meaning]) => `${String(counts[name as Excuse] ?? 0).padStart(8)}  ${name}: ${meaning}`,
@@ -120,9 +120,9 @@ export function formatVerdicts(counts: VerdictCounts): string {
     return row([workload, ...cells]);
   });
   return [
-    `of ${counts.keys ?? 0} keys, so many needed an excuse:`,
+    `keys that needed each excuse, out of ${counts.keys ?? 0}:`,
     ...excuses,
-    "doctored histories that were caught, in seeds with N = 3 and R = W = 2:",
+    "forged histories that were caught, in seeds with N = 3 and R = W = 2:",
     row(["", ...FORGERIES]),
     ...shares,
   ].join("\n");

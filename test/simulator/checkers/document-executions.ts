@@ -138,7 +138,7 @@ function mustEnd(end: Execution, run: Execution, { read, past, rules }: Write): 
       ({ saw }) =>
         saw.has(a) && !saw.has(b) && [...saw].some((each) => !isEnd(each) && mayBeginAfter(each, b)),
     );
-  return !((isMerged(run, end) || (isRival && isMerged(end, run))) && rules.allows("exception 4"));
+  return !((isMerged(run, end) || (isRival && isMerged(end, run))) && rules.allows("merged updates"));
 }
 
 function mayBeginAfter(run: Execution, end: Execution): boolean {
@@ -210,7 +210,7 @@ function foundIncrement(run: Execution, { effect, read }: Write): boolean {
 
 /** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced. */
 function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
-  if (!rules.allows("exception 1")) return false;
+  if (!rules.allows("repeated retry")) return false;
   const droppers = past.certain.filter((each) => hasDropped(each, other, effect));
   // A side that has both executions can forget one before it learns that the other is gone.
   const isForgotten = [run, other].some((each) => forgotAttempt(each, droppers, past.possible, rules));
@@ -229,7 +229,7 @@ function forgotAttempt(
   rules: Rules,
 ): boolean {
   return (
-    rules.allows("exception 1") &&
+    rules.allows("repeated retry") &&
     history.some(
       ({ saw, latestMs }) =>
         saw.has(run) &&
@@ -242,7 +242,7 @@ function forgotAttempt(
 
 /** Exception 2: a put or delete that `run` did not know of removes everything earlier, and what was built on it. */
 function wasBuiltOnEnded(run: Execution, base: Execution, { past, rules }: Write): boolean {
-  const parts = rules.allows("exception 2") ? [base, ...basesOf(base)] : [run];
+  const parts = rules.allows("built on a deleted base") ? [base, ...basesOf(base)] : [run];
   const beganMs = Math.min(...parts.map(({ earliestMs }) => earliestMs));
   return past.possible.some(
     (end) => isEnd(end) && end.request !== run.request && !run.saw.has(end) && beganMs <= end.latestMs,
@@ -281,9 +281,9 @@ function lostItsCounter(run: Execution, write: Write): boolean {
     return isOld && [...saw].some((each) => removes(each, effect));
   });
   return (
-    (isRemovalForgotten && rules.allows("exception 5")) ||
+    (isRemovalForgotten && rules.allows("forgotten removal")) ||
     earlier.some(
-      (base) => wasBuiltOnEnded(run, base, write) || (hasExpired(base) && rules.allows("exception 3")),
+      (base) => wasBuiltOnEnded(run, base, write) || (hasExpired(base) && rules.allows("local expiry")),
     )
   );
 }

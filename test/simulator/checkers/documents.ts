@@ -14,17 +14,29 @@ export function checkDocument(view: View): Finding | undefined {
 /** Nobody removed it, so it exists. A `take` that finds nothing leaves nothing. */
 function checkMissing(view: View, write: Write, effect: Effect): Finding["kind"] | undefined {
   if (effect.kind === "take" || !view.due.includes(write)) return undefined;
-  const mayRemove = (other: Write): boolean => {
-    if (other === write || !covers(other, effect)) return false;
-    // These replace what is earlier. An unset removes only what it finds.
-    if (isEnd(other) || effect.kind === "value") return !view.follows(write, other);
-    return other.kind !== "if_new" && write.startMs < view.actsUntilMs(other);
-  };
-  if (view.writes.some(mayRemove) || view.mayHaveExpired(write, promisedUntilMs(view, write)))
+  if (
+    mayBeRemoved(view, write, effect, new Set()) ||
+    view.mayHaveExpired(write, promisedUntilMs(view, write))
+  )
     return undefined;
-  if (wasBuiltOnEnded(view, write) || (hasExpired(view) && view.hasRunTwice(write))) return undefined;
+  if (wasBuiltOnEnded(view, write) || (mayHaveExpiredAnywhere(view, write) && view.mayActTwice(write)))
+    return undefined;
   if (effect.kind !== "increment") return "acknowledged_write_lost";
   return mayLoseCounter(view, write, effect) ? undefined : "increment_lost";
+}
+
+/** A put explains a loss only if it is shown, or may have gone itself. `visited` has the puts that were tried. */
+function mayBeRemoved(view: View, write: Write, effect: Effect, visited: Set<Write>): boolean {
+  visited.add(write);
+  return view.writes.some((other) => {
+    if (visited.has(other) || !covers(other, effect)) return false;
+    // An unset removes only what it finds. The others replace what is earlier.
+    if (!isPutOrDelete(other) && effect.kind !== "value")
+      return other.kind !== "if_new" && write.startMs < view.actsUntilMs(other);
+    if (view.follows(write, other)) return false;
+    if (other.kind !== "put" || view.shows(other) || view.mayHaveExpired(other)) return true;
+    return mayBeRemoved(view, other, other.effects[0]!, visited);
+  });
 }
 
 /** The expiry in the write's response. An update that was not told one has joined a document of unknown lifetime. */
@@ -47,31 +59,32 @@ function wasBuiltOnEnded(view: View, write: Write): boolean {
         base.startMs < untilMs &&
         !view.follows(base, end),
     );
-  const isUnknown = (end: Write): boolean => !view.hasSeen(write, end) || view.hasRunTwice(end);
+  const isUnknown = (end: Write): boolean => !view.hasSeen(write, end) || view.mayActTwice(end);
   return (
     write.kind !== "put" &&
-    view.writes.some((end) => end !== write && isEnd(end) && isUnknown(end) && hasBase(end)) &&
-    view.allows("exception 2")
+    view.writes.some((end) => end !== write && isPutOrDelete(end) && isUnknown(end) && hasBase(end)) &&
+    view.allows("built on a deleted base")
   );
 }
 
 /** Whether another side, which did not know of the increment, can have dropped the counter and forgotten that. */
 function mayLoseCounter(view: View, write: Write, effect: Effect): boolean {
-  const unaware = view.writes.filter((each) => each !== write && !view.hasSeen(each, write));
-  if (unaware.length > 0 && hasExpired(view) && view.allows("exception 3")) return true;
+  const unaware = view.writes.filter(
+    (each) => each !== write && !view.hasSeen(each, write) && !view.hasSeen(write, each),
+  );
+  if (unaware.length > 0 && mayHaveExpiredAnywhere(view, write) && view.allows("local expiry")) return true;
   const { markers, idleMs } = view.causes.memory;
   const hasTooManyMarkers = view.writes.filter(({ effects }) => effects.some(isAmount)).length > markers;
   const isForgotten = (unset: Write): boolean =>
     hasTooManyMarkers || view.latestClockMs(view.read.endMs) - earliestClockMs(unset) >= idleMs / 4;
   return (
-    unaware.some((each) => covers(each, effect) && !view.hasSeen(write, each) && isForgotten(each)) &&
-    view.allows("exception 5")
+    unaware.some((each) => covers(each, effect) && isForgotten(each)) && view.allows("forgotten removal")
   );
 }
 
 /** An increment counts once, and what was gone stays gone. */
 function checkShown(view: View, write: Write, effect: Effect, times: number): Finding["kind"] | undefined {
-  if (times > 1 && !(times <= write.runs.length && mayBeForgotten(view, write) && view.hasRunTwice(write)))
+  if (times > 1 && !(times <= write.runs.length && mayHaveLeftLog(view, write) && view.mayActTwice(write)))
     return "update_applied_twice";
   const remover = view.due.find(
     (each) =>
@@ -79,21 +92,21 @@ function checkShown(view: View, write: Write, effect: Effect, times: number): Fi
       each.kind !== "if_new" &&
       covers(each, effect) &&
       (view.hasSeen(each, write) ||
-        (isEnd(each) && view.follows(each, write) && !mayBeMerged(view, write, each))) &&
-      !(each.kind !== "delete" && hasExpired(view) && view.allows("exception 3")),
+        (isPutOrDelete(each) && view.follows(each, write) && !mayBeMerged(view, write, each))) &&
+      !(each.kind !== "delete" && mayHaveExpiredAnywhere(view, write) && view.allows("local expiry")),
   );
-  if (remover !== undefined && !view.hasRunTwice(write))
-    return isEnd(remover) ? "delete_undone" : "removed_element_resurrected";
+  if (remover !== undefined && !view.mayActTwice(write))
+    return isPutOrDelete(remover) ? "delete_undone" : "removed_element_resurrected";
   // A concurrent value can hide a value for a while.
   if (effect.kind === "value" || view.findReadWithout(write, effect) === undefined) return undefined;
-  if (hasExpired(view) && view.allows("exception 3")) return undefined;
+  if (mayHaveExpiredAnywhere(view, write) && view.allows("local expiry")) return undefined;
   const isUndone = (end: Write): boolean =>
-    isEnd(end) && !view.hasSeen(end, write) && mayBeMerged(view, write, end);
+    isPutOrDelete(end) && !view.hasSeen(end, write) && mayBeMerged(view, write, end);
   return view.writes.some(isUndone) ? undefined : "removed_element_resurrected";
 }
 
 /** Exception 1: a document remembers only so many requests, for a day. */
-function mayBeForgotten(view: View, write: Write): boolean {
+function mayHaveLeftLog(view: View, write: Write): boolean {
   const { requests, idleMs } = view.causes.memory;
   const since = view.writes.filter((each) => each !== write && view.actsUntilMs(each) > write.startMs);
   return since.length >= requests || view.latestClockMs(view.read.endMs) - earliestClockMs(write) >= idleMs;
@@ -103,20 +116,24 @@ function mayBeForgotten(view: View, write: Write): boolean {
 function mayBeMerged(view: View, write: Write, end: Write): boolean {
   const mayCreateLater = (each: Write): boolean =>
     (each.kind === "update" || each.kind === "if_new") && each !== write && !view.follows(end, each);
-  const merges = (each: Write): boolean => !isEnd(each) && each !== write && !view.hasSeen(each, end);
-  return view.writes.some(mayCreateLater) && view.writes.some(merges) && view.allows("exception 4");
+  const merges = (each: Write): boolean => !isPutOrDelete(each) && each !== write && !view.hasSeen(each, end);
+  return view.writes.some(mayCreateLater) && view.writes.some(merges) && view.allows("merged updates");
 }
 
-/** Whether some node can have taken the document for expired. */
-function hasExpired(view: View): boolean {
-  return view.writes.some((each) => each.kind !== "renewal" && view.mayHaveExpired(each));
+/** Whether some node can have taken the write's document for expired. One that had ended before does not count. */
+function mayHaveExpiredAnywhere(view: View, write: Write): boolean {
+  const ends = view.due.filter((end) => isPutOrDelete(end) && (end === write || view.hasSeen(write, end)));
+  return view.writes.some(
+    (each) =>
+      each.kind !== "renewal" && view.mayHaveExpired(each) && !ends.some((end) => view.follows(end, each)),
+  );
 }
 
 function isAmount({ kind }: Effect): boolean {
   return kind === "increment" || kind === "take";
 }
 
-function isEnd({ kind }: Write): boolean {
+function isPutOrDelete({ kind }: Write): boolean {
   return kind === "put" || kind === "delete";
 }
 

@@ -176,9 +176,11 @@ export class ExecutionChecker {
     if (owners.length - holders.length < pr) return true;
     const timeoutMs = request.options.timeoutMs ?? scenario.requestTimeoutMs;
     if (loop.nowMs - guarantee.atMs > READ_SHARE * timeoutMs) return false;
-    // The hint of a fallback node counts at once.
+    // The hint of a fallback node counts at once if its owner is down.
     const hasHint = hosts.some((host) => !owners.includes(host.id) && readDurableRecords(host, key).hint);
-    if (hasHint || hints.removedSince(rowKeyFor(key), guarantee.atMs)) return false;
+    const isUp = (id: NodeId): boolean =>
+      available.includes(id) && cluster.isUndisruptedSince(id, guarantee.atMs);
+    if (!owners.every(isUp) && (hasHint || hints.removedSince(rowKeyFor(key), guarantee.atMs))) return false;
     const healthy = holders.filter(
       (id) =>
         available.includes(id) &&

@@ -8,7 +8,7 @@ type Exemption = Extract<Excuse, "ring recovery" | "two lost disks" | "undetecte
 
 interface ExemptionsDeps {
   readonly loop: { readonly nowMs: number };
-  readonly changesRing: boolean;
+  readonly hasChangedRing: boolean;
   preferenceList(key: string): { readonly owners: readonly NodeId[] };
 }
 
@@ -73,9 +73,9 @@ export class Exemptions {
     key: string,
     requests: readonly { readonly startMs: number; readonly endMs: number }[],
   ): { readonly reason: Exemption; readonly sinceMs: number } | undefined {
-    const { changesRing } = this.#cluster;
+    const { hasChangedRing } = this.#cluster;
     const { owners } = this.#cluster.preferenceList(key);
-    const losses = this.#losses.filter(({ node }) => changesRing || owners.includes(node));
+    const losses = this.#losses.filter(({ node }) => hasChangedRing || owners.includes(node));
     const second = losses.find(({ node, atMs }) =>
       losses.some((first) => first.node !== node && first.atMs <= atMs && atMs < first.recoveredMs),
     );
@@ -88,7 +88,7 @@ export class Exemptions {
     const rowLosses = this.#rowLosses.filter(({ rowKey }) => rowKey === rowKeyFor(key));
     const damaged = rowLosses.find(
       ({ node, isCorrupt }) =>
-        !isCorrupt || changesRing || [...losses, ...rowLosses].some((other) => other.node !== node),
+        !isCorrupt || hasChangedRing || [...losses, ...rowLosses].some((other) => other.node !== node),
     );
     const found: { reason: Exemption; sinceMs: number }[] = [
       { reason: "ring recovery", sinceMs: this.#ringRecoveredMs },

@@ -3,6 +3,7 @@ import { checkDocument } from "./documents.ts";
 import { judge } from "./excuses.ts";
 import {
   type Attempt,
+  checkRead,
   type Read,
   type Request,
   type Rules,
@@ -43,7 +44,7 @@ function verdict(rules: Rules, writes: Write[], response: Read): string {
   const memory = { requests: 128, markers: 1_000, idleMs: 86_400_000 };
   const causes = { replicas: 3, damage: undefined, lastLossMs: -1, hasLongVector: false, memory };
   const { finding, excuses } = judge((allows) =>
-    rules(new View({ writes, reads: [], causes }, response, allows)),
+    checkRead(new View({ writes, reads: [], causes }, response, allows), rules),
   );
   return finding?.kind ?? excuses.toSorted().join(", ");
 }
@@ -55,12 +56,25 @@ describe("simulator: what a client would accept", () => {
     const writes = [write("a", 100), write("b", 105)];
     expect(verdict(checkValues, writes, read(900, ["b"]))).to.equal("");
     expect(verdict(checkValues, writes, read(900, []))).to.equal("acknowledged_write_lost");
+    const documents = writes.map((each) => ({ ...each, removes: ["/"] }));
+    expect(verdict(checkDocument, documents, read(900, []))).to.equal("acknowledged_write_lost");
   });
 
   it("excuses a stale read only if its quorum can have missed that of the write", () => {
     const writes = [write("a", 100)];
     expect(verdict(checkValues, writes, read(900, [], 1))).to.equal("stale read");
     expect(verdict(checkValues, writes, read(900, [], 2))).to.equal("acknowledged_write_lost");
+  });
+
+  it("excuses a stale read only until the hints have been delivered", () => {
+    const writes = [write("a", 100, {}, [{ writeOwners: 0, handoff: { doneMs: 500, owners: 2 } }])];
+    expect(verdict(checkValues, writes, read(400, [], 2))).to.equal("stale read");
+    expect(verdict(checkValues, writes, read(900, [], 2))).to.equal("acknowledged_write_lost");
+  });
+
+  it("accepts no value that was rejected", () => {
+    const writes = [write("a", 100, {}, [{ outcome: "rejected" }])];
+    expect(verdict(checkLww, writes, read(900, ["a"]))).to.equal("rejected_write_applied");
   });
 
   it("excuses a loss by a failed delete only if that really ran", () => {
@@ -76,7 +90,7 @@ describe("simulator: what a client would accept", () => {
       write("a", 100, {}, [{}, { ...span(300), readOwners }]),
       write("x", 200),
     ];
-    expect(verdict(checkValues, history(0), read(900, ["a"]))).to.equal("exception 1, stale read");
+    expect(verdict(checkValues, history(0), read(900, ["a"]))).to.equal("repeated retry, stale read");
     expect(verdict(checkValues, history(2), read(900, ["a"]))).to.equal("acknowledged_write_lost");
   });
 
@@ -108,7 +122,7 @@ describe("simulator: what a client would accept", () => {
     ];
     expect(verdict(checkLww, history(400), read(90_000, []))).to.equal("");
     expect(verdict(checkLww, history(400), read(90_000, ["b"]))).to.equal("delete_undone");
-    expect(verdict(checkLww, history(80_000), read(90_000, ["b"]))).to.equal("exception 5");
+    expect(verdict(checkLww, history(80_000), read(90_000, ["b"]))).to.equal("forgotten removal");
   });
 
   it("lets a delete take a later update along only if that could miss it", () => {
@@ -118,7 +132,7 @@ describe("simulator: what a client would accept", () => {
       ]);
     const before = [update("a", 100), write("d", 200, { ...DELETE, removes: ["/"] })];
     expect(verdict(checkDocument, [...before, update("b", 300, 0)], read(900, []))).to.equal(
-      "exception 2, stale read",
+      "built on a deleted base, stale read",
     );
     const healthy = [...before, update("b", 300)];
     expect(verdict(checkDocument, healthy, read(900, []))).to.equal("increment_lost");

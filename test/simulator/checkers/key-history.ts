@@ -53,6 +53,9 @@ export interface Effect {
 export interface Context {
   /** The writes that were shown with it, and those that have returned it since. */
   readonly ids: readonly string[];
+  /** When the read that it stems from ended, if there was one. */
+  readonly readMs?: number | undefined;
+  /** That read, if the context comes directly from a get. */
   readonly read?: Read | undefined;
 }
 
@@ -81,6 +84,8 @@ export interface Attempt extends Span, Reader {
   readonly outcome: "acknowledged" | "rejected" | "unknown";
   /** How many of the owners have certainly stored it, if it was acknowledged. */
   readonly writeOwners: number;
+  /** If fallback nodes took part: by when their hints had been delivered, and how many owners had it then. */
+  readonly handoff?: { doneMs: number; readonly owners: number } | undefined;
   /** The expiry that it was told, or undefined if it was told none. */
   readonly expiresAtMs: number | undefined;
 }
@@ -120,16 +125,12 @@ export class View {
     this.read = read;
     this.causes = history.causes;
     this.allows = allows;
-    const isShown = ({ effects }: Write): boolean =>
-      effects.some(
-        ({ token }) => read.shown.has(token) || history.reads.some(({ shown }) => shown.has(token)),
-      );
     const hasFailedAndRun = ({ attempts, runs }: Write): boolean =>
       runs.length > 0 && attempts.some(({ outcome }) => outcome === "unknown");
     this.writes = history.writes.filter(
       (write) =>
         write.startMs < read.endMs &&
-        (isAcknowledged(write) || isShown(write) || (hasFailedAndRun(write) && allows("failed write"))),
+        (isAcknowledged(write) || (hasFailedAndRun(write) && allows("failed write"))),
     );
     this.due = this.writes.filter((write) => this.mustSee(read, write));
   }
@@ -143,16 +144,16 @@ export class View {
   }
 
   /** A read sees every write that was acknowledged before it began, or a successor. */
-  mustSee({ startMs, endMs, readOwners }: Reader, { attempts }: Write): boolean {
-    const { replicas, damage } = this.causes;
-    const isSeen = attempts.some(
-      (each) =>
-        each.outcome === "acknowledged" &&
-        each.endMs < startMs &&
-        (each.writeOwners + readOwners > replicas || !this.allows("stale read")),
-    );
-    const isDamaged = damage !== undefined && damage.sinceMs < endMs && readOwners < Infinity;
-    return isSeen && !(isDamaged && this.allows(damage.reason));
+  mustSee({ startMs, endMs, readOwners }: Reader, write: Write): boolean {
+    const { replicas, damage, lastLossMs } = this.causes;
+    const isSeen = write.attempts.some(({ outcome, endMs: ackedMs, writeOwners, handoff }) => {
+      if (outcome !== "acknowledged" || ackedMs >= startMs) return false;
+      const owners = handoff !== undefined && handoff.doneMs <= startMs ? handoff.owners : writeOwners;
+      return owners + readOwners > replicas || !this.allows("stale read");
+    });
+    if (!isSeen || damage === undefined || damage.sinceMs >= endMs || readOwners === Infinity) return isSeen;
+    const isAffected = damage.reason === "ring recovery" || write.startMs <= lastLossMs;
+    return !(isAffected && this.allows(damage.reason));
   }
 
   /** Whether `later` was certainly based on a state that included `earlier`. Any of its attempts may be the one that ran. */
@@ -168,7 +169,7 @@ export class View {
   /** Whether `later` certainly comes after `earlier` where writes are ordered by time. */
   follows(later: Write, earlier: Write): boolean {
     if (later === earlier) return false;
-    if (this.hasSeen(later, earlier) && !this.hasRunTwice(earlier)) return true;
+    if (this.hasSeen(later, earlier) && !this.mayActTwice(earlier)) return true;
     const endMs = this.actsUntilMs(earlier);
     if (later.startMs <= endMs) return false;
     return this.latestClockMs(endMs) < earliestClockMs(later) || !this.allows("clock skew");
@@ -180,17 +181,17 @@ export class View {
     let ackedMs = Infinity;
     for (const { outcome, endMs } of attempts)
       if (outcome === "acknowledged") ackedMs = Math.min(ackedMs, endMs);
-    if (ackedMs < Infinity && !this.hasRunTwice(write)) return ackedMs;
+    if (ackedMs < Infinity && !this.mayActTwice(write)) return ackedMs;
     return Math.max(...[...attempts, ...runs].map(({ endMs }) => endMs));
   }
 
   /**
-   * Exception 1. It does not apply if every other attempt had to find the first, and the key has room for all retries.
-   * A single attempt can run twice on a document, which is the only kind of data whose writes remove paths.
+   * Exception 1. For values, it does not apply if every other attempt had to find the first, and the key has room for
+   * all retries. On a document, whose writes are those that remove paths, even one attempt runs twice if it fails over.
    */
-  hasRunTwice(write: Write): boolean {
+  mayActTwice(write: Write): boolean {
     const [first, ...others] = write.attempts;
-    if (write.runs.length < 2 || !this.allows("exception 1")) return false;
+    if (write.runs.length < 2 || !this.allows("repeated retry")) return false;
     const retried = this.#history.writes.filter(({ attempts }) => attempts.length > 1);
     if (write.removes.length > 0 || retried.length > this.causes.memory.requests) return true;
     const firstOnly = { ...write, attempts: [first!] };
@@ -227,7 +228,9 @@ export class View {
   /** Whether a value must have expired before the read, even with all renewals. */
   mustHaveExpired(write: Write): boolean {
     const { ttlMs = Infinity, maxAgeMs = ttlMs, attempts } = write;
-    const renewals = this.writes.filter(({ kind }) => kind === "renewal");
+    const renewals = this.writes.filter(
+      (each) => each.kind === "renewal" && this.actsUntilMs(each) > write.startMs,
+    );
     if (ttlMs === Infinity) return false;
     const untilMs = Math.max(...attempts.map(({ endMs, maxOffsetMs }) => endMs + maxOffsetMs));
     const lifeMs = renewals.length === 0 ? ttlMs : maxAgeMs;
@@ -236,12 +239,16 @@ export class View {
 
   /** What was gone stays gone: finds an earlier read that had to see this write, but lacked what the final one shows. */
   findReadWithout(write: Write, { token }: Effect): Read | undefined {
-    if (!this.isFinal || this.hasRunTwice(write)) return undefined;
+    if (!this.isFinal || this.mayActTwice(write)) return undefined;
     return this.#history.reads.find(
       (each) =>
         !each.shown.has(token) &&
         this.mustSee(each, write) &&
-        !(this.causes.lastLossMs >= each.startMs && this.#hasFailedWrite(each) && this.allows("lost disk")),
+        !(
+          this.causes.lastLossMs >= each.startMs &&
+          this.#hasFailedWrite(each) &&
+          this.allows("failed write lost")
+        ),
     );
   }
 
@@ -252,7 +259,22 @@ export class View {
   }
 }
 
-/** The documented bound on the difference between two nodes' cluster time. */
+/** Applies the rules of a kind of bucket, after those that all kinds share. */
+export function checkRead(view: View, rules: Rules): Finding | undefined {
+  for (const [token, times] of view.read.shown) {
+    const effect = view.writes.flatMap(({ effects }) => effects).find((each) => each.token === token);
+    if (effect === undefined)
+      return {
+        kind: "rejected_write_applied",
+        detail: `${token} is shown, but no request can have written it`,
+      };
+    if (effect.kind === "signature" && times > 1)
+      return { kind: "duplicate_sibling", detail: `${token} is shown twice` };
+  }
+  return rules(view);
+}
+
+/** By how much two nodes' cluster time may differ before that counts as clock skew for retries and misses. */
 export const MAX_SKEW_MS = 1_000;
 
 export function isAcknowledged({ attempts }: Write): boolean {

@@ -13,6 +13,7 @@ import {
  * context, or with that of a read that found nothing, begins a *history*, and other puts continue one.
  */
 export function checkLww(view: View): Finding | undefined {
+  if (view.read.shown.size > 1) return { kind: "duplicate_sibling", detail: "several values are shown" };
   const winner = view.writes.find((each) => view.shows(each));
   return winner === undefined ? checkMissing(view) : checkWinner(view, winner);
 }
@@ -34,7 +35,11 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
   if (view.mustHaveExpired(winner))
     return { kind: "expired_value_returned", detail: `${id} is shown after its expiry` };
   for (const write of view.due) {
-    if (view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayBeForgotten(view, write, winner))
+    // Even a put that loses to a delete has replaced what it had seen.
+    const hasReplaced = write !== winner && view.hasSeen(write, winner) && !view.mayActTwice(winner);
+    const hides =
+      view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayHaveBeenPurged(view, write, winner);
+    if (hasReplaced || hides)
       return { kind: "later_write_hidden", detail: `${id} hides the later ${write.kind} ${write.id}` };
     if (write.kind === "delete" && endsHistory(view, write, winner))
       return { kind: "delete_undone", detail: `${id} has undone the delete ${write.id}` };
@@ -45,7 +50,7 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
     each !== winner &&
     each.startMs < earlier.endMs &&
     !view.follows(winner, each) &&
-    (mayLoseToDelete(view, each) || mayBeForgotten(view, each, winner));
+    (mayLoseToDelete(view, each) || mayHaveBeenPurged(view, each, winner));
   if (view.writes.some(mayStopHiding)) return undefined;
   return {
     kind: "superseded_value_resurrected",
@@ -61,8 +66,8 @@ function mayLoseToDelete(view: View, put: Write): boolean {
     if (end.kind !== "delete") return false;
     const endMs = view.actsUntilMs(end);
     if (endMs >= read.startMs) return true;
-    if (view.hasSeen(put, end) && !view.hasRunTwice(end)) return false;
-    return view.latestClockMs(endMs) >= earliestOriginMs(view, put) && view.allows("exception 2");
+    if (view.hasSeen(put, end) && !view.mayActTwice(end)) return false;
+    return view.latestClockMs(endMs) >= earliestOriginMs(view, put) && view.allows("built on a deleted base");
   });
 }
 
@@ -73,7 +78,7 @@ function endsHistory(view: View, end: Write, put: Write): boolean {
   if (beganMs >= end.startMs) return false;
   if (view.latestClockMs(beganMs) >= earliestClockMs(end) && view.allows("clock skew")) return false;
   const isLate = view.latestClockMs(view.actsUntilMs(put)) >= earliestClockMs(end) + MIN_RETENTION_MS;
-  return !(isLate && view.allows("exception 5")) && !mayBeForgotten(view, end, put);
+  return !(isLate && view.allows("forgotten removal")) && !mayHaveBeenPurged(view, end, put);
 }
 
 function earliestOriginMs(view: View, put: Write): number {
@@ -95,13 +100,13 @@ function latestBeginning(view: View, put: Write): number {
 }
 
 /** Whether `write` can have left the disks before it met `winner`, which it had not seen. */
-function mayBeForgotten(view: View, write: Write, winner: Write): boolean {
+function mayHaveBeenPurged(view: View, write: Write, winner: Write): boolean {
   const { endMs, maxOffsetMs } = view.read;
   const isOld = endMs + maxOffsetMs >= earliestClockMs(write) + MIN_RETENTION_MS;
-  if (!isOld || (view.hasSeen(write, winner) && !view.hasRunTwice(winner))) return false;
+  if (!isOld || (view.hasSeen(write, winner) && !view.mayActTwice(winner))) return false;
   const hasFailed = !isAcknowledged(winner) || !isAcknowledged(write);
   if (write.kind === "delete" && hasFailed && view.allows("failed write")) return true;
   // Exception 3 for the write itself. A delete is forgotten with a later value that has taken its place.
   const expired = view.writes.filter((each) => view.mayHaveExpired(each) && !view.follows(write, each));
-  return expired.length > 0 && view.allows(write.kind === "delete" ? "exception 5" : "exception 3");
+  return expired.length > 0 && view.allows(write.kind === "delete" ? "forgotten removal" : "local expiry");
 }

@@ -106,7 +106,13 @@ export function checkRead(
   checkReadContext(cluster, { key, vectorClock, returnedIds: new Set(observedIds) });
   if (observedIds.length > 1) cluster.marks.hit("siblings returned");
   if (observedIds.length === 0) cluster.marks.hit("read found only tombstones");
-  return { key, bytes: result.context, vectorClock, observedIds, shown: { ids: observedIds } };
+  return {
+    key,
+    bytes: result.context,
+    vectorClock,
+    observedIds,
+    shown: { ids: observedIds, readMs: cluster.loop.nowMs },
+  };
 }
 
 /**

@@ -17,7 +17,7 @@ export function checkValues(view: View): Finding | undefined {
     const earlier = view.findReadWithout(write, write.effects[0]!);
     if (
       earlier !== undefined &&
-      !(view.mayHaveExpired(write, undefined, earlier) && view.allows("exception 3"))
+      !(view.mayHaveExpired(write, undefined, earlier) && view.allows("local expiry"))
     )
       return { kind, detail: `${write.id} is back, after it was gone at ${earlier.endMs}` };
   }
@@ -64,11 +64,11 @@ function mayHaveExpired(view: View, write: Write): boolean {
     if (isInTime && (view.latestClockMs(endMs) < untilMs || !view.allows("clock skew")))
       untilMs = Math.max(untilMs, renewedMs);
   }
-  if (view.mayHaveExpired(write, untilMs) || view.hasRunTwice(write)) return true;
+  if (view.mayHaveExpired(write, untilMs) || view.mayActTwice(write)) return true;
   // A context from a read that took the value for expired covers it.
-  const isLate = (each: Write): boolean =>
-    each.context !== undefined && view.latestClockMs(each.startMs) >= expiresAtMs;
-  return view.writes.some(isLate) && view.allows("exception 3");
+  const isLate = ({ context }: Write): boolean =>
+    context?.readMs !== undefined && view.latestClockMs(context.readMs) >= expiresAtMs;
+  return view.writes.some(isLate) && view.allows("local expiry");
 }
 
 /** Finds a write that had seen this one, and that the read must reflect. */
@@ -80,7 +80,7 @@ function findRemover(view: View, write: Write): Write | undefined {
       (view.shows(each) || view.due.includes(each)) &&
       (view.hasSeen(each, write) || (view.isFinal && hasSeenIndirectly(view, each, write))),
   );
-  return removers.length > 0 && !view.hasRunTwice(write) ? removers[0] : undefined;
+  return removers.length > 0 && !view.mayActTwice(write) ? removers[0] : undefined;
 }
 
 /** Whether a chain of contexts leads from `later` to `earlier`. The writes in between may have failed. */

@@ -1,7 +1,7 @@
 import { type Allows, type Excuse, judge } from "./excuses.ts";
 import type { Finding } from "./key-history.ts";
 
-/** The ways in which a correct history is doctored, to measure the checkers. */
+/** The ways in which a correct history is forged, to measure the checkers. */
 export const FORGERIES = ["dropped write", "revived write", "doubled increment"] as const;
 export type Forgery = (typeof FORGERIES)[number];
 
@@ -15,7 +15,7 @@ export const DATA_WORKLOADS = [
 ] as const;
 export type DataWorkload = (typeof DATA_WORKLOADS)[number];
 
-/** Counts of keys: all that were judged, and those that needed each excuse. Then counts of doctored histories. */
+/** Counts of keys: all that were judged, and those that needed each excuse. Then counts of forged histories. */
 export type VerdictCounts = Partial<
   Record<"keys" | Excuse | `${"tried" | "caught"} ${Forgery} in ${DataWorkload}`, number>
 >;
@@ -41,7 +41,7 @@ export class Verdicts {
     return finding === undefined;
   }
 
-  /** Runs a check on a doctored history, with every excuse that fits. */
+  /** Runs a check on a forged history, with every excuse that fits. */
   measure(workload: DataWorkload, forgery: Forgery, check: (allows: Allows) => Finding | undefined): void {
     this.#count(`tried ${forgery} in ${workload}`);
     if (check(() => true) !== undefined) this.#count(`caught ${forgery} in ${workload}`);

@@ -467,7 +467,7 @@ export class Client {
       bytes,
       vectorClock,
       observedIds: [...new Set(coveredIds)].filter((write) => write !== id || kind === "put"),
-      shown: { ids: [...(context?.ids ?? []), id] },
+      shown: { ids: [...(context?.ids ?? []), id], readMs: context?.readMs },
     };
     this.#contexts.set(key, received);
     this.#cluster.history.recordContext(received);

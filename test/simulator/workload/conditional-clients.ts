@@ -138,12 +138,12 @@ class ConditionalKey implements Workload {
     judgeLinearizable(
       this.#cluster,
       this.#history,
-      final === undefined ? [] : this.#doctor(final.tagged!.text),
+      final === undefined ? [] : this.#forge(final.tagged!.text),
     );
   }
 
   /** Forges final answers: no value, one that has been replaced, and a counter with an amount twice. */
-  #doctor(text: string | undefined): [Forgery, Answer][] {
+  #forge(text: string | undefined): [Forgery, Answer][] {
     const forge = (forgery: Forgery, reply: string): [Forgery, Answer] => [
       forgery,
       { kind: "answer", reply, isChange: false },

@@ -71,7 +71,7 @@ export class DocumentHistory {
   onAcknowledged(request: DocumentRequest): void {
     const runs = this.#runsOf(request);
     if (runs.length > 0) this.#acknowledged.push(runs);
-    else
+    else if (this.#isComplete)
       this.report({
         kind: "acknowledged_write_lost",
         detail: `${request.id} was acknowledged but not executed`,
@@ -84,7 +84,8 @@ export class DocumentHistory {
     const dueMs = this.#cluster.clocks.minSince(sentMs) + ttlMs;
     if (runs.some(({ lifetime }) => expiresAtMs >= Math.min(dueMs, lifetime.renewableUntilMs)))
       this.#acknowledged.push(runs);
-    else this.report({ kind: "expired_too_early", detail: "a renewal was acknowledged without its effect" });
+    else if (this.#isComplete)
+      this.report({ kind: "expired_too_early", detail: "a renewal was acknowledged without its effect" });
   }
 
   /** Checks the response to a get or an update, which includes what it shows and what that had read. */
@@ -103,7 +104,7 @@ export class DocumentHistory {
 
   /**
    * Returns the check of a read from all owners of a converged cluster, which includes everything that was acknowledged.
-   * It takes what that read shows, so that it can be doctored.
+   * It takes what that read shows, so that it can be forged.
    */
   finalCheck(siblings: readonly VisibleSibling[], sentMs: number) {
     const { hosts, clocks, expiry, settings } = this.#cluster;
@@ -117,7 +118,7 @@ export class DocumentHistory {
     return (shown: Read["shown"], allows: Allows): Finding | undefined => {
       // An expired key forgets its removals. A delete does not expire.
       const isKept = (run: Execution): boolean =>
-        run.request.kind === "delete" || !swept.includes(run) || !allows("exception 3");
+        run.request.kind === "delete" || !swept.includes(run) || !allows("local expiry");
       const past = { certain: [...stored, ...acknowledged.filter(isKept)], possible: this.executions };
       // Any node may have judged expiry in the meantime.
       const latestMs = allows("clock skew") ? clocks.maxMs : read.latestMs;
@@ -128,7 +129,7 @@ export class DocumentHistory {
   }
 
   report({ kind, detail }: Finding): void {
-    if (this.#isComplete) this.#cluster.reportViolation(kind, `${this.#key}: ${detail}`);
+    this.#cluster.reportViolation(kind, `${this.#key}: ${detail}`);
   }
 
   /** Only the coordinator stores a head that is not known yet. The requests of one batch share its result. */
@@ -150,7 +151,10 @@ export class DocumentHistory {
     let saw = new Set(this.#seenBy(record.vectorClock));
     for (const { dot, request, atMs } of batch) {
       if (request.kind !== "renewal") this.#cluster.recordRun(this.#key, request.id, node, atMs);
-      this.#isComplete &&= dot.n === 1 || !isNew({ dot: { ...dot, n: dot.n - 1 } });
+      if (this.#isComplete && dot.n > 1 && isNew({ dot: { ...dot, n: dot.n - 1 } })) {
+        this.#isComplete = false;
+        marks.hit("document with unnoticed executions");
+      }
       if (request.kind !== "renewal" && this.#runsOf(request).length > 0) marks.hit("update executed twice");
       const latest = [...saw].filter(
         (each) => ![...saw].some((other) => other !== each && other.saw.has(each)),

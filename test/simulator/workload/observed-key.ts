@@ -13,6 +13,8 @@ import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import {
   type Attempt,
+  checkRead,
+  type Effect,
   type Finding,
   isAcknowledged,
   type KeyHistory,
@@ -59,8 +61,8 @@ export class ObservedKey {
   readonly #cluster: Cluster;
   readonly #workload: Workload;
   readonly #parse: Parse;
-  /** How many of the reads have been judged. */
-  #judged = 0;
+  /** How many of the reads have been judged, or undefined before the first check. */
+  #judged: number | undefined;
 
   constructor(cluster: Cluster, key: string, workload: Workload, parse: Parse = parseValues) {
     const { scenario, hosts, settings } = cluster;
@@ -91,9 +93,12 @@ export class ObservedKey {
   /** Passes a get to a node. `onRead` gets what the history has recorded of its response. */
   async get(node: DynamoNode, options: RequestOptions, onRead?: (read: Read) => void): Promise<ReadResult> {
     const startMs = this.#cluster.loop.nowMs;
+    const countOwners = this.#watchOwners(this.#hostOf(node), options);
     const result = await node.get({ ...bucketAndKey(this.key), requestId: "", options });
     if (result.kind === "failed") return result;
-    const read = this.#toRead(result.siblings, spanOnAll(this.#cluster, startMs), result.ownersResponded);
+    // A node that admits to having asked too few owners is not excused by that.
+    const owners = Math.max(result.ownersResponded, countOwners({ mayGiveUp: false }).read);
+    const read = this.#toRead(result.siblings, spanOnAll(this.#cluster, startMs), owners);
     this.history.reads.push(read);
     onRead?.(read);
     return result;
@@ -106,7 +111,7 @@ export class ObservedKey {
     send: () => Promise<T>,
   ): Promise<T> {
     const cluster = this.#cluster;
-    const [host, startMs] = [cluster.hosts.find((each) => each.node === node)!, cluster.loop.nowMs];
+    const [host, startMs] = [this.#hostOf(node), cluster.loop.nowMs];
     const countOwners = this.#watchOwners(host, options);
     const open = { startMs, endMs: Infinity, minOffsetMs: Infinity, maxOffsetMs: -Infinity };
     const unknown = { outcome: "unknown", readOwners: 0, writeOwners: 0, expiresAtMs: undefined } as const;
@@ -132,13 +137,14 @@ export class ObservedKey {
       ...toOutcome(write, result, read),
       readOwners,
       writeOwners: owners.write,
+      handoff: owners.write < owners.w ? { doneMs: Infinity, owners: owners.w } : undefined,
     };
     return result as T;
   }
 
   /**
    * Reads the key from all owners of a converged cluster, and judges that response and all earlier ones. `alsoCheck` is
-   * another check of the final response, which doctored ones must pass too.
+   * another check of the final response, which forged ones must pass too.
    */
   async check(
     alsoCheck?: (
@@ -153,7 +159,7 @@ export class ObservedKey {
     const read = this.#toRead(final.siblings, final.span, Infinity);
     this.#recordCauses();
     const rules = (each: Read, allows: Allows): Finding | undefined => {
-      const finding = RULES[this.#workload](new View(history, each, allows));
+      const finding = checkRead(new View(history, each, allows), RULES[this.#workload]);
       const name = each.readOwners === Infinity ? "the final read" : `the read at ${each.endMs.toFixed(3)}`;
       return finding && { ...finding, detail: `in ${name}, ${finding.detail}` };
     };
@@ -165,54 +171,46 @@ export class ObservedKey {
         .slice(this.#judged)
         .every((each) => verdicts.judge(key, (allows) => rules(each, allows))) &&
       verdicts.judge(key, checkFinal(read.shown));
-    this.#judged = history.reads.length;
-    if (isCorrect && hasFeature(scenario, "default_quorums"))
-      for (const [forgery, shown] of this.#doctor(read.shown))
+    if (isCorrect && this.#judged === undefined && hasFeature(scenario, "default_quorums"))
+      for (const [forgery, shown] of this.#forge(read.shown))
         verdicts.measure(this.#workload, forgery, checkFinal(shown));
+    this.#judged = history.reads.length;
   }
 
-  /** Forges final responses: without something that was acknowledged, with something that is gone, or with an increment twice. */
-  #doctor(shown: Read["shown"]): [Forgery, Read["shown"]][] {
+  /**
+   * Forges final responses: without something that was acknowledged, with something that is gone, or with an increment
+   * twice. The latest candidate is the hardest to catch, and is always taken.
+   */
+  #forge(shown: Read["shown"]): [Forgery, Read["shown"]][] {
     const random = this.#cluster.random.fork("forgeries", this.key);
     const all = this.history.writes
       .filter(isAcknowledged)
       .flatMap((write) =>
         write.effects.filter(({ kind }) => kind !== "take").map((effect) => ({ write, effect })),
       );
-    const pick = (isCandidate: (each: (typeof all)[number]["effect"]) => boolean): typeof all =>
-      random.shuffled(all.filter(({ effect }) => isCandidate(effect))).slice(0, FORGERIES_PER_KEY);
-    const change = (
-      from: Read["shown"],
-      { write, effect }: (typeof all)[number],
+    const forge = (
+      forgery: Forgery,
       times: number,
-    ): Read["shown"] => {
-      // A signature stands for its whole write.
-      const tokens = (effect.kind === "signature" ? write.effects : [effect]).map(({ token }) => token);
-      const counts = [...from, ...tokens.map((token) => [token, times] as const)];
-      return new Map([...new Map(counts)].filter(([, count]) => count > 0));
+      fits: (effect: Effect) => boolean,
+    ): [Forgery, Read["shown"]][] => {
+      const candidates = all.filter(({ effect }) => fits(effect));
+      const chosen = [
+        ...candidates.splice(-1),
+        ...random.shuffled(candidates).slice(0, FORGERIES_PER_KEY - 1),
+      ];
+      return chosen.map(({ write, effect }) => {
+        const forged = new Map(this.#workload === "last_write_wins" ? [] : shown);
+        // A signature stands for its whole write.
+        for (const { token } of effect.kind === "signature" ? write.effects : [effect])
+          if (times === 0) forged.delete(token);
+          else forged.set(token, times);
+        return [forgery, forged];
+      });
     };
-    const others = this.#workload === "last_write_wins" ? new Map() : shown;
-    const forge = (forgery: Forgery, candidates: typeof all, from: Read["shown"], times: number) =>
-      candidates.map((each): [Forgery, Read["shown"]] => [forgery, change(from, each, times)]);
     return [
-      ...forge(
-        "dropped write",
-        pick(({ token }) => shown.has(token)),
-        shown,
-        0,
-      ),
-      ...forge(
-        "revived write",
-        pick(({ token }) => !shown.has(token)),
-        others,
-        1,
-      ),
-      ...forge(
-        "doubled increment",
-        pick(({ kind, token }) => kind === "increment" && shown.get(token) === 1),
-        shown,
-        2,
-      ),
+      ...forge("dropped write", 0, ({ token }) => shown.has(token)),
+      ...forge("revived write", 1, ({ token }) => !shown.has(token)),
+      ...forge("doubled increment", 2, ({ kind, token }) => kind === "increment" && shown.get(token) === 1),
     ];
   }
 
@@ -222,34 +220,61 @@ export class ObservedKey {
    */
   #watchOwners(host: SimulatedHost, options: RequestOptions) {
     const cluster = this.#cluster;
-    const { hosts, hints, loop, scenario } = cluster;
+    const { hints, loop, scenario } = cluster;
     const { key } = this;
     const startMs = loop.nowMs;
     const { pr = 0, pw = 0 } = options;
     const r = Math.max(options.r ?? scenario.readQuorum, pr);
     const w = Math.max(options.w ?? scenario.writeQuorum, pw);
+    this.#recordHandoffs();
     const rings = cluster.activeRings();
     const available = cluster.availableOwners(key).filter((id) => cluster.mayExchange(host.id, id));
     const isHealthy = (id: NodeId): boolean =>
       cluster.countsForQuorum(id) && cluster.isUndisruptedSince(id, startMs);
-    return ({ mayGiveUp }: { mayGiveUp: boolean }): { read: number; write: number } => {
-      const { owners } = cluster.preferenceList(key);
-      const others = cluster.changesRing ? hosts : hosts.filter(({ id }) => !owners.includes(id));
-      const mayHaveHint = (each: SimulatedHost): boolean =>
-        readDurableRecords(each, key).hint !== undefined ||
-        hints.removedSince(rowKeyFor(key), startMs) ||
-        (cluster.dataLossMs(each.id) ?? -1) >= startMs;
-      const hasHint = others.some(mayHaveHint);
+    return ({ mayGiveUp }: { mayGiveUp: boolean }): { read: number; write: number; w: number } => {
+      const fallbacks = this.#fallbackHosts();
+      const hasHint = fallbacks.some(
+        (each) => this.#mayHaveHint(each, startMs) || hints.removedSince(rowKeyFor(key), startMs),
+      );
+      const needsR = !mayGiveUp || options.r !== undefined || pr > 0;
+      const timeoutMs = options.timeoutMs ?? scenario.requestTimeoutMs;
       const healthy = available.filter(isHealthy);
       const isHealthyQuorum =
-        (healthy.length === owners.length || !hasHint) &&
-        loop.nowMs - startMs < READ_SHARE * (options.timeoutMs ?? scenario.requestTimeoutMs) &&
+        (healthy.length === cluster.preferenceList(key).owners.length || !hasHint) &&
         healthy.length >= r &&
+        (needsR || loop.nowMs - startMs < READ_SHARE * timeoutMs) &&
         new Set([...rings, ...cluster.activeRings()]).size <= 1;
-      const needsR = !mayGiveUp || options.r !== undefined || pr > 0;
-      const hasR = isHealthyQuorum || (needsR && others.length === 0);
-      return { read: hasR ? r : pr, write: hasHint ? pw : w };
+      const hasR = isHealthyQuorum || (needsR && fallbacks.length === 0);
+      return { read: hasR ? r : pr, write: hasHint ? pw : w, w };
     };
+  }
+
+  /** A read may miss a write that fallback nodes have acknowledged only until their hints are delivered. */
+  #recordHandoffs(): void {
+    for (const { handoff, startMs } of this.history.writes.flatMap(({ attempts }) => attempts))
+      if (
+        handoff?.doneMs === Infinity &&
+        !this.#fallbackHosts().some((each) => this.#mayHaveHint(each, startMs))
+      )
+        handoff.doneMs = this.#cluster.loop.nowMs;
+  }
+
+  #fallbackHosts(): readonly SimulatedHost[] {
+    const { hosts, hasChangedRing, scenario } = this.#cluster;
+    const others = [...this.#cluster.preferenceList(this.key).owners, ...(scenario.unjoinedNodes ?? [])];
+    return hasChangedRing ? hosts : hosts.filter(({ id }) => !others.includes(id));
+  }
+
+  /** Whether the host has a hint for the key, or can have lost one since this time. */
+  #mayHaveHint(host: SimulatedHost, sinceMs: number): boolean {
+    return (
+      readDurableRecords(host, this.key).hint !== undefined ||
+      (this.#cluster.dataLossMs(host.id) ?? -1) >= sinceMs
+    );
+  }
+
+  #hostOf(node: DynamoNode): SimulatedHost {
+    return this.#cluster.hosts.find((host) => host.node === node)!;
   }
 
   #recordCauses(): void {
@@ -258,6 +283,7 @@ export class ObservedKey {
     causes.damage = exemptions.find(this.key, [...reads, ...writes.flatMap(({ attempts }) => attempts)]);
     causes.lastLossMs = Math.max(...hosts.map(({ id }) => this.#cluster.dataLossMs(id) ?? -1));
     causes.hasLongVector = registry.mayShortenContexts(this.key);
+    if (causes.hasLongVector) this.#cluster.marks.hit("key whose contexts may be shortened");
   }
 
   #toRead(siblings: readonly VisibleSibling[], span: Span, readOwners: number): Read {
@@ -308,7 +334,7 @@ function toOutcome(
   };
 }
 
-/** checkers/reads.ts reports bytes that no client wrote. */
 function parseValues(siblings: readonly VisibleSibling[]): Read["shown"] {
-  return new Map(siblings.map(({ value }) => [decodeValue(value)?.id ?? "", 1]));
+  const ids = siblings.map(({ value }) => decodeValue(value)?.id ?? "a corrupt value");
+  return new Map(ids.map((id) => [id, ids.filter((each) => each === id).length]));
 }
