@@ -3,9 +3,10 @@ import type { DocumentOperation } from "../../client/client.ts";
 import { keyOf } from "../../client/options.ts";
 import { findRoundedNumber } from "../../client/value.ts";
 import { parseSeconds, parseTtl } from "../duration.ts";
+import { parseExactJson } from "../exact-json.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { parseExactJson, parseQuorum, sortOption } from "./get.ts";
+import { parseQuorum, sortOption } from "./get.ts";
 
 interface DocOptions {
   readonly sort?: string;

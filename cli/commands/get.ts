@@ -2,6 +2,7 @@ import { type Command, Option } from "commander";
 import type { Entry, Sibling } from "../../client/entry.ts";
 import { formatBytes } from "../../common/format.ts";
 import { keyOf } from "../../client/options.ts";
+import { parseExactJson } from "../exact-json.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.ts";
 
@@ -125,15 +126,6 @@ export function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>>
     // The content type is only the writer's claim. The base64 value is included either way.
   }
   return plain;
-}
-
-/** Parses JSON so that `JSON.stringify` reproduces each number digit for digit instead of rounding it. */
-export function parseExactJson(text: string): unknown {
-  // TypeScript has no declarations for JSON source text access (ES2026).
-  const { rawJSON } = JSON as unknown as { rawJSON: (source: string) => unknown };
-  return JSON.parse(text, (_name, value: unknown, context?: { source: string }) =>
-    typeof value === "number" ? rawJSON(context!.source) : value,
-  );
 }
 
 function showText(entry: Entry, { sibling: index, watch }: GetOptions, io: CliIo): ExitCode {

@@ -7,6 +7,7 @@ import { DynamoError } from "../../client/errors.ts";
 import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
 import { keyOf } from "../../client/options.ts";
 import { type BucketKind, bucketKind, EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
+import { parseExactJson } from "../exact-json.ts";
 import { withRetries } from "../retry.ts";
 
 /**
@@ -257,12 +258,12 @@ export class BatchImporter {
         `it has ${values.length} siblings, but a document is one value. Merge them and export again`,
       );
     const value = values[0]!;
-    const json = parseJson(value.bytes);
+    const json = parseDocument(value);
     if (json === undefined) return misfit(`its value is not JSON, but ${value.contentType}`);
     const [stored] = current.siblings;
     const isEqual =
       stored !== undefined &&
-      isDeepStrictEqual(json, parseJson(stored.bytes)) &&
+      isDeepStrictEqual(json, parseDocument(stored)) &&
       !isExpiryChanged(value, stored);
     const result = this.#classify(current, isEqual, isKnown);
     if (result !== "stored") return { result };
@@ -365,6 +366,15 @@ const NEEDS_NEW_READ: ReadonlySet<string> = new Set([
 
 function kindOf({ bucket }: Entry): BucketKind {
   return bucketKind(pathSegment(bucket, "bucket"));
+}
+
+/** Keeps the digits of numbers, or two 64-bit IDs could compare as equal. Returns undefined if the value is not JSON. */
+function parseDocument(sibling: Sibling): unknown {
+  try {
+    return parseExactJson(sibling.text());
+  } catch {
+    return undefined;
+  }
 }
 
 function misfit(problem: string): Decision {

@@ -128,6 +128,14 @@ describe("dynamokv export and import", () => {
     expect(updated).to.deep.equal({ n: 3, tags: ["b"] });
   });
 
+  it("import --replace restores a document that differs only in digits that a double would round", async () => {
+    const { client, run } = await stores.start();
+    writeFileSync(file, lineOf("b.doc", "k", '{"id":9007199254740993}'));
+    await client.put("b.doc", "k", '{"id":9007199254740992}', { contentType: "application/json" });
+    expect((await run("import", file, "--replace")).out).to.equal("imported 1 keys\n");
+    expect((await client.get("b.doc", "k")).text()).to.equal('{"id":9007199254740993}');
+  });
+
   it("import does not overwrite a document that is created after its read", async () => {
     const { store, client, run } = await stores.start();
     writeFileSync(file, lineOf("b.doc", "k", '{"old":1}'));
