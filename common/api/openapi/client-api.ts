@@ -551,7 +551,11 @@ const batch: Operation = {
   parameters: [R, W, PR, PW, TIMEOUT, REQUEST_ID, ATTEMPT, FIRST_SENT],
   requestBody: { required: true, content: json(BatchRequest) },
   responses: {
-    200: { description: "The results, in the order of the operations.", content: json(BatchResponse) },
+    200: {
+      description: "The results, in the order of the operations.",
+      headers: TIME,
+      content: json(BatchResponse),
+    },
   },
 };
 
