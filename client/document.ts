@@ -81,6 +81,11 @@ export class DocumentHandle<T = Untyped> {
 
   /** Replaces the whole document and its lifetime. Concurrent updates of the old document are lost with it. */
   async put(value: T, options?: PutDocumentOptions): Promise<void> {
+    if (this.#options.ifExists === true)
+      throw new DynamoError(
+        "a put cannot honor ifExists, and would recreate a deleted document: use set([], value), or a handle without it",
+        { code: "invalid_argument" },
+      );
     const { bytes, contentType } = encodeJson(value);
     await this.#requests.put(bytes, { ...withDefaults("document.put", this.#options, options), contentType });
   }
@@ -124,6 +129,28 @@ export class DocumentHandle<T = Untyped> {
 
   /** Applies 1 to 100 operations together or not at all. No path may be a prefix of another. */
   async apply(operations: readonly DocumentOperation[], options?: ApplyOptions): Promise<T | undefined> {
+    const { entry, requestId } = await this.#post(operations, options);
+    try {
+      return entry.json() as T | undefined;
+    } catch (cause) {
+      if (!(cause instanceof DynamoError)) throw cause;
+      const message = `the update was applied, but its result cannot be returned: ${cause.message}`;
+      throw new DynamoError(message, { code: cause.code, maybeApplied: true, requestId, cause });
+    }
+  }
+
+  /** Like `apply`, but resolves with the document's JSON text, in which no number is rounded. */
+  async applyAsText(
+    operations: readonly DocumentOperation[],
+    options?: ApplyOptions,
+  ): Promise<string | undefined> {
+    return (await this.#post(operations, options)).entry.text();
+  }
+
+  #post(
+    operations: readonly DocumentOperation[],
+    options?: ApplyOptions,
+  ): ReturnType<DocumentRequests["post"]> {
     const body = {
       operations: operations.map((each) => ({
         ...each,
@@ -132,17 +159,7 @@ export class DocumentHandle<T = Untyped> {
         members: ("members" in each ? each.members : undefined) ?? undefined,
       })),
     };
-    const { entry, requestId } = await this.#requests.post(
-      body,
-      withDefaults("document.apply", this.#options, options),
-    );
-    try {
-      return entry.json() as T | undefined;
-    } catch (cause) {
-      if (!(cause instanceof DynamoError)) throw cause;
-      const message = `the update was applied, but its result cannot be returned: ${cause.message}`;
-      throw new DynamoError(message, { code: cause.code, maybeApplied: true, requestId, cause });
-    }
+    return this.#requests.post(body, withDefaults("document.apply", this.#options, options));
   }
 }
 

@@ -119,7 +119,7 @@ export interface DocumentOptions extends Omit<
   UpdateOptions,
   "contentType" | "modified" | "atomic" | "consistent"
 > {
-  /** An update rejects with key_not_found instead of creating the document. */
+  /** An update rejects with key_not_found instead of creating the document, and a put is refused. */
   readonly ifExists?: boolean | undefined;
 }
 

@@ -1,7 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { DocumentOperation } from "../../client/client.ts";
 import { keyOf } from "../../client/options.ts";
-import { findRoundedNumber } from "../../client/value.ts";
 import { parseSeconds, parseTtl } from "../duration.ts";
 import { parseExactJson } from "../exact-json.ts";
 import { globalOptions, openClient } from "../global-options.ts";
@@ -66,11 +65,10 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
             ...(maxAge !== undefined && { maxAgeSeconds: maxAge }),
             ...(w !== undefined && { r: w, w }),
           };
-          const document: unknown = await client
+          const json = await client
             .document(bucket, keyOf({ key, sort }), callOptions)
-            .apply([toOperation(path, argument)]);
-          if (document !== undefined || options.output === "json")
-            io.out(`${JSON.stringify(document ?? null)}\n`);
+            .applyAsText([toOperation(path, argument)]);
+          if (json !== undefined || options.output === "json") io.out(`${json ?? "null"}\n`);
           exit(EXIT.ok);
         } finally {
           client.close();
@@ -138,9 +136,6 @@ function checkJson(text: string): string {
   } catch {
     throw new InvalidArgumentError(`Expected JSON. A string needs quotes: '"text"'.`);
   }
-  const rounded = findRoundedNumber(text);
-  if (rounded !== undefined)
-    throw new InvalidArgumentError(`${rounded} would be rounded. Store it as a string.`);
   return text;
 }
 

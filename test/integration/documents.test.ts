@@ -317,8 +317,8 @@ describe("cluster: documents on four nodes", () => {
     );
     // An update that has failed over to a second coordinator leaves a cell for each execution.
     expect(cells).to.be.at.least(3);
-    await doc("set", "price", "1.0");
-    expect((await client.get("carts.doc", "cli")).text()).to.include('"price":1.0');
+    const exact = '{"id":9007199254740993,"price":1.0}';
+    expect(await doc("set", "order", exact)).to.include(exact);
     expectCode(await run("doc", "unset", "carts.doc", "cli", ""), 2);
     expectCode(await run("doc", "remove", "carts.doc", "cli", "tags"), 2);
     expect(await doc("unset", "/")).to.equal("");

@@ -386,7 +386,7 @@ class DynamoClient:
 
         A put, or an update that creates the document, sets its expiry and maximum age. Any other update leaves them,
         unless `ttl` is given: that extends the expiry, up to the maximum age. With `if_exists`, an update raises
-        `key_not_found` instead of creating the document.
+        `key_not_found` instead of creating the document, and a put is refused.
         """
         query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age),
                  "if_exists": _flag(if_exists, "if_exists")}
@@ -667,8 +667,11 @@ class Document(Generic[T]):
     def put(self, value: T, *, request_id: str | None = None, attempt: int = 1,
             first_sent_ms: int | None = None) -> None:
         """Replaces the whole document and its lifetime. Concurrent updates of the old document are lost with it."""
+        if self._query["if_exists"]:
+            raise DynamoError("a put cannot honor if_exists, and would recreate a deleted document: use set([], value), "
+                              "or a handle without it", "invalid_argument")
         self._client._put(self._bucket, self._key, encode_json(value), "application/json", {},
-                          {**self._query, "if_exists": None}, self._timeout, request_id, attempt, first_sent_ms)
+                          self._query, self._timeout, request_id, attempt, first_sent_ms)
 
     def delete(self, *, request_id: str | None = None, attempt: int = 1, first_sent_ms: int | None = None) -> None:
         """Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` spare them."""
