@@ -34,6 +34,7 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
       "after",
       `
 Exits with 3 if the key has no value, and with 4 if a value remains that --context does not cover.
+In a .lww bucket, it also deletes a value that --context does not cover.
 With --if-match, it needs a majority of the key's owners, and exits with 9 if the ETag differs.
 A .doc bucket accepts neither option; to spare concurrent changes, see \`dynamokv doc\`.
 The items of the key are not deleted; see \`dynamokv items --delete\`.

@@ -55,7 +55,8 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
       "after",
       `
 A put overwrites the key's value, with its expiry, maximum age and content type. With --context, it replaces only what
-that get showed, and a value that was written since stays as a sibling; in a .lww bucket, the later one wins.
+that get showed, and a value that was written since stays as a sibling. In a .lww bucket, the later one wins,
+but the put has no effect if the key was deleted since that get.
 A .doc bucket takes only JSON, and accepts neither a context nor a condition.
 Prints the new context, which covers this value and those it replaced.
 A put with a condition needs a majority of the key's owners. It also prints the new ETag, or exits with 9.

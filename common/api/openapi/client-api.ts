@@ -407,9 +407,9 @@ const remove: Operation = {
   operationId: "delete",
   summary: "Delete a key",
   description:
-    "With a context, deletes only the values that the context covers. Without one, the node reads " +
-    "the key and deletes what it finds, and in a `.lww` or `.doc` bucket everything else that is earlier. In any other " +
-    "bucket, it fails with 503 `quorum_unreachable` if that read finds nothing but reached fewer than R owners. With `If-Match`, it " +
+    "In a `.lww` or `.doc` bucket, deletes everything earlier, even if a context does not cover it. In any other, " +
+    "deletes only the values that the context covers. Without one, the node reads the key and deletes what it finds, and " +
+    "fails with 503 `quorum_unreachable` if that read finds nothing but reached fewer than R owners. With `If-Match`, it " +
     "deletes all values or none, and requires both the read and the write permission.",
   parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...WRITE_HEADERS, IF_MATCH],
   responses: {
