@@ -187,8 +187,6 @@ async function fetchReplicas(key: string, name: string): Promise<ReplicaSummary[
       const text = replica.dots.map(
         ({ modified, tombstone }) => `${tombstone ? "deleted" : "written"} ${formatTime(modified)}`,
       );
-      if (replica.cells > 0)
-        text.push(`document of ${replica.cells} ${replica.cells === 1 ? "cell" : "cells"}`);
       const dots = replica.dots.map(({ actor, counter }) => `${actor} ${counter}`);
       // The cells of a document have dots of their own, which only the clock shows.
       const clock =
