@@ -32,7 +32,8 @@ export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
   try {
     body = parseBoundedJson(bytes, MAX_JSON_ELEMENTS, parseExactJson);
   } catch (error) {
-    throw error instanceof MalformedBytes ? invalid(`the body is not usable: ${error.message}`) : error;
+    if (!(error instanceof MalformedBytes)) throw error;
+    throw invalid(`the body is not usable as an update: ${error.message}; to store a value, use PUT`);
   }
   const list = listOperations(UpdateRequest, body);
   if (list === undefined)

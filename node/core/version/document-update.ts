@@ -366,7 +366,7 @@ function wrongType(
   const found = { map: "an object", set: "a set", register: "a value of another type" }[type];
   return coreError(
     "wrong_type",
-    `cannot ${verb} ${formatPath(names)}, which is ${found}: set or remove it first`,
+    `cannot ${verb} ${formatPath(names)}, which is ${found}: set or unset it first`,
   );
 }
 
