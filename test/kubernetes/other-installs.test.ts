@@ -120,7 +120,7 @@ describe("kubernetes: other installation methods", function () {
         QUICKSTART_CLUSTER,
         "--type=merge",
         "--patch",
-        '{"spec":{"disruptionBudget":false}}',
+        '{"spec":{"disruptionBudget":{"enabled":false}}}',
       );
       await until("the PodDisruptionBudget is deleted", 60_000, async () =>
         (await inNamespace("get", "poddisruptionbudgets", "--output", "name")) === "" ? true : undefined,

@@ -78,7 +78,7 @@ describe("kubernetes: changes to the spec", function () {
     const spec = await serviceWith({ ...fields, ports });
     expect(spec).to.deep.include(fields);
     expect(spec.ports![0]).to.include({ port: 8443, nodePort: 30_443 });
-    await namespace.patchCluster("demo", { service: { misspelled: true } });
+    await namespace.patchCluster("demo", { service: { sessionAffinity: "misspelled" } });
     const { status } = await namespace.untilCondition("demo", "Stalled", "True", MAX_WAIT_MS);
     expect(status!.message).to.include("misspelled");
     expect(await serviceWith(null))
