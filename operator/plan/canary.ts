@@ -26,6 +26,8 @@ export interface Trial {
   readonly hasVacancy: boolean;
   /** No pod is missing, and none has a template that an earlier trial did not prove. */
   readonly isUndisturbed: boolean;
+  /** The pods that have only just stopped, and must get the chance to come back as they were. */
+  readonly spared: readonly string[];
 }
 
 /** Undefined if the desired template has proved itself, or if no other one ever has. */
@@ -51,10 +53,33 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
     observedGeneration === cluster.metadata.generation &&
     progress !== undefined &&
     progress.time <= recentCutoff;
+  // The operator installs the new template before it deletes a pod for the trial.
+  const isInstalled = observed.statefulSets.some(
+    ({ metadata, spec }) => templateHash(spec?.template) === desiredHash(metadata!.name!, observed),
+  );
   const exposesOnePod =
-    vacant.length === 0 || exposed === 1 || (isStuck && vacant.every(({ problem }) => problem !== undefined));
+    vacant.length === 0 ||
+    (exposed === 1 && (isInstalled || !isNeeded(vacant[0]!, nodes))) ||
+    (isStuck && vacant.every(({ problem }) => problem !== undefined));
   const mayCreateCanary = canaries.length === 0 && exposesOnePod;
-  return { canaries, mayCreateCanary, hasVacancy: vacant.length > 0, isUndisturbed: exposed === 0 };
+  const spared = others
+    .filter((node) => !node.isReady && unreadySince(node.object!) > recentCutoff && isNeeded(node, nodes))
+    .map(({ pod }) => pod);
+  return { canaries, mayCreateCanary, hasVacancy: vacant.length > 0, isUndisturbed: exposed === 0, spared };
+}
+
+/**
+ * Whether a quorum may depend on this pod coming back, because another one is down, and a third shows that it can.
+ *
+ * Such a pod must not become the canary. Otherwise: a host dies, an image is misspelled, and the rollout waits for that
+ * host. A second pod crashes once, gets the image, and an outage of seconds lasts until the spec is reverted.
+ */
+function isNeeded(node: NodeView, nodes: readonly NodeView[]): boolean {
+  const others = nodes.filter((other) => other !== node);
+  const serving = others.filter(
+    ({ isReady, isTerminating, report }) => isReady && !isTerminating && report?.status.state === "serving",
+  );
+  return serving.length > 0 && serving.length < others.length;
 }
 
 /** The trial is cut short to this time if no other pod works, because waiting then only prolongs the outage. */
@@ -108,6 +133,8 @@ export function findTemplateBlocker(
     return `${canary.pod} must first run for ${seconds} s with the new template${cause === undefined ? "" : `: ${cause}`}`;
   }
   if (trial?.isUndisturbed === false) return "Another pod must get the new template first";
+  if (trial?.spared.includes(node.pod) === true)
+    return "Another pod is down too, so it has two minutes to recover before it gets the new template";
   // Its host may be dead, and would then create the pod at an unknown time.
   if (trial !== undefined && node.report === undefined && node.problem === undefined)
     return `It cannot be the first to get the new template: ${node.noReportReason}`;

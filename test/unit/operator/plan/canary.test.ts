@@ -64,6 +64,19 @@ describe("operator: the canary", () => {
     );
   });
 
+  it("is not a pod that has just crashed while another one is down, unless it stays down", () => {
+    const crashed = (since?: string) => waiting(updating([DOWN, DOWN, OLD]), [1], since);
+    expect(restarted(crashed())).to.equal(undefined);
+    expect(restarted(crashed(LONG_AGO))).to.equal("demo-1");
+  });
+
+  it("is not a pod that somebody else has deleted while another one is down", () => {
+    const observed = updating([DOWN, { missing: "pod" }, OLD]);
+    expect(isHeldBack(observed), "the operator has chosen it").to.equal(false);
+    observed.statefulSets[0]!.spec!.template = observed.provenTemplates["demo"]!.template;
+    expect(isHeldBack(observed)).to.equal(true);
+  });
+
   it("is the only pod for which the StatefulSet has the new template", () => {
     expect(isHeldBack(updating([OLD, OLD, OLD])), "about to restart one").to.equal(false);
     expect(isHeldBack(updating([{ missing: "pod" }, OLD, OLD])), "about to create it").to.equal(false);

@@ -43,6 +43,7 @@ export class Checker {
   readonly #sound = new Set<string>();
   /** The pods that have worked and then got a doomed template, and when. */
   readonly #lost = new Map<string, number>();
+  readonly #lastReadyMs = new Map<string, number>();
   readonly #deletedByOperator = new Set<string>();
   readonly #provenTemplates = new Set<string>();
   /** The cluster ID that each restore first wrote to. */
@@ -108,6 +109,7 @@ export class Checker {
       const { spec, hash, disk, isReady } = pods.get(pod)!;
       if (nowMs - startedMs >= TRIAL_MS)
         this.#provenTemplates.add(JSON.stringify(spec.nodeSelector)).add(hash);
+      if (isReady) this.#lastReadyMs.set(pod, nowMs);
       if (isReady && !this.#model.isDoomed(spec, disk)) this.#sound.add(pod);
     }
     for (const pod of this.#lost.keys())
@@ -215,7 +217,24 @@ export class Checker {
         (isFinal && nowMs - Math.max(sinceMs, this.undisturbedSinceMs) > REACTION_MS)
       )
         this.fail("second_pod_lost", `${name} gets a bad template, although ${other} already has one`);
+    if (isFinal) this.#checkSpared(name);
     this.#lost.set(name, nowMs);
+  }
+
+  /** A pod that worked a moment ago must not get a doomed template while another member's host is known to be down. */
+  #checkSpared(name: string): void {
+    const { nowMs, disks, ring } = this.#model;
+    const stoppedMs = this.#lastReadyMs.get(name)!;
+    const serving = [...ring.processes.values()].filter(
+      (node) => !node.isIsolated && ring.stateOf(node) === "serving" && node.startedMs < stoppedMs,
+    );
+    if (nowMs - stoppedMs > REACTION_MS || serving.length === 0) return;
+    for (const [other, { hostState, volume }] of disks) {
+      const downSinceMs = Math.max(this.#lastReadyMs.get(other) ?? nowMs, this.undisturbedSinceMs);
+      const isMember = latestRing(serving)!.members.includes(volume.id);
+      if (isMember && hostState === "down" && stoppedMs - downSinceMs > REACTION_MS)
+        this.fail("quorum_lost", `${name} gets a bad template, although the host of ${other} is down`);
+    }
   }
 
   /** Stands in for `dynamokv restore`, of which it knows the flags --cluster-id and --once. */
