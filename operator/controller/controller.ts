@@ -8,6 +8,7 @@ import { EventRecorder } from "../kube/event-recorder.ts";
 import { ClusterCaches } from "../kube/informer.ts";
 import { NodeClients } from "../kube/node-clients.ts";
 import { PolledCache } from "../kube/polled-cache.ts";
+import { configMapName } from "../resources/metadata.ts";
 import type { OperatorInfo } from "../resources/resources.ts";
 import { clusterKey } from "./errors.ts";
 import { Reconciler } from "./reconciler.ts";
@@ -79,6 +80,8 @@ export class Controller {
       operator,
       events,
       getCluster: (clusterNamespace, name) => this.#caches.clusters.get(clusterNamespace, name),
+      getConfigMap: (cluster) =>
+        this.#caches.configMaps.get(cluster.metadata.namespace, configMapName(cluster)),
       onChange,
       log,
       clock,

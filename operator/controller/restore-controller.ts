@@ -1,4 +1,4 @@
-import type { KubernetesObject, V1Job, V1Pod } from "@kubernetes/client-node";
+import type { KubernetesObject, V1ConfigMap, V1Job, V1Pod } from "@kubernetes/client-node";
 import type { Log } from "../../common/log.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1beta1/restore.ts";
@@ -14,6 +14,7 @@ import { type ObservedRestore, planRestore, jobRejectedStatus } from "../plan/re
 import { resolveRestoreLocation, restoreAccountName, restoreJob } from "../resources/jobs.ts";
 import { computeDigest, RESTORE_CONTAINER } from "../resources/metadata.ts";
 import type { OperatorInfo } from "../resources/resources.ts";
+import { readProvenTemplates } from "../resources/statefulset.ts";
 import { EventReader } from "./diagnose.ts";
 import { findAccountProblem } from "./service-account.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
@@ -26,6 +27,8 @@ export interface RestoreControllerOptions {
   readonly operator: OperatorInfo;
   readonly events: EventRecorder;
   readonly getCluster: (namespace: string, name: string) => DynamoCluster | undefined;
+  /** The ConfigMap in which a cluster keeps its proven pod templates. */
+  readonly getConfigMap: (cluster: DynamoCluster) => V1ConfigMap | undefined;
   /** Called when a restore that targets this cluster changes. */
   readonly onChange: (clusterKey: string) => void;
   readonly log: Log;
@@ -205,8 +208,11 @@ export class RestoreController {
 
   /** Returns the API server's error message if it rejects the Job. */
   async #createJob({ restore, cluster }: ObservedRestore): Promise<string | undefined> {
-    const { client, operator } = this.#options;
-    const job = restoreJob(restore, cluster!, cluster!.spec.image ?? operator.image);
+    const { client, operator, getConfigMap } = this.#options;
+    // The image in the spec may be on trial, and a Job that cannot pull it would outlast the correction.
+    const [proven] = Object.values(readProvenTemplates(getConfigMap(cluster!), [], []));
+    const image = proven?.template.spec!.containers[0]!.image ?? cluster!.spec.image ?? operator.image;
+    const job = restoreJob(restore, cluster!, image);
     try {
       await client.create(job!);
     } catch (error) {

@@ -61,6 +61,19 @@ describe("operator: restores", () => {
     return harness.api.objects.get("Service", "shop", "demo").spec?.["selector"];
   }
 
+  it("runs the image that works on the nodes, while the one in the spec cannot be pulled", async () => {
+    harness.pods.waitingReasonFor = (image) => (image === "misspelled" ? "ImagePullBackOff" : undefined);
+    harness.create();
+    await harness.startOperator();
+    await harness.untilReady();
+    harness.change({ image: "misspelled" });
+    await harness.untilReason("PodsHealthy", "CannotStart");
+    createRestore("carts");
+    await untilPhase("carts", "Running");
+    const job = harness.api.objects.get("Job", "shop", "carts");
+    expect(job).to.have.nested.property("spec.template.spec.containers[0].image", harness.image);
+  });
+
   it("restores a new cluster exactly once, before admitting clients", async () => {
     harness.create({
       restoreFrom: NAS,
