@@ -18,6 +18,8 @@ import { desiredObjects, type OperatorInfo } from "../resources/resources.ts";
 import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import type { BackupJobs } from "./backup-jobs.ts";
 import { ReconcileError } from "./errors.ts";
+import { nameConflictError } from "./name-check.ts";
+import type { ClusterSecrets } from "./secrets.ts";
 import { findAccountProblem } from "./service-account.ts";
 
 interface ClusterObjectsDeps {
@@ -38,9 +40,11 @@ export class ClusterObjects {
   readonly #deps: ClusterObjectsDeps;
   readonly #applier: ObjectApplier;
   readonly #backups: BackupJobs;
+  readonly #secrets: ClusterSecrets;
   readonly budgets: DisruptionBudgets;
 
-  constructor(deps: ClusterObjectsDeps, backups: BackupJobs) {
+  constructor(deps: ClusterObjectsDeps, backups: BackupJobs, secrets: ClusterSecrets) {
+    this.#secrets = secrets;
     this.#deps = deps;
     this.#backups = backups;
     this.#applier = new ObjectApplier(deps.client, deps.caches);
@@ -54,8 +58,10 @@ export class ClusterObjects {
   async apply(
     observed: ObservedState,
   ): Promise<{ error: Error | undefined; areStatefulSetsApplied: boolean }> {
-    const { cluster } = observed;
-    const errors: Error[] = [];
+    const { cluster, nameConflicts = [] } = observed;
+    const errors: Error[] = nameConflicts.map((object) => nameConflictError(object, cluster));
+    // The cluster has only one object of each kind whose name can be taken here.
+    const takenKinds = nameConflicts.map(({ kind }) => kind);
     const attempt: Attempt = (write) =>
       write().then(
         () => true,
@@ -70,12 +76,16 @@ export class ClusterObjects {
         },
       );
     // First, because drains do not wait. It also counts new nodes before the next step lets them join.
-    if (!(await attempt(() => this.budgets.reconcile(observed))))
+    if (
+      !takenKinds.includes("PodDisruptionBudget") &&
+      !(await attempt(() => this.budgets.reconcile(observed)))
+    )
       await attempt(() => this.budgets.adjust(observed));
     const trial = findTrial(observed, buildNodeViews(observed, expectedPods(observed)));
     const trialState = trial && { isHeldBack: holdsBackTemplate(observed, trial) };
     let areStatefulSetsApplied = true;
     for (const object of desiredObjects(observed, this.#deps.operator, trialState)) {
+      if (takenKinds.includes(object.kind)) continue;
       if (object.kind === "CronJob") await attempt(() => this.#backups.apply(cluster, object, this.#applier));
       else if (object.kind !== "StatefulSet") await attempt(() => this.#applier.apply(object));
       // The pods of a new cluster must not start without their NetworkPolicy, for example.
@@ -84,6 +94,7 @@ export class ClusterObjects {
           (await this.#applyStatefulSet(object as V1StatefulSet, observed, attempt)) &&
           areStatefulSetsApplied;
     }
+    await attempt(() => this.#secrets.updateMetadata(cluster));
     await attempt(() => this.#backups.removeIfDisabled(cluster));
     if (!cluster.spec.network.policy)
       await attempt(() =>
@@ -156,12 +167,9 @@ export class ClusterObjects {
     const inherited = inheritedPatch(cluster, metadata, cluster.spec.storage);
     if (isOwned === mustBeOwned && inherited === undefined) return;
     const others = owners.filter(({ kind }) => kind !== cluster.kind);
-    const patch = {
-      metadata: {
-        ...inherited,
-        ownerReferences: mustBeOwned ? [...others, ownerReference(cluster)] : others,
-      },
-    };
+    const ownerReferences = mustBeOwned ? [...others, ownerReference(cluster)] : others;
+    // The owner goes first and alone, or a rejected label would keep a volume from being retained.
+    const patch = { metadata: isOwned === mustBeOwned ? inherited : { ownerReferences } };
     const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
     await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
   }

@@ -3,7 +3,10 @@ import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, findResourceKind, RESOURCES } from "../kube/client.ts";
 import type { ClusterCaches } from "../kube/informer.ts";
+import { wasBootstrapped } from "../observe/members.ts";
 import type { ObservedState } from "../observe/state.ts";
+import { missingStatefulSets } from "../plan/pods.ts";
+import type { Step } from "../plan/step.ts";
 import { claimName, objectLabels, zoneShares } from "../resources/metadata.ts";
 import { desiredObjects, disruptionBudget, type OperatorInfo } from "../resources/resources.ts";
 import { ReconcileError } from "./errors.ts";
@@ -24,8 +27,11 @@ export class NameCheck {
     this.#operator = operator;
   }
 
-  /** Rejects with ReconcileError if a name that the cluster needs is already in use, or with ApiError. */
-  async checkConflicts(observed: ObservedState): Promise<void> {
+  /**
+   * Resolves with the objects whose names the cluster wants but can run without, because only an edit of its spec has
+   * asked for them. Rejects with ReconcileError if any other name that it needs is in use, or with ApiError.
+   */
+  async checkConflicts(observed: ObservedState): Promise<readonly KubernetesObject[]> {
     const { cluster } = observed;
     const budget = disruptionBudget(cluster, { minAvailable: cluster.spec.size });
     const desired: readonly KubernetesObject[] = [
@@ -34,8 +40,17 @@ export class NameCheck {
       ...futureClaims(observed),
     ];
     const live = await Promise.all(desired.map((object) => this.#getLive(object)));
-    const conflict = live.find((object) => object !== undefined && !belongsToCluster(object, cluster));
-    if (conflict !== undefined) throw nameConflictError(conflict, cluster);
+    const conflicts = live
+      .filter((object) => object !== undefined)
+      .filter((object) => !belongsToCluster(object, cluster));
+    // A StatefulSet that is recreated would attach the PVCs at once.
+    const isOptional = ({ kind }: KubernetesObject): boolean =>
+      kind === RESOURCES.claims.kind
+        ? missingStatefulSets(observed).length === 0
+        : ["CronJob", "NetworkPolicy", "PodDisruptionBudget"].includes(kind!);
+    const blocking = conflicts.find((object) => !wasBootstrapped(observed) || !isOptional(object));
+    if (blocking !== undefined) throw nameConflictError(blocking, cluster);
+    return conflicts;
   }
 
   /**
@@ -54,6 +69,17 @@ export class NameCheck {
       throw error;
     }
   }
+}
+
+/** The foreign PVC, if any, that a pod would get as a result of this step. */
+export function findClaimInTheWay(
+  step: Step,
+  { nameConflicts = [], cluster }: ObservedState,
+): KubernetesObject | undefined {
+  if (step.kind !== "scale_stateful_set" && step.kind !== "replace_stateful_set") return undefined;
+  const length = step.kind === "scale_stateful_set" ? step.to : cluster.spec.size;
+  const names = Array.from({ length }, (_, ordinal) => claimName(`${step.name}-${ordinal}`));
+  return nameConflicts.find(({ metadata }) => names.includes(metadata!.name!));
 }
 
 /**
@@ -95,8 +121,8 @@ export function nameConflictError(
   const labelCommand = `kubectl -n ${namespace} label ${kind} ${metadata?.name} ${labels.join(" ")}`;
   return new ReconcileError(
     "NameConflict",
-    `${kind} ${metadata?.name} exists and belongs to ${ownerName}, but this cluster needs the name. No ` +
-      `changes were made. Create the cluster with a name other than ${name}. If the ${kind} was created ` +
-      `for this cluster, run \`${labelCommand}\``,
+    `${kind} ${metadata?.name} exists and belongs to ${ownerName}, but this cluster needs the name. It ` +
+      `was left alone. Free the name, or create the cluster with a name other than ${name}. If the ` +
+      `${kind} was created for this cluster, run \`${labelCommand}\``,
   );
 }

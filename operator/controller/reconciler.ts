@@ -114,7 +114,6 @@ export class Reconciler {
     this.#lostVolumes = new LostVolumeDetector(deps.client);
     this.#eventReader = new EventReader(deps.client);
     this.#backups = new BackupJobs(deps.client, deps.caches);
-    this.#objects = new ClusterObjects(deps, this.#backups);
     this.#users = new UserReconciler(deps);
     this.#ca = new CaReconciler(deps.polled, deps.nodes);
     this.#steps = new StepExecutor(deps.client, deps.nodes, deps.events);
@@ -125,6 +124,7 @@ export class Reconciler {
         deps.events.record(cluster, { type: "Warning", reason: "SecretRestored", note });
       },
     });
+    this.#objects = new ClusterObjects(deps, this.#backups, this.#secrets);
   }
 
   /** `key` is "namespace/name". */
@@ -176,9 +176,10 @@ export class Reconciler {
     const initialState = this.#observe(cluster, []);
     let setupError: Error | undefined;
     let backupBlocker: ObservedState["backupBlocker"];
+    let nameConflicts: ObservedState["nameConflicts"];
     let hasSecrets = false;
     try {
-      if (!isPaused(initialState)) await this.#names.checkConflicts(initialState);
+      if (!isPaused(initialState)) nameConflicts = await this.#names.checkConflicts(initialState);
       await this.#secrets.reconcile(initialState);
       hasSecrets = true;
       backupBlocker = await this.#findBackupBlocker(cluster);
@@ -187,7 +188,11 @@ export class Reconciler {
     }
     const credentials = this.#secrets.credentials(cluster);
     const reports = credentials && (await nodes.fetchReports(key, ownedPods(initialState), credentials));
-    const stateWithReports = { ...this.#observe(cluster, reports, initialState), backupBlocker };
+    const stateWithReports = {
+      ...this.#observe(cluster, reports, initialState),
+      backupBlocker,
+      nameConflicts,
+    };
     if (credentials !== undefined) {
       await nodes.introduce(key, stateWithReports, credentials);
       await nodes.reportQuorum(key, findCutOffPods(stateWithReports), credentials);
@@ -253,12 +258,13 @@ export class Reconciler {
     const isClassMissing = await this.#isClassMissing(state);
     const hostZones = await this.#hostZones.find(state);
     const backups = await this.#backups.observe(state);
-    // An object that the API server rejects must not delay a new password or a revocation.
-    const canSyncUsers = hasSecrets && credentials !== undefined && !isPaused(state);
+    // Neither a rejected object nor a damaged Secret may delay a new password or a revocation.
+    const canSyncUsers = credentials !== undefined && !isPaused(state);
     const users = canSyncUsers ? await this.#users.reconcile(state, credentials) : undefined;
     const certificates =
-      users &&
-      (await this.#ca.reconcile({ ...state, users }, this.#secrets.caSecret(cluster)!, credentials!));
+      users === undefined || !hasSecrets
+        ? undefined
+        : await this.#ca.reconcile({ ...state, users }, this.#secrets.caSecret(cluster)!, credentials!);
     return this.#withPreview(
       {
         ...state,

@@ -12,7 +12,6 @@ import { RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
 import { isBeingDeleted, isPodReady, type ObservedState } from "../observe/state.ts";
-import { isPaused } from "../plan/next-step.ts";
 import { caSecretName, inheritedPatch, ownerReference, secretName } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import { managedSecret } from "../resources/resources.ts";
@@ -100,6 +99,11 @@ export class ClusterSecrets {
     await this.#ca.reconcile(observed);
   }
 
+  /** Brings the owners, labels and annotations of the Secrets in line with the spec. Rejects with ApiError. */
+  async updateMetadata(cluster: DynamoCluster): Promise<void> {
+    await Promise.all([this.#secret.updateMetadata(cluster), this.#ca.updateMetadata(cluster)]);
+  }
+
   /** The credentials from the last valid Secrets. Undefined unless both have been read. */
   credentials(cluster: DynamoCluster): NodeCredentials | undefined {
     const [secret, ca] = [this.#secret.lastValid(cluster), this.caSecret(cluster)];
@@ -152,13 +156,16 @@ class ManagedSecret {
       );
     }
     this.#lastValid.set(clusterKey(cluster), { uid, secret });
-    if (isPaused(observed)) return;
+  }
+
+  /** The owner goes first and alone, or a rejected label would keep the Secret from being retained. */
+  async updateMetadata(cluster: DynamoCluster): Promise<void> {
+    const secret = this.lastValid(cluster)!;
     const isManaged = belongsToCluster(secret, cluster);
-    const metadata = {
-      ...ownerPatch(secret, cluster, { isManaged }),
-      ...(isManaged ? inheritedPatch(cluster, secret.metadata) : undefined),
-    };
-    if (Object.keys(metadata).length > 0) await this.#options.cache.patch(cluster, secret, { metadata });
+    const metadata =
+      ownerPatch(secret, cluster, { isManaged }) ??
+      (isManaged ? inheritedPatch(cluster, secret.metadata) : undefined);
+    if (metadata !== undefined) await this.#options.cache.patch(cluster, secret, { metadata });
   }
 
   lastValid(cluster: DynamoCluster): V1Secret | undefined {

@@ -14,6 +14,7 @@ import { clientService } from "../resources/network.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
 import { statefulSet } from "../resources/statefulset.ts";
 import { clusterKey } from "./errors.ts";
+import { findClaimInTheWay, nameConflictError } from "./name-check.ts";
 
 /**
  * Executes the planned step and records its event on the cluster. If the step fails, the error propagates and
@@ -31,6 +32,8 @@ export class StepExecutor {
   }
 
   async execute(step: Step, observed: ObservedState, credentials: NodeCredentials): Promise<void> {
+    const claim = findClaimInTheWay(step, observed);
+    if (claim !== undefined) throw nameConflictError(claim, observed.cluster);
     if (step.kind === "restart_pod" || step.kind === "replace_volume")
       await this.#assertPodsCurrent(observed);
     await this.#perform(step, observed, credentials);

@@ -62,6 +62,8 @@ export interface ObservedState {
         readonly message: string;
       }
     | undefined;
+  /** Objects of other applications with names that the spec needs (operator/controller/name-check.ts). */
+  readonly nameConflicts?: readonly KubernetesObject[] | undefined;
   /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
   /** Finished backups, newest first. Undefined if backups are disabled. */

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
 describe("operator: the cluster secret", () => {
@@ -106,6 +107,23 @@ describe("operator: the cluster secret", () => {
     await harness.until("both Secrets are owned", () => owners() === "1,1");
     harness.change({ storage: { reclaimPolicy: "Retain" } });
     await harness.until("neither Secret is owned", () => owners() === "0,0");
+  });
+
+  it("is retained on request, like the volumes, while the API server rejects a label", async () => {
+    const { objects } = harness.api;
+    const countOwned = (): number =>
+      [objects.get("Secret", "shop", "demo-secret"), ...objects.list("PersistentVolumeClaim")].filter(
+        ({ metadata }) => (metadata.ownerReferences ?? []).length > 0,
+      ).length;
+    harness.change({ storage: { reclaimPolicy: "Delete" } });
+    await harness.until("all are owned", () => countOwned() === 4);
+    harness.api.beforeWrite = (request, body) => {
+      if (!request.endsWith("/status") && JSON.stringify(body).includes("forbidden-label"))
+        throw new StatusError(403, "Forbidden", "denied by a policy");
+    };
+    const inheritedMetadata = { labels: { "forbidden-label": "yes" } };
+    harness.change({ storage: { reclaimPolicy: "Retain" }, inheritedMetadata });
+    await harness.until("none is owned", () => countOwned() === 0);
   });
 
   it("can have owners other than a cluster", async () => {

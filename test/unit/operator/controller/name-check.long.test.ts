@@ -93,6 +93,30 @@ describe("operator: name conflicts", () => {
     await harness.until("reconciliation resumes", () => harness.condition("Reconciled")?.status === "True");
   });
 
+  for (const [kind, name, edit] of [
+    ["CronJob", "demo-backup", { backup: { schedule: "0 3 * * *", destination: { volumeClaim: "nas" } } }],
+    ["PodDisruptionBudget", "demo", { disruptionBudget: { enabled: true } }],
+    ["NetworkPolicy", "demo", { network: { policy: true } }],
+    ["PersistentVolumeClaim", "data-demo-3", { size: 4, storage: { size: "20Gi" } }],
+  ] as const) {
+    it(`repairs a running cluster whose new spec needs the name of another application's ${kind}`, async () => {
+      harness.create({ disruptionBudget: { enabled: false }, network: { policy: false } });
+      await harness.startOperator();
+      await harness.untilReady();
+      const { objects } = harness.api;
+      const before = structuredClone(objects.create(foreign(kind, name)));
+      harness.change(edit);
+      await harness.untilReason("Stalled", "NameConflict");
+      objects.delete("PersistentVolumeClaim", "shop", "data-demo-1");
+      objects.delete("Pod", "shop", "demo-1");
+      await harness.until("the node rejoins", () => harness.events.includes("NodeRejoined"));
+      await harness.advance(30_000);
+      expect(harness.condition("Stalled")?.reason).to.equal("NameConflict");
+      expect(objects.get(kind, "shop", name)).to.deep.equal(before);
+      expect(objects.get("StatefulSet", "shop", "demo").spec).to.include({ replicas: 3 });
+    });
+  }
+
   it("sends the admin token only to pods of its own StatefulSets", async () => {
     const connections: string[] = [];
     const foreignServer = createServer((socket) => {

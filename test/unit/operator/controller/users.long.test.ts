@@ -66,6 +66,13 @@ describe("operator: users", () => {
     expect(harness.condition("Secured")).to.include({ status: "True", reason: "AuthenticationRequired" });
   });
 
+  it("revokes a user while the cluster's own Secret is invalid", async () => {
+    harness.writeSecret("shop", "demo-secret", { "cluster-secret": "nonsense" });
+    await harness.untilReason("Reconciled", "SecretInvalid");
+    harness.change({ access: { app: false } });
+    await harness.until("the user is gone", () => !("app" in rules().users));
+  });
+
   it("applies a new password while the API server rejects another object of the cluster", async () => {
     harness.api.beforeWrite = (request) => {
       if (request.includes("/services/")) throw new StatusError(403, "Forbidden", "exceeded quota");

@@ -16,7 +16,7 @@ export class ApiServerDouble {
   readonly objects = new ObjectStore();
   readonly requests: string[] = [];
   /** Called before each write. If it throws, the write is rejected with that error. */
-  beforeWrite: (request: string) => void = () => undefined;
+  beforeWrite: (request: string, body: object) => void = () => undefined;
   /** Called after each write with the write count. If it throws, the caller receives that error. */
   afterWrite: (count: number) => void = () => undefined;
   /** Called before each list, get and watch. If it throws, the caller receives that error. */
@@ -121,7 +121,7 @@ export class ApiServerDouble {
   }
 
   #write(request: WriteRequest): unknown {
-    this.beforeWrite(`${request.method} ${request.url.pathname}`);
+    this.beforeWrite(`${request.method} ${request.url.pathname}`, request.body);
     const result = applyWrite(this.objects, request);
     this.writes += 1;
     this.afterWrite(this.writes);

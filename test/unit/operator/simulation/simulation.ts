@@ -1,7 +1,7 @@
 import { makeCluster } from "../observed-cluster.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
 import { encodeSecretData } from "../../../../operator/kube/secret-data.ts";
-import { certificateNames } from "../../../../operator/resources/metadata.ts";
+import { certificateNames, objectLabels } from "../../../../operator/resources/metadata.ts";
 import { SeededRandom } from "../../../simulator/world/seeded-random.ts";
 import { StatusError } from "../double/object-store.ts";
 import { Administrator } from "./administrator.ts";
@@ -65,7 +65,10 @@ class Simulation {
     this.#random = random;
     this.#administrator = new Administrator(this.#model, random);
     for (const [name, texts] of Object.entries(SECRETS))
-      this.#model.create("Secret", { metadata: { name }, data: encodeSecretData(texts) });
+      this.#model.create("Secret", {
+        metadata: { name, labels: objectLabels(makeCluster()) },
+        data: encodeSecretData(texts),
+      });
   }
 
   async run(): Promise<SimulationResult> {
