@@ -209,9 +209,12 @@ export class UserReconciler {
         );
         const isManaged = isCreatedByOperator(secret.object);
         const inherits = isManaged && user.secret.namespace === cluster.metadata.namespace;
+        const owner =
+          user.resource === undefined ? ownerPatch(secret.object, cluster, { isManaged }) : undefined;
+        // Labels go last and alone, because the API server may reject them.
+        const isCurrent = Object.keys({ ...data, ...owner }).length === 0;
         const metadata = {
-          ...(user.resource === undefined ? ownerPatch(secret.object, cluster, { isManaged }) : undefined),
-          ...(inherits ? inheritedPatch(cluster, secret.object.metadata) : undefined),
+          ...(isCurrent && inherits ? inheritedPatch(cluster, secret.object.metadata) : owner),
         };
         if (Object.keys({ ...data, ...metadata }).length > 0)
           await polled.patch(cluster, secret.object, { data, metadata });

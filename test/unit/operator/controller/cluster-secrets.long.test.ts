@@ -112,11 +112,11 @@ describe("operator: the cluster secret", () => {
   it("is retained on request, like the volumes, while the API server rejects a label", async () => {
     const { objects } = harness.api;
     const countOwned = (): number =>
-      [objects.get("Secret", "shop", "demo-secret"), ...objects.list("PersistentVolumeClaim")].filter(
+      [...objects.list("Secret"), ...objects.list("PersistentVolumeClaim")].filter(
         ({ metadata }) => (metadata.ownerReferences ?? []).length > 0,
       ).length;
     harness.change({ storage: { reclaimPolicy: "Delete" } });
-    await harness.until("all are owned", () => countOwned() === 4);
+    await harness.until("all are owned", () => countOwned() === 6);
     harness.api.beforeWrite = (request, body) => {
       if (!request.endsWith("/status") && JSON.stringify(body).includes("forbidden-label"))
         throw new StatusError(403, "Forbidden", "denied by a policy");

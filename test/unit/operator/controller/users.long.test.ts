@@ -97,7 +97,10 @@ describe("operator: users", () => {
     expect(user("till", "checkout")!.status).to.deep.include({ binding: { name: "checkout" } });
     harness.change({ paused: false });
     await untilUser("Applied");
+    // A running operator would go on with the CA that it remembers.
+    await harness.stopOperator();
     harness.writeSecret("shop", "demo-ca", { "ca.crt": "" });
+    await harness.startOperator();
     await untilUser("WaitingForOperator");
   });
 
