@@ -253,7 +253,7 @@ export function explainLoss({ lostClaims = [] }: ObservedState, node: NodeView):
 /**
  * Whether the current ring change is blocked by members whose volumes are lost. The cutover needs N−W+1 of
  * each partition's previous owners, and completion needs N−R+1 (docs/concepts/membership.md). Joining nodes do
- * not count. During a leave, any remaining member may gain partitions, so each one is considered necessary
+ * not count. Any member that stays may gain replicas, even during a join, so each one is considered necessary
  * for the cutover.
  */
 export function isChangeStuck(
@@ -266,7 +266,7 @@ export function isChangeStuck(
   const lost = memberships.filter(({ node, id }) => owners.includes(id ?? "") && isLost(observed, node));
   const isStaying = ({ id }: NodeMembership): boolean =>
     members.some((member) => member.id === id && member.state === "active");
-  if (change?.type === "leave" && change.phase === "transfer" && lost.some(isStaying)) return true;
+  if (change?.phase === "transfer" && lost.some(isStaying)) return true;
   return lost.length >= (change?.phase === "cutover" ? readQuorum : writeQuorum);
 }
 

@@ -180,7 +180,6 @@ describe("operator: a volume that was lost with its host", () => {
       kind: "cancel_change",
       via: "demo-0",
     });
-    expect(nextStep(withLostVolume(join))).to.include({ reason: "WaitingForRingChange" });
     const leave = { size: 3, pods: 4, members: [0, 1, 2, 3], leaving: [3], spec: writeQuorumOne };
     expect(nextStep(withLostVolume(leave)).kind).to.equal("cancel_change");
     const afterCancel = { size: 4, pods: 4, members: [0, 1, 2], left: { 3: 5 }, spec: writeQuorumOne };
@@ -204,9 +203,14 @@ describe("operator: a volume that was lost with its host", () => {
     });
   });
 
-  it("cancels a leave if its node is staying, because that node gains partitions", () => {
-    const leave = { size: 3, pods: 4, members: [0, 1, 2, 3], leaving: [3] };
-    expect(nextStep(withLostVolume(leave))).to.include({ kind: "cancel_change" });
+  it("cancels a leave or a join if its node is staying, because that node may gain replicas", () => {
+    for (const change of [
+      { size: 3, leaving: [3] },
+      { size: 4, joining: [3] },
+    ])
+      expect(nextStep(withLostVolume({ pods: 4, members: [0, 1, 2, 3], ...change }))).to.include({
+        kind: "cancel_change",
+      });
   });
 
   it("is not replaced while its node responds, or again while its PVC is terminating", () => {
