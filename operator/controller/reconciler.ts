@@ -310,7 +310,8 @@ export class Reconciler {
     }
     const statefulSets = filterByCluster(caches.statefulSets.list(), cluster);
     const claims = filterByCluster(caches.claims.list(), cluster);
-    const mismatch = findClaimMismatch({ cluster, statefulSets, claims });
+    const pods = filterByCluster(caches.pods.list(), cluster);
+    const mismatch = findClaimMismatch({ cluster, statefulSets, claims, pods });
     if (mismatch !== undefined) return { reason: "VolumesMismatch", message: mismatch };
     if (!this.#isInOperatorNamespace(cluster)) return undefined;
     // Abandoning a cluster that was created before this rule applied would put its data at risk.

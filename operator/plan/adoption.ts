@@ -6,6 +6,7 @@ import { wasBootstrapped } from "../observe/members.ts";
 import { decommissionedNodeId, isBeingDeleted, isUnbound, type ObservedState } from "../observe/state.ts";
 import { claimName, zoneInName } from "../resources/metadata.ts";
 import { desiredStorage } from "../resources/statefulset.ts";
+import { discardVolumesCommand } from "./data-safety.ts";
 import { formatClass, hasOtherClass } from "./volumes.ts";
 
 /**
@@ -40,13 +41,27 @@ function recordedLayout({ metadata }: V1PersistentVolumeClaim): Partial<Layout> 
 
 /** Why a cluster that has not started yet must not adopt its volumes, and what to do. Undefined if it may. */
 export function findClaimMismatch(
-  observed: Pick<ObservedState, "cluster" | "statefulSets" | "claims">,
+  observed: Pick<ObservedState, "cluster" | "statefulSets" | "claims" | "pods">,
 ): string | undefined {
-  const { cluster, statefulSets, claims } = observed;
+  const { cluster, statefulSets, claims, pods } = observed;
   const hasStarted = statefulSets.some(({ metadata }) =>
     metadata?.ownerReferences?.some(({ uid }) => uid === cluster.metadata.uid),
   );
   if (hasStarted || wasBootstrapped(observed)) return undefined;
+  // A pod outlives a cluster that is deleted while its StatefulSet is being recreated, and would bring back its ring.
+  const leftover = pods.find(
+    ({ metadata: { name, ownerReferences = [], deletionTimestamp } = {} }) =>
+      ownerReferences.length === 0 &&
+      deletionTimestamp === undefined &&
+      claims.some(
+        ({ metadata }) => metadata?.name === claimName(name!) && metadata.deletionTimestamp !== undefined,
+      ),
+  )?.metadata?.name;
+  if (leftover !== undefined)
+    return (
+      `pod ${leftover} of an earlier cluster with this name still exists, although its PVC was deleted. Nothing ` +
+      `was changed. Copy out any data that you need, then run ${discardVolumesCommand(observed, [leftover])}`
+    );
   const retained = claims.filter(
     (claim) =>
       zoneOfClaim(claim, cluster) !== undefined &&

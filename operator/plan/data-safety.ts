@@ -57,7 +57,10 @@ export function decisionRequired(message: string): Step {
  * The command that discards these pods' volumes. It needs `--force` because a dead host never confirms pod
  * termination.
  */
-export function discardVolumesCommand({ cluster }: ObservedState, pods: readonly string[]): string {
+export function discardVolumesCommand(
+  { cluster }: Pick<ObservedState, "cluster">,
+  pods: readonly string[],
+): string {
   const objects = pods.map((pod) => `pvc/${claimName(pod)} pod/${pod}`).join(" ");
   return `\`kubectl -n ${cluster.metadata.namespace} delete ${objects} --force --wait=false --ignore-not-found\``;
 }

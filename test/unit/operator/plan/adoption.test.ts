@@ -19,7 +19,7 @@ function recreate(before: Spec, after: Spec, metadata?: object): string | undefi
     ...claim,
     metadata: { ...claim.metadata, annotations, ...metadata },
   }));
-  return findClaimMismatch({ cluster: makeCluster(after), statefulSets: [], claims });
+  return findClaimMismatch({ cluster: makeCluster(after), statefulSets: [], claims, pods: [] });
 }
 
 describe("operator: a new cluster over retained volumes", () => {
@@ -33,6 +33,14 @@ describe("operator: a new cluster over retained volumes", () => {
     [SINGLE, { ...SINGLE, ...storage({ className: "fast" }) }, "storage.className is fast in the spec"],
   ] satisfies [Spec, Spec, string][])
     it(`is refused if ${message}`, () => expect(recreate(before, after)).to.include(message));
+
+  it("waits for the deletion of an orphaned pod that keeps a deleted volume alive", () => {
+    const observed = { ...makeObservedState(), statefulSets: [] };
+    delete observed.pods[1]!.metadata!.ownerReferences;
+    expect(findClaimMismatch(observed), "with its volume").to.equal(undefined);
+    observed.claims[1]!.metadata!.deletionTimestamp = new Date(0);
+    expect(findClaimMismatch(observed)).to.include("delete pvc/data-demo-1 pod/demo-1");
+  });
 
   it("may differ in whatever a running cluster can change", () => {
     const replication = { factor: 3, readQuorum: 1, writeQuorum: 3 };
@@ -56,7 +64,7 @@ describe("operator: a new cluster over retained volumes", () => {
   it("counts an unbound PVC only if it is being restored", () => {
     const find = (spec: object, annotations = {}) => {
       const claims = [{ metadata: { name: "data-demo-a-0", annotations }, spec }];
-      return findClaimMismatch({ cluster: makeCluster(), statefulSets: [], claims });
+      return findClaimMismatch({ cluster: makeCluster(), statefulSets: [], claims, pods: [] });
     };
     expect(find({})).to.equal(undefined);
     expect(find({ dataSource: { kind: "VolumeSnapshot", name: "old" } })).to.include("zones is unset");
