@@ -47,7 +47,7 @@ export function scaleUpStep(
 /**
  * The pods of unresponsive nodes that the ring depends on. A departed node is brought back only if the volume
  * that it hands off from still exists. If a node's address is unknown and no unresponsive pod can account for
- * it, any volume could be that node's.
+ * it, any volume could be that node's, and an unbound PVC could be the replacement for a member's lost one.
  */
 function neededPods(
   claims: readonly V1PersistentVolumeClaim[],
@@ -57,15 +57,21 @@ function neededPods(
   const unresponsive = unresponsiveRingIds(ring, nodes);
   const members = unresponsive.filter((id) => ring.members.some((member) => member.id === id));
   const departed = unresponsive.filter((id) => !members.includes(id));
-  const volumes = claims
-    .filter((claim) => !isUnbound(claim) && !isDecommissioned(claim, ring))
-    .map((claim) => claim.metadata!.name!.slice(claimName("").length));
+  const podOf = ({ metadata }: V1PersistentVolumeClaim): string =>
+    metadata!.name!.slice(claimName("").length);
+  const volumes = claims.filter((claim) => !isUnbound(claim) && !isDecommissioned(claim, ring)).map(podOf);
   const unlocated = unresponsive.filter((id) => lastKnownPods(nodes, id).length === 0);
   const candidates = nodes.filter(
     ({ pod, report }) => report === undefined && !podsOf(unresponsive).includes(pod),
   );
   const departedPods = podsOf(departed).filter((pod) => volumes.includes(pod));
-  return [...podsOf(members), ...departedPods, ...(unlocated.length > candidates.length ? volumes : [])];
+  const lacksMember = unlocated.filter((id) => members.includes(id)).length > candidates.length;
+  return [
+    ...podsOf(members),
+    ...departedPods,
+    ...(unlocated.length > candidates.length ? volumes : []),
+    ...(lacksMember ? claims.filter(isUnbound).map(podOf) : []),
+  ];
 }
 
 /**

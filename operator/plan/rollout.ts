@@ -235,6 +235,9 @@ export function findRestartBlocker(
   if (silent !== undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
     return `${silent.pod} is not responding and may hold hints for nodes that started recently`;
   const members = others.filter(({ report }) => report!.status.state !== "left");
+  const listed = latestRing(dataNodes)?.members.length ?? 0;
+  if (targets.length > 0 && dataNodes.filter(({ report }) => report?.status.state !== "left").length < listed)
+    return "A member of the ring has no pod with its data, and must be back first";
   const hashes = new Set(members.map(({ report }) => report!.status.ring.hash));
   if (hashes.size > 1) return "The other nodes do not agree on the ring yet";
   const disconnected = isTargetWorking ? findMissingConnection(members) : undefined;

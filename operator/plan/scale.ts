@@ -51,7 +51,7 @@ export function scaleStep(observed: ObservedState, nodes: readonly NodeView[]): 
     // Departed nodes cannot hand off to full disks, so add nodes first.
     (hasFullDisk(scalingNodes) ? scaleUp() : undefined) ??
     decommissionStep(scalingNodes, ring) ??
-    scaleDownStep(observed, scalingNodes) ??
+    scaleDownStep(observed, scalingNodes, ring) ??
     scaleUp()
   );
 }
@@ -263,7 +263,14 @@ function waitForHandoffStep(message: string): Step {
 function scaleDownStep(
   { statefulSets, cluster }: ObservedState,
   scalingNodes: readonly ScalingNode[],
+  { members }: AdminRing,
 ): Step | undefined {
+  // A member loses its volume, and all nodes restart and forget its address. Its pod then looks as if it had never
+  // started, but the member needs that pod to rejoin and leave.
+  const located = scalingNodes.filter(
+    ({ membership, mayHoldData }) => membership === "member" || (membership === "unknown" && mayHoldData),
+  );
+  if (located.length < members.length) return undefined;
   for (const { statefulSet } of zoneShares(cluster)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
     const setNodes = scalingNodes.filter((each) => each.statefulSet === statefulSet);

@@ -375,6 +375,18 @@ describe("operator: changing the size while scaling", () => {
     }
   });
 
+  it("neither removes the pod of a member whose volume and address are lost, nor restarts another", () => {
+    const nodeOverrides = { 0: { upToDate: false }, 3: { missing: "pod" } } as const;
+    const observed = makeScalingState({
+      size: 3,
+      pods: 4,
+      members: [0, 1, 2, 3],
+      unlocated: [3],
+      nodeOverrides,
+    });
+    expect(nextStep(withoutVolume(observed)).message).to.include("A member of the ring has no pod");
+  });
+
   it("deletes the unbound PVC of a pod that never started, unless the pod is desired", () => {
     const gone = { size: 3, pods: 3, members: [0, 1, 2], claimCount: 4 };
     expect(nextStep(withoutVolume(makeScalingState(gone)))).to.include({
