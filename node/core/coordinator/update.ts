@@ -246,8 +246,8 @@ function shouldCompact(record: KeyRecord, plan: RequestPlan, deps: WriteDeps): b
   const { settings } = deps;
   if (plan.routes.writeSets.length > 1 || deps.allHealthyMs() < settings.documentIdleMs / 24) return false;
   const nowMs = deps.clusterTimeMs();
-  const { cells } = readDocument(record, nowMs);
-  return compactCounters(cells, nowMs, settings) !== cells;
+  const found = readDocument(record, nowMs);
+  return compactCounters(found, nowMs, settings) !== found;
 }
 
 /** Returns the record after the update, which is `record` itself if it already has the request. */
@@ -275,11 +275,11 @@ function applyUpdate(
   if (mode === "put_if_new" && record.siblings.length > 0) return notNew;
   if (mode === "put_if_new" && shortfall) return tooFewOwners("the document", shortfall);
 
-  const cells = batch.canCompact ? compactCounters(found.cells, nowMs, settings) : found.cells;
+  const { cells, markers } = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
   const execution = { dot: dots.peek(record.vectorClock), nowMs, modifiedMs, settings };
   // A merge can grow a document beyond the limits, and it must be possible to put or restore that.
   const limitFactor = mode === "put" || mode === "put_if_new" ? 2 : 1;
-  const changed = applyDocumentOperations({ ...found, cells }, update.operations, execution, limitFactor);
+  const changed = applyDocumentOperations({ markers, cells }, update.operations, execution, limitFactor);
   if (isError(changed)) return requestError(changed.code, changed.message);
   if (shortfall && changed.isIncomplete) return tooFewOwners("what the update removes", shortfall);
 

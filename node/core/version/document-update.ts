@@ -99,7 +99,7 @@ interface Draft extends Execution {
  * @param limitFactor multiplies the limits on the document's size
  */
 export function applyDocumentOperations(
-  found: Pick<DocumentView, "cells" | "markers">,
+  found: Cells,
   operations: readonly DocumentOperation[],
   execution: Execution,
   limitFactor = 1,
@@ -376,21 +376,16 @@ function formatPath(names: readonly string[]): string {
 
 /**
  * Adds the idle live cells of each counter into the one that has been idle longest, because every restart of a
- * coordinator leaves a cell behind. Returns `cells` itself if there is nothing to compact.
+ * coordinator leaves a cell behind, and drops the idle ones that hold only duplicates. Returns `found` itself if there is nothing to compact.
  *
  * This is safe only if every replica has seen these cells and all removals of them (`readForUpdate`). The
  * remaining cell keeps its dot, so two nodes that compact concurrently do not count anything twice.
  */
-export function compactCounters(
-  cells: readonly Cell[],
-  nowMs: number,
-  { documentIdleMs }: DocumentSettings,
-): readonly Cell[] {
+export function compactCounters(found: Cells, nowMs: number, { documentIdleMs }: DocumentSettings): Cells {
+  const isIdle = ({ modifiedMs }: Counter): boolean => modifiedMs < nowMs - documentIdleMs;
   const idle = new Map<Path, Counter[]>();
-  for (const cell of cells) {
-    if (cell.kind === "counter" && cell.modifiedMs < nowMs - documentIdleMs)
-      idle.set(cell.path, [...(idle.get(cell.path) ?? []), cell]);
-  }
+  for (const cell of found.cells)
+    if (cell.kind === "counter" && isIdle(cell)) idle.set(cell.path, [...(idle.get(cell.path) ?? []), cell]);
   const replacements = new Map<Cell, Cell[]>();
   for (const counters of idle.values()) {
     const [target, ...rest] = counters.sort((a, b) => a.modifiedMs - b.modifiedMs) as [Counter, ...Counter[]];
@@ -400,7 +395,20 @@ export function compactCounters(
     replacements.set(target, [{ ...target, total, count }]);
     for (const cell of rest) replacements.set(cell, []);
   }
-  return replacements.size === 0 ? cells : cells.flatMap((cell) => replacements.get(cell) ?? cell);
+  const markers = found.markers.filter((cell) => !(isCanceled(cell) && isIdle(cell)));
+  if (replacements.size === 0 && markers.length === found.markers.length) return found;
+  return { cells: found.cells.flatMap((cell) => replacements.get(cell) ?? cell), markers };
+}
+
+type Cells = Pick<DocumentView, "cells" | "markers">;
+
+/**
+ * Whether a cell shows nothing because its last increment was a duplicate, rather than removed. Only compaction may drop
+ * it. Otherwise the duplicate would look removed, which cancels the execution that counts too, and what the cell's actor
+ * adds behind a network partition would be lost although nobody has unset the counter.
+ */
+function isCanceled({ removed, last }: Counter): boolean {
+  return removed?.last !== last;
 }
 
 /** What a write leaves of a document. */
@@ -415,7 +423,11 @@ export interface DocumentVersion extends DocumentView {
 export function writeDocument(record: KeyRecord, version: DocumentVersion, execution: Execution): KeyRecord {
   const { request, history, ended } = version;
   const { dot, nowMs, modifiedMs, settings } = execution;
-  const cells = [...version.cells, ...recentMarkers(version.markers, execution)].sort(compareCells);
+  const cells = [
+    ...version.cells,
+    ...version.markers.filter(isCanceled),
+    ...recentMarkers(version.markers, execution),
+  ].sort(compareCells);
   const vectorClock = withDot(record.vectorClock, dot);
   const origin: Instant = history?.origin ?? NEVER;
   const head: Sibling = {
@@ -466,7 +478,7 @@ function headLifetime(
 function recentMarkers(markers: readonly Counter[], { nowMs, settings }: Execution): Counter[] {
   let pathLength = 0;
   return markers
-    .filter(({ modifiedMs }) => modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
+    .filter((marker) => !isCanceled(marker) && marker.modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
     .sort((a, b) => b.modifiedMs - a.modifiedMs)
     .slice(0, recordLimits.markers)
     .filter(({ path }) => (pathLength += path.length) <= settings.maxDocumentBytes);

@@ -42,6 +42,11 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [{ file: OPERATIONS, search: "nowMs - 0.75 * settings.documentIdleMs", replace: "0" }],
   },
   {
+    name: "duplicate_cell_dropped",
+    breaks: "a cell that holds only duplicates is dropped like the marker of a removed counter",
+    edits: [{ file: OPERATIONS, search: "return removed?.last !== last;", replace: "return false;" }],
+  },
+  {
     name: "take_leaves_negative_total",
     breaks: "a take of more than there is does not unset the field",
     edits: [
@@ -72,9 +77,9 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: UPDATE,
-        search: "applyDocumentOperations({ ...found, cells },",
+        search: "applyDocumentOperations({ markers, cells },",
         replace:
-          "applyDocumentOperations({ ...found, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
+          "applyDocumentOperations({ markers, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
           "{ ...cell, dot: execution.dot, last: execution.dot.n, modifiedMs: nowMs })).sort(compareCells) },",
       },
       { file: UPDATE, search: "import { emptyDocument,", replace: "import { compareCells, emptyDocument," },

@@ -73,8 +73,8 @@ export function update(record: KeyRecord, operations: DocumentOperation[], optio
   const found: DocumentView = startsOver
     ? { cells: [], markers: [], history: undefined, ended: { ms: nowMs, tieBreak: node } }
     : readDocument(record, nowMs);
-  const cells = compact ? compactCounters(found.cells, nowMs, defaultSettings) : found.cells;
-  const changed = applyDocumentOperations({ ...found, cells }, operations, execution, startsOver ? 2 : 1);
+  const { cells, markers } = compact ? compactCounters(found, nowMs, defaultSettings) : found;
+  const changed = applyDocumentOperations({ cells, markers }, operations, execution, startsOver ? 2 : 1);
   if (isError(changed)) throw new Error(changed.code);
   const { ended } = found;
   const origin = laterInstant(ended, { ms: nowMs, tieBreak: 0 });

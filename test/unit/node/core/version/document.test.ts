@@ -338,6 +338,18 @@ describe("documents", () => {
       expect(shown(merge(merge(last, first), second))).to.equal('{"milk":3}');
     });
 
+    it("keeps the cell of the duplicate until compaction, so that nothing is lost with it", () => {
+      const later = update(merge(first, second), [remove(["city"])], { nowMs: 0.8 * DAY_MS });
+      expect(shown(later)).to.equal('{"milk":3,"tags":["a","b","c"]}');
+      const last = update(later, [remove(["tags"])], { nowMs: 2 * DAY_MS });
+      const continued = [first, second].map((each, i) =>
+        update(each, [increment(["milk"])], { node: i + 2 }),
+      );
+      expect(shown(continued.reduce(merge, last))).to.equal('{"milk":5}');
+      const compacted = update(last, [remove(["tags"])], { nowMs: 3 * DAY_MS, compact: true });
+      expect(compacted.document!.cells).to.have.lengthOf(1);
+    });
+
     it("does not bring back what was removed after either execution", () => {
       const removed = update(second, [remove(["milk"]), remove(["tags"], ["c"])]);
       expect(shown(merge(first, removed))).to.equal('{"city":"Rome","tags":["a","b"]}');
