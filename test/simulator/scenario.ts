@@ -353,6 +353,10 @@ const TRAITS = {
   default_quorums: ({ replicas, readQuorum, writeQuorum, nodes, unjoinedNodes = [] }: Scenario) =>
     replicas === 3 && readQuorum === 2 && writeQuorum === 2 && nodes.length - unjoinedNodes.length >= 3,
   awaits_gc: ({ awaitsGc }: Scenario) => awaitsGc,
+  lossless: ({ faults, settings }: Scenario) =>
+    faults.size > 0 &&
+    [...faults].every((kind) => LOSSLESS_FAULTS.has(kind)) &&
+    settings.maxHintBytes >= 2 ** 30,
   idle: ({ idleMs }: Scenario) => idleMs !== undefined,
   three_replicas: ({ nodes, replicas }: Scenario) => Math.min(nodes.length, replicas) >= 3,
   spare_owner: ({ nodes, unjoinedNodes = [], replicas, readQuorum, writeQuorum }: Scenario) =>

@@ -53,7 +53,7 @@ function wasBuiltOnEnded(view: View, write: Write): boolean {
   const hasBase = (end: Write): boolean =>
     view.writes.some(
       (base) =>
-        base !== end &&
+        (base !== end || view.mayActTwice(end)) &&
         base !== write &&
         base.effects.length > 0 &&
         base.startMs < untilMs &&

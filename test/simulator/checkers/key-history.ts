@@ -63,7 +63,7 @@ export interface Write extends Request {
   readonly startMs: number;
   /** Those that reached a node, in that order. */
   readonly attempts: Attempt[];
-  /** When nodes really executed it. That only limits excuses: a write that ran once gets none for having run twice. */
+  /** When nodes really executed it, unless it is a renewal. That only limits excuses: a write that ran once gets none for having run twice. */
   readonly runs: Span[];
 }
 
@@ -125,8 +125,8 @@ export class View {
     this.read = read;
     this.causes = history.causes;
     this.allows = allows;
-    const hasFailedAndRun = ({ attempts, runs }: Write): boolean =>
-      runs.length > 0 && attempts.some(({ outcome }) => outcome === "unknown");
+    const hasFailedAndRun = ({ kind, attempts, runs }: Write): boolean =>
+      (runs.length > 0 || kind === "renewal") && attempts.some(({ outcome }) => outcome === "unknown");
     this.writes = history.writes.filter(
       (write) =>
         write.startMs < read.endMs &&

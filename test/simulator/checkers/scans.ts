@@ -1,13 +1,13 @@
 import type { RangeItem } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
 import { compareBytes, withoutDuplicates } from "../../../node/core/version/record.ts";
-import { sameDot } from "../../../node/core/version/vector-clock.ts";
+import { covers, sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, keyText } from "../workload/bucket.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { ReceivedContext } from "../workload/history.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
-import { mergeAllReplicas } from "./durable-records.ts";
+import { mergeAllReplicas, rowKeyFor } from "./durable-records.ts";
 import { checkRead, hasOwnerLostData, type ReadGuarantee, captureReadGuarantee } from "./reads.ts";
 
 /** `next` is a cursor of the checker's `PageOrder`. */
@@ -124,7 +124,10 @@ export class ScanChecker {
     if (hasOwnerLostData(cluster, key, guarantee)) return "";
     const union = mergeAllReplicas(cluster.hosts, key);
     const versions = union === undefined ? [] : withoutDuplicates(union);
+    // A restored disk can still have what GC has purged.
+    const purged = cluster.tombstoneGc.vectorClockAt(rowKeyFor(key));
     return dots
+      .filter(({ dot }) => !covers(purged, dot))
       .filter(({ dot, tombstone }) => !tombstone && versions.some((each) => sameDot(each.dot, dot)))
       .filter(({ writeId }) => !cluster.expiry.mayHaveExpired(writeId) && !this.#mayBeHidden(writeId))
       .map(({ writeId }) => writeId)

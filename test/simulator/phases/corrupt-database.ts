@@ -23,9 +23,11 @@ export async function checkCorruptDatabase(cluster: Cluster): Promise<void> {
   }
   // A quarantine restarts the node.
   const incarnations = hosts.map(({ incarnation }) => incarnation);
-  const findRestarted = () => hosts.find(({ incarnation }, i) => incarnation !== incarnations[i]);
-  await loop.runUntil(loop.nowMs + OBSERVED_MS, () => findRestarted() !== undefined);
-  const id = findRestarted()?.id.slice(-2);
-  if (id !== undefined)
-    cluster.reportViolation("quarantined_too_early", `${id} relied on replicas that are down or corrupt`);
+  const findRestarted = () => hosts.findIndex(({ incarnation }, i) => incarnation !== incarnations[i]);
+  await loop.runUntil(loop.nowMs + OBSERVED_MS, () => findRestarted() >= 0);
+  // An earlier fault can still restart a node that was killed here, after which the others may rely on it.
+  const first = findRestarted();
+  if (incarnations[first] === undefined) return;
+  const id = hosts[first]!.id.slice(-2);
+  cluster.reportViolation("quarantined_too_early", `${id} relied on replicas that are down or corrupt`);
 }

@@ -1,5 +1,6 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
+import { UNSTAMPED_RETRY_MS } from "../../../node/core/version/request-log.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Forgery } from "../checkers/verdicts.ts";
@@ -146,13 +147,13 @@ export class ConditionalHistory {
       .flatMap(({ attempts }) => attempts)
       .map(({ startMs, response }) => ({ startMs, endMs: response?.endMs ?? Infinity }));
     const exemption = exemptions.find(this.key, times);
-    const checkCovered = (requests: readonly Request[]) => (allows: Allows) =>
-      exemption !== undefined && allows(exemption.reason)
-        ? check(
-            requests.map((request) => truncate(request, exemption.sinceMs)),
-            allows,
-          )
-        : check(requests, allows);
+    const checkCovered = (requests: readonly Request[]) => (allows: Allows) => {
+      const untilMs = exemption !== undefined && allows(exemption.reason) ? exemption.sinceMs : Infinity;
+      return check(
+        requests.map((request) => truncate(withoutLateRetries(request, allows), untilMs)),
+        allows,
+      );
+    };
     if (!verdicts.judge(this.key, checkCovered(this.requests)) || !hasFeature(scenario, "default_quorums"))
       return;
     for (const [forgery, result] of forgeries) {
@@ -236,6 +237,18 @@ export function uncertainUntil(attempts: readonly Attempt[]): number | undefined
 export function isBinding({ number, response }: Attempt, { sentCount }: Request): boolean {
   const answer = toAnswer(response?.result);
   return answer !== undefined && (answer.isChange || number > 1 || sentCount === 1);
+}
+
+/** A retry without a stamp is recognized only within a minute of cluster time, so later answers are not binding. */
+function withoutLateRetries(request: Request, allows: Allows): Request {
+  const first = request.attempts.findIndex((each) => isBinding(each, request));
+  const isLate = ({ response }: Attempt): boolean =>
+    response !== undefined && response.maxClockMs - response.minClockMs > UNSTAMPED_RETRY_MS;
+  if (request.firstSentMs !== undefined || first < 0) return request;
+  const attempts = request.attempts.filter(
+    (each, i) => i <= first || !(isLate(each) && allows("clock skew")),
+  );
+  return { ...request, attempts };
 }
 
 /** The request as it was at this time. */
