@@ -29,7 +29,7 @@ function write(
   attempts: Partial<Attempt>[] = [{}],
 ): Write {
   const healthy = { outcome: "acknowledged", readOwners: 2, writeOwners: 2, expiresAtMs: undefined } as const;
-  const all = attempts.map((each) => ({ ...span(startMs), ...healthy, ...each }));
+  const all = attempts.map((each, i) => ({ number: i + 1, ...span(startMs), ...healthy, ...each }));
   const effects = fields.kind === "delete" ? [] : valueEffects(id);
   return { id, kind: "put", removes: [], effects, ...fields, startMs, attempts: all, runs: all };
 }

@@ -81,6 +81,8 @@ export interface Reader extends Pick<Span, "startMs" | "endMs"> {
 }
 
 export interface Attempt extends Span, Reader {
+  /** Starts at 1. */
+  readonly number: number;
   readonly outcome: "acknowledged" | "rejected" | "unknown";
   /** How many of the owners have certainly stored it, if it was acknowledged. */
   readonly writeOwners: number;
@@ -192,7 +194,7 @@ export class View {
   mayActTwice(write: Write): boolean {
     const [first, ...others] = write.attempts;
     if (write.runs.length < 2 || !this.allows("repeated retry")) return false;
-    const retried = this.#history.writes.filter(({ attempts }) => attempts.length > 1);
+    const retried = this.#history.writes.filter(({ attempts }) => attempts.some(({ number }) => number > 1));
     if (write.removes.length > 0 || retried.length > this.causes.memory.requests) return true;
     const firstOnly = { ...write, attempts: [first!] };
     const isOnTime = (each: Span): boolean => Math.abs(each.maxOffsetMs - first!.minOffsetMs) < MAX_SKEW_MS;

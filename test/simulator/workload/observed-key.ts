@@ -114,7 +114,13 @@ export class ObservedKey {
     const [host, startMs] = [this.#hostOf(node), cluster.loop.nowMs];
     const countOwners = this.#watchOwners(host, options);
     const open = { startMs, endMs: Infinity, minOffsetMs: Infinity, maxOffsetMs: -Infinity };
-    const unknown = { outcome: "unknown", readOwners: 0, writeOwners: 0, expiresAtMs: undefined } as const;
+    const unknown = {
+      number,
+      outcome: "unknown",
+      readOwners: 0,
+      writeOwners: 0,
+      expiresAtMs: undefined,
+    } as const;
     const index = write.attempts.push({ ...open, ...unknown }) - 1;
     const unsubscribe = host.onDeath(() => {
       write.attempts[index] = { ...cluster.spanOn([host.id], startMs), ...unknown };
@@ -134,6 +140,7 @@ export class ObservedKey {
     if (read !== undefined) this.history.reads.push(read);
     write.attempts[index] = {
       ...span,
+      number,
       ...toOutcome(write, result, read),
       readOwners,
       writeOwners: owners.write,
