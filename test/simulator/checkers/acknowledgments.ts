@@ -48,7 +48,8 @@ export function checkAcknowledgment(
     w,
     ...cluster.hostsByActiveRing().map((host) => fewestCopies(cluster.routesAt(host, key), w)),
   );
-  if (replicaCount < required) {
+  // With half of the clocks wrong, every node can have taken it for long expired, so that no disk shows it.
+  if (replicaCount < required && (cluster.expiry.areClocksValid || !cluster.expiry.mayHaveExpired(id))) {
     cluster.reportViolation(
       "acknowledged_before_durable",
       `${id} of ${key}: only ${replicaCount} durable replicas for w=${w}`,
