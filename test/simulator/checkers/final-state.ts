@@ -171,7 +171,12 @@ export function findResurrectedWrites(state: FinalState): UntimedViolation[] {
         (each) =>
           seen !== undefined && covers(seen, each.dot) && !maySurvive(state, operation, sibling, each),
       );
-      if (!isReplaced && !(dots.length === 1 && observedByWrite.get(write.id)!.has(id))) continue;
+      // The context of a failed attempt can cover a dot that no node has stored, and not that of the retry.
+      if (
+        !isReplaced &&
+        !(dots.length === 1 && operation.attempts === 1 && observedByWrite.get(write.id)!.has(id))
+      )
+        continue;
       const detail = `${key}: ${id} (${formatDot(sibling.dot)}) is still present although ${write.id} observed it`;
       violations.push({ kind: "superseded_value_resurrected", detail });
     }
