@@ -23,6 +23,8 @@ export type ViolationKind =
   | "purgeable_too_early"
   /** A value was returned after it expired according to the median clock. */
   | "expired_value_returned"
+  /** Long after healing, a node's cluster time is not the median of the clocks. */
+  | "cluster_time_wrong"
   /** A value expired before the time that was acknowledged for its put or renewal. */
   | "expired_too_early"
   /** Long after healing, an expired row has not been purged, or a row is missing from the expiry index. */

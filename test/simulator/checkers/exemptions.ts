@@ -86,10 +86,10 @@ export class Exemptions {
     );
     // A corrupt row is covered, unless another owner loses its copy too or may be removed while it is down.
     const rowLosses = this.#rowLosses.filter(({ rowKey }) => rowKey === rowKeyFor(key));
-    const damaged = rowLosses.find(
-      ({ node, isCorrupt }) =>
-        !isCorrupt || hasChangedRing || [...losses, ...rowLosses].some((other) => other.node !== node),
-    );
+    const damaged = rowLosses.find(({ node, isCorrupt, atMs }) => {
+      const others = [...losses.filter(({ recoveredMs }) => recoveredMs > atMs), ...rowLosses];
+      return !isCorrupt || hasChangedRing || others.some((other) => other.node !== node);
+    });
     const found: { reason: Exemption; sinceMs: number }[] = [
       { reason: "ring recovery", sinceMs: this.#ringRecoveredMs },
       { reason: "two lost disks", sinceMs: second?.atMs ?? Infinity },

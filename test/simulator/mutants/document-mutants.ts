@@ -28,6 +28,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "removed_counter_leaves_no_marker",
     breaks: "a remove discards the increments that it has not seen",
+    needs: ["document_aging", "three_replicas"],
     edits: [{ file: OPERATIONS, search: ".slice(0, recordLimits.markers)", replace: ".slice(0, 0)" }],
   },
   {

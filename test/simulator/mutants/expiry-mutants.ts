@@ -5,7 +5,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "time_from_one_clock",
     breaks: "a node expires values by its own wall clock instead of the median of all clocks",
-    needs: ["registers", "expiry", "scans", "three_replicas", "wall_jump"],
+    needs: ["three_replicas", "wall_jump"],
     edits: [
       {
         file: "node/core/membership/cluster-clock.ts",
@@ -64,6 +64,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     breaks:
       "a write is retained only until the value it superseded expires, although that value can be " +
       "renewed elsewhere",
+    needs: ["sweep", "three_replicas"],
     edits: [
       {
         file: "node/core/version/record.ts",

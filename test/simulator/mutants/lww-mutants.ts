@@ -52,6 +52,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "tombstone_hides_later_puts",
     breaks: "a tombstone hides every concurrent value, including one that was written later",
+    needs: ["long_outage", "fallback_nodes"],
     edits: [
       {
         file: "node/core/version/last-write-wins.ts",

@@ -56,7 +56,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     name: "range_trusts_one_list",
     breaks:
       "a range returns an item that only one owner lists without reading it, although the others deleted it",
-    needs: ["items"],
+    needs: ["items", "default_quorums", "isolation"],
     edits: [
       {
         file: "node/core/coordinator/page.ts",

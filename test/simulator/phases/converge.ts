@@ -3,7 +3,7 @@ import { votersOf } from "../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { finalExpiry } from "../../../node/core/version/kind.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
-import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
+import { compareDots, includes, isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
 import {
   findReplicaDifference,
   findDivergence,
@@ -128,9 +128,11 @@ function checkHandoffComplete(cluster: Cluster): void {
   // A round that was lost leaves its proposal on some owners, and no hint for the others.
   const hasProposal = (key: string): boolean =>
     cluster.hosts.some((host) => readDurableRecords(host, key).data?.consensus?.proposal !== undefined);
+  // Nodes purge at different moments, so a later write leaves them different clocks until anti-entropy runs.
+  const wasPurged = (key: string): boolean => !isEmptyVectorClock(cluster.purgedWrites(key).vectorClock);
   const difference = findReplicaDifference(
     cluster,
-    [...cluster.keys].filter((key) => !hasProposal(key)),
+    [...cluster.keys].filter((key) => !hasProposal(key) && !wasPurged(key)),
   );
   if (difference !== undefined)
     cluster.reportViolation("owner_missed_by_handoff", `all hints were delivered, but ${difference}`);

@@ -1,3 +1,4 @@
+import { MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { Client } from "../workload/client.ts";
@@ -7,6 +8,8 @@ import { reconnect } from "./settle.ts";
 const MAX_ATTEMPTS = 5;
 /** An administrator resolves a false GC epoch some seconds after the fault (faults/corrupt-metadata.ts). */
 const ADMINISTRATOR_LIMIT_MS = 10_000;
+/** By then gossip has brought every node a sample of every clock. */
+const CLOCK_LIMIT_MS = 120_000;
 
 /** Checks that a healed cluster serves requests: every key can be read, and every member accepts a write. */
 export async function checkServes(cluster: Cluster): Promise<void> {
@@ -28,6 +31,21 @@ export async function checkServes(cluster: Cluster): Promise<void> {
     for (const host of cluster.members) await checkWrite(cluster, { host, key: random.pick(scenario.keys) });
   };
   await cluster.complete("the final requests", serve());
+  if (!cluster.changesRing) await checkClusterTime(cluster);
+}
+
+/** Clock skew excuses what nodes do at a wrong time, so that must end once they have heard from each other. */
+async function checkClusterTime(cluster: Cluster): Promise<void> {
+  const { expiry, loop } = cluster;
+  const findWrong = () =>
+    cluster.members.find(
+      ({ node }) => Math.abs(node!.clusterClock.nowMs() - expiry.timeMs) > MAX_TIME_ERROR_MS,
+    );
+  for (let waitedMs = 0; findWrong() !== undefined && waitedMs < CLOCK_LIMIT_MS; waitedMs += 1_000)
+    await loop.runUntil(loop.nowMs + 1_000);
+  const id = findWrong()?.id.slice(-2);
+  if (id !== undefined)
+    cluster.reportViolation("cluster_time_wrong", `${id} does not use the median of the clocks`);
 }
 
 async function checkWrite(
