@@ -108,7 +108,7 @@ function checkShown(view: View, write: Write, effect: Effect, times: number): Fi
 /** Exception 1: a document remembers only so many requests, for a day. */
 function mayHaveLeftLog(view: View, write: Write): boolean {
   const { requests, idleMs } = view.causes.memory;
-  const since = view.writes.filter((each) => each !== write && view.actsUntilMs(each) > write.startMs);
+  const since = view.writes.filter((each) => each !== write && !view.follows(write, each));
   return since.length >= requests || view.latestClockMs(view.read.endMs) - earliestClockMs(write) >= idleMs;
 }
 

@@ -1,4 +1,9 @@
-import { type KeyRecord, type Sibling, withoutDuplicates } from "../../../node/core/version/record.ts";
+import {
+  hasDot,
+  type KeyRecord,
+  type Sibling,
+  withoutDuplicates,
+} from "../../../node/core/version/record.ts";
 import { covers, maxCounter, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
@@ -74,6 +79,8 @@ function findEarlyExpiries({ key, record, history, registry }: FinalState): Unti
   return history.writesOf(key).flatMap(({ id, expiresAtMs = 0 }) => {
     const storedExpiryMs = expiriesMs.get(id);
     if (storedExpiryMs === undefined || storedExpiryMs >= expiresAtMs) return [];
+    // The client may have been told the expiry of another execution, which has been replaced.
+    if (registry.dotsOf(id).some((each) => !hasDot(record!, each))) return [];
     const earlyByMs = expiresAtMs - storedExpiryMs;
     return [{ kind: "expired_too_early", detail: `${key}: ${id} expires ${earlyByMs} ms too early` }];
   });

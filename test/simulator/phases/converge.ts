@@ -1,9 +1,9 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { votersOf } from "../../../node/core/ring/ring.ts";
-import { decodeRecord } from "../../../node/core/version/codec.ts";
+import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import { finalExpiry } from "../../../node/core/version/kind.ts";
-import { compareBytes } from "../../../node/core/version/record.ts";
-import { compareDots, includes, isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
+import { compareBytes, withAttempts } from "../../../node/core/version/record.ts";
+import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
 import {
   findReplicaDifference,
   findDivergence,
@@ -128,11 +128,16 @@ function checkHandoffComplete(cluster: Cluster): void {
   // A round that was lost leaves its proposal on some owners, and no hint for the others.
   const hasProposal = (key: string): boolean =>
     cluster.hosts.some((host) => readDurableRecords(host, key).data?.consensus?.proposal !== undefined);
-  // Nodes purge at different moments, so a later write leaves them different clocks until anti-entropy runs.
-  const wasPurged = (key: string): boolean => !isEmptyVectorClock(cluster.purgedWrites(key).vectorClock);
+  // An owner that recognizes a retry adds the first attempt to its own log, and only anti-entropy spreads that.
+  const differsInWrites = (key: string): boolean => {
+    const records = cluster
+      .preferenceList(key)
+      .owners.map((id) => readDurableRecords(cluster.host(id), key).data);
+    return new Set(records.map((each) => each && encodeRecord(withAttempts(each, [])).join())).size > 1;
+  };
   const difference = findReplicaDifference(
     cluster,
-    [...cluster.keys].filter((key) => !hasProposal(key) && !wasPurged(key)),
+    [...cluster.keys].filter((key) => !hasProposal(key) && differsInWrites(key)),
   );
   if (difference !== undefined)
     cluster.reportViolation("owner_missed_by_handoff", `all hints were delivered, but ${difference}`);
