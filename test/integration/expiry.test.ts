@@ -94,10 +94,12 @@ describe("cluster: values with a TTL", () => {
     expect(await all("GET"), "a write with a context from before the delete is ignored").to.deep.equal([
       404, 404, 404,
     ]);
-    const list = await fetch(`http://${nodes[0]!.client}/v1/kv/contended.lww`);
-    expect(await list.json(), "the key is not listed")
-      .to.include({ progress: 1 })
-      .and.deep.include({ keys: [] });
+    for (let query: string | undefined = ""; query !== undefined;) {
+      const list = await fetch(`http://${nodes[0]!.client}/v1/kv/contended.lww${query}`);
+      const { keys, next } = (await list.json()) as { keys: unknown[]; next?: string };
+      expect(keys, "the key is not listed").to.deep.equal([]);
+      query = next && `?after=${next}`;
+    }
     expect((await at(1, "PUT")).status).to.equal(204);
     expect(await all("GET"), "a put without a context is visible").to.deep.equal([200, 200, 200]);
   });
