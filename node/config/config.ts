@@ -6,6 +6,7 @@ import {
   SAFE_TOMBSTONE_GC_GRACE_MS,
   scaledDefaults,
 } from "../core/settings.ts";
+import { MAX_RECORD_BYTES } from "../core/version/codec.ts";
 import { MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
 import { MIN_MEMORY_BYTES, type MemoryLimits, computeMemoryLimits } from "./memory.ts";
 import { type Setting, type SettingName, settingsTable, type SettingValues } from "./settings.ts";
@@ -67,6 +68,9 @@ function resolve(values: SettingValues, hostName: string, memory: MemoryLimits) 
     ...core,
     // Half, so that a restore can write the union of two sides of a network partition as one value.
     maxDocumentBytes: Math.min(MAX_DOCUMENT_BYTES, Math.floor(values.maxValueBytes / 2)),
+    maxRecordBytes:
+      values.maxRecordBytes ??
+      Math.min(MAX_RECORD_BYTES, Math.max(defaultSettings.maxRecordBytes, 5 * values.maxValueBytes)),
     maxInflightBytes: values.maxInflightBytes ?? maxInflightBytes,
     readCacheBytes: values.readCacheBytes ?? readCacheBytes,
   };

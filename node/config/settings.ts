@@ -178,8 +178,8 @@ const ROWS = {
   },
   maxRecordBytes: {
     type: integer("bytes", 1_024, GIBIBYTE / 4),
-    default: defaultSettings.maxRecordBytes,
-    description: "maximum total size of a key's siblings; a put that would exceed it is rejected",
+    description:
+      "maximum total size of a key's siblings; defaults to five times the maximum value size, from 5 to 256 MiB",
   },
   maxHintBytes: {
     type: integer("bytes", MEBIBYTE, 1024 * GIBIBYTE),

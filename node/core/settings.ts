@@ -24,8 +24,11 @@ const DEFAULTS = {
    * A client write is rejected if it would leave more siblings than this. Replication and repair are exempt.
    */
   maxSiblings: 100,
-  /** Like `maxSiblings`, for the size of the entire record. */
-  maxRecordBytes: 16 * 1024 * 1024,
+  /**
+   * Like `maxSiblings`, for the size of the entire record, which every write hashes, copies and sends. It has room
+   * for the four values that concurrent writes can leave if the last write wins.
+   */
+  maxRecordBytes: 5 * 1024 * 1024,
   /** An update cannot grow the paths and values of a document beyond this size. */
   maxDocumentBytes: 512 * 1024,
   /** How many first attempts a key's request log holds, and how many retries (version/request-log.ts). */

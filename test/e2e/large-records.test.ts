@@ -6,13 +6,13 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 
 /**
- * Fifteen 1 MB siblings under one key make a 15 MB record and a 20 MB response. Many clients request it
+ * Five 1 MB siblings under one key make a 5 MB record and a 7 MB response. Many clients request it
  * concurrently, and some never read the response. This must neither exhaust a node's memory nor block other
  * clients.
  */
-const SIBLINGS = 15;
-const GETS = 40;
-const STALLED_CLIENTS = 60;
+const SIBLINGS = 5;
+const GETS = 120;
+const STALLED_CLIENTS = 180;
 /** Without the memory budget, these gets use 2 GiB. */
 const MAX_MEMORY_MIB = 1_024;
 

@@ -32,6 +32,7 @@ describe("node config", () => {
     expect(config.advertiseClient).to.deep.equal({ host: "127.0.0.1", port: 8080 });
     expect(config.settings).to.include({ readQuorum: 2, writeQuorum: 2, requestTimeoutMs: 2_000 });
     expect(config.maxValueBytes).to.equal(1024 * 1024);
+    expect(config.settings.maxRecordBytes).to.equal(5 * 1024 * 1024);
   });
 
   it("reports all problems at once, each under the flag or variable that caused it", () => {
