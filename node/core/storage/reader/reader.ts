@@ -49,7 +49,7 @@ interface ReplicaReaderDeps {
  */
 const MAX_MESSAGE_BYTES = 1024 * 1024;
 /** Limits the work of one range query, including the expired items that it skips. Gets may be waiting. */
-const [MAX_ITEMS_READ, MAX_ITEM_BYTES_READ] = [2_500, 4 * 1024 * 1024];
+const [MAX_ITEMS_READ, MAX_ITEM_BYTES_READ] = [2_500, 2 * 1024 * 1024];
 
 type Tables = Pick<ReplicaReaderDeps, "data" | "hints">;
 
@@ -106,9 +106,11 @@ export class ReplicaReader {
     const result = inTransaction([data, hints], () => {
       const anyHints = mayHoldRows(hints);
       const reads: ReplicaRead[] = [];
+      // The search for a retry's first attempt can take long, however small the record is.
+      const isOver = stepTimer(this.#deps.clock);
       for (const query of queries) {
         reads.push(this.#read(query, anyHints));
-        if (this.#bytesRead >= MAX_MESSAGE_BYTES) break;
+        if (this.#bytesRead >= MAX_MESSAGE_BYTES || isOver()) break;
       }
       return reads;
     });
@@ -116,7 +118,7 @@ export class ReplicaReader {
   }
 
   /**
-   * Reads each item that the index lists as a get would. Like a message of gets, it is bounded by size but not
+   * Reads each item that the index lists as a get would. It is bounded by size but not
    * by time, so that a busy node returns the same page as an idle one.
    *
    * The index also has items that have expired, or whose value lost against a delete. They are omitted, so that

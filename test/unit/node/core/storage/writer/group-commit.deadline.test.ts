@@ -40,8 +40,7 @@ describe("GroupCommit: writes with a start deadline", () => {
     ].map((write) => ({ kind: "coordinate", write }) as const);
     pipe.main.post(encode(writesCodec, { firstCall: 0, commands: writes }));
     pipe.worker.deliver();
-    engine.apply();
-    engine.commit();
+    while (engine.apply()) engine.commit();
     pipe.main.deliver();
     expect(codes).to.deep.equal(["deadline_exceeded", "ok", "ok"]);
     expect(data.count()).to.equal(2);

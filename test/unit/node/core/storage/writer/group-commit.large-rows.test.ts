@@ -12,7 +12,8 @@ import { PipePair } from "../pipe-pair.ts";
 import { countingRandom, writeOf } from "../sample-writes.ts";
 
 describe("GroupCommit: small puts to keys with large siblings", () => {
-  it("end a batch at 4 MiB of rows, and defer the rest to the next batch", () => {
+  /** Returns the batches of eight small puts to keys with 800 KB each. */
+  function putBesideLargeSiblings(monotonicMs: () => number) {
     const pipe = new PipePair();
     const engine = new GroupCommit({
       data: new MemoryDatabase(),
@@ -20,7 +21,7 @@ describe("GroupCommit: small puts to keys with large siblings", () => {
       pipe: pipe.worker,
       hash: md5Digester,
       random: countingRandom(),
-      clock: { monotonicMs: () => 0, wallMs: () => 0 },
+      clock: { monotonicMs, wallMs: () => 0 },
       limits: { maxSiblings: 100, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 },
     });
     const responses: WriterResponse[] = [];
@@ -38,7 +39,17 @@ describe("GroupCommit: small puts to keys with large siblings", () => {
     putToEach(0, { value: new Uint8Array(800_000) });
     responses.length = 0;
     putToEach(8, {});
-    const batches = responses.flatMap((response) => (response.kind === "settled" ? [response] : []));
+    return responses.flatMap((response) => (response.kind === "settled" ? [response] : []));
+  }
+
+  it("end a batch that takes long, but not before its first write", () => {
+    let nowMs = 0;
+    const batches = putBesideLargeSiblings(() => (nowMs += 1_000));
+    expect(batches.map(({ batch }) => batch.writes)).to.deep.equal([1, 1, 1, 1, 1, 1, 1, 1]);
+  });
+
+  it("end a batch at 4 MiB of rows, and defer the rest to the next batch", () => {
+    const batches = putBesideLargeSiblings(() => 0);
     expect(batches.map(({ runs }) => runs.map(({ firstCall, count }) => [firstCall, count]))).to.deep.equal([
       [[8, 6]],
       [[14, 2]],
