@@ -52,11 +52,83 @@ export function every(
   };
 }
 
+/**
+ * Spreads the main thread's work on large inputs over iterations of the event loop. One such step takes milliseconds,
+ * but a single packet can complete hundreds of requests, whose steps would otherwise run back to back.
+ *
+ * Jobs of similar size share a lane, in which they run in the order of their arrival, so that no job waits for much
+ * larger ones. The smallest run at once.
+ */
+export class StepQueue {
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #timers: Pick<Timers, "soon">;
+  /** `spentMs` is the time of a lane's steps since it last yielded. */
+  readonly #lanes = [256, 16, 1].map((factor) => ({
+    minBytes: factor * MIN_QUEUED_BYTES,
+    lastJob: Promise.resolve(),
+    spentMs: 0,
+  }));
+
+  constructor({ clock, timers }: { clock: Pick<Clock, "monotonicMs">; timers: Pick<Timers, "soon"> }) {
+    this.#clock = clock;
+    this.#timers = timers;
+  }
+
+  /** A job of one step. `bytes` is the size of the input to which its time is proportional. */
+  run<Result>(bytes: number, step: () => Result): Result | Promise<Result> {
+    return bytes < MIN_QUEUED_BYTES
+      ? step()
+      : this.#enqueue(bytes, [undefined], step).then(([result]) => result!);
+  }
+
+  /** A job with one step for each item. */
+  map<Item, Result>(
+    bytes: number,
+    items: readonly Item[],
+    step: (item: Item, index: number) => Result,
+  ): Result[] | Promise<Result[]> {
+    return bytes < MIN_QUEUED_BYTES ? items.map(step) : this.#enqueue(bytes, items, step);
+  }
+
+  #enqueue<Item, Result>(
+    bytes: number,
+    items: readonly Item[],
+    step: (item: Item, index: number) => Result,
+  ): Promise<Result[]> {
+    const [clock, timers] = [this.#clock, this.#timers];
+    const lane = this.#lanes.find(({ minBytes }) => bytes >= minBytes)!;
+    const job = lane.lastJob.then(async () => {
+      const results: Result[] = [];
+      for (const item of items) {
+        if (lane.spentMs >= SLICE_MS) {
+          await new Promise<void>((resolve) => timers.soon(resolve));
+          lane.spentMs = 0;
+        }
+        const startMs = clock.monotonicMs();
+        try {
+          results.push(step(item, results.length));
+        } finally {
+          lane.spentMs += clock.monotonicMs() - startMs;
+        }
+      }
+      return results;
+    });
+    // The caller gets the error, and the queue must not keep the results in memory.
+    lane.lastJob = job.then(ignore, ignore);
+    return job;
+  }
+}
+
+/** Below this size, a step takes no longer than the rest of its request. */
+export const MIN_QUEUED_BYTES = 1024;
+const SLICE_MS = 5;
+const ignore = (): void => undefined;
+
 /** Whether a step has used up its time. */
 export type StepTimer = () => boolean;
 
 /**
- * Starts the timer of one step of background work on a storage thread. Steps are bounded by time, because a row
+ * Starts the timer of one step on a storage thread. Steps are bounded by time, because a row
  * takes microseconds if it is cached and milliseconds if not, and client requests wait for the same thread.
  */
 export function stepTimer(clock: Pick<Clock, "monotonicMs">): StepTimer {

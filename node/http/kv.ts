@@ -14,6 +14,7 @@ import { toClientName } from "../core/version/item-name.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
+import { longSteps } from "../server/steps.ts";
 import { authorize } from "./auth.ts";
 import { HttpError } from "./errors.ts";
 import type { RequestContext, KvRequest } from "./request-context.ts";
@@ -320,12 +321,10 @@ async function execute(
       return sendReadResult(ctx, await service.get({ ...params, ...call }));
     case "put":
       return sendWriteResult(ctx, await service.put({ ...params, ...call, value }), nowMs);
-    case "update":
-      return sendReadResult(
-        ctx,
-        await service.update({ ...params, ...call, operations: parseUpdateBody(value) }),
-        nowMs,
-      );
+    case "update": {
+      const operations = await longSteps.run(value.length, () => parseUpdateBody(value));
+      return sendReadResult(ctx, await service.update({ ...params, ...call, operations }), nowMs);
+    }
     case "delete":
       return sendWriteResult(ctx, await service.delete({ ...params, ...call }), nowMs);
     case "renew":

@@ -328,17 +328,16 @@ const NAME_PARAMETERS: ReadonlySet<string> = new Set(["bucket", "from", "to", "p
  * Splits and decodes a query as HTTP libraries encode it (application/x-www-form-urlencoded), where a plus is a
  * space. The values of NAME_PARAMETERS stay percent-encoded, as in a path.
  */
-function splitQuery(query: string): [name: string, value: string][] {
+function* splitQuery(query: string): Generator<[name: string, value: string], void, void> {
   const decode = (text: string): string => (text.includes("%") ? unescape(text) : text);
-  const parameters: [string, string][] = [];
+  // Decoding an invalid escape is slow, so the caller gets to refuse a parameter before the next is decoded.
   for (const part of query.replaceAll("+", "%20").split("&")) {
     if (part === "") continue;
     const equals = part.indexOf("=");
     const name = decode(equals === -1 ? part : part.slice(0, equals));
     const value = equals === -1 ? "" : part.slice(equals + 1);
-    parameters.push([name, NAME_PARAMETERS.has(name) ? value : decode(value)]);
+    yield [name, NAME_PARAMETERS.has(name) ? value : decode(value)];
   }
-  return parameters;
 }
 
 /** Python's encoder writes `True`, and PHP's writes `1`. */

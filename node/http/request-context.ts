@@ -159,7 +159,8 @@ export class RequestContext {
     const write = (): void => {
       for (let next = chunks.next(); next.done !== true; next = chunks.next()) {
         if (response.write(next.value)) continue;
-        response.once("drain", write);
+        // If the client reads fast, the event comes without an iteration of the event loop.
+        response.once("drain", () => setImmediate(write));
         return;
       }
       response.end();

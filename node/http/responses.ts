@@ -415,16 +415,22 @@ function encodeCursor(position: Uint8Array | undefined): string | undefined {
 }
 
 /**
- * The characters that `encodeURIComponent` escapes. That function cannot be used, because a name need not be
+ * What `encodeURIComponent` makes of each byte. That function cannot be used, because a name need not be
  * valid UTF-8. Pages encode names as in a path, so that clients can use them in URLs as they are, without
  * losing bytes.
  */
-const ESCAPED = /[^A-Za-z0-9\-_.!~*'()]/g;
+const ENCODED_BYTES = Array.from({ length: 256 }, (_, byte) =>
+  byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : `%${byte.toString(16).toUpperCase()}`,
+);
 
 function encodeName(name: Uint8Array): string {
-  const escape = (character: string): string =>
-    `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
-  return asBuffer(name).toString("latin1").replace(ESCAPED, escape);
+  const text = Buffer.allocUnsafe(3 * name.length);
+  let length = 0;
+  for (let at = 0; at < name.length; at++) {
+    const encoded = ENCODED_BYTES[name[at]!]!;
+    for (let i = 0; i < encoded.length; i++) text[length++] = encoded.charCodeAt(i);
+  }
+  return text.toString("latin1", 0, length);
 }
 
 /** The range of a Date, in milliseconds from the Unix epoch. */

@@ -1,15 +1,8 @@
 import { UpdateOperation, UpdateRequest } from "../../common/api/operations.ts";
-import { MalformedBytes } from "../core/codec/bytes.ts";
-import {
-  isExactNumber,
-  MAX_JSON_DEPTH,
-  parseBoundedJson,
-  parseExactJson,
-  withoutNulls,
-  withoutZeroFraction,
-} from "../core/codec/json.ts";
+import { encodeUtf8, MalformedBytes, tryDecode } from "../core/codec/bytes.ts";
+import { compactJson, splitArray, splitObject, withoutZeroFraction } from "../core/codec/json-text.ts";
+import { MAX_JSON_DEPTH, withoutNulls } from "../core/codec/json.ts";
 import type { DocumentOperation } from "../core/version/document-update.ts";
-import { MAX_JSON_ELEMENTS } from "../core/version/document.ts";
 import { recordLimits } from "../core/version/limits.ts";
 import { HttpError } from "./errors.ts";
 import {
@@ -30,7 +23,7 @@ const MAX_MEMBERS = 2 * recordLimits.elements;
 export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
   let body: unknown;
   try {
-    body = parseBoundedJson(bytes, MAX_JSON_ELEMENTS, parseExactJson);
+    body = parseEnvelope(compactJson(bytes));
   } catch (error) {
     if (!(error instanceof MalformedBytes)) throw error;
     throw invalid(`the body is not usable as an update: ${error.message}; to store a value, use PUT`);
@@ -49,6 +42,34 @@ export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
   return operations;
 }
 
+/**
+ * Parses the body down to the names and members of its operations. `value` and `by` remain compact JSON text unless
+ * they are null, and what is nested in a name or member, where it is invalid anyway, is omitted.
+ */
+function parseEnvelope(body: string): unknown {
+  let remaining = 2 * MAX_MEMBERS;
+  const parse = (json: string, depth: number): unknown => {
+    if (!json.startsWith("[") && !json.startsWith("{")) return JSON.parse(json);
+    if (depth > OPERATION_DEPTH + 1) return {};
+    const parts = json.startsWith("[") ? splitArray(json, remaining) : splitObject(json, remaining);
+    if (parts === undefined)
+      throw invalid(
+        `the body is too complex, for example with more than ${MAX_MEMBERS} names or members: split it`,
+      );
+    remaining -= Array.isArray(parts) ? parts.length : parts.size;
+    if (Array.isArray(parts)) return parts.map((part) => parse(part, depth + 1));
+    const fields = [...parts].map(([name, part]) => {
+      const staysText = depth === OPERATION_DEPTH && (name === "value" || name === "by") && part !== "null";
+      return [name, staysText ? part : parse(part, depth + 1)] as const;
+    });
+    return Object.fromEntries(fields);
+  };
+  return parse(body, 1);
+}
+
+/** An operation is in a list, which is in the body. */
+const OPERATION_DEPTH = 3;
+
 function parseOperation(fields: unknown, name: string): DocumentOperation {
   if (!isJsonObject(fields)) throw invalid(`${name} must be an object`);
   // Finding the cause of an error is slow, so a list that is too long in any case is not validated.
@@ -57,11 +78,17 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
   const operation = validateOperation(UpdateOperation, normalize(fields), invalid, name);
   const { op, path } = operation;
   switch (op) {
-    case "set":
-      // A deeper document could not be put again by a restore.
-      if (path.length + depthOf(operation.value) > MAX_JSON_DEPTH)
+    case "set": {
+      const value = operation.value as string;
+      // A deeper document could not be put again by a restore. A short path is covered by the depth of the body.
+      const maxDepth = MAX_JSON_DEPTH - path.length;
+      if (
+        path.length > OPERATION_DEPTH &&
+        tryDecode(() => compactJson(encodeUtf8(value), maxDepth)) === undefined
+      )
         throw invalid(`${name} would nest the document more than ${MAX_JSON_DEPTH} levels deep`);
-      return { op, path, value: JSON.stringify(operation.value) };
+      return { op, path, value };
+    }
     case "increment":
     case "take":
       return { op, path, by: BigInt(operation.by ?? 1) };
@@ -77,12 +104,12 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
 function normalize(fields: JsonObject): JsonObject {
   const { op, value, by, members } = fields;
   const given = withoutNulls(fields);
-  if (op === "set" && value === null) return { ...given, value };
+  if (op === "set" && value === null) return { ...given, value: "null" };
   // Go encodes an empty slice as null, unless it was allocated.
   if ((op === "add" || op === "remove") && members === null) return { ...given, members: [] };
   // A null amount is not taken for the default, because JavaScript encodes NaN as null.
   if ((op === "increment" || op === "take") && by !== undefined)
-    return { ...given, by: toInteger(JSON.stringify(by)) };
+    return { ...given, by: typeof by === "string" ? toInteger(by) : null };
   return given;
 }
 
@@ -111,11 +138,6 @@ function checkDisjoint(operations: readonly DocumentOperation[]): void {
         );
     }
   }
-}
-
-function depthOf(value: unknown): number {
-  if (typeof value !== "object" || value === null || isExactNumber(value)) return 0;
-  return 1 + Object.values(value).reduce<number>((deepest, child) => Math.max(deepest, depthOf(child)), 0);
 }
 
 function invalid(message: string): HttpError {

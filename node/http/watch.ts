@@ -2,8 +2,10 @@ import type { Principal } from "../core/auth/acl.ts";
 import type { BucketKey, RequestOptions } from "../core/coordinator/types.ts";
 import type { Snapshot, Watches, WatchResult } from "../core/coordinator/watches.ts";
 import type { Reservation } from "../core/memory-budget.ts";
+import { MIN_QUEUED_BYTES } from "../core/scheduling.ts";
 import { toClientName } from "../core/version/item-name.ts";
 import { type Admission, OverloadedError, UserCounts } from "../server/admission.ts";
+import { longSteps } from "../server/steps.ts";
 import { authorize } from "./auth.ts";
 import type { KvRequest, RequestContext } from "./request-context.ts";
 import { connectionState, RequestAborted } from "./request.ts";
@@ -74,14 +76,18 @@ export class WatchHandler {
       throw new OverloadedError("watches");
     ctx.stopTiming();
     const watched = await this.#wait(ctx, user, operation);
-    if (ctx.request.socket.destroyed) throw new RequestAborted();
-    // The password or the permission may have been revoked during the wait.
-    authorize(authenticate(ctx.request), "read", toClientName(operation.target).bucket);
-    if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
-    // The read was shared, but each response may buffer its own encoding of the values.
-    reservation.grow(watched.result.bytes);
-    if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
-    operation.send(watched.result.value);
+    // One write can end thousands of watches, so even their small responses are long work together.
+    const bytes = watched.kind === "unchanged" ? 0 : watched.result.bytes;
+    await longSteps.run(Math.max(bytes, MIN_QUEUED_BYTES), () => {
+      if (ctx.request.socket.destroyed) throw new RequestAborted();
+      // The password or the permission may have been revoked during the wait.
+      authorize(authenticate(ctx.request), "read", toClientName(operation.target).bucket);
+      if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
+      // The read was shared, but each response may buffer its own encoding of the values.
+      reservation.grow(bytes);
+      if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
+      operation.send(watched.result.value);
+    });
   }
 
   /** Ends all waits, now and in the future, so that they do not delay the shutdown. */

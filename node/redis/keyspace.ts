@@ -110,7 +110,7 @@ export class Keyspace {
 
   /** A name for the key that is unique across databases. */
   qualify(key: Buffer): string {
-    return `${this.#database} ${key.toString("latin1")}`;
+    return `${this.#database} ${toKeyName(key)}`;
   }
 
   /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
@@ -303,6 +303,14 @@ export class Keyspace {
   }
 }
 
+/**
+ * The key as a string for a Map. Keys that are too long to exist may share one, because V8 gives all long strings of one
+ * length the same hash.
+ */
+export function toKeyName(key: Buffer): string {
+  return key.toString("latin1", 0, MAX_KEY_BYTES + 1);
+}
+
 /** Other keys cannot be written, so they never exist. */
 function isStorable(key: Uint8Array): boolean {
   return key.length > 0 && key.length <= MAX_KEY_BYTES;
@@ -357,11 +365,15 @@ export function retryableError(message: string): RedisError {
   return new RedisError("LOADING", message);
 }
 
-export const MAX_REPLY_BYTES = 64 * 1024 * 1024;
+const MAX_REPLY_BYTES = 64 * 1024 * 1024;
 /** Beyond this size, an EXEC's reply stops growing when the node is under memory pressure. */
 const MAX_SMALL_REPLY_BYTES = 1024 * 1024;
 
-export function replyTooLargeError(): RedisError {
+export function noMemoryForReplyError(code: "LOADING" | "TOOLARGE"): RedisError {
+  return new RedisError(code, "not enough memory on this node for a reply of this size: request fewer keys");
+}
+
+function replyTooLargeError(): RedisError {
   return new RedisError(
     "TOOLARGE",
     `reply exceeds the limit of ${MAX_REPLY_BYTES} bytes: request fewer keys`,
@@ -386,10 +398,7 @@ export class ReplySizeLimit {
     const bytes = countValueBytes(reply);
     if (bytes === 0) return;
     if (this.#bytes > MAX_SMALL_REPLY_BYTES && node.admission.isUnderPressure)
-      throw new RedisError(
-        "TOOLARGE",
-        "not enough memory on this node for a reply of this size: request fewer keys",
-      );
+      throw noMemoryForReplyError("TOOLARGE");
     this.grow(bytes);
   }
 }

@@ -1,3 +1,4 @@
+import { setImmediate as turn } from "node:timers/promises";
 import pLimit from "p-limit";
 import {
   addsData,
@@ -7,10 +8,12 @@ import {
   type OperationError,
   type Outcome,
 } from "../core/coordinator/key-operations.ts";
-import { MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
+import { DOCUMENT_CONTENT_TYPE, MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
 import { recordLimits } from "../core/version/limits.ts";
+import { longSteps } from "../server/steps.ts";
 import {
   type Command,
+  type KeySpec,
   mapConcurrently,
   notAnIntegerError,
   type Step,
@@ -19,9 +22,8 @@ import {
 import {
   countValueBytes,
   type Keyspace,
-  MAX_REPLY_BYTES,
+  noMemoryForReplyError,
   ReplySizeLimit,
-  replyTooLargeError,
   retryableError,
 } from "./keyspace.ts";
 import { BUFFER_OVERHEAD_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./resp.ts";
@@ -33,13 +35,22 @@ import { BUFFER_OVERHEAD_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./
  * starts.
  */
 const MAX_CONCURRENT_EXEC_COMMANDS = 64;
+const EXEC_COMMANDS_PER_TURN = 500;
 /**
  * Commands may still start for this long after a close, because some clients disconnect without awaiting
  * replies.
  */
 const CLOSE_GRACE_MS = 1_000;
 /** Each read of a whole hash or set copies it, and a batch holds all copies at once. */
-const MAX_FULL_READS = 100;
+const MAX_FULL_READS = 16;
+/** Unlike a string, an element is copied whenever it is read. This limits the copies of one batch. */
+const MAX_ELEMENT_BYTES_READ = 16 * 1024 * 1024;
+/** A reply with fewer bytes of elements is sent even if the node is short of memory. */
+const MAX_SMALL_ELEMENT_BYTES = 64 * 1024;
+/** Outside a transaction, a command on more keys runs in parts of this size, and is ordered like one on all keys. */
+export const MAX_KEYS_AT_ONCE = 500;
+/** EXEC enqueues all commands in one step. A command counts once for each of its keys. */
+const MAX_TRANSACTION_COMMANDS = 10_000;
 
 /** Runs the key commands of one connection. */
 export class KeyCommands {
@@ -47,6 +58,7 @@ export class KeyCommands {
   readonly #batcher = new Batcher();
   readonly #limitExec = pLimit(MAX_CONCURRENT_EXEC_COMMANDS);
   #startDeadlineMs = Infinity;
+  #execCommands = 0;
 
   /** Whether the last command was a write that a following EXPIRE should be batched with. */
   get awaitsExpire(): boolean {
@@ -66,6 +78,8 @@ export class KeyCommands {
     const task = this.#batcher.createTask(request, execReplySize !== undefined);
     const run = async (): Promise<Reply> => {
       if (performance.now() > this.#startDeadlineMs) throw retryableError("the connection is closed");
+      // The commands that share a batch all finish at once, without I/O in between.
+      if (execReplySize !== undefined && ++this.#execCommands % EXEC_COMMANDS_PER_TURN === 0) await turn();
       let isInReply = false;
       try {
         const reply = await task();
@@ -150,42 +164,78 @@ class Batcher {
     isInTransaction: boolean,
   ): () => Promise<Reply> {
     this.awaitsExpire = false;
-    if ("run" in command) {
+    if ("run" in command || orderKeys === "all") {
       for (const name of orderKeys === "all" ? this.#open.keys() : orderKeys) this.#open.delete(name);
-      return () => command.run(keyspace, args);
+      return () =>
+        "run" in command ? command.run(keyspace, args) : Batcher.#runInParts(command, args, keyspace);
     }
-    const steps = command.toSteps(args, keyspace.node.nowMs());
-    for (const { key, operation } of steps) {
-      if ("ifEqual" in operation && operation.ifEqual !== undefined) keyspace.checkValue(operation.ifEqual);
-      if (!addsData(operation)) continue;
-      keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
-      this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
+    const steps = toCheckedSteps(command, args, keyspace);
+    for (const { operation } of steps)
+      if (addsData(operation))
+        this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
+    const entries = this.#addAll(steps, keyspace, isInTransaction);
+    return async () => combine(command, await this.#run(entries, keyspace, new ReplySizeLimit()), args);
+  }
+
+  /** Each part has a Batcher of its own, because the connection's holds the steps of later commands by now. */
+  static async #runInParts(
+    command: StepCommand,
+    args: readonly Buffer[],
+    keyspace: Keyspace,
+  ): Promise<Reply> {
+    const length = MAX_KEYS_AT_ONCE * (command.keys as KeySpec).step;
+    const parts = Array.from({ length: Math.ceil(args.length / length) }, (_, i) =>
+      args.slice(i * length, (i + 1) * length),
+    );
+    // An invalid argument fails the command before anything is written.
+    await longSteps.map(
+      args.length * BUFFER_OVERHEAD_BYTES,
+      parts,
+      (part) => void toCheckedSteps(command, part, keyspace),
+    );
+    const replies: Reply[] = [];
+    const replySize = new ReplySizeLimit();
+    for (const part of parts) {
+      const batcher = new Batcher();
+      const entries = batcher.#addAll(toCheckedSteps(command, part, keyspace), keyspace, false);
+      replies.push(...(await batcher.#run(entries, keyspace, replySize)));
+      // Keys that cannot exist need no I/O.
+      await turn();
     }
-    const entries = steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
-    return async () => {
-      const replySize = new ReplySizeLimit();
-      try {
-        const replies = await mapConcurrently(entries, async ({ batch, index }) => {
-          batch.replies ??= keyspace.withScope((scoped) => this.#execute(batch, scoped));
-          const reply = (await batch.replies)[index]!;
-          const bytes = countValueBytes(reply);
-          if (bytes > 0) keyspace.reserve(bytes);
-          replySize.grow(bytes);
-          return reply;
-        });
-        return command.combine === undefined ? replies[0]! : await command.combine(replies, args);
-      } finally {
-        // After a failure some batches never start, and a later command must not execute them.
-        for (const { batch } of entries) this.#close(batch);
-      }
-    };
+    return combine(command, replies, args);
+  }
+
+  #addAll(steps: readonly Step[], keyspace: Keyspace, isInTransaction: boolean): Entry[] {
+    return steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
+  }
+
+  /** Returns the replies of one command's steps. */
+  async #run(entries: readonly Entry[], keyspace: Keyspace, replySize: ReplySizeLimit): Promise<Reply[]> {
+    try {
+      return await mapConcurrently(entries, async ({ batch, index }) => {
+        batch.replies ??= keyspace.withScope((scoped) => this.#execute(batch, scoped));
+        const reply = (await batch.replies)[index]!;
+        const bytes = countValueBytes(reply);
+        const fits = bytes === 0 || keyspace.reserve(bytes);
+        const { operation } = batch.steps[index]!;
+        const hasNames = operation.kind === "readElements" && operation.names !== undefined;
+        // Naming one field many times makes the reply far larger than the value for which the read had memory.
+        if (!fits && bytes > MAX_SMALL_ELEMENT_BYTES && hasNames)
+          throw noMemoryForReplyError(batch.isPlain ? "LOADING" : "TOOLARGE");
+        replySize.grow(bytes);
+        return reply;
+      });
+    } finally {
+      // After a failure some batches never start, and a later command must not execute them.
+      for (const { batch } of entries) this.#close(batch);
+    }
   }
 
   /**
    * Outside a transaction, reads and plain puts with a TTL are not batched, and other plain puts only start a
    * batch. On their own, they need no consensus round.
    */
-  #add(name: string, step: Step, isInTransaction: boolean): { batch: Batch; index: number } {
+  #add(name: string, step: Step, isInTransaction: boolean): Entry {
     const { operation } = step;
     const isPlain = !isInTransaction && step.isPlain === true;
     const isAlone = isPlain && (operation.kind !== "put" || operation.timeToLive !== undefined);
@@ -223,7 +273,9 @@ class Batcher {
     if (isPlain && isRead(operation)) {
       const value = await keyspace.read(key);
       const nowMs = keyspace.node.nowMs();
-      return toReplies(steps, applyOperations([operation], value, nowMs, Infinity), nowMs, keyspace);
+      const bytes = value?.contentType === DOCUMENT_CONTENT_TYPE ? value.value.length : 0;
+      const outcomes = await longSteps.run(bytes, () => applyOperations([operation], value, nowMs, Infinity));
+      return toReplies(steps, outcomes, nowMs, keyspace);
     }
     const { outcomes, nowMs } = await keyspace.apply(
       key,
@@ -234,24 +286,57 @@ class Batcher {
   }
 }
 
+type StepCommand = Extract<Command, { toSteps: unknown }>;
+
+/** Throws if the arguments are invalid. */
+function toCheckedSteps(command: StepCommand, args: readonly Buffer[], keyspace: Keyspace): readonly Step[] {
+  const steps = command.toSteps(args, keyspace.node.nowMs());
+  for (const { key, operation } of steps) {
+    if ("ifEqual" in operation && operation.ifEqual !== undefined) keyspace.checkValue(operation.ifEqual);
+    if (addsData(operation)) keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
+  }
+  return steps;
+}
+
+function combine(
+  command: StepCommand,
+  replies: readonly Reply[],
+  args: readonly Buffer[],
+): Reply | Promise<Reply> {
+  return command.combine === undefined ? replies[0]! : command.combine(replies, args);
+}
+
 function toReplies(
   steps: readonly Step[],
   outcomes: readonly Outcome[],
   nowMs: number,
   keyspace: Keyspace,
-): Reply[] {
-  let elementBytes = 0;
-  return outcomes.map((outcome, i) => {
-    const { operation, reply } = steps[i]!;
-    if (outcome.error !== undefined) return toRedisError(outcome.error, keyspace);
-    if (operation.kind !== "readElements") return reply(outcome, nowMs);
-    // Unlike a string, an element is copied for each reply, so stop before the copies exhaust the memory.
-    if (elementBytes > MAX_REPLY_BYTES) return replyTooLargeError();
-    const elements = reply(outcome, nowMs);
-    elementBytes += countValueBytes(elements);
-    return elements;
+): Reply[] | Promise<Reply[]> {
+  const sizes = outcomes.map(({ elements }) => {
+    let bytes = 0;
+    for (const [name, value] of elements) bytes += name.length + value.length + BUFFER_OVERHEAD_BYTES;
+    return bytes;
   });
+  let bytesRead = 0;
+  return longSteps.map(
+    sizes.reduce((sum, bytes) => sum + bytes),
+    outcomes,
+    (outcome, i) => {
+      const { operation, reply } = steps[i]!;
+      if (outcome.error !== undefined) return toRedisError(outcome.error, keyspace);
+      if (operation.kind !== "readElements") return reply(outcome, nowMs);
+      if (bytesRead > MAX_ELEMENT_BYTES_READ) return TOO_MANY_COPIES;
+      const elements = reply(outcome, nowMs);
+      bytesRead += Math.max(sizes[i]!, countValueBytes(elements));
+      return bytesRead > MAX_ELEMENT_BYTES_READ ? TOO_MANY_COPIES : elements;
+    },
+  );
 }
+
+const TOO_MANY_COPIES = new RedisError(
+  "TOOLARGE",
+  `a command or MULTI can read at most ${MAX_ELEMENT_BYTES_READ} bytes of one key's elements: read each once`,
+);
 
 function toRedisError(error: OperationError, { node }: Keyspace): RedisError {
   switch (error) {
@@ -288,6 +373,12 @@ interface Batch {
   replies?: Promise<readonly Reply[]>;
 }
 
+/** The place of a step. */
+interface Entry {
+  readonly batch: Batch;
+  readonly index: number;
+}
+
 /** A command as received. */
 export interface ParsedCommand {
   /** In uppercase. */
@@ -299,6 +390,7 @@ export interface ParsedCommand {
 /** The commands between MULTI and EXEC. Together they are subject to the size limits of a single command. */
 export class Transaction {
   readonly #commands: ParsedCommand[] = [];
+  #count = 0;
   #arguments = 0;
   #bytes = 0;
   #isAborted = false;
@@ -313,16 +405,17 @@ export class Transaction {
   }
 
   /** Throws if the transaction exceeds the limits. */
-  add(request: ParsedCommand): void {
+  add(request: ParsedCommand, keys: number): void {
     if (this.#isAborted) return;
+    this.#count += Math.max(1, keys);
     this.#arguments += 1 + request.args.length;
     this.#bytes += request.args.reduce((sum, { length }) => sum + length, request.name.length);
     const { maxArguments, maxBytes } = CLIENT_LIMITS;
-    if (this.#arguments > maxArguments || this.#bytes > maxBytes) {
+    if (this.#count > MAX_TRANSACTION_COMMANDS || this.#arguments > maxArguments || this.#bytes > maxBytes) {
       this.abort();
       throw new RedisError(
         "TOOLARGE",
-        `MULTI exceeds the limit of ${maxArguments} arguments or ${maxBytes} bytes`,
+        `MULTI exceeds the limit of ${MAX_TRANSACTION_COMMANDS} commands or keys, ${maxArguments} arguments or ${maxBytes} bytes`,
       );
     }
     this.#commands.push(request);

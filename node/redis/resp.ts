@@ -238,7 +238,11 @@ export class RedisError extends Error {
   readonly code: ErrorCode;
 
   constructor(code: ErrorCode, message: string) {
+    // It is a reply, and capturing a stack would take longer than most commands.
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = 0;
     super(message);
+    Error.stackTraceLimit = stackTraceLimit;
     this.code = code;
   }
 }
@@ -250,10 +254,17 @@ const MAX_INLINE_BYTES = 16 * 1024;
 
 const MAX_TEXT_LENGTH = 1024 * 1024;
 
-/** Encodes a reply as chunks to write in order. Strings are Latin-1, with one byte per character. */
-export function encodeReply(reply: Reply, version: ProtocolVersion): (string | Uint8Array)[] {
-  const chunks: (string | Uint8Array)[] = [];
-  let text = "";
+/**
+ * Encodes a reply as chunks to write in order. Strings are Latin-1, with one byte per character.
+ *
+ * @param chunks to append to. The last one is always a string.
+ */
+export function encodeReply(
+  reply: Reply,
+  version: ProtocolVersion,
+  chunks: (string | Uint8Array)[] = [],
+): (string | Uint8Array)[] {
+  let text = (chunks.pop() as string | undefined) ?? "";
   const add = (value: Reply): void => {
     if (typeof value === "string") text += `+${value}\r\n`;
     else if (typeof value === "number" || typeof value === "bigint") text += `:${value}\r\n`;

@@ -10,7 +10,7 @@ import {
   toKeyword,
   wrongArityError,
 } from "./commands/command.ts";
-import { matches } from "./commands/scan.ts";
+import { toMatcher } from "./commands/scan.ts";
 import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
 /** The state of a Redis connection, and the commands that do not access keys. */
@@ -244,12 +244,12 @@ function config(_session: Session, [subcommand, ...patterns]: readonly Buffer[])
       "only CONFIG GET is supported: configure nodes through `dynamokv node`",
     );
   if (patterns.length === 0) throw wrongArityError("CONFIG|GET");
-  const lowercase = patterns.map((pattern) =>
-    Buffer.from(pattern.toString("latin1", 0, MAX_NAME_BYTES).toLowerCase()),
+  const matchers = patterns.map((pattern) =>
+    toMatcher(Buffer.from(pattern.toString("latin1", 0, MAX_NAME_BYTES).toLowerCase())),
   );
   return new Map(
     Object.entries(CONFIG_PARAMETERS)
-      .filter(([name]) => lowercase.some((pattern) => matches(pattern, Buffer.from(name))))
+      .filter(([name]) => matchers.some((matches) => matches(Buffer.from(name))))
       .map(([name, value]) => [name, Buffer.from(value)]),
   );
 }
@@ -271,7 +271,7 @@ const MAX_NAME_BYTES = 256;
 
 /** The length is limited because a connection can retain its name for weeks. */
 function parseName(argument: Buffer | undefined): string {
-  const name = toUtf8(argument);
+  const name = argument?.toString("latin1", 0, MAX_NAME_BYTES + 1) ?? "";
   if (name.length > MAX_NAME_BYTES)
     throw new RedisError("TOOLARGE", `name exceeds the limit of ${MAX_NAME_BYTES} bytes`);
   if (!/^[!-~]*$/.test(name))

@@ -14,15 +14,11 @@ export const MAX_JSON_DEPTH = 64;
  * @param maxElements limits the total number of arrays, objects and commas. `JSON.parse` allocates an object
  * for each pair of brackets, so 8 MiB of brackets would take 600 MiB of memory and two seconds.
  */
-export function parseBoundedJson(
-  bytes: Uint8Array,
-  maxElements = Infinity,
-  parse: (text: string) => unknown = JSON.parse,
-): unknown {
+export function parseBoundedJson(bytes: Uint8Array, maxElements = Infinity): unknown {
   checkSize(bytes, maxElements);
   try {
     // Some encoders write a byte order mark, which a parser may ignore (RFC 8259, section 8.1).
-    return parse(decodeUtf8(bytes).replace(/^\uFEFF/, ""));
+    return JSON.parse(decodeUtf8(bytes).replace(/^\uFEFF/, ""));
   } catch (error) {
     throw new MalformedBytes(
       `invalid JSON or UTF-8 (${error instanceof Error ? error.message : "unreadable"})`,
@@ -33,36 +29,6 @@ export function parseBoundedJson(
 /** Many JSON encoders write null for an optional field that is not set. */
 export function withoutNulls(fields: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== null));
-}
-
-/** Node.js 22 has these, but TypeScript's ES2023 library does not. */
-const ExactJSON = JSON as unknown as {
-  parse(text: string, revive: (key: string, value: unknown, context: { source: string }) => unknown): unknown;
-  rawJSON(text: string): object;
-  isRawJSON(value: unknown): boolean;
-};
-
-/**
- * Like `JSON.parse`, but a number that `JSON.stringify` would write differently becomes an opaque object
- * (`isExactNumber`) that keeps its text. Otherwise a 64-bit ID would be rounded, and the float 1.0 become an integer.
- */
-export function parseExactJson(text: string): unknown {
-  if (!UNUSUAL_NUMBER.test(text)) return JSON.parse(text);
-  return ExactJSON.parse(text, (_, value, { source }) =>
-    typeof value === "number" && String(value) !== source ? ExactJSON.rawJSON(source) : value,
-  );
-}
-
-/** Matches every such number. Parsing is several times faster without a reviver. */
-const UNUSUAL_NUMBER = /[\d.]{16}|\.0{6}|(?:-0|\.\d*0|\d[eE][+-]?\d+)(?![^\s,\]}])/;
-
-/** The plain digits of an integer that is written like 5.0 or -0. Any other JSON text stays no integer. */
-export function withoutZeroFraction(number: string): string {
-  return number.replace(/\.0+$/, "").replace(/^-0$/, "0");
-}
-
-export function isExactNumber(value: unknown): boolean {
-  return ExactJSON.isRawJSON(value);
 }
 
 /** Counts brackets and commas outside strings. The count is exact for valid JSON. */

@@ -15,7 +15,7 @@ import {
 import type { Hash } from "../ports/runtime.ts";
 import { requestHashCodec } from "../version/codec.ts";
 import { entityTag, NO_ENTITY_TAG, viewRecord } from "../version/context.ts";
-import { policyOf } from "../version/kind.ts";
+import { policyOf, type VisibleSibling } from "../version/kind.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   type ConflictPolicy,
@@ -33,6 +33,7 @@ import {
   type TrimTimes,
   UNSTAMPED_RETRY_MS,
 } from "../version/request-log.ts";
+import { type Dot, sameDot } from "../version/vector-clock.ts";
 import {
   type KeyOperation,
   keyOperationCodec,
@@ -40,6 +41,7 @@ import {
   KeyState,
   type Outcome,
   outcomeCodec,
+  returnsStoredData,
   type StoredValue,
   storedValueCodec,
   toBriefOutcome,
@@ -47,6 +49,7 @@ import {
 } from "./key-operations.ts";
 import {
   errorCodec,
+  memoryBudgetExceeded,
   remainingMs,
   requestError,
   type RequestPlan,
@@ -150,28 +153,38 @@ interface KeyAndLog {
  * Applies the requests in order, and sets `wasProposed` for those that it logs. Returns the same `record` and `log`
  * objects if nothing has changed. A response is valid only if the round succeeds.
  */
-export function applyRequests(
+export async function applyRequests(
   before: KeyAndLog,
   batch: readonly PendingRequest[],
   round: Round,
   deps: WriteDeps,
-): KeyAndLog & { readonly responses: readonly (Decision | RequestError)[] } {
+): Promise<KeyAndLog & { readonly responses: readonly (Decision | RequestError)[] }> {
   const key = new KeyVersions(before.record, round, deps);
   const log = before.log?.length ? decode(logCodec, before.log) : EMPTY_LOG;
   const requests = [...log.requests];
   // The round may have been paused since `round.nowMs`, and the log swept.
   const nowMs = deps.clusterTimeMs();
 
-  const responses = batch.map((request): Decision | RequestError => {
+  const bytes = batch.reduce(
+    (sum, { command }) => sum + commandCodec.maxBytes(command),
+    valueBytes(before.record),
+  );
+  const startMs = deps.clock.monotonicMs();
+  const responses = await deps.steps.map(bytes, batch, (request): Decision | RequestError => {
     const { command, plan } = request;
     // A later request may have reported that this one did not take effect.
     if (request.isAbandoned) return timedOut;
     key.removeIfExpired();
-    if (!canWrite(command)) return { kind: "decided", isFinal: true, result: key.apply(command, plan) };
+    if (!canWrite(command)) {
+      if (!key.reserveResult(command, plan)) return memoryBudgetExceeded;
+      return { kind: "decided", isFinal: true, result: key.apply(command) };
+    }
     const requestHash = identify(request, deps.hash);
     const logged = requests.find((each) => each.requestHash === requestHash);
     if (logged !== undefined) return key.repeat(logged.result);
-    if (remainingMs(plan, deps) <= 0) return timedOut;
+    // A round on a large value must leave time for its accept and commit, or all of its results would be unknown.
+    if (remainingMs(plan, deps) <= deps.clock.monotonicMs() - startMs) return timedOut;
+    if (!key.reserveResult(command, plan)) return memoryBudgetExceeded;
     const isRetry = request.isRetry || request.wasProposed;
     const refusal = checkStamp(log, { ...request, isRetry }, nowMs);
     const stampMs = request.firstSentMs ?? request.receivedMs;
@@ -181,7 +194,7 @@ export function applyRequests(
     if (refusal !== undefined) return refusal;
 
     const { record } = key;
-    const result = key.apply(command, plan);
+    const result = key.apply(command);
     // A repeat is logged even if it changed nothing, or its delayed first attempt could still succeed.
     const isFinal = key.record !== record || isRetry;
     if (isFinal) {
@@ -191,11 +204,16 @@ export function applyRequests(
     return { kind: "decided", isFinal, result };
   });
 
-  if (requests.length === log.requests.length) return { record: key.record, log: before.log, responses };
+  const after = await deps.steps.run(bytes, () => key.encoded());
+  if (requests.length === log.requests.length) return { record: after, log: before.log, responses };
   requests.sort((a, b) => b.stampMs - a.stampMs);
   const isRecent = ({ stampMs }: LoggedRequest): boolean => stampMs >= nowMs - UNSTAMPED_RETRY_MS;
   const trimmed = trimLog(log, requests, deps.settings, isRecent);
-  return { record: key.record, log: encode(logCodec, trimmed), responses };
+  return { record: after, log: encode(logCodec, trimmed), responses };
+}
+
+function valueBytes({ siblings }: KeyRecord): number {
+  return siblings.reduce((sum, { value }) => sum + value.length, 0);
 }
 
 /**
@@ -209,9 +227,17 @@ export function applyRequests(
  */
 type History = "new" | "continued" | "derived";
 
-/** The record of one key while a round applies commands to it. Each write supersedes all versions. */
+/**
+ * The record of one key while a round applies commands to it. Each write supersedes all versions. Consecutive
+ * operations share one parsed value, which is encoded only when its bytes are needed.
+ */
 class KeyVersions {
+  /** It may lack the content of its value. See `encoded`. */
   record: KeyRecord;
+  /** The value of the version with this dot. */
+  #parsed: { readonly dot: Dot; readonly state: KeyState } | undefined;
+  /** Set if operations have written the only version. It has the content that `record` lacks. */
+  #unencoded: KeyState | undefined;
   readonly #policy: ConflictPolicy;
   readonly #round: Round;
   readonly #deps: WriteDeps;
@@ -240,9 +266,24 @@ class KeyVersions {
     if (this.#policy.visible(record, LONG_AGO_MS).length > 0) this.#write(LONG_EXPIRED, "derived");
   }
 
-  /** `plan` is that of the request, whose reservation is charged for the result. */
-  apply(command: Command, plan: RequestPlan): Decision["result"] {
-    if (command.kind === "get") return this.#read(plan);
+  /** The complete record. It is `record` itself unless operations have written that. */
+  encoded(): KeyRecord {
+    if (this.#unencoded === undefined) return this.record;
+    const { value, contentType } = this.#unencoded.stored!;
+    return { ...this.record, siblings: [{ ...this.record.siblings[0]!, value, contentType }] };
+  }
+
+  /** Charges the request for the values that it returns, of which its response may be a copy. Returns whether they fit. */
+  reserveResult(command: Command, { reservation }: RequestPlan): boolean {
+    const returnsValues =
+      command.kind === "operations" ? command.operations.some(returnsStoredData) : command.kind === "get";
+    if (reservation === undefined || !returnsValues) return true;
+    reservation.growTo(valueBytes(this.encoded()));
+    return !reservation.isExceeded;
+  }
+
+  apply(command: Command): Decision["result"] {
+    if (command.kind === "get") return this.#read();
     const values = this.#policy.visible(this.record, this.#round.nowMs);
     if (command.kind === "operations") return this.#applyOperations(command.operations, values[0]);
     const etag = entityTag(values, this.#deps.hash);
@@ -264,10 +305,9 @@ class KeyVersions {
     return { kind: "decided", isFinal: true, result };
   }
 
-  #read({ reservation }: RequestPlan): ReadResult {
+  #read(): ReadResult {
     const { plan, nowMs, ownersResponded } = this.#round;
-    const { siblings, context } = viewRecord(this.record, plan, this.#deps.hash, nowMs);
-    reservation?.grow(siblings[0]?.value.length ?? 0);
+    const { siblings, context } = viewRecord(this.encoded(), plan, this.#deps.hash, nowMs);
     return { kind: "read", siblings, context, ownersResponded, ownersTotal: plan.routes.read.owners.length };
   }
 
@@ -285,20 +325,27 @@ class KeyVersions {
 
   #applyOperations(
     operations: readonly KeyOperation[],
-    found: StoredValue | undefined,
+    found: VisibleSibling | undefined,
   ): AppliedOperations | FoundValue {
     const { nowMs } = this.#round;
     const { maxDocumentBytes } = this.#deps.settings;
-    const state = new KeyState(found, nowMs, maxDocumentBytes);
+    const parsed = found && this.#parsed && sameDot(found.dot, this.#parsed.dot) ? this.#parsed : undefined;
+    const state = parsed?.state ?? new KeyState(found, nowMs, maxDocumentBytes);
+    if (found !== undefined) this.#parsed = { dot: found.dot, state };
+    const returnsData = operations.some(returnsStoredData);
+    const value = returnsData ? state.stored : undefined;
     const outcomes = operations.map((operation) => toBriefOutcome(operation, state.apply(operation)));
     const applied = operations.filter((_, i) => outcomes[i]!.isApplied);
     if (applied.length > 0) {
-      const after = state.stored;
-      const expiry = after?.lifetime.expiresAtMs === Infinity ? undefined : after?.lifetime;
-      this.#write(after && { ...after, expiry }, historyOf(applied, found, after));
+      const { lifetime } = state;
+      const expiry = lifetime?.expiresAtMs === Infinity ? undefined : lifetime;
+      const history = historyOf(applied, found !== undefined, lifetime !== undefined);
+      this.#write(lifetime && { value: EMPTY, contentType: "", expiry }, history);
+      this.#parsed = { dot: this.record.siblings[0]!.dot, state };
+      this.#unencoded = lifetime && state;
     }
     const brief = { kind: "applied", nowMs, outcomes } as const;
-    return fitsInLog(brief) ? brief : { kind: "found", nowMs, maxDocumentBytes, value: found };
+    return !returnsData || fitsInLog(brief) ? brief : { kind: "found", nowMs, maxDocumentBytes, value };
   }
 
   /** Writes a tombstone if `content` is undefined. */
@@ -321,6 +368,7 @@ class KeyVersions {
     const seenUntilMs = tombstone && this.#mayDefeatUnseen() ? Infinity : recordVisibleUntil(record);
     const dot = this.#deps.dots.next(record.vectorClock);
     this.record = put(record, { seen: record.vectorClock, seenUntilMs, dot, value, policy });
+    this.#unencoded = undefined;
   }
 
   /**
@@ -354,17 +402,13 @@ function holds(precondition: Precondition, etag: string): boolean {
 }
 
 /** Whatever required the old value continues its history. Only a "delete" also removes what it has not read. */
-function historyOf(
-  applied: readonly KeyOperation[],
-  before: StoredValue | undefined,
-  after: StoredValue | undefined,
-): History {
+function historyOf(applied: readonly KeyOperation[], hadValue: boolean, hasValue: boolean): History {
   const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
-  if (after === undefined) return has("delete") ? "new" : "derived";
+  if (!hasValue) return has("delete") ? "new" : "derived";
   const ignoresOldValue = applied.some(
     (each) => each.kind === "put" && each.condition !== "ifPresent" && each.ifEqual === undefined,
   );
-  if (before === undefined || has("delete") || has("take") || ignoresOldValue) return "new";
+  if (!hadValue || has("delete") || has("take") || ignoresOldValue) return "new";
   return has("put") ? "continued" : "derived";
 }
 
@@ -405,6 +449,7 @@ function fitsInLog(result: AppliedOperations): boolean {
 
 function toLogged(result: Decision["result"]): Uint8Array {
   if (result.kind === "found" || result.kind === "read") return EMPTY;
+  if (result.kind === "applied" && !fitsInLog(result)) return EMPTY;
   if (result.kind !== "written") return encode(loggedResultCodec, result);
   return encode(loggedResultCodec, { kind: "written", etag: result.etag!, expiresAtMs: result.expiresAtMs });
 }

@@ -1,5 +1,6 @@
 import type { NodeId } from "../node-id.ts";
-import { type EncodedRecord, viewRecord } from "../version/context.ts";
+import { type EncodedRecord, type RecordView, viewRecord } from "../version/context.ts";
+import { kindOf } from "../version/kind.ts";
 import { compareBytes, emptyRecord } from "../version/record.ts";
 import { type CoordinatorDeps, requestError, memoryBudgetExceeded, type RequestPlan } from "./plan.ts";
 import { explainFailures } from "./quorum-failure.ts";
@@ -23,9 +24,14 @@ export async function coordinateGet(
 ): Promise<ReadResult> {
   const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
-  const nowMs = deps.clusterTimeMs();
+  const { found } = read;
+  const view = (): RecordView => {
+    const nowMs = deps.clusterTimeMs();
+    return found?.view(plan, deps.hash, nowMs) ?? viewRecord(emptyRecord(request), plan, deps.hash, nowMs);
+  };
+  // Only a document takes time in proportion to its size.
   const { siblings, context } =
-    read.found?.view(plan, deps.hash, nowMs) ?? viewRecord(emptyRecord(request), plan, deps.hash, nowMs);
+    kindOf(request) === "documents" ? await deps.steps.run(found?.bytes.length ?? 0, view) : view();
   return {
     kind: "read",
     siblings,

@@ -12,8 +12,8 @@ import {
   text,
   varint,
 } from "../codec/codec.ts";
-import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
-import { DOCUMENT_CONTENT_TYPE, formatInteger, MAX_JSON_ELEMENTS } from "../version/document.ts";
+import { compactJson, parseString, quotedBytes, splitArray, splitObject } from "../codec/json-text.ts";
+import { DOCUMENT_CONTENT_TYPE, formatInteger } from "../version/document.ts";
 import { recordLimits } from "../version/limits.ts";
 import { compareBytes, type Expiry, expiryCodec, NO_EXPIRY } from "../version/record.ts";
 import { timeToLiveCodec, toExpiry } from "./plan.ts";
@@ -25,8 +25,8 @@ import type { GetRequest, RequestedTimeToLive, TimeToLive } from "./types.ts";
  */
 
 /**
- * A document is a hash if it is an object, and a set if it is an array of strings. Every other value is a
- * string. The *elements* of a hash are its fields, and those of a set are its members, whose values are empty.
+ * A document is a hash if it is an object, and a set if it is an array of strings, with at most twice the elements
+ * that commands can add. Every other value is a string. The *elements* of a hash are its fields, and those of a set are its members, whose values are empty.
  */
 export type KeyType = "string" | CollectionType;
 export type CollectionType = "hash" | "set";
@@ -152,29 +152,39 @@ export function isRead(operation: KeyOperation<unknown>): operation is ReadOpera
 }
 
 /**
- * Omits the values that the operation does not return, so that most outcomes fit in the request log. An operation
- * returns the old string if it reads it or requires the type "string", and only an increment returns the new one.
+ * Omits the values that the operation does not return, so that most outcomes fit in the request log. Only an
+ * increment returns the new string.
  */
 export function toBriefOutcome(operation: KeyOperation, outcome: Outcome): Outcome {
   const { kind } = operation;
   const { before, after, elements } = outcome;
-  const hasOld =
-    kind === "read" || ("type" in operation && operation.type === "string" && kind !== "increment");
-  // A comparison returns only whether it held.
-  const isComparison = kind === "take" && operation.ifEqual !== undefined;
   const brief = (value: TypedValue | undefined): TypedValue | undefined =>
     value && { ...value, value: EMPTY, lifetime: NO_EXPIRY };
   return {
     ...outcome,
-    before: hasOld && !isComparison ? before : brief(before),
+    before: returnsOldString(operation) ? before : brief(before),
     after: kind === "increment" && after ? { ...after, lifetime: NO_EXPIRY } : brief(after),
     elements:
-      kind === "putElements"
+      kind === "putElements" || outcome.error !== undefined
         ? NO_ELEMENTS
         : kind === "removeElements"
           ? new Map([...elements.keys()].map((name) => [name, ""]))
           : elements,
   };
+}
+
+/** A comparison returns only whether it held. */
+function returnsOldString(operation: KeyOperation): boolean {
+  if (operation.kind === "take") return operation.ifEqual === undefined;
+  return (
+    operation.kind === "read" ||
+    (operation.kind !== "increment" && "type" in operation && operation.type === "string")
+  );
+}
+
+/** Whether the operation's brief outcome can be as large as the stored value. */
+export function returnsStoredData(operation: KeyOperation): boolean {
+  return operation.kind === "readElements" || returnsOldString(operation);
 }
 
 /** Whether the operation can create a key or add to its value. */
@@ -226,7 +236,12 @@ export class KeyState {
     this.#jsonFields = jsonFields;
   }
 
-  /** The current value. Undefined if there is none. */
+  /** Undefined if there is no value. */
+  get lifetime(): Expiry | undefined {
+    return this.#current?.lifetime;
+  }
+
+  /** The current value, which is encoded if it has changed. Undefined if there is none. */
   get stored(): StoredValue | undefined {
     if (this.#current === undefined) return undefined;
     this.#content ??= encodeValue(this.#current, this.#elements, this.#jsonFields);
@@ -294,6 +309,12 @@ export class KeyState {
       }
       case "putElements": {
         if (operation.isIfAbsent && found.size > 0) return "unchanged";
+        // Long names all have the same hash in a Map, so it must not get megabytes of them.
+        const length = operation.elements.reduce(
+          (sum, { name, value }) => sum + name.length + value.length,
+          0,
+        );
+        if (length > 2 * this.#maxElementBytes) return "too_large";
         const elements = new Map(operation.elements.map(({ name, value }) => [name, value]));
         if (!this.#putIfFits(elements, found)) return "too_large";
         for (const name of elements.keys()) this.#jsonFields.delete(name);
@@ -306,7 +327,8 @@ export class KeyState {
         return this.#update(operation.type, EMPTY, undefined);
       case "incrementField": {
         const { name, amount, timeToLive } = operation;
-        const sum = addInt64(found.has(name) ? encodeUtf8(found.get(name)!) : undefined, amount);
+        const digits = found.get(name)?.slice(0, MAX_INTEGER_BYTES + 1);
+        const sum = addInt64(digits === undefined ? undefined : encodeUtf8(digits), amount);
         if (typeof sum !== "bigint") return sum === "overflow" ? sum : "field_not_an_integer";
         if (!this.#putIfFits(new Map([[name, String(sum)]]), found)) return "too_large";
         this.#jsonFields.set(name, formatInteger(sum));
@@ -320,12 +342,12 @@ export class KeyState {
     return this.#current?.type === "string" && compareBytes(this.#current.value, expected) === 0;
   }
 
-  /** A merge can exceed the limits, so a write fails only if it also grows the value. */
+  /** A put over HTTP can exceed the limits, so a write fails only if it also grows the value. */
   #putIfFits(elements: ReadonlyMap<string, string>, replaced: ReadonlyMap<string, string>): boolean {
     this.#elementBytes ??= countBytes(this.#elements);
     const addedElements = elements.size - replaced.size;
-    const addedBytes = countBytes(elements) - countBytes(replaced);
     if (addedElements > 0 && this.#elements.size + addedElements > recordLimits.elements) return false;
+    const addedBytes = countBytes(elements) - countBytes(replaced);
     if (addedBytes > 0 && this.#elementBytes + addedBytes > this.#maxElementBytes) return false;
     this.#elementBytes += addedBytes;
     for (const [name, value] of elements) this.#elements.set(name, value);
@@ -354,12 +376,9 @@ export class KeyState {
 }
 
 function countBytes(elements: ReadonlyMap<string, string>): number {
-  return encodeUtf8(
-    [...elements]
-      .flat()
-      .map((each) => JSON.stringify(each))
-      .join(""),
-  ).length;
+  let bytes = 0;
+  for (const [name, value] of elements) bytes += quotedBytes(name) + quotedBytes(value);
+  return bytes;
 }
 
 /** The HTTP API can store any JSON in a field. Unless that is a string, the field's value is its JSON text. */
@@ -372,25 +391,28 @@ export function parseValue({ value, contentType }: Omit<StoredValue, "lifetime">
 } {
   if (contentType !== DOCUMENT_CONTENT_TYPE) return { type: "string", value };
   // A put can store anything with this content type.
-  const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
+  const json = tryDecode(() => compactJson(value)) ?? "";
   // This includes a counter beyond 2^53.
-  if (typeof json === "string") return { type: "string", value: encodeUtf8(json) };
-  if (typeof json !== "object" || json === null || isExactNumber(json)) return { type: "string", value };
-  if (Array.isArray(json)) {
-    const isSet =
-      json.length > 0 && json.every((each) => typeof each === "string") && new Set(json).size === json.length;
-    if (!isSet) return { type: "string", value };
-    return { type: "set", value: EMPTY, elements: new Map(json.map((member) => [member, ""])) };
+  if (isString(json)) return { type: "string", value: encodeUtf8(parseString(json)) };
+  const maxElements = 2 * recordLimits.elements;
+  const members = json.startsWith('["') ? splitArray(json, maxElements) : undefined;
+  if (members?.every(isString) === true) {
+    const elements = new Map(members.map((member) => [parseString(member), ""]));
+    if (elements.size === members.length) return { type: "set", value: EMPTY, elements };
   }
+  const fields = json.startsWith('{"') ? splitObject(json, maxElements) : undefined;
+  if (fields === undefined) return { type: "string", value };
   const elements = new Map<string, string>();
   const jsonFields = new Map<string, string>();
-  for (const [name, each] of Object.entries(json)) {
-    elements.set(name, typeof each === "string" ? each : JSON.stringify(each));
-    if (typeof each !== "string") jsonFields.set(name, elements.get(name)!);
+  for (const [name, each] of fields) {
+    elements.set(name, isString(each) ? parseString(each) : each);
+    if (!isString(each)) jsonFields.set(name, each);
   }
-  return elements.size === 0
-    ? { type: "string", value }
-    : { type: "hash", value: EMPTY, elements, jsonFields };
+  return { type: "hash", value: EMPTY, elements, jsonFields };
+}
+
+function isString(json: string): boolean {
+  return json.startsWith('"');
 }
 
 /** Like a document, a hash or set is sorted. */

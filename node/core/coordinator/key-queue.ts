@@ -24,7 +24,7 @@ interface Batch<Request, Result> {
   readonly results: Promise<readonly Result[]>;
 }
 
-/** A batch is computed without yielding to other requests, and the cost of each request grows with the value. */
+/** No request has its result before the whole batch has been computed. */
 const MAX_BATCH_REQUESTS = 64;
 
 /**

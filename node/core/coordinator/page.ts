@@ -5,7 +5,7 @@ import { type PageQuery, type PageRead, type PageRow, type RangeQuery, partition
 import type { Endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, isStale, type StaleRing } from "../rpc/replica-endpoints.ts";
 import { EncodedRecord } from "../version/context.ts";
-import { visibleLifetimes } from "../version/kind.ts";
+import { kindOf, visibleLifetimes } from "../version/kind.ts";
 import { compareBytes } from "../version/record.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import {
@@ -155,7 +155,9 @@ class PageScan {
       for (const [j, row] of batch.entries()) {
         const record = found[j];
         if (isError(record)) return record;
-        if (record !== undefined) this.#appendRecord(row, record, plan);
+        if (record !== undefined && kindOf(row) === "documents")
+          await this.#deps.steps.run(record.bytes.length, () => this.#appendRecord(row, record, plan));
+        else if (record !== undefined) this.#appendRecord(row, record, plan);
         this.#after = row[this.#source.order.cursor];
         if (this.#isFull) return undefined;
       }

@@ -26,7 +26,7 @@ import {
   type RingVersion,
 } from "../ring/ring.ts";
 import type { MeasuredKind, Rpc } from "../rpc/rpc.ts";
-import { withTimeout } from "../scheduling.ts";
+import { type StepQueue, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { type CausalContext, verifyContext } from "../version/context.ts";
 import { type Expiry, expiryCodec, timeCodec } from "../version/record.ts";
@@ -68,6 +68,8 @@ export interface CoordinatorDeps extends Runtime {
     lateMs(kind: MeasuredKind): number;
   };
   readonly hedgeBudget: HedgeBudget;
+  /** Runs whatever takes time in proportion to a record or a request. */
+  readonly steps: StepQueue;
   /**
    * Pings the node, which responds without touching its disk. The RPC layer records the response like any
    * other.

@@ -1,7 +1,7 @@
 import { encodeRecord } from "../version/codec.ts";
 import { writeDocument } from "../version/document-update.ts";
 import { readDocument } from "../version/document.ts";
-import { visibleLifetimes } from "../version/kind.ts";
+import { kindOf, visibleLifetimes } from "../version/kind.ts";
 import { type Expiry, type KeyRecord, newestTimestamp, renewRecord } from "../version/record.ts";
 import { isOnWriteQuorum, readMerged } from "./get.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
@@ -35,9 +35,12 @@ export async function coordinateRenewal(
   const read = await readMerged(request, initialPlan, deps);
   if (read.kind === "failed") return read;
   const { found, holders, plan } = read;
-  const record = found?.decode();
+  const bytes = kindOf(request) === "documents" ? (found?.bytes.length ?? 0) : 0;
   const nowMs = deps.clusterTimeMs();
-  const lifetimes = record === undefined ? [] : visibleLifetimes(record, nowMs);
+  const { record, lifetimes } = await deps.steps.run(bytes, () => {
+    const decoded = found?.decode();
+    return { record: decoded, lifetimes: decoded === undefined ? [] : visibleLifetimes(decoded, nowMs) };
+  });
   if (record === undefined || lifetimes.length === 0) return notFound;
   const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(lifetimes);
@@ -50,12 +53,14 @@ export async function coordinateRenewal(
   const isExtended = !isAtLimit && extended.some((each, i) => each.expiresAtMs > lifetimes[i]!.expiresAtMs);
   const result = isAtLimit ? notRenewable(earliestExpiry(lifetimes) - nowMs) : toRenewResult(extended);
   if (!isExtended && isOnWriteQuorum(holders, plan)) return result;
-  const renewed = !isExtended
-    ? record
-    : record.document === undefined
-      ? renewRecord(record, nowMs, untilMs)
-      : renewDocument(record, nowMs, extended[0]!, deps);
-  const tracker = await storeAndReplicate(encodeRecord(renewed), plan, deps);
+  const renewed = await deps.steps.run(bytes, () => {
+    if (!isExtended) return found!.bytes;
+    const isValue = record.document === undefined;
+    return encodeRecord(
+      isValue ? renewRecord(record, nowMs, untilMs) : renewDocument(record, nowMs, extended[0]!, deps),
+    );
+  });
+  const tracker = await storeAndReplicate(renewed, plan, deps);
   if (tracker.reached) return result;
   const { w, pw } = plan.quorum;
   return {

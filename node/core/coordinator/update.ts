@@ -1,6 +1,6 @@
 import { MalformedBytes } from "../codec/bytes.ts";
 import { bool, checked, encode, list, struct, text } from "../codec/codec.ts";
-import { parseBoundedJson, parseExactJson } from "../codec/json.ts";
+import { compactJson } from "../codec/json-text.ts";
 import { isError } from "../errors.ts";
 import type { BucketSettings } from "../ring/ring.ts";
 import { emptyDocument, type Instant, laterInstant, NEVER } from "../version/cells.ts";
@@ -14,7 +14,7 @@ import {
   type Execution,
   writeDocument,
 } from "../version/document-update.ts";
-import { type DocumentView, type History, MAX_JSON_ELEMENTS, readDocument } from "../version/document.ts";
+import { type DocumentView, type History, readDocument } from "../version/document.ts";
 import { visibleLifetimes, visibleValues } from "../version/kind.ts";
 import {
   emptyRecord,
@@ -31,6 +31,7 @@ import { readMerged } from "./get.ts";
 import { KeyQueue } from "./key-queue.ts";
 import {
   formatOwnerCount,
+  memoryBudgetExceeded,
   remainingMs,
   requestError,
   type RequestPlan,
@@ -119,7 +120,7 @@ function toChange(request: UpdateRequest | WriteRequest): Pick<Update, "mode" | 
   if (request.tombstone) return { mode: "delete", operations: [] };
   if (!JSON_TYPE.test(request.contentType)) return notJson("its content type is not application/json");
   try {
-    const value = JSON.stringify(parseBoundedJson(request.value, MAX_JSON_ELEMENTS, parseExactJson));
+    const value = compactJson(request.value);
     return {
       mode: request.ifNew === true ? "put_if_new" : "put",
       operations: [{ op: "set", path: [], value }],
@@ -177,12 +178,23 @@ export class Updates {
     const { plan, ownersResponded } = read;
     let record = read.record ?? emptyRecord(last);
     const modifiedMs = Math.max(nowMs, newestTimestamp(record) + 1);
-    const results = batch.map((update): UpdateResult => {
-      if (remainingMs(update.plan, deps) <= 0) return timedOut;
+    const bytes = batch.reduce(
+      (sum, { operations }) => sum + operationsCodec.maxBytes(operations),
+      read.bytes,
+    );
+    const startMs = deps.clock.monotonicMs();
+    const results = await deps.steps.map(bytes, batch, (update): UpdateResult => {
+      // A batch on a large document must leave time for its write, or all of its results would be unknown.
+      if (remainingMs(update.plan, deps) <= deps.clock.monotonicMs() - startMs) return timedOut;
+      const returnsDocument = update.mode === "update" || update.mode === "update_if_exists";
+      // However small the update is, its result is another copy of the document.
+      const { reservation } = update.plan;
+      if (returnsDocument) reservation?.growTo(read.bytes);
+      if (reservation?.isExceeded === true) return memoryBudgetExceeded;
       const updated = applyUpdate(record, update, { ...read, nowMs, modifiedMs }, deps);
       if (isError(updated)) return updated;
       record = updated;
-      if (update.mode !== "update" && update.mode !== "update_if_exists") {
+      if (!returnsDocument) {
         const [{ expiresAtMs } = NO_EXPIRY] = update.mode === "delete" ? [] : visibleLifetimes(record, nowMs);
         return {
           kind: "written",
@@ -191,13 +203,17 @@ export class Updates {
         };
       }
       const siblings = visibleValues(record, nowMs, deps.hash);
-      update.plan.reservation?.grow(siblings[0]?.value.length ?? 0);
+      reservation?.growTo(siblings[0]?.value.length ?? 0);
       const ownersTotal = plan.routes.read.owners.length;
       return { kind: "read", siblings, context: undefined, ownersResponded, ownersTotal };
     });
     if (results.every(isError)) return results;
     // A record that a retry has left unchanged is written too, because it may not have reached W replicas.
-    const tracker = await storeAndReplicate(encodeRecord(record), plan, deps);
+    const tracker = await storeAndReplicate(
+      await deps.steps.run(bytes, () => encodeRecord(record)),
+      plan,
+      deps,
+    );
     if (tracker.reached) return results;
     return results.map((result) => (isError(result) ? result : writeQuorumError(tracker, plan, EMPTY)));
   }
@@ -208,6 +224,8 @@ const EMPTY = new Uint8Array(0);
 interface UpdateRead {
   /** Undefined if no replica that responded has the key. */
   readonly record: KeyRecord | undefined;
+  /** The size of the record's encoding. */
+  readonly bytes: number;
   /** See `MergedRead`. */
   readonly plan: RequestPlan;
   readonly ownersResponded: number;
@@ -230,15 +248,16 @@ async function readForUpdate(
   const read = await readMerged(key, initialPlan, deps);
   if (isError(read)) return read;
   const { plan, ownersResponded } = read;
-  const record = read.found?.decode();
-  if (record !== undefined && shouldCompact(record, plan, deps)) {
+  const bytes = read.found?.bytes.length ?? 0;
+  const record = await deps.steps.run(bytes, () => read.found?.decode());
+  if (record !== undefined && (await deps.steps.run(bytes, () => shouldCompact(record, plan, deps)))) {
     const n = plan.routes.read.owners.length;
     const deadlineMs = deps.clock.monotonicMs() + remainingMs(plan, deps) / 4;
     const all = await readMerged(key, { ...plan, quorum: { ...plan.quorum, r: n, pr: n }, deadlineMs }, deps);
     if (!isError(all) && all.plan.ring === plan.ring && all.holders.length === n && all.ownersResponded === n)
-      return { record: all.found?.decode(), plan, ownersResponded: n, canCompact: true };
+      return { record: all.found?.decode(), bytes, plan, ownersResponded: n, canCompact: true };
   }
-  return { record, plan, ownersResponded, canCompact: false };
+  return { record, bytes, plan, ownersResponded, canCompact: false };
 }
 
 /** Whether the record has counters to compact, provided that all owners have identical copies (`readForUpdate`). */

@@ -1,3 +1,4 @@
+import { parseString, splitArray } from "../codec/json-text.ts";
 import { compareDots, covers, type Dot, type VectorClock } from "./vector-clock.ts";
 
 /**
@@ -272,17 +273,25 @@ function joinArraysToSets(cells: readonly Cell[]): readonly Cell[] | undefined {
   for (const [i, { kind, path }] of cells.entries())
     if (kind === "register" && cells[i - 1]?.kind === "member" && cells[i - 1]!.path === path)
       paths.add(path);
-  return paths.size === 0 ? cells : arraysToSets(cells, (cell) => paths.has(cell.path));
+  return paths.size === 0
+    ? cells
+    : arraysToSets(cells, (cell) => paths.has(cell.path), MAX_JOINED_PATH_LENGTH);
 }
+
+/** Not a setting, because all nodes must read a record alike. */
+const MAX_JOINED_PATH_LENGTH = 1024 * 1024;
 
 /**
  * Replaces the selected registers that are arrays of strings by members, or returns undefined if those are too
  * many. They keep the register's dot, so concurrent conversions give the same cells, and whatever removes the
  * array removes them.
+ *
+ * @param maxPathLength limits the total length of the members' paths, of which each has its own copy
  */
 export function arraysToSets(
   cells: readonly Cell[],
   isSelected: (cell: Register) => boolean,
+  maxPathLength: number,
 ): readonly Cell[] | undefined {
   const result: Cell[] = [];
   let [count, pathLength] = [0, 0];
@@ -290,7 +299,7 @@ export function arraysToSets(
     const strings = cell.kind === "register" && isSelected(cell) ? stringsOf(cell) : undefined;
     count += strings?.size ?? 0;
     pathLength += (strings?.size ?? 0) * cell.path.length;
-    if (count > MAX_CONVERTED_CELLS || pathLength > MAX_CONVERTED_PATH_LENGTH) return undefined;
+    if (count > MAX_CONVERTED_CELLS || pathLength > maxPathLength) return undefined;
     if (strings === undefined || cell.kind !== "register") result.push(cell);
     else for (const value of strings) result.push({ ...cell, kind: "member", value });
   }
@@ -299,20 +308,20 @@ export function arraysToSets(
 
 /** Twice what an update can grow a document to, which allows for putting back one that a merge has grown. */
 export const MAX_CONVERTED_CELLS = 4_000;
-const MAX_CONVERTED_PATH_LENGTH = 8 * 1024 * 1024;
 
-/** Undefined unless the register is an array of strings. */
+/** Undefined unless the register is an array of at most MAX_CONVERTED_CELLS strings. */
 export function stringsOf(register: Register): ReadonlySet<string> | undefined {
   const { value } = register;
   if (value !== "[]" && !value.startsWith('["')) return undefined;
   if (!parsedArrays.has(register)) {
-    const array = JSON.parse(value) as unknown[];
-    parsedArrays.set(register, array.every(isName) ? new Set(array) : undefined);
+    const items = splitArray(value, MAX_CONVERTED_CELLS);
+    const array = items?.map((item) => (item.startsWith('"') ? parseString(item) : undefined));
+    parsedArrays.set(register, array?.every(isName) === true ? new Set(array) : undefined);
   }
   return parsedArrays.get(register);
 }
 
-/** All operations of an update can address the same array, and parsing a large one takes 50 ms. */
+/** All operations of an update can address the same array. */
 const parsedArrays = new WeakMap<Register, ReadonlySet<string> | undefined>();
 
 /** Also removes duplicates, which the record's encoding does not allow. */

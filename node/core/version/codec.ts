@@ -216,12 +216,12 @@ function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocu
 
 function readSorted<T>(
   reader: ByteReader,
-  read: (reader: ByteReader) => T,
+  read: (reader: ByteReader, previous: T | undefined) => T,
   compare: (a: T, b: T) => number,
 ): T[] {
   const items: T[] = [];
   for (let remaining = reader.varint(); remaining > 0; remaining--) {
-    const item = read(reader);
+    const item = read(reader, items.at(-1));
     if (items.length > 0 && compare(items.at(-1)!, item) >= 0)
       throw new MalformedBytes("the parts of a document are not in ascending order");
     items.push(item);
@@ -229,10 +229,12 @@ function readSorted<T>(
   return items;
 }
 
-function readCell(reader: ByteReader): Cell {
+function readCell(reader: ByteReader, previous: Cell | undefined): Cell {
   const kind = CELL_KINDS[reader.u8()];
   if (kind === undefined) throw new MalformedBytes("a cell has an unknown kind");
-  const path = reader.text(MAX_RECORD_BYTES);
+  const text = reader.text(MAX_RECORD_BYTES);
+  // The members of a set share one string, which saves memory and makes comparing them fast.
+  const path = text === previous?.path ? previous.path : text;
   if (path !== "" && !path.endsWith("\0")) throw new MalformedBytes("a cell's path is not terminated");
   const dot = readDot(reader);
   const modifiedMs = reader.varint();
@@ -455,8 +457,11 @@ function toActorId(high: number, low: number, epoch: number): ActorId {
 }
 
 function hexDigits(word: number): string {
-  return word.toString(16).padStart(8, "0");
+  return HEX[word >>> 24]! + HEX[(word >>> 16) & 0xff]! + HEX[(word >>> 8) & 0xff]! + HEX[word & 0xff]!;
 }
+
+/** A record can have a thousand request hashes, and `toString(16)` is slow for a whole word. */
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 /** Used to reject a count that the remaining bytes cannot hold, before any memory is allocated for it. */
 const MIN_ENTRY_BYTES = 10;

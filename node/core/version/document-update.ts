@@ -1,6 +1,6 @@
-import { encodeUtf8 } from "../codec/bytes.ts";
+import { encodeUtf8, tryDecode } from "../codec/bytes.ts";
 import { checked, type Codec, list, literal, oneOf, optional, struct, text } from "../codec/codec.ts";
-import { parseExactJson } from "../codec/json.ts";
+import { compactJson, quotedBytes } from "../codec/json-text.ts";
 import { coreError, type CoreError, isError } from "../errors.ts";
 import type { NodeSettings } from "../settings.ts";
 import {
@@ -14,6 +14,7 @@ import {
   type Increment,
   type Instant,
   type LoggedRequest,
+  MAX_CONVERTED_CELLS,
   NEVER,
   type Path,
   type Register,
@@ -43,7 +44,7 @@ import { type Dot, onlyActors, withDot } from "./vector-clock.ts";
 
 /** A path has at most MAX_PATH_NAMES names. Names and members must pass `isName`. */
 export type DocumentOperation =
-  /** Replaces everything at the path. `value` is valid JSON text. */
+  /** Replaces everything at the path. `value` is compact JSON (codec/json-text.ts). */
   | { readonly op: "set"; readonly path: readonly string[]; readonly value: string }
   /** Adds to an integer, to a string of decimal digits, or to 0 if nothing is there. */
   | { readonly op: "increment"; readonly path: readonly string[]; readonly by: bigint }
@@ -94,7 +95,10 @@ interface Draft extends Execution {
 }
 
 /**
- * Applies all operations in order, or none. A document that is over the limits can still shrink.
+ * Applies all operations in order, or none. A document that is over the limits can still change without growing.
+ *
+ * Beyond twice the limits it only accepts removals. Otherwise several nodes could each replace the same fields by
+ * different ones, again and again, and every merge would grow the document further.
  *
  * @param limitFactor multiplies the limits on the document's size
  */
@@ -106,9 +110,12 @@ export function applyDocumentOperations(
 ): ChangedCells | DocumentError {
   const { maxDocumentBytes } = execution.settings;
   const limits = { elements: limitFactor * recordLimits.elements, bytes: limitFactor * maxDocumentBytes };
+  const mergeLimits = { elements: 2 * recordLimits.elements, bytes: 2 * maxDocumentBytes };
+  const onlyRemoves = operations.every(({ op }) => op === "remove" || op === "take");
+  if (!onlyRemoves && exceedsLimits([], found.cells, mergeLimits)) return onlyRemovals(mergeLimits);
   // The limits apply from here, so that a restored set that a merge had grown beyond them can shrink.
-  const before = convertAddressedArrays(found.cells, operations);
-  if (before === undefined) return tooLarge(limits);
+  const before = convertAddressedArrays(found.cells, operations, mergeLimits.bytes);
+  if (before === undefined || exceedsLimits(found.cells, before, mergeLimits)) return tooLarge(limits);
   const draft = {
     ...execution,
     cells: [...before],
@@ -134,22 +141,29 @@ const TOO_LARGE = "too_large";
 function convertAddressedArrays(
   cells: readonly Cell[],
   operations: readonly DocumentOperation[],
+  maxPathLength: number,
 ): readonly Cell[] | undefined {
   const arrays = new Set<Cell>();
   const paths = new Set<Path>();
+  const searched = new Set<ReadonlySet<string>>();
+  let searchedCount = 0;
   for (const operation of operations) {
     if (!("members" in operation) || operation.members === undefined) continue;
     const path = toPath(operation.path);
     const old = cellsAt(cells, path);
     const array = typeOfCells(old, path) === "register" ? newestRegister(old) : undefined;
     const strings = array && stringsOf(array);
-    if (!strings || !operation.members.some((each) => operation.op === "add" || strings.has(each))) continue;
+    if (array === undefined || strings === undefined) continue;
+    // A remove that finds nothing converts nothing, but a hundred of them could parse the whole document.
+    if (!searched.has(strings) && (searchedCount += strings.size) > 4 * MAX_CONVERTED_CELLS) return undefined;
+    searched.add(strings);
+    if (!operation.members.some((each) => operation.op === "add" || strings.has(each))) continue;
     for (const copy of copiesOf(array, old)) arrays.add(copy);
     paths.add(path);
   }
   if (arrays.size === 0) return cells;
   const withoutHidden = cells.filter((cell) => !paths.has(cell.path) || arrays.has(cell));
-  return arraysToSets(withoutHidden, (cell) => arrays.has(cell));
+  return arraysToSets(withoutHidden, (cell) => arrays.has(cell), maxPathLength);
 }
 
 /**
@@ -251,7 +265,7 @@ function changeAt(
   if (operation.op === "set") {
     const replacedMs = old.reduce((newest, cell) => Math.max(newest, cell.modifiedMs), 0);
     const version = { dot, modifiedMs, replacedMs: Math.min(replacedMs, modifiedMs) };
-    return toCells(parseExactJson(operation.value), operation.path, version) ?? TOO_LARGE;
+    return toCells(operation.value, operation.path, version) ?? TOO_LARGE;
   }
   if (operation.members === undefined) {
     draft.isIncomplete ||= old.length === 0;
@@ -269,8 +283,10 @@ function changeAt(
     draft.isIncomplete ||= replaced.size < named.size;
     return kept;
   }
+  // Sorting compares every path, which is fast only if they are the same string.
+  const shared = kept[0]?.path ?? path;
   for (const value of named)
-    kept.push({ kind: "member", path, dot, value, modifiedMs, replacedMs: replaced.get(value) ?? 0 });
+    kept.push({ kind: "member", path: shared, dot, value, modifiedMs, replacedMs: replaced.get(value) ?? 0 });
   return kept.sort(compareCells);
 }
 
@@ -319,9 +335,12 @@ interface Size {
 }
 
 function exceedsLimits(before: readonly Cell[], after: readonly Cell[], limits: Size): boolean {
+  if (after === before) return false;
   const length = after.reduce((sum, cell) => sum + cell.path.length + textOf(cell).length, 0);
   if (after.length <= limits.elements && length * MAX_BYTES_PER_CHARACTER <= limits.bytes) return false;
-  const [old, size] = [measure(before), measure(after)];
+  const size = measure(after);
+  if (size.elements <= limits.elements && size.bytes <= limits.bytes) return false;
+  const old = measure(before);
   return (
     size.elements > Math.max(limits.elements, old.elements) || size.bytes > Math.max(limits.bytes, old.bytes)
   );
@@ -333,14 +352,17 @@ const MAX_BYTES_PER_CHARACTER = 6;
 /** Counts each field and member once, with at least the bytes that it takes in the JSON text. */
 function measure(cells: readonly Cell[]): Size {
   const size = { elements: 0, bytes: 0 };
+  const texts: string[] = [];
   for (const [i, cell] of cells.entries()) {
     const previous = cells[i - 1];
     const isNew = previous?.path !== cell.path || (cell.kind === "member" && textOf(previous) !== cell.value);
     if (isNew) size.elements += 1;
     else if (cell.kind !== "register") continue;
-    const value = cell.kind === "member" ? JSON.stringify(cell.value) : textOf(cell);
-    size.bytes += encodeUtf8(JSON.stringify(cell.path) + value).length;
+    size.bytes += quotedBytes(cell.path);
+    if (cell.kind === "member") size.bytes += quotedBytes(cell.value);
+    else texts.push(textOf(cell));
   }
+  size.bytes += encodeUtf8(texts.join("")).length;
   return size;
 }
 
@@ -354,6 +376,14 @@ function tooLarge({ elements, bytes }: Size): DocumentError {
     "record_too_large",
     `the document would exceed ${elements} fields and members, or ${bytes} bytes of paths and ` +
       "values: remove something, or spread it over several keys",
+  );
+}
+
+function onlyRemovals({ elements, bytes }: Size): DocumentError {
+  return coreError(
+    "record_too_large",
+    `concurrent updates have grown the document beyond ${elements} fields and members, or ${bytes} bytes of paths ` +
+      "and values: send an update that only removes something, or replace the document",
   );
 }
 
@@ -494,7 +524,7 @@ export const documentOperationCodec: Codec<DocumentOperation> = oneOf(
     set: struct({
       op: literal("set"),
       path: pathCodec,
-      value: checked(text(MAX_RECORD_BYTES), isJson, "the value of a set operation is not JSON"),
+      value: checked(text(MAX_RECORD_BYTES), isJson, "the value of a set operation is not compact JSON"),
     }),
     increment: struct({ op: literal("increment"), path: pathCodec, by: bigintCodec }),
     take: struct({ op: literal("take"), path: pathCodec, by: bigintCodec }),
@@ -505,10 +535,5 @@ export const documentOperationCodec: Codec<DocumentOperation> = oneOf(
 );
 
 function isJson(value: string): boolean {
-  try {
-    JSON.parse(value);
-    return true;
-  } catch {
-    return false;
-  }
+  return tryDecode(() => compactJson(encodeUtf8(value))) === value;
 }

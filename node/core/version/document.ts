@@ -1,4 +1,4 @@
-import { isExactNumber, withoutZeroFraction } from "../codec/json.ts";
+import { splitObject, withoutZeroFraction } from "../codec/json-text.ts";
 import {
   type Cell,
   childName,
@@ -107,12 +107,9 @@ export function readDocument(
   };
 }
 
-/** Bounds the time and memory for parsing a value. Registers can contain large arrays. */
-export const MAX_JSON_ELEMENTS = 512 * 1024;
-
-/** Returns the sorted cells of a JSON value at a path, or undefined if they exceed twice the limits. */
+/** Returns the sorted cells of compact JSON (codec/json-text.ts) at a path, or undefined if they exceed twice the limits. */
 export function toCells(
-  json: unknown,
+  json: string,
   names: readonly string[],
   { dot, modifiedMs, replacedMs }: Omit<Element, "path" | "value">,
 ): Cell[] | undefined {
@@ -122,23 +119,18 @@ export function toCells(
     length += cellLength(cell);
     return cells.push(cell) <= MAX_CONVERTED_CELLS && length <= MAX_STORED_LENGTH;
   };
-  const visit = (value: unknown, path: Path, depth: number): boolean => {
-    if (depth < MAX_PATH_NAMES && isMap(value))
-      return Object.entries(value).every(([name, child]) => visit(child, path + toPath([name]), depth + 1));
-    return add({ kind: "register", path, dot, value: JSON.stringify(value), modifiedMs, replacedMs });
+  const visit = (text: string, path: Path, depth: number): boolean => {
+    if (depth < MAX_PATH_NAMES && text.startsWith('{"')) {
+      const fields = splitObject(text, MAX_CONVERTED_CELLS);
+      if (fields === undefined) return false;
+      if ([...fields.keys()].every(isName))
+        return [...fields].every(([name, child]) => visit(child, path + toPath([name]), depth + 1));
+    }
+    // Some encoders escape all but ASCII, which would count up to three times toward the limit.
+    const value = text.startsWith('"') && text.includes("\\") ? JSON.stringify(JSON.parse(text)) : text;
+    return add({ kind: "register", path, dot, value, modifiedMs, replacedMs });
   };
   return visit(json, toPath(names), names.length) ? cells.sort(compareCells) : undefined;
-}
-
-function isMap(value: unknown): value is Record<string, unknown> {
-  return (
-    typeof value === "object" &&
-    value !== null &&
-    !Array.isArray(value) &&
-    !isExactNumber(value) &&
-    Object.keys(value).length > 0 &&
-    Object.keys(value).every(isName)
-  );
 }
 
 /** The visible type of sorted live cells that are all at or below `path`, or undefined if there are none. */
@@ -163,7 +155,8 @@ export function renderCells(cells: readonly Cell[], path: Path = ""): string {
   ) {
     const first = cells[start]!.path;
     const child = first.slice(0, first.indexOf("\0", path.length) + 1);
-    while (end < cells.length && cells[end]!.path.startsWith(child)) end++;
+    const name = child.slice(path.length);
+    while (end < cells.length && cells[end]!.path.startsWith(name, path.length)) end++;
     fields.push(`${JSON.stringify(childName(path, child))}:${renderCells(cells.slice(start, end), child)}`);
   }
   return `{${fields.join(",")}}`;

@@ -4,6 +4,7 @@ import { type Head, mergeDocuments, type StoredDocument } from "./cells.ts";
 import { type Consensus, type ConsensusSummary, ballotCodec, mergeConsensus } from "./consensus.ts";
 import { recordLimits } from "./limits.ts";
 import {
+  type ActorId,
   compareDots,
   type VectorClock,
   covers,
@@ -364,7 +365,9 @@ function inheritRetention(
  */
 export function withoutDuplicates({ siblings, attempts }: Versions): readonly Sibling[] {
   if (attempts === undefined || siblings.length < 2) return siblings;
-  const replaced = new Set(attempts.flatMap((each) => (hasDot({ siblings }, each) ? [] : each.requestHash)));
+  const requests = new Set(siblings.map(({ requestHash }) => requestHash));
+  const related = attempts.filter(({ requestHash }) => requests.has(requestHash));
+  const replaced = new Set(related.flatMap((each) => (hasDot({ siblings }, each) ? [] : each.requestHash)));
   const latestMs = latest(siblings, ({ replacedMs }) => replacedMs);
   return siblings.filter((each) => each.replacedMs === latestMs || !replaced.has(each.requestHash));
 }
@@ -386,12 +389,16 @@ export function joinAttempts(
   right: readonly Attempt[] = [],
 ): readonly Attempt[] {
   if (right.length === 0) return left;
-  const byDot = new Map<string, Attempt>();
+  const joined: Attempt[] = [];
+  const counters = new Map<ActorId, Set<number>>();
   for (const each of [...left, ...right].sort(compareAttempts)) {
-    const name = `${each.dot.actor}.${each.dot.n}`;
-    if (!byDot.has(name)) byDot.set(name, each);
+    const { actor, n } = each.dot;
+    const seen = counters.get(actor) ?? new Set();
+    if (seen.has(n)) continue;
+    counters.set(actor, seen.add(n));
+    if (joined.push(each) === recordLimits.attempts) break;
   }
-  return [...byDot.values()].slice(0, recordLimits.attempts);
+  return joined;
 }
 
 export function compareAttempts(left: Attempt, right: Attempt): number {

@@ -102,9 +102,9 @@ export function parseInteger(argument: Buffer | undefined): bigint {
   return number;
 }
 
-/** Uppercases an argument, because command and option names are case-insensitive. */
+/** Uppercases an argument, because command and option names are case-insensitive. It drops what is too long for a name. */
 export function toKeyword(argument: Buffer | undefined): string {
-  return argument?.toString("latin1").toUpperCase() ?? "";
+  return argument?.toString("latin1", 0, 64).toUpperCase() ?? "";
 }
 
 const DEFAULT_CONCURRENCY = 16;

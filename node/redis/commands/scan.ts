@@ -1,14 +1,16 @@
 import { setImmediate as turn } from "node:timers/promises";
 import { type CollectionType, parseValue } from "../../core/coordinator/key-operations.ts";
+import { longSteps } from "../../server/steps.ts";
 import {
   BUCKETS,
+  countValueBytes,
   retryableError,
   type KeyPage,
   type Keyspace,
   ReplySizeLimit,
   type ScanScope,
 } from "../keyspace.ts";
-import { BUFFER_OVERHEAD_BYTES, RedisError, type Reply } from "../resp.ts";
+import { RedisError, type Reply } from "../resp.ts";
 import { type Command, mapConcurrently, parseInteger, syntaxError, toKeyword } from "./command.ts";
 
 /**
@@ -56,7 +58,13 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
     keyspace.scanPage(after, pageLimit, deadlineMs, scope);
   const page = await readPage(cursor === 0n ? undefined : positionAfter(cursor), limit);
   const { found, next } = await extendToCursorBoundary(page, readPage);
-  const ofType = found.filter(({ siblings }) => type === undefined || parseValue(siblings[0]!).type === type);
+  const bytes = found.reduce((sum, { siblings }) => sum + (siblings[0]?.value.length ?? 0), 0);
+  const hasType = await longSteps.map(
+    bytes,
+    found,
+    ({ siblings }) => type === undefined || parseValue(siblings[0]!).type === type,
+  );
+  const ofType = found.filter((_, i) => hasType[i]);
   const matching = await filterByPattern(
     ofType.map(({ key }) => key),
     pattern,
@@ -162,9 +170,9 @@ async function listKeys(keyspace: Keyspace, [pattern]: readonly Buffer[]): Promi
   const replySize = new ReplySizeLimit();
   await scanKeys(keyspace, "use SCAN", async (pageKeys) => {
     const matching = await filterByPattern(pageKeys, pattern);
-    const bytes = matching.reduce((sum, { length }) => sum + length, 0);
+    const bytes = countValueBytes(matching);
     replySize.grow(bytes);
-    if (!keyspace.reserve(bytes + matching.length * BUFFER_OVERHEAD_BYTES))
+    if (!keyspace.reserve(bytes))
       throw retryableError("node overloaded: not enough memory for a reply of this size");
     // Copy the keys, because a view would keep its entire page in memory.
     found.push(...matching.map((key) => Buffer.from(key)));
@@ -223,7 +231,7 @@ const TIME_SLICE_MS = 2;
 
 /**
  * Filters `names` by a glob pattern, or returns all of them if it is undefined. Yields to the event loop
- * periodically, because the longest patterns take a millisecond per name.
+ * periodically, because a page can have a megabyte of names.
  */
 export async function filterByPattern(
   names: readonly Uint8Array[],
@@ -234,8 +242,9 @@ export async function filterByPattern(
     throw new RedisError("TOOLARGE", `pattern exceeds the limit of ${MAX_PATTERN_BYTES} bytes`);
   const found: Uint8Array[] = [];
   let sliceStartMs = performance.now();
+  const matches = toMatcher(pattern);
   for (const name of names) {
-    if (matches(pattern, name)) found.push(name);
+    if (matches(name)) found.push(name);
     if (performance.now() - sliceStartMs < TIME_SLICE_MS) continue;
     await turn();
     sliceStartMs = performance.now();
@@ -244,60 +253,66 @@ export async function filterByPattern(
 }
 
 /**
- * Matches a name against a Redis glob pattern: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape a character. It
- * backtracks only to the most recent star, so the time is bounded by the product of the two lengths.
- * Unbounded backtracking could hang Redis itself (CVE-2022-36021).
+ * Compiles a Redis glob pattern: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape a character. Backtracking would take
+ * at least the product of the two lengths, and could hang Redis itself (CVE-2022-36021). This is the Shift-And
+ * algorithm instead: bit i of the state says that the name so far matches the first i elements other than stars.
  */
-export function matches(pattern: Uint8Array, name: Uint8Array): boolean {
-  let [offset, nameOffset] = [0, 0];
-  let star: { readonly after: number; nameOffset: number } | undefined;
-  while (nameOffset < name.length || offset < pattern.length) {
+export function toMatcher(pattern: Uint8Array): (name: Uint8Array) => boolean {
+  const words = (pattern.length >> 5) + 1;
+  /** For each byte, the elements that match it. */
+  const masks = new Int32Array(256 * words);
+  /** The states that a star follows, which every byte keeps. */
+  const stars = new Int32Array(words);
+  let elements = 0;
+  for (let offset = 0; offset < pattern.length;) {
+    const [word, bit] = [elements >> 5, 1 << (elements & 31)];
     if (pattern[offset] === STAR) {
+      stars[word]! |= bit;
       offset += 1;
-      star = { after: offset, nameOffset };
       continue;
     }
-    const next = nameOffset < name.length ? matchElement(pattern, offset, name[nameOffset]!) : undefined;
-    if (next !== undefined) {
-      offset = next;
-      nameOffset += 1;
-    } else if (star !== undefined && star.nameOffset < name.length) {
-      star.nameOffset += 1;
-      ({ after: offset, nameOffset } = star);
-    } else {
-      return false;
-    }
+    const { ranges, isNegated, end } = readElement(pattern, offset);
+    for (const [first, last] of ranges)
+      for (let byte = first; byte <= last; byte++) masks[byte * words + word]! |= bit;
+    if (isNegated) for (let byte = 0; byte < 256; byte++) masks[byte * words + word]! ^= bit;
+    elements += 1;
+    offset = end;
   }
-  return true;
+  const state = new Int32Array(words);
+  return (name) => {
+    state.fill(0)[0] = 1;
+    for (let at = 0; at < name.length; at++) {
+      for (let word = 0, mask = name[at]! * words, carry = 0; word < words; word++) {
+        const matched = state[word]! & masks[mask + word]!;
+        state[word] = (matched << 1) | carry | (state[word]! & stars[word]!);
+        carry = matched >>> 31;
+      }
+    }
+    return (state[elements >> 5]! & (1 << (elements & 31))) !== 0;
+  };
 }
 
-/**
- * Returns the offset after the pattern element at `offset` if that element matches `byte`, and otherwise
- * undefined.
- */
-function matchElement(pattern: Uint8Array, offset: number, byte: number): number | undefined {
-  switch (pattern[offset]) {
-    case undefined:
-      return undefined;
-    case QUESTION_MARK:
-      return offset + 1;
-    case BACKSLASH:
-      if (offset + 1 === pattern.length) return byte === BACKSLASH ? offset + 1 : undefined;
-      return pattern[offset + 1] === byte ? offset + 2 : undefined;
-    case OPEN_BRACKET:
-      return matchSet(pattern, offset + 1, byte);
-    default:
-      return pattern[offset] === byte ? offset + 1 : undefined;
-  }
+/** The part of a pattern that matches one byte. `end` is the offset after it. */
+interface Element {
+  readonly ranges: readonly (readonly [first: number, last: number])[];
+  readonly isNegated: boolean;
+  readonly end: number;
+}
+
+function readElement(pattern: Uint8Array, offset: number): Element {
+  if (pattern[offset] === OPEN_BRACKET) return readSet(pattern, offset + 1);
+  if (pattern[offset] === QUESTION_MARK) return { ranges: [], isNegated: true, end: offset + 1 };
+  const at = pattern[offset] === BACKSLASH && offset + 1 < pattern.length ? offset + 1 : offset;
+  return { ranges: [[pattern[at]!, pattern[at]!]], isNegated: false, end: at + 1 };
 }
 
 /**
  * `offset` points just after the opening bracket. An unclosed set extends to the end of the pattern, as in
  * Redis.
  */
-function matchSet(pattern: Uint8Array, offset: number, byte: number): number | undefined {
+function readSet(pattern: Uint8Array, offset: number): Element {
   const isNegated = pattern[offset] === CARET;
-  let isInSet = false;
+  const ranges: [number, number][] = [];
   let next = isNegated ? offset + 1 : offset;
   for (; next < pattern.length && pattern[next] !== CLOSE_BRACKET; next += 1) {
     if (pattern[next] === BACKSLASH && next + 1 < pattern.length) next += 1;
@@ -307,9 +322,9 @@ function matchSet(pattern: Uint8Array, offset: number, byte: number): number | u
       next += 2;
       last = pattern[next]!;
     }
-    if (byte >= Math.min(first, last) && byte <= Math.max(first, last)) isInSet = true;
+    ranges.push([Math.min(first, last), Math.max(first, last)]);
   }
-  return isInSet === isNegated ? undefined : Math.min(next + 1, pattern.length);
+  return { ranges, isNegated, end: next + 1 };
 }
 
 const STAR = 42;

@@ -5,7 +5,7 @@ import {
   parseInt64,
 } from "../../core/coordinator/key-operations.ts";
 import { versionTag } from "../../core/version/context.ts";
-import { type Keyspace, retryableError } from "../keyspace.ts";
+import { type Keyspace, retryableError, toKeyName } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
   ALL_ARGUMENTS,
@@ -205,7 +205,7 @@ function setMany(args: readonly Buffer[]): Step[] {
 
 /** The steps of one command run concurrently, so a command must not write a key twice. */
 function lastPerKey(steps: readonly Step[]): Step[] {
-  return [...new Map(steps.map((step) => [step.key.toString("latin1"), step])).values()];
+  return [...new Map(steps.map((step) => [toKeyName(step.key), step])).values()];
 }
 
 function increment(key: Buffer, amount: bigint): Step {

@@ -4,7 +4,7 @@ import { BUCKETS } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import { isSessionCommand } from "../session.ts";
 import { COLLECTION_COMMANDS, CONDITIONAL_HASH_COMMANDS } from "./collections.ts";
-import { checkArity, type Command, type KeySpec } from "./command.ts";
+import { checkArity, type Command, type KeySpec, toKeyword } from "./command.ts";
 import { EXPIRY_COMMANDS } from "./expire.ts";
 import { SCAN_COMMANDS } from "./scan.ts";
 import { CONDITIONAL_COMMANDS, STRING_COMMANDS } from "./strings.ts";
@@ -32,10 +32,24 @@ export function lookupCommand(name: string, args: readonly Buffer[]): Command {
   if (command === undefined) {
     const reason = UNSUPPORTED_COMMANDS.get(name);
     if (reason !== undefined) throw new RedisError("UNSUPPORTED", `${name} is not supported: ${reason}`);
-    throw new RedisError("ERR", `unknown command '${name.slice(0, 64)}'`);
+    throw new RedisError("ERR", `unknown command '${name}'`);
   }
   checkArity(name, command.arity, args);
   return command;
+}
+
+/** Enough to name every field and value of the largest hash. */
+const MAX_ARGUMENTS = 10_000;
+/** For the commands that access no key, whose arguments are names of options, commands or parameters. */
+const MAX_SESSION_ARGUMENTS = 256;
+
+/** Only a command on many keys can be executed in parts, so only it may have as many arguments as the parser accepts. */
+export function checkArgumentCount(name: string, args: readonly Buffer[]): void {
+  const keys = COMMANDS.get(name)?.keys;
+  if (typeof keys === "object" && keys.last < 0) return;
+  const max = isSessionCommand(name) ? MAX_SESSION_ARGUMENTS : MAX_ARGUMENTS;
+  if (args.length > max)
+    throw new RedisError("TOOLARGE", `this command exceeds the limit of ${max} arguments: split it`);
 }
 
 /** Throws unless the principal may run the command. An undefined principal has no permissions. */
@@ -107,14 +121,13 @@ export function commandGroup(name: string): CommandGroup {
 
 /** Implements COMMAND, which some clients use to find out which arguments are keys. */
 export function describeCommands([subcommandArg, ...names]: readonly Buffer[]): Reply {
-  const subcommand = subcommandArg?.toString("latin1").toUpperCase();
+  const subcommand = subcommandArg && toKeyword(subcommandArg);
   if (subcommand === "COUNT") return COMMANDS.size;
   if (subcommand === "DOCS") return new Map();
   if (subcommand === undefined) return [...COMMANDS].map(describe);
-  if (subcommand !== "INFO")
-    throw new RedisError("UNSUPPORTED", `COMMAND ${subcommand.slice(0, 64)} is not supported`);
+  if (subcommand !== "INFO") throw new RedisError("UNSUPPORTED", `COMMAND ${subcommand} is not supported`);
   return names.map((name) => {
-    const command = COMMANDS.get(name.toString("latin1").toUpperCase());
+    const command = COMMANDS.get(toKeyword(name));
     return command === undefined ? null : describe([name.toString("latin1"), command]);
   });
 }

@@ -1,6 +1,47 @@
 import { expect } from "chai";
 import { nodeTimers } from "../../../../node/adapters/runtime.ts";
-import { every, sleep, Throttle } from "../../../../node/core/scheduling.ts";
+import { every, sleep, StepQueue, Throttle } from "../../../../node/core/scheduling.ts";
+
+describe("StepQueue", () => {
+  let nowMs = 0;
+  let log: string[];
+  let queue: StepQueue;
+  const step = (name: string): string => {
+    nowMs += 3;
+    log.push(name);
+    return name;
+  };
+
+  beforeEach(() => {
+    log = [];
+    const soon = (run: () => void): void => nodeTimers.soon(() => (log.push("|"), run()));
+    queue = new StepQueue({ clock: { monotonicMs: () => nowMs }, timers: { soon } });
+  });
+
+  it("yields to the event loop within and between jobs, and keeps their order", async () => {
+    const jobs = [
+      queue.map(5_000, ["a", "b", "c"], step),
+      ...["d", "e"].map((name) => queue.run(5_000, () => step(name))),
+    ];
+    expect(await Promise.all(jobs.map(async (job) => job))).to.deep.equal([["a", "b", "c"], "d", "e"]);
+    expect(log.join("")).to.equal("ab|cd|e");
+  });
+
+  it("does not make a job wait for much larger ones", async () => {
+    const large = queue.map(1_000_000, ["a", "b", "c"], step);
+    const medium = queue.run(5_000, () => step("m"));
+    expect(queue.run(100, () => step("s"))).to.equal("s");
+    await medium;
+    await large;
+    expect(log.join("")).to.equal("sabm|c");
+  });
+
+  it("goes on after a step has thrown", async () => {
+    const failing = Promise.resolve(queue.run(5_000, () => JSON.parse("") as unknown));
+    expect(await failing.catch((error: unknown) => error)).to.be.instanceOf(SyntaxError);
+    expect(await queue.run(5_000, () => step("a"))).to.equal("a");
+  });
+});
 
 describe("Throttle", () => {
   /** The pause after a step from 1,000 ms to `endMs`. */

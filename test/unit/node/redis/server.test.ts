@@ -329,12 +329,85 @@ describe("RedisServer", () => {
     const client = await harness.connect();
     const repeat = (count: number, ...command: string[]): string[][] =>
       Array.from({ length: count }, () => command);
-    client.send(["HSET", "h", "f", "v"], ["MULTI"], ...repeat(101, "HKEYS", "h"), ["EXEC"]);
+    client.send(["HSET", "h", "f", "v"], ["MULTI"], ...repeat(17, "HKEYS", "h"), ["EXEC"]);
     await until("the reply to EXEC", () =>
-      client.text.includes("-TOOLARGE MULTI exceeds the limit of 100 reads"),
+      client.text.includes("-TOOLARGE MULTI exceeds the limit of 16 reads"),
     );
-    expect(client.text.split("$1\r\nf\r\n")).to.have.length(101);
+    expect(client.text.split("$1\r\nf\r\n")).to.have.length(17);
     await expectMemoryReleased();
+  });
+
+  describe("at the limits", () => {
+    const times = <T>(count: number, make: (i: number) => T): T[] =>
+      Array.from({ length: count }, (_, i) => make(i));
+
+    it("runs a command on many keys in parts, in order with the commands around it", async () => {
+      await start();
+      const client = await harness.connect();
+      const keys = [...times(1_100, () => ""), "a", "b"];
+      client.send(["SET", "a", "1"], ["MGET", ...keys], ["INCR", "a"], ["DEL", "a", ...keys], ["INCR", "a"]);
+      await expectText(
+        client,
+        `+OK\r\n*1102\r\n${"$-1\r\n".repeat(1_100)}$1\r\n1\r\n$-1\r\n:2\r\n:1\r\n:1\r\n`,
+      );
+      await expectMemoryReleased();
+    });
+
+    it("writes no part of an MSET whose last key is invalid", async () => {
+      await start();
+      const client = await harness.connect();
+      client.send(["MSET", ...times(1_200, String), "", "v"]);
+      await expectText(client, "-TOOLARGE key length must be from 1 to 1024 bytes\r\n");
+      expect(harness.http.service.puts).to.have.length(0);
+    });
+
+    it("encodes a long reply like a short one", async () => {
+      await start();
+      const client = await harness.connect();
+      const [short, long] = ["s".repeat(10_000), "l".repeat(20_000)];
+      client.send(["HSET", "h", "s", short, "l", long], ["HMGET", "h", ...times(300, (i) => "sl-"[i % 3]!)]);
+      await expectText(
+        client,
+        `:2\r\n*300\r\n${`$10000\r\n${short}\r\n$20000\r\n${long}\r\n$-1\r\n`.repeat(100)}`,
+      );
+    });
+
+    const refused: [string, string[][], string][] = [
+      ["a command on one key with 10,001 arguments", [["SADD", ...times(10_001, String)]], "10000 arguments"],
+      ["a command on no key with 257", [["CONFIG", "GET", ...times(256, String)]], "256 arguments"],
+      [
+        "a transaction on 10,001 keys",
+        [["MULTI"], ["PING"], ["MGET", ...times(10_000, String)]],
+        "10000 commands",
+      ],
+      [
+        "a reply that repeats one field to 20 MB",
+        [
+          ["HSET", "h", "f", "x".repeat(10_000)],
+          ["HMGET", "h", ...times(2_000, () => "f")],
+        ],
+        "at most 16777216 bytes",
+      ],
+    ];
+    for (const [name, commands, limit] of refused)
+      it(`refuses ${name}`, async () => {
+        await start();
+        const client = await harness.connect();
+        client.send(...commands);
+        await until("the error", () => /-TOOLARGE.*\r\n/.test(client.text));
+        expect(client.text).to.include(limit);
+      });
+
+    it("refuses to repeat a field beyond the memory that other requests have left", async () => {
+      await start({ maxInflightBytes: 8_000_000 });
+      const client = await harness.connect();
+      harness.http.admission.openReservation().grow(5_000_000);
+      client.send(["HSET", "h", "f", "x".repeat(10_000)], ["HMGET", "h", ...times(1_000, () => "f")]);
+      await expectText(
+        client,
+        ":1\r\n-LOADING not enough memory on this node for a reply of this size: request fewer keys\r\n",
+      );
+    });
   });
 
   it("replies with maps and sets in RESP3, and with arrays in RESP2", async () => {

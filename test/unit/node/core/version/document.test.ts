@@ -224,6 +224,48 @@ describe("documents", () => {
       expect(JSON.parse(shown(update(restored, [remove([], ["a1"])])))).to.have.length(3_999);
     });
 
+    it("lets a document that merges have grown beyond twice the limit only lose something", () => {
+      const copies = [1, 2, 3].map((node) =>
+        update(EMPTY, [set([`n${node}`], "x".repeat(400_000))], { node }),
+      );
+      const large = copies.reduce(merge);
+      expect(() => update(large, [remove(["n1"]), set(["other"], 1)])).to.throw("record_too_large");
+      const smaller = update(large, [remove(["n1"])]);
+      expect(shown(update(smaller, [set(["n2"], 1), remove(["n3"])]))).to.equal('{"n2":1}');
+    });
+
+    it("does not turn arrays into sets that exceed twice the limits", () => {
+      const members = Array.from({ length: 3_000 }, (_, i) => String(i));
+      const long = "x".repeat(2_000);
+      const arrays = put(EMPTY, JSON.stringify({ a: members, b: members, [long]: members }));
+      expect(() => update(arrays, [remove([long], ["0"])])).to.throw("record_too_large");
+      const converted = update(arrays, [remove(["a"], ["0"])]);
+      expect(() => update(converted, [remove(["b"], ["0"])])).to.throw("record_too_large");
+    });
+
+    it("searches no array of more than 4,000 strings, nor many shorter ones in one update", () => {
+      const strings = (length: number) => Array.from({ length }, (_, i) => String(i));
+      const names = strings(5);
+      const arrays = put(
+        EMPTY,
+        JSON.stringify({
+          long: strings(4_001),
+          short: Object.fromEntries(names.map((name) => [name, strings(4_000)])),
+        }),
+      );
+      expect(() => update(arrays, [remove(["long"], ["-"])])).to.throw("wrong_type");
+      const removes = names.map((name) => remove(["short", name], ["-"]));
+      expect(() => update(arrays, removes)).to.throw("record_too_large");
+      expect(shown(update(arrays, removes.slice(1)))).to.equal(shown(arrays));
+    });
+
+    it("does not join an array to a concurrent set if every member would repeat a long path", () => {
+      const path = ["x".repeat(2_000)];
+      const members = Array.from({ length: 3_000 }, (_, i) => String(i));
+      const written = update(concurrently(EMPTY, set(path, members), add(path, "a")), [set(["other"], 1)]);
+      expect(encodeRecord(written).length).to.be.below(50_000);
+    });
+
     it("limits the stored size as well, in which every cell repeats its path", () => {
       const operation = increment(["x".repeat(500_000)]);
       const apply = (found: Pick<ChangedCells, "cells" | "markers">, node: number) =>

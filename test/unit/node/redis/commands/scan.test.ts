@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { matches, filterByPattern } from "../../../../../node/redis/commands/scan.ts";
+import { filterByPattern, toMatcher } from "../../../../../node/redis/commands/scan.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 
 function isMatch(pattern: string, name: string): boolean {
-  return matches(Buffer.from(pattern), Buffer.from(name));
+  return toMatcher(Buffer.from(pattern))(Buffer.from(name));
 }
 
 describe("glob patterns", () => {
@@ -22,6 +22,13 @@ describe("glob patterns", () => {
     ["a[\\]]b", "a]b", "a\\b"],
     ["a**b*", "axxb", "axx"],
     ["", "", "a"],
+    ["a\\", "a\\", "a"],
+    ["a[bc", "ac", "a["],
+    [
+      `${"a?".repeat(16)}*${"b".repeat(32)}`,
+      `${"a".repeat(40)}${"b".repeat(32)}`,
+      `${"a".repeat(40)}${"b".repeat(31)}`,
+    ],
   ] as const)
     it(`${pattern} matches ${matching}${nonMatching === undefined ? "" : ` but not ${nonMatching}`}`, () => {
       expect(isMatch(pattern, matching)).to.equal(true);
