@@ -14,6 +14,11 @@ export const BENCH_PORT_OFFSET = 650;
 
 export interface Cluster extends SystemUnderTest {
   readonly adminUrls: readonly string[];
+  readonly redisEndpoints: readonly string[];
+  /** Runs a command of the CLI as an administrator, and returns its JSON output. */
+  cli(...args: string[]): Promise<unknown>;
+  /** Stops all nodes and starts them again. Returns their new process IDs. */
+  restart(): Promise<readonly number[]>;
 }
 
 /** Compiled sources. */
@@ -35,6 +40,7 @@ export interface ClusterOptions {
 interface RunningNode {
   readonly client: string;
   readonly admin: string;
+  readonly redis: string;
   readonly pid: number;
 }
 
@@ -49,9 +55,12 @@ export async function startCluster(
   { name, checkout, portOffset, size = 3, preloadedKeys }: ClusterOptions,
   interrupted?: AbortSignal,
 ): Promise<Cluster> {
-  const cli = join(checkout.directory, "dist/cli/main.js");
-  const local = async (...args: string[]): Promise<string> =>
-    (await run(process.execPath, [cli, "--output", "json", "local", ...args, "--dir", directory])).stdout;
+  const main = join(checkout.directory, "dist/cli/main.js");
+  const cli = async (...args: string[]): Promise<string> =>
+    (await run(process.execPath, [main, "--output", "json", ...args])).stdout;
+  const local = (...args: string[]): Promise<string> => cli("local", ...args, "--dir", directory);
+  const listNodes = async (): Promise<readonly RunningNode[]> =>
+    (JSON.parse(await local("status")) as { nodes: readonly RunningNode[] }).nodes;
   const stop = async (): Promise<void> => {
     await local("wipe");
   };
@@ -63,7 +72,8 @@ export async function startCluster(
       await preload(dataDirs, preloadedKeys, interrupted);
       await local("up");
     }
-    const { nodes } = JSON.parse(await local("status")) as { nodes: readonly RunningNode[] };
+    const nodes = await listNodes();
+    const asAdministrator = ["--admin", nodes[0]!.admin, "--secret-file", join(directory, "cluster-secret")];
     return {
       name,
       version: checkout.version,
@@ -73,6 +83,13 @@ export async function startCluster(
       pids: nodes.map(({ pid }) => pid),
       preloadedKeys,
       adminUrls: nodes.map(({ admin }) => admin),
+      redisEndpoints: nodes.map(({ redis }) => redis),
+      cli: async (...args) => JSON.parse(await cli(...args, ...asAdministrator)) as unknown,
+      restart: async () => {
+        await local("down");
+        await local("up");
+        return (await listNodes()).map(({ pid }) => pid);
+      },
       stop,
     };
   } catch (error) {

@@ -14,11 +14,13 @@ export const STORED_VALUE_BYTES = 1_024;
 
 /** The generator's flags, which generator/main.go describes. */
 export interface Load {
-  readonly mode: "ready" | "fill" | "put" | "get" | "mixed";
+  readonly mode: "ready" | "fill" | "put" | "get" | "mixed" | "overwrite" | "conditional" | "increment";
   readonly rates?: string;
   readonly seconds?: number;
   readonly requests?: number;
   readonly deadline?: string;
+  readonly bucket?: string;
+  readonly credentials?: string;
   readonly prefix?: string;
   readonly keys?: number;
   readonly "value-bytes"?: number;
@@ -30,7 +32,7 @@ export interface SentRequest {
   readonly dueUs: number;
   readonly sendLagUs: number;
   readonly latencyUs: number;
-  /** "rejected" is a 503 response with Retry-After. */
+  /** "rejected" is a 503 response with Retry-After, or LOADING. */
   readonly outcome: "succeeded" | "rejected" | "failed";
 }
 

@@ -20,44 +20,93 @@ import { describeMachine, type StartSystem, withSystems } from "./system.ts";
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 
 interface Options {
-  readonly workload: "put" | "get" | "mixed";
-  readonly steps: readonly number[];
+  readonly only?: readonly string[];
+  readonly load: number;
   readonly seconds: number;
   readonly warmup: number;
   readonly deadlineMs: number;
   readonly valueBytes: number;
   readonly commit?: string;
+  readonly output: "text" | "json";
+}
+
+/** Requests per second in a closed loop. */
+type Capacities = Readonly<Record<"get" | "put", number>>;
+
+interface Scenario {
+  readonly title: string;
+  readonly load: Load;
+  /** The load is offered in an open loop, at `--load` percent of this capacity. Otherwise it is a closed loop. */
+  readonly capacity?: keyof Capacities;
+  /** Who sends a few requests for other keys meanwhile. */
+  readonly bystander?: "another user" | "the same user";
+  readonly target?: (cluster: Cluster) => Pick<Cluster, "client" | "endpoints">;
+  /** The nodes are restarted first, and a second step offers half of the capacity, to measure the recovery. */
+  readonly isCold?: true;
 }
 
 const STORED_KEYS = 5_000;
 const CLOSED_LOOP_CONNECTIONS = 192;
 /** Per node. */
 const OPEN_LOOP_CONNECTIONS = 1_024;
+const BYSTANDER_RATE = 40;
+
+const hotKey = (title: string, mode: Load["mode"], bucket = "bench"): Scenario => ({
+  title: `Hot key: ${title}`,
+  load: { mode, bucket, prefix: `hot-${mode}`, keys: 1 },
+  capacity: mode === "get" ? "get" : "put",
+  bystander: "the same user",
+});
+
+const SCENARIOS: Readonly<Record<string, Scenario>> = {
+  burst: {
+    title: "Burst of 500 puts to one idle node",
+    load: { mode: "put", requests: 500, connections: 500 },
+    target: ({ client, endpoints }) => ({ client, endpoints: endpoints.slice(0, 1) }),
+  },
+  gets: { title: "Gets", load: { mode: "get" }, capacity: "get" },
+  puts: { title: "Puts", load: { mode: "put" }, capacity: "put" },
+  "noisy-user": { title: "Noisy user", load: { mode: "put" }, capacity: "put", bystander: "another user" },
+  "hot-get": hotKey("gets", "get"),
+  "hot-put": hotKey("puts", "overwrite"),
+  "hot-lww": hotKey("last-write-wins puts", "overwrite", "bench.lww"),
+  "hot-document": hotKey("document updates", "increment", "bench.doc"),
+  "hot-conditional": hotKey("conditional puts", "conditional"),
+  counter: {
+    title: "600 Redis clients of one counter",
+    load: { mode: "increment", keys: 1, connections: 600 },
+    bystander: "the same user",
+    target: ({ redisEndpoints }) => ({ client: "redis", endpoints: redisEndpoints }),
+  },
+  "cold-start": {
+    title: "Puts to nodes that have just started",
+    load: { mode: "put" },
+    capacity: "put",
+    isCold: true,
+  },
+};
 
 const positive = (text: string): number => parseCount(text, { min: 1, max: 10_000_000 });
 
 const program = new Command("npm run bench:overload --")
   .description(
-    "Measures the capacity of a three-node cluster in a closed loop, then offers percentages of it in an open " +
-      "loop. Requires Linux and Go. The load generator gets the last core and the nodes the others. A step with " +
-      "a large send lag shows the limit of the generator. A wait for one of its 1,024 connections to a node " +
-      "counts as latency instead.",
+    "Measures the capacity of a three-node cluster in a closed loop, then overloads it in several ways, with clients " +
+      "that never back off. Requires Linux and Go. The load generator gets the last core and the nodes the others. " +
+      "A large send lag shows the limit of the generator.",
   )
-  .addOption(
-    new Option("--workload <name>", "puts of new keys, gets, or half of each")
-      .choices(["put", "get", "mixed"])
-      .default("put"),
-  )
-  .addOption(
-    new Option("--steps <list>", "percentages of the capacity, run back to back")
-      .argParser((text) => text.split(",").map(positive))
-      .default([50, 80, 100, 125, 150, 200, 80, 50]),
-  )
-  .option("--seconds <n>", "length of each step, and of the capacity measurement", positive, 10)
+  .addOption(new Option("--only <scenario...>", "run only these").choices(Object.keys(SCENARIOS)))
+  .option("--load <percent>", "the offered load, in percent of the capacity", positive, 200)
+  .option("--seconds <n>", "length of each scenario, and of each capacity measurement", positive, 10)
   .option("--warmup <n>", "unmeasured requests beforehand", positive, 50_000)
-  .option("--deadline-ms <n>", "timeout of a request, which the node is also told", positive, 1_000)
+  .option(
+    "--deadline-ms <n>",
+    "timeout of a request in an open loop, which the node is also told",
+    positive,
+    1_000,
+  )
   .option("--value-bytes <n>", "size of values", positive, 1_024)
-  .option("--commit <revision>", "measure this commit instead of the working tree");
+  .option("--commit <revision>", "measure this commit instead of the working tree")
+  .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"));
 
 async function main(options: Options): Promise<void> {
   await buildGenerator();
@@ -67,74 +116,153 @@ async function main(options: Options): Promise<void> {
   const report = await withSystems([start], ([cluster], interrupted) =>
     measure(cluster!, options, interrupted),
   );
-  process.stdout.write(await format(report, { parser: "markdown" }));
+  process.stdout.write(
+    options.output === "json"
+      ? `${JSON.stringify(report)}\n`
+      : await format(formatReport(report, options), { parser: "markdown" }),
+  );
 }
 
-/** Returns the report as Markdown. */
-async function measure(cluster: Cluster, options: Options, interrupted: AbortSignal): Promise<string> {
-  const { workload, steps, seconds, deadlineMs } = options;
+interface Report {
+  readonly version: string;
+  readonly machine: string;
+  readonly capacities: Capacities;
+  readonly results: readonly Result[];
+}
+
+interface Result extends Summary {
+  readonly title: string;
+  /** Successful requests per second, and their share of the capacity. */
+  readonly goodput: number;
+  readonly share: number | undefined;
+  readonly bystander: Summary | undefined;
+  /** After the load has dropped below the capacity. Null if it was not within the run. */
+  readonly recoverySeconds: number | null | undefined;
+  readonly failedLivenessProbes: number;
+}
+
+/** A rejected request got a 503 or LOADING in time. A failed one timed out, or got another error such as UNCERTAIN. */
+interface Summary {
+  readonly requests: number;
+  readonly rejected: number;
+  readonly failed: number;
+  /** Of the successful requests. */
+  readonly p99Ms: number;
+  readonly sendLagP99Ms: number;
+}
+
+async function measure(cluster: Cluster, options: Options, interrupted: AbortSignal): Promise<Report> {
+  const { seconds, only = Object.keys(SCENARIOS) } = options;
   const machine = describeMachine();
-  const closedLoop: Load = {
-    mode: workload,
+  const common = {
     keys: STORED_KEYS,
     "value-bytes": options.valueBytes,
     connections: CLOSED_LOOP_CONNECTIONS,
   };
+  const send = (load: Load): Promise<SentRequest[]> => runLoad(cluster, { ...common, ...load }, interrupted);
+  const { password } = (await cluster.cli("user", "add", "bystander", "--write", "*")) as {
+    password: string;
+  };
+
   console.error("warming up");
-  if (workload !== "put") await runGenerator(cluster, { ...closedLoop, mode: "fill" }, interrupted);
-  await runLoad(cluster, { ...closedLoop, requests: options.warmup }, interrupted);
-  separateCores(cluster.pids);
-  const capacity =
-    (await runLoad(cluster, { ...closedLoop, seconds }, interrupted)).filter(isGood).length / seconds;
+  await runGenerator(cluster, { ...common, mode: "fill" }, interrupted);
+  await send({ mode: "mixed", requests: options.warmup });
+  const pinNodes = separateCores();
+  pinNodes(cluster.pids);
+  const capacityOf = async (mode: keyof Capacities): Promise<number> =>
+    (await send({ mode, seconds })).filter(isGood).length / seconds;
+  const capacities = { get: await capacityOf("get"), put: await capacityOf("put") };
 
-  console.error(`offering ${steps.join(", ")} % of ${formatInteger(capacity)} requests per second`);
-  const rates = steps.map((percent) => (capacity * percent) / 100).join(" ");
-  const openLoop = { rates, seconds, connections: OPEN_LOOP_CONNECTIONS, deadline: `${deadlineMs}ms` };
-  const disconnectsBefore = await countDisconnects(cluster);
-  const running = runLoad(cluster, { ...closedLoop, ...openLoop }, interrupted);
-  const [requests, probesMs] = await Promise.all([running, probeLiveness(cluster, running)]);
-
-  const stepUs = seconds * 1e6;
-  const rows = steps.map((percent, step) => {
-    const offered = requests.filter(({ dueUs }) => Math.floor(dueUs / stepUs) === step);
-    return [`${percent} %`, ...stepCells(offered, seconds)];
-  });
-  const drop = steps.findIndex((percent, step) => percent < 100 && (steps[step - 1] ?? 0) > 100);
-  const headings = ["Load", "Offered/s", "Good/s", "p50 / p99 ms", "Rejected/s", "p50 / p99 ms", "Failed"];
-  return [
-    markdownTable([...headings, "Send lag p99 ms"], rows, 0),
-    "",
-    `- ${cluster.version} on ${machine}: ${workload}, with a deadline of ${deadlineMs} ms.`,
-    `- Capacity in a closed loop: ${formatInteger(capacity)} requests per second.`,
-    ...(drop < 0 ? [] : [`- Recovery: ${describeRecovery(requests, drop * stepUs, steps.length * stepUs)}.`]),
-    `- Liveness probes: ${probesMs.filter((ms) => ms === Infinity).length} of ${probesMs.length} failed, ` +
-      `the slowest other took ${formatInteger(Math.max(0, ...probesMs.filter(Number.isFinite)))} ms.`,
-    `- Peer disconnects: ${(await countDisconnects(cluster)) - disconnectsBefore}.`,
-  ].join("\n");
+  const run = async ({ title, load, capacity, bystander, target, isCold }: Scenario): Promise<Result> => {
+    if (load.prefix !== undefined && load.mode !== "increment")
+      await runGenerator(cluster, { ...common, ...load, mode: "fill" }, interrupted);
+    if (isCold) pinNodes(await cluster.restart());
+    else await sleep(PAUSE_MS);
+    const deadline = `${options.deadlineMs}ms`;
+    const openLoop = (...rates: number[]) =>
+      ({ rates: rates.join(" "), seconds, connections: OPEN_LOOP_CONNECTIONS, deadline }) as const;
+    const full = capacity && capacities[capacity];
+    const pace = full
+      ? openLoop((full * options.load) / 100, ...(isCold ? [full / 2] : []))
+      : load.requests === undefined && { seconds };
+    const running = runLoad(target?.(cluster) ?? cluster, { ...common, ...load, ...pace }, interrupted);
+    const user = bystander === "another user" && { credentials: `bystander:${password}` };
+    const [all, beside, probesMs] = await Promise.all([
+      running,
+      bystander && send({ mode: "mixed", ...openLoop(BYSTANDER_RATE), ...user }),
+      probeLiveness(cluster, running),
+    ]);
+    const requests = all.filter(({ dueUs }) => dueUs < seconds * 1e6);
+    const elapsedSeconds = load.requests === undefined ? seconds : percentileMs(requests, 100) / 1_000;
+    const goodput = requests.filter(isGood).length / elapsedSeconds;
+    return {
+      title,
+      ...summarize(requests),
+      goodput,
+      share: full && goodput / full,
+      bystander: beside && summarize(beside),
+      recoverySeconds: isCold && secondsToRecover(all, seconds * 1e6, 2 * seconds * 1e6),
+      failedLivenessProbes: probesMs.filter((ms) => ms === Infinity).length,
+    };
+  };
+  const results: Result[] = [];
+  for (const name of only) {
+    console.error(`${results.length + 1} of ${only.length}: ${name}`);
+    results.push(await run(SCENARIOS[name]!));
+  }
+  return { version: cluster.version, machine, capacities, results };
 }
+
+/** Lets the nodes finish the previous scenario's work. */
+const PAUSE_MS = 2_000;
 
 const isGood = ({ outcome }: SentRequest): boolean => outcome === "succeeded";
 
-function stepCells(offered: readonly SentRequest[], seconds: number): string[] {
-  const good = offered.filter(isGood);
-  const rejected = offered.filter(({ outcome }) => outcome === "rejected");
-  const rateAndLatency = (requests: readonly SentRequest[]): string[] => [
-    formatInteger(requests.length / seconds),
-    requests.length === 0 ? "" : [50, 99].map((p) => percentileMs(requests, p).toFixed(1)).join(" / "),
-  ];
+function summarize(requests: readonly SentRequest[]): Summary {
+  const count = (wanted: SentRequest["outcome"]): number =>
+    requests.filter(({ outcome }) => outcome === wanted).length;
+  return {
+    requests: requests.length,
+    rejected: count("rejected"),
+    failed: count("failed"),
+    p99Ms: percentileMs(requests.filter(isGood), 99),
+    sendLagP99Ms: percentileMs(requests, 99, "sendLagUs"),
+  };
+}
+
+function formatReport({ version, machine, capacities, results }: Report, options: Options): string {
+  const percent = (part: number, whole: number): string => `${((100 * part) / whole).toFixed(1)} %`;
+  const rows = results.map(({ title, goodput, share, requests, rejected, failed, p99Ms, bystander }) => [
+    title,
+    formatInteger(goodput),
+    share === undefined ? "" : `${Math.round(100 * share)} %`,
+    percent(rejected, requests),
+    percent(failed, requests),
+    formatInteger(p99Ms),
+    bystander ? percent(bystander.rejected + bystander.failed, bystander.requests) : "",
+    bystander ? formatInteger(bystander.p99Ms) : "",
+  ]);
+  const recoveries = results.flatMap(({ recoverySeconds: seconds }) =>
+    seconds === undefined
+      ? []
+      : `- After the cold start, at half of the capacity: ${seconds === null ? "did not recover" : `recovered in ${seconds} s`}.`,
+  );
+  const headings = ["Scenario", "Served/s", "Of capacity", "Rejected", "Failed", "p99 ms"];
   return [
-    formatInteger(offered.length / seconds),
-    ...rateAndLatency(good),
-    ...rateAndLatency(rejected),
-    formatInteger(offered.length - good.length - rejected.length),
-    percentileMs(offered, 99, "sendLagUs").toFixed(1),
-  ];
+    markdownTable([...headings, "Bystander: not served", "p99 ms"], rows, 1),
+    "",
+    `- ${version} on ${machine}, at ${options.load} % of the capacity, with a deadline of ${options.deadlineMs} ms.`,
+    `- Capacity in a closed loop: ${formatInteger(capacities.get)} gets or ${formatInteger(capacities.put)} puts per second.`,
+    ...recoveries,
+    `- Failed liveness probes: ${results.reduce((sum, each) => sum + each.failedLivenessProbes, 0)}.`,
+    `- Largest send lag (p99): ${formatInteger(Math.max(...results.map((each) => each.sendLagP99Ms)))} ms.`,
+  ].join("\n");
 }
 
 const SLICE_US = 250_000;
 
 /** The time from `fromUs` to the end of the last slice in which more than 1 % of the requests were not served. */
-function describeRecovery(requests: readonly SentRequest[], fromUs: number, untilUs: number): string {
+function secondsToRecover(requests: readonly SentRequest[], fromUs: number, untilUs: number): number | null {
   const slices = Array.from({ length: (untilUs - fromUs) / SLICE_US }, () => ({ all: 0, bad: 0 }));
   for (const request of requests) {
     const slice = slices[Math.floor((request.dueUs - fromUs) / SLICE_US)];
@@ -144,8 +272,7 @@ function describeRecovery(requests: readonly SentRequest[], fromUs: number, unti
   }
   // In a slice with few requests, a single failure does not indicate overload.
   const unhealthy = 1 + slices.findLastIndex(({ all, bad }) => bad > Math.max(1, all / 100));
-  if (unhealthy === slices.length) return "not within the run";
-  return `${(unhealthy * SLICE_US) / 1e6} s after the load dropped below the capacity`;
+  return unhealthy === slices.length ? null : (unhealthy * SLICE_US) / 1e6;
 }
 
 const PROBE_EVERY_MS = 250;
@@ -167,27 +294,23 @@ async function probeLiveness({ adminUrls }: Cluster, until: Promise<unknown>): P
   return Promise.all(probes);
 }
 
-async function countDisconnects({ adminUrls }: Cluster): Promise<number> {
-  const texts = await Promise.all(adminUrls.map(async (url) => (await fetch(`${url}/metrics`)).text()));
-  const samples = texts.join("\n").matchAll(/^dynamokv_peer_disconnects_total\S* (\S+)$/gm);
-  return [...samples].reduce((sum, [, value]) => sum + Number(value), 0);
-}
-
 /**
- * Moves this process, and so the generators that it starts, to the last core, and the nodes to the others. On
- * shared cores the generator would take more CPU time the more it sends, which would look like lost goodput.
+ * Moves this process, and so the generators that it starts, to the last core. Returns a function that moves nodes to the
+ * others. On shared cores the generator would take more CPU time the more it sends, which would look like lost goodput.
  */
-function separateCores(nodePids: readonly number[]): void {
+function separateCores(): (nodePids: readonly number[]) => void {
   const allowed = /^Cpus_allowed_list:\s*(\S+)$/m.exec(readFileSync("/proc/self/status", "utf8"))![1]!;
   const cores = allowed.split(",").flatMap((range) => {
     const [first = 0, last = first] = range.split("-").map(Number);
     return Array.from({ length: last - first + 1 }, (_, i) => first + i);
   });
-  if (cores.length < 2) return console.error("the generator shares the only core with the nodes");
+  if (cores.length < 2) return () => console.error("the generator shares the only core with the nodes");
   const pin = (pid: number, to: readonly number[]): void =>
     void execFileSync("taskset", ["--all-tasks", "--cpu-list", "--pid", to.join(), String(pid)]);
-  for (const pid of nodePids) pin(pid, cores.slice(0, -1));
   pin(process.pid, cores.slice(-1));
+  return (nodePids) => {
+    for (const pid of nodePids) pin(pid, cores.slice(0, -1));
+  };
 }
 
 await main(program.parse().opts<Options>()).catch((error: unknown) =>

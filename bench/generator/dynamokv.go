@@ -2,15 +2,22 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"net/http"
+	"strings"
+)
+
+var (
+	bucket      = flag.String("bucket", "bench", "the bucket in DynamoKV")
+	credentials = flag.String("credentials", "", "USER:PASSWORD for DynamoKV; anonymous if not set")
 )
 
 func target(key string) string {
 	if *deadline == 0 {
-		return "/v1/kv/bench/" + key
+		return "/v1/kv/" + *bucket + "/" + key
 	}
-	return fmt.Sprintf("/v1/kv/bench/%s?timeout_ms=%d", key, deadline.Milliseconds())
+	return fmt.Sprintf("/v1/kv/%s/%s?timeout_ms=%d", *bucket, key, deadline.Milliseconds())
 }
 
 // There is no client library for Go, so programs use plain HTTP.
@@ -20,23 +27,51 @@ func openDynamoKV(endpoint string, connections int) (store, error) {
 	return dynamokv{newHTTPNode(endpoint, connections)}, nil
 }
 
+// Each key is written once, so the node need not read it first. Without a request ID, a retry could store the value
+// again as a sibling.
 func (s dynamokv) put(ctx context.Context, key string, value []byte) error {
-	request, err := s.request(ctx, http.MethodPut, target(key), value)
-	if err != nil {
-		return err
-	}
-	// Each key is written once, so the node need not read it first.
-	request.Header.Set("X-Dynamo-Context", "none")
-	// Without a request ID, a retry could store the value again as a sibling.
-	request.Header.Set("X-Dynamo-Request-Id", key)
-	_, err = s.send(request)
+	_, err := s.call(ctx, http.MethodPut, key, value, "X-Dynamo-Context", "none", "X-Dynamo-Request-Id", key)
 	return err
 }
 
 func (s dynamokv) get(ctx context.Context, key string) ([]byte, error) {
-	request, err := s.request(ctx, http.MethodGet, target(key), nil)
+	return s.call(ctx, http.MethodGet, key, nil)
+}
+
+var increment = []byte(`{"operations":[{"op":"increment","path":["count"],"by":1}]}`)
+
+func (s dynamokv) change(mode string) func(context.Context, string, []byte) error {
+	switch mode {
+	case "overwrite":
+		return func(ctx context.Context, key string, value []byte) error {
+			_, err := s.call(ctx, http.MethodPut, key, value)
+			return err
+		}
+	case "conditional":
+		return func(ctx context.Context, key string, value []byte) error {
+			_, err := s.call(ctx, http.MethodPut, key, value, "If-Match", "*")
+			return err
+		}
+	case "increment":
+		return func(ctx context.Context, key string, _ []byte) error {
+			_, err := s.call(ctx, http.MethodPost, key, increment, "Content-Type", "application/json")
+			return err
+		}
+	}
+	return nil
+}
+
+// The headers are pairs of a name and a value.
+func (s dynamokv) call(ctx context.Context, method, key string, body []byte, headers ...string) ([]byte, error) {
+	request, err := s.request(ctx, method, target(key), body)
 	if err != nil {
 		return nil, err
+	}
+	for i := 0; i < len(headers); i += 2 {
+		request.Header.Set(headers[i], headers[i+1])
+	}
+	if user, password, isSet := strings.Cut(*credentials, ":"); isSet {
+		request.SetBasicAuth(user, password)
 	}
 	return s.send(request)
 }

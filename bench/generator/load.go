@@ -166,11 +166,15 @@ func (l *load) putNewKey(ctx context.Context, s store) error {
 }
 
 func (l *load) getRandomKey(ctx context.Context, s store) error {
-	found, err := s.get(ctx, l.key(1+rand.Int64N(l.keys)))
+	found, err := s.get(ctx, l.randomKey())
 	if err == nil && len(found) != len(l.value) {
 		err = fmt.Errorf("got a value of %d bytes, expected %d", len(found), len(l.value))
 	}
 	return err
+}
+
+func (l *load) randomKey() string {
+	return l.key(1 + rand.Int64N(l.keys))
 }
 
 func (l *load) key(n int64) string {

@@ -7,7 +7,10 @@
 //	get    reads keys from PREFIX-1 to PREFIX-KEYS, uniformly at random
 //	mixed  does either, at random
 //
-// put, get and mixed run in a closed loop, or in an open loop if -rates is given. They print every request as JSON.
+// DynamoKV also has modes that change keys from PREFIX-1 to PREFIX-KEYS: overwrite (a put without a context),
+// conditional (a put with If-Match: *) and increment (of a document's field, or INCR with the Redis client).
+//
+// All modes but ready and fill run in a closed loop, or in an open loop if -rates is given. They print every request as JSON.
 package main
 
 import (
@@ -27,6 +30,11 @@ import (
 type store interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) ([]byte, error)
+}
+
+// A changer is a store that can change existing keys. It returns nil for a mode that it lacks.
+type changer interface {
+	change(mode string) func(ctx context.Context, key string, value []byte) error
 }
 
 // errRejected means that an overloaded node has refused a request and asked for a retry.
@@ -49,7 +57,7 @@ func main() {
 	var l load
 	client := flag.String("client", "", "the client library")
 	endpoints := flag.String("endpoints", "", "the nodes to send requests to, separated by spaces")
-	mode := flag.String("mode", "", "ready, fill, put, get or mixed")
+	mode := flag.String("mode", "", "ready, fill, put, get, mixed, overwrite, conditional or increment")
 	rates := flag.String("rates", "", "requests per second for each step of an open loop, separated by spaces")
 	seconds := flag.Int("seconds", 0, "how long to wait (ready) or to run each step; 0 is until standard input is closed")
 	requests := flag.Int64("requests", 0, "ends a closed loop after this many requests instead")
@@ -86,7 +94,11 @@ func main() {
 		return
 	}
 	send, known := map[string]operation{"put": l.putNewKey, "get": l.getRandomKey, "mixed": l.putOrGet}[*mode]
-	if !known {
+	if c, canChange := l.stores[0].(changer); canChange && c.change(*mode) != nil {
+		send = func(ctx context.Context, s store) error {
+			return s.(changer).change(*mode)(ctx, l.randomKey(), l.value)
+		}
+	} else if !known {
 		log.Fatalf("unknown mode %q", *mode)
 	}
 	// The generator's own garbage collections would count as latency.

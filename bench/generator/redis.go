@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/gomodule/redigo/redis"
 )
@@ -34,4 +35,19 @@ func (s redisNode) get(_ context.Context, key string) ([]byte, error) {
 	connection := s.pool.Get()
 	defer connection.Close()
 	return redis.Bytes(connection.Do("GET", key))
+}
+
+func (s redisNode) change(mode string) func(context.Context, string, []byte) error {
+	if mode != "increment" {
+		return nil
+	}
+	return func(_ context.Context, key string, _ []byte) error {
+		connection := s.pool.Get()
+		defer connection.Close()
+		_, err := connection.Do("INCR", key)
+		if err != nil && strings.HasPrefix(err.Error(), "LOADING") {
+			return fmt.Errorf("%w: %v", errRejected, err)
+		}
+		return err
+	}
 }
