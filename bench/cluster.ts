@@ -40,7 +40,6 @@ export interface ClusterOptions {
 interface RunningNode {
   readonly client: string;
   readonly admin: string;
-  readonly redis: string;
   readonly pid: number;
 }
 
@@ -83,7 +82,7 @@ export async function startCluster(
       pids: nodes.map(({ pid }) => pid),
       preloadedKeys,
       adminUrls: nodes.map(({ admin }) => admin),
-      redisEndpoints: nodes.map(({ redis }) => redis),
+      redisEndpoints: nodes.map((_, i) => localNode(directory, i + 1, portOffset).redis),
       cli: async (...args) => JSON.parse(await cli(...args, ...asAdministrator)) as unknown,
       restart: async () => {
         await local("down");

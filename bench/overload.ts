@@ -30,14 +30,11 @@ interface Options {
   readonly output: "text" | "json";
 }
 
-/** Requests per second in a closed loop. */
-type Capacities = Readonly<Record<"get" | "put", number>>;
-
 interface Scenario {
   readonly title: string;
   readonly load: Load;
-  /** The load is offered in an open loop, at `--load` percent of this capacity. Otherwise it is a closed loop. */
-  readonly capacity?: keyof Capacities;
+  /** The load is offered in an open loop, at `--load` percent of the capacity for this. Otherwise it is a closed loop. */
+  readonly capacity?: "get" | "put";
   /** Who sends a few requests for other keys meanwhile. */
   readonly bystander?: "another user" | "the same user";
   readonly target?: (cluster: Cluster) => Pick<Cluster, "client" | "endpoints">;
@@ -90,13 +87,13 @@ const positive = (text: string): number => parseCount(text, { min: 1, max: 10_00
 
 const program = new Command("npm run bench:overload --")
   .description(
-    "Measures the capacity of a three-node cluster in a closed loop, then overloads it in several ways, with clients " +
+    "Overloads a three-node cluster in several ways, each after measuring its capacity in a closed loop, with clients " +
       "that never back off. Requires Linux and Go. The load generator gets the last core and the nodes the others. " +
       "A large send lag shows the limit of the generator.",
   )
   .addOption(new Option("--only <scenario...>", "run only these").choices(Object.keys(SCENARIOS)))
   .option("--load <percent>", "the offered load, in percent of the capacity", positive, 200)
-  .option("--seconds <n>", "length of each scenario, and of each capacity measurement", positive, 10)
+  .option("--seconds <n>", "length of each scenario", positive, 10)
   .option("--warmup <n>", "unmeasured requests beforehand", positive, 50_000)
   .option(
     "--deadline-ms <n>",
@@ -126,7 +123,6 @@ async function main(options: Options): Promise<void> {
 interface Report {
   readonly version: string;
   readonly machine: string;
-  readonly capacities: Capacities;
   readonly results: readonly Result[];
 }
 
@@ -169,19 +165,18 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
   await send({ mode: "mixed", requests: options.warmup });
   const pinNodes = separateCores();
   pinNodes(cluster.pids);
-  const capacityOf = async (mode: keyof Capacities): Promise<number> =>
-    (await send({ mode, seconds })).filter(isGood).length / seconds;
-  const capacities = { get: await capacityOf("get"), put: await capacityOf("put") };
 
   const run = async ({ title, load, capacity, bystander, target, isCold }: Scenario): Promise<Result> => {
     if (load.prefix !== undefined && load.mode !== "increment")
       await runGenerator(cluster, { ...common, ...load, mode: "fill" }, interrupted);
+    await sleep(PAUSE_MS);
+    // It is measured for each scenario, because the speed of a virtual machine can double within a minute.
+    const half = Math.ceil(seconds / 2);
+    const full = capacity && (await send({ mode: capacity, seconds: half })).filter(isGood).length / half;
     if (isCold) pinNodes(await cluster.restart());
-    else await sleep(PAUSE_MS);
     const deadline = `${options.deadlineMs}ms`;
     const openLoop = (...rates: number[]) =>
       ({ rates: rates.join(" "), seconds, connections: OPEN_LOOP_CONNECTIONS, deadline }) as const;
-    const full = capacity && capacities[capacity];
     const pace = full
       ? openLoop((full * options.load) / 100, ...(isCold ? [full / 2] : []))
       : load.requests === undefined && { seconds };
@@ -207,14 +202,16 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
   };
   const results: Result[] = [];
   for (const name of only) {
-    console.error(`${results.length + 1} of ${only.length}: ${name}`);
-    results.push(await run(SCENARIOS[name]!));
+    const result = await run(SCENARIOS[name]!);
+    console.error(
+      `${results.push(result)} of ${only.length}, ${name}: served ${formatInteger(result.goodput)}/s`,
+    );
   }
-  return { version: cluster.version, machine, capacities, results };
+  return { version: cluster.version, machine, results };
 }
 
 /** Lets the nodes finish the previous scenario's work. */
-const PAUSE_MS = 2_000;
+const PAUSE_MS = 1_000;
 
 const isGood = ({ outcome }: SentRequest): boolean => outcome === "succeeded";
 
@@ -230,7 +227,7 @@ function summarize(requests: readonly SentRequest[]): Summary {
   };
 }
 
-function formatReport({ version, machine, capacities, results }: Report, options: Options): string {
+function formatReport({ version, machine, results }: Report, options: Options): string {
   const percent = (part: number, whole: number): string => `${((100 * part) / whole).toFixed(1)} %`;
   const rows = results.map(({ title, goodput, share, requests, rejected, failed, p99Ms, bystander }) => [
     title,
@@ -252,7 +249,6 @@ function formatReport({ version, machine, capacities, results }: Report, options
     markdownTable([...headings, "Bystander: not served", "p99 ms"], rows, 1),
     "",
     `- ${version} on ${machine}, at ${options.load} % of the capacity, with a deadline of ${options.deadlineMs} ms.`,
-    `- Capacity in a closed loop: ${formatInteger(capacities.get)} gets or ${formatInteger(capacities.put)} puts per second.`,
     ...recoveries,
     `- Failed liveness probes: ${results.reduce((sum, each) => sum + each.failedLivenessProbes, 0)}.`,
     `- Largest send lag (p99): ${formatInteger(Math.max(...results.map((each) => each.sendLagP99Ms)))} ms.`,

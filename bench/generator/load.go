@@ -120,7 +120,12 @@ func (l *load) openLoop(send operation, step time.Duration, rates []float64) {
 	var inFlight sync.WaitGroup
 	for n, elapsed := 0, time.Duration(0); int(elapsed/step) < len(rates) && !isStopped.Load(); n++ {
 		due := l.start.Add(elapsed)
-		sleepUntil(due)
+		if *deadline == 0 {
+			sleepUntil(due)
+		} else {
+			// An overload needs no such precision, and the generator has only one core.
+			time.Sleep(time.Until(due))
+		}
 		inFlight.Go(func() { l.record(send, l.stores[n%len(l.stores)], due) })
 		elapsed += time.Duration(rand.ExpFloat64() / rates[elapsed/step] * float64(time.Second))
 	}
