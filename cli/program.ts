@@ -140,6 +140,7 @@ const COMMANDS = {
   "Monitoring:": {
     status: async () => (await import("./commands/status.ts")).addStatusCommand,
     doctor: async () => (await import("./commands/doctor.ts")).addDoctorCommand,
+    top: async () => (await import("./commands/top.ts")).addTopCommand,
     console: async () => (await import("./commands/console.ts")).addConsoleCommand,
     bench: async () => (await import("./commands/bench.ts")).addBenchCommand,
   },

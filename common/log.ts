@@ -131,7 +131,13 @@ class LogOutput extends Writable {
 
   override _write(line: string, _encoding: BufferEncoding, done: () => void): void {
     done();
-    if (this.#target.writableLength > MAX_BUFFERED_BYTES) return this.#drop();
+    const { writableLength } = this.#target;
+    // Clients can cause other lines, which must not displace audit entries.
+    if (
+      writableLength > MAX_BUFFERED_BYTES &&
+      (writableLength > 2 * MAX_BUFFERED_BYTES || !line.includes('"audit":true'))
+    )
+      return this.#drop();
     const unreported = this.#unreported;
     this.#unreported = 0;
     this.#target.write(formatDropNotice(unreported) + line, (error) => {

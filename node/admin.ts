@@ -7,7 +7,7 @@ import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
 import type { Storage } from "./adapters/sqlite/threads.ts";
 import type { NodeConfig } from "./config/config.ts";
-import { nodeName } from "./core/node-id.ts";
+import { type NodeId, nodeName } from "./core/node-id.ts";
 import type { DynamoNode } from "./core/node.ts";
 import type { AdminQueryHandler, PeerDescription } from "./core/ports/transport.ts";
 import type { NodeSettings } from "./core/settings.ts";
@@ -15,6 +15,7 @@ import { ClusterView } from "./http/admin/cluster.ts";
 import { RingAdmin } from "./http/admin/ring.ts";
 import { NodeAdmin } from "./http/admin/node-admin.ts";
 import { NodeStatus, type StatusDeps } from "./http/admin/status.ts";
+import { RequestMonitor } from "./server/request-monitor.ts";
 
 /** Wires the components of a running node into the objects behind the admin API. */
 export interface NodeComponents {
@@ -117,6 +118,24 @@ export function createNodeStatus(
     storage: () => storageStatus(storage),
     startedMs: performance.now(),
     nowMs: () => performance.now(),
+  });
+}
+
+export function createRequestMonitor(
+  { self, node }: NodeComponents,
+  status: NodeStatus,
+  options: { readonly log: Log; readonly slowRequestMs: number },
+): RequestMonitor {
+  return new RequestMonitor({
+    ...options,
+    self: self.id,
+    locate: (key) => {
+      const list = status.preferenceList(key);
+      const owners = list?.owners.map(({ id }) => id as NodeId) ?? [];
+      return (
+        list && { position: list.position, downOwners: owners.filter((id) => !node.membership.isHealthy(id)) }
+      );
+    },
   });
 }
 

@@ -100,6 +100,30 @@ export const ROUTES = {
     response: "AdminHistory",
     summary: "Get the node's metrics for the last hour, at ten-second intervals",
   },
+  top: {
+    method: "GET",
+    path: "top",
+    role: "administrator",
+    query: {
+      seconds: {
+        type: "integer",
+        minimum: 1,
+        maximum: 60,
+        description: "How long to count. Defaults to 10.",
+      },
+      limit: {
+        type: "integer",
+        minimum: 1,
+        maximum: 50,
+        description: "The length of each list. Defaults to 10.",
+      },
+    },
+    response: "AdminTop",
+    summary: "Find the keys, buckets and users with the most requests",
+    description:
+      "All members count the HTTP and Redis requests that they receive, including those that they reject, and the " +
+      "response follows when they have finished. A node takes part in at most four counts at once.",
+  },
   ring: {
     method: "GET",
     path: "ring",

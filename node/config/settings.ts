@@ -188,7 +188,14 @@ const ROWS = {
   maxRequests: {
     type: integer("count", 1, 1_000_000),
     default: 256,
-    description: "concurrency limit, for reads and writes separately; four times as many may queue",
+    description:
+      "upper bound of the concurrency limit, for reads and writes separately; a user may queue four times as many",
+  },
+  slowRequestMs: {
+    type: integer("ms", 1, DAY_MS),
+    default: 250,
+    scaled: true,
+    description: "a request that takes longer is logged as request_slow",
   },
   maxInflightBytes: {
     type: integer("bytes", 1, 64 * GIBIBYTE),

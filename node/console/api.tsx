@@ -68,6 +68,11 @@ export function callAdmin<Name extends RouteName>(
   return request(target, { ...options, headers });
 }
 
+/** Has the nodes count their requests for this long. Never rejects. */
+export function fetchTop(seconds: number): Promise<RouteResponse<"top"> | ApiError> {
+  return request(buildRequest("top", { seconds }).target, { method: "GET" }, TIMEOUT_MS + 1_000 * seconds);
+}
+
 /** Replaces the values that the context covers, or deletes them if `value` is omitted. A document has no context. */
 export function replaceKey(
   path: string,
@@ -86,11 +91,15 @@ interface RequestOptions {
   readonly body?: string;
 }
 
-async function request<T>(path: string, { headers, ...options }: RequestOptions): Promise<T | ApiError> {
+async function request<T>(
+  path: string,
+  { headers, ...options }: RequestOptions,
+  timeoutMs = TIMEOUT_MS,
+): Promise<T | ApiError> {
   const authorization = sessionStorage.getItem(STORAGE_KEY);
   const authHeader = authorization === null ? {} : { Authorization: authorization };
   try {
-    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const signal = AbortSignal.timeout(timeoutMs);
     const response = await fetch(path, { ...options, headers: { ...headers, ...authHeader }, signal });
     const body = (response.status === 204 ? {} : await response.json()) as T | ErrorBody;
     if (response.ok) return body as T;
@@ -99,7 +108,7 @@ async function request<T>(path: string, { headers, ...options }: RequestOptions)
     return { error: (body as ErrorBody).error.message, status: response.status };
   } catch (error) {
     const isTimeout = error instanceof DOMException && error.name === "TimeoutError";
-    const cause = isTimeout ? `did not respond within ${TIMEOUT_MS / 1_000} s` : "is not responding";
+    const cause = isTimeout ? `did not respond within ${timeoutMs / 1_000} s` : "is not responding";
     const effect =
       options.method === "GET" ? "" : " The change may still have been made; check before you repeat it.";
     return { error: `This node ${cause}.${effect}`, status: 0 };

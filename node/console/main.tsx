@@ -10,9 +10,17 @@ import { nodeColors } from "./nodes.ts";
 import { RepairPage } from "./repair-page.tsx";
 import { RingPage } from "./ring-page.tsx";
 import { SignIn } from "./sign-in.tsx";
+import { TopPage } from "./top-page.tsx";
 
 /** The console's pages, selected by the URL fragment. */
-const PAGES = { ring: "Ring", nodes: "Nodes", data: "Data", repair: "Repair", metrics: "Metrics" } as const;
+const PAGES = {
+  ring: "Ring",
+  nodes: "Nodes",
+  data: "Data",
+  repair: "Repair",
+  metrics: "Metrics",
+  top: "Top",
+} as const;
 type Page = keyof typeof PAGES;
 
 /** The logo's colors: three replicas around a ring. */
@@ -106,6 +114,7 @@ function Console() {
           {page === "data" && <DataPage />}
           {page === "repair" && <RepairPage cluster={state.cluster} />}
           {page === "metrics" && <MetricsPage cluster={state.cluster} />}
+          {page === "top" && <TopPage />}
         </>
       )}
     </>

@@ -2,15 +2,20 @@
 const MAX_SMALL_BYTES = 64 * 1024;
 /** The share of the budget that only small requests may use, so that a few large ones cannot starve them. */
 const SMALL_REQUEST_SHARE = 1 / 8;
+/** The share of the budget that the other users together can always use, whatever the largest user holds. */
+const OTHER_USERS_SHARE = 1 / 4;
 
 /**
  * Limits the memory that a node uses for in-flight client requests: request bodies, the records read to serve
  * them, and responses that have not been sent yet. Bytes that are already in memory are always counted, even
  * if they exceed the budget, so that the next request finds it exhausted.
+ *
+ * One user cannot exhaust it for the others, who may then exceed it by a quarter. Peers count as the user undefined.
  */
 export class MemoryBudget {
   readonly maxBytes: number;
   #usedBytes = 0;
+  readonly #bytesByUser = new Map<string | undefined, number>();
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes;
@@ -20,8 +25,12 @@ export class MemoryBudget {
     return this.#usedBytes;
   }
 
-  hasCapacityFor(bytes: number): boolean {
-    return this.#fits(bytes, this.#usedBytes);
+  bytesOf(user: string): number {
+    return this.#bytesByUser.get(user) ?? 0;
+  }
+
+  hasCapacityFor(bytes: number, user?: string): boolean {
+    return this.#fits(bytes, this.#usedBytes, user);
   }
 
   /**
@@ -29,17 +38,24 @@ export class MemoryBudget {
    * most half of the budget. Otherwise a key's siblings could outgrow the budget, and no client could read
    * them to reconcile them.
    */
-  createReservation(): Reservation {
+  createReservation(user?: string): Reservation {
     return new Reservation((bytes, own) => {
       this.#usedBytes += bytes;
-      return this.#fits(own, this.#usedBytes - own);
+      this.#bytesByUser.set(user, (this.#bytesByUser.get(user) ?? 0) + bytes);
+      return bytes < 0 || this.#fits(own, this.#usedBytes - own, user);
     });
   }
 
   /** Whether a request of `own` bytes fits while all other requests use `others` bytes. */
-  #fits(own: number, others: number): boolean {
+  #fits(own: number, others: number, user: string | undefined): boolean {
     const share = own <= MAX_SMALL_BYTES ? 1 : 1 - SMALL_REQUEST_SHARE;
-    return own + others <= share * this.maxBytes || others <= this.maxBytes / 2;
+    if (own + others <= share * this.maxBytes || others <= this.maxBytes / 2) return true;
+    let largest = 0;
+    for (const [each, bytes] of this.#bytesByUser) {
+      if (bytes === 0) this.#bytesByUser.delete(each);
+      else if (each !== user) largest = Math.max(largest, bytes);
+    }
+    return own + others - largest <= OTHER_USERS_SHARE * this.maxBytes;
   }
 }
 

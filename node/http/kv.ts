@@ -7,11 +7,13 @@ import type {
   PutRequest,
   RenewRequest,
   RequestOptions,
+  RequestTrace,
   UpdateRequest,
 } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { toClientName } from "../core/version/item-name.ts";
-import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
+import type { Admission, Slot } from "../server/admission.ts";
+import { type ClientRequest, OPERATIONS } from "../server/request-monitor.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
 import { longSteps } from "../server/steps.ts";
@@ -92,18 +94,8 @@ interface CallContext {
   readonly requestId: string;
   readonly options: RequestOptions;
   readonly reservation: Reservation;
+  readonly trace: RequestTrace;
 }
-
-const REQUEST_CLASSES: Readonly<Record<Operation["type"], RequestClass>> = {
-  get: "read",
-  put: "write",
-  update: "write",
-  delete: "write",
-  renew: "write",
-  scan: "scan",
-  range: "read",
-  deleteRange: "write",
-};
 
 const NO_BODY = new Uint8Array(0);
 
@@ -122,7 +114,7 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
   let slot: Slot | undefined;
   try {
     const operation = parseOperation(request, deps);
-    const requestClass = REQUEST_CLASSES[operation.type];
+    const requestClass = OPERATIONS[operation.type];
     const { bucket } = operation.type === "scan" ? operation.params : toClientName(operation.params);
     authorize(principal, requestClass === "write" ? "write" : "read", bucket);
     // Their responses reveal sort keys, values or ETags.
@@ -137,25 +129,39 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     if (!hasBody && !isChunkedWrite) checkNoBody(request);
     const tooLarge = (): HttpError => (hasBody ? valueTooLarge(maxValueBytes) : unexpectedBody(request));
     const bodyBytes = hasBody ? declaredLength(request, maxValueBytes, tooLarge) : 0;
-    const reservation = ctx.admit(requestClass, principal.name, bodyBytes);
+    let timeoutMs = operation.options.timeoutMs ?? deps.requestTimeoutMs;
+    const head: ClientRequest = {
+      operation: "precondition" in operation.params ? "conditional" : operation.type,
+      user: principal.name,
+      name: operation.type === "scan" ? bucket && { bucket } : operation.params,
+      bytes: bodyBytes,
+      timeoutMs,
+      requestId,
+      headers: request.headers,
+    };
+    const reservation = ctx.admit(head);
     if ("waitMs" in operation && operation.waitMs !== undefined && ctx.isAlone)
-      return await watch(ctx, principal, reservation, { ...operation, waitMs: operation.waitMs }, deps);
+      return await watch(ctx, head, reservation, { ...operation, waitMs: operation.waitMs }, deps);
     const value = hasBody || isChunkedWrite ? await ctx.readBody(bodyBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value, request.headers["content-type"]);
 
     // Waiting for earlier pipelined requests counts against the client's timeout. If the client specified
     // none, the wait is bounded by the maximum timeout.
-    let timeoutMs = operation.options.timeoutMs ?? deps.requestTimeoutMs;
     if (ctx.isBlocked) {
       const waitedMs = await ctx.waitUntilUnblocked();
       timeoutMs = Math.min(timeoutMs, (operation.options.timeoutMs ?? deps.maxRequestTimeoutMs) - waitedMs);
-      if (timeoutMs < 1) throw new OverloadedError("pipeline");
+      if (timeoutMs < 1) throw ctx.shed("pipeline");
     }
-    slot = await admission.acquire(requestClass, principal.name, timeoutMs);
+    slot = await admission.acquire({ ...head, bytes: value.length, timeoutMs });
     if (request.socket.destroyed) throw new RequestAborted();
 
     const options = { ...operation.options, timeoutMs: slot.timeoutMs };
-    await execute(ctx, deps, operation, value, { requestId, options, reservation });
+    await execute(
+      ctx,
+      deps,
+      { ...operation, value, record: slot.record },
+      { requestId, options, reservation, trace: slot.trace },
+    );
   } catch (error) {
     ctx.fail(error);
   } finally {
@@ -285,23 +291,19 @@ function parseRangeOperation(
 /** Serves a get or a range read that has `wait_ms`. */
 function watch(
   ctx: RequestContext,
-  principal: Principal,
+  request: ClientRequest,
   reservation: Reservation,
   { type, params, options, waitMs }: Extract<Operation, { waitMs: unknown }> & { waitMs: number },
-  { service, watchHandler, requestTimeoutMs }: KvDeps,
+  { service, watchHandler }: KvDeps,
 ): Promise<void> {
-  const common = {
-    target: params,
-    waitMs,
-    options: { ...options, timeoutMs: options.timeoutMs ?? requestTimeoutMs },
-  };
+  const common = { target: params, waitMs, options };
   if (type === "range")
-    return watchHandler!.serve(ctx, principal, reservation, {
+    return watchHandler!.serve(ctx, request, reservation, {
       ...common,
       read: async (call) => toRangeSnapshot(await service.readRange({ ...params, ...call })),
       send: (result) => sendRange(ctx, result, params),
     });
-  return watchHandler!.serve(ctx, principal, reservation, {
+  return watchHandler!.serve(ctx, request, reservation, {
     ...common,
     read: async (call) => toSnapshot(await service.get({ ...params, ...call, requestId: ctx.requestId })),
     send: (result) => sendReadResult(ctx, result),
@@ -312,31 +314,34 @@ function watch(
 async function execute(
   ctx: RequestContext,
   { service, nowMs }: KvDeps,
-  { type, params }: Operation,
-  value: Uint8Array,
+  { type, params, value, record }: Operation & Pick<Slot, "record"> & { readonly value: Uint8Array },
   call: CallContext,
 ): Promise<void> {
   switch (type) {
     case "get":
-      return sendReadResult(ctx, await service.get({ ...params, ...call }));
+      return sendReadResult(ctx, record(await service.get({ ...params, ...call })));
     case "put":
-      return sendWriteResult(ctx, await service.put({ ...params, ...call, value }), nowMs);
+      return sendWriteResult(ctx, record(await service.put({ ...params, ...call, value })), nowMs);
     case "update": {
       const operations = await longSteps.run(value.length, () => parseUpdateBody(value));
-      return sendReadResult(ctx, await service.update({ ...params, ...call, operations }), nowMs);
+      return sendReadResult(ctx, record(await service.update({ ...params, ...call, operations })), nowMs);
     }
     case "delete":
-      return sendWriteResult(ctx, await service.delete({ ...params, ...call }), nowMs);
+      return sendWriteResult(ctx, record(await service.delete({ ...params, ...call })), nowMs);
     case "renew":
-      return sendWriteResult(ctx, await service.renew({ ...params, ...call }));
+      return sendWriteResult(ctx, record(await service.renew({ ...params, ...call })));
     case "scan":
-      return sendPage(ctx, roundCursor(await service.scanPage({ ...params, ...call }), params), params);
+      return sendPage(
+        ctx,
+        roundCursor(record(await service.scanPage({ ...params, ...call })), params),
+        params,
+      );
     case "range":
-      return sendRange(ctx, await service.readRange({ ...params, ...call }), params);
+      return sendRange(ctx, record(await service.readRange({ ...params, ...call })), params);
     case "deleteRange":
       return sendRangeDeleteResult(
         ctx,
-        await service.deleteRange({ ...params, ...call, requestId: randomUUID() }),
+        record(await service.deleteRange({ ...params, ...call, requestId: randomUUID() })),
       );
   }
 }

@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Reservation } from "../core/memory-budget.ts";
-import { type Admission, OverloadedError, type RequestClass } from "../server/admission.ts";
+import { type Admission, OverloadedError, type ShedReason } from "../server/admission.ts";
+import type { ClientRequest } from "../server/request-monitor.ts";
 import {
   type ErrorResponse,
   errorHeaders,
@@ -57,6 +58,8 @@ export class RequestContext {
   #startMs: number | undefined = performance.now();
   /** The first one counts the request body. A batch adds one for each operation. */
   readonly #reservations: Reservation[] = [];
+  /** Set by `admit`. */
+  #head: ClientRequest | undefined;
   #isSettled = false;
   #isError = false;
 
@@ -73,21 +76,27 @@ export class RequestContext {
   /**
    * Applies admission control to the request head, and starts counting the request's bytes.
    *
-   * @param bodyBytes The declared length of the body, or the maximum if it is chunked.
+   * @param request Its `bytes` are the declared length of the body, or the maximum if it is chunked.
    * @throws OverloadedError
    */
-  admit(requestClass: RequestClass, user: string, bodyBytes: number): Reservation {
+  admit(request: ClientRequest): Reservation {
     const { admission, limits } = this.#deps;
-    if (this.#connection.pipeline.length > limits.maxPipelinedRequests) throw new OverloadedError("pipeline");
-    admission.check(requestClass, user, bodyBytes);
+    this.#head = request;
+    if (this.#connection.pipeline.length > limits.maxPipelinedRequests) throw this.shed("pipeline");
+    admission.check(request);
     const reservation = this.openReservation();
     this.#connection.reservation = reservation;
     return reservation;
   }
 
-  /** Counts bytes against the memory budget until `release`. */
+  /** Call after `admit`. Reports that the request exceeds a limit, and returns the error to throw. */
+  shed(reason: ShedReason): OverloadedError {
+    return this.#deps.admission.reject(this.#head!, new OverloadedError(reason));
+  }
+
+  /** Call after `admit`. Counts bytes against the memory budget until `release`. */
   openReservation(): Reservation {
-    const reservation = this.#deps.admission.openReservation();
+    const reservation = this.#deps.admission.openReservation(this.#head!.user);
     this.#reservations.push(reservation);
     return reservation;
   }
@@ -98,10 +107,12 @@ export class RequestContext {
     const reservation = this.#reservations[0]!;
     if (!("body" in request)) {
       if (this.#expectsContinue && "writeContinue" in this.#response) this.#response.writeContinue();
-      return readBody(request, { maxBytes, tooLarge, reservation });
+      return readBody(request, { maxBytes, tooLarge, reservation }).catch((error: unknown) => {
+        throw error instanceof OverloadedError ? this.shed(error.reason) : error;
+      });
     }
     reservation.grow(request.body.length);
-    if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
+    if (reservation.isExceeded) throw this.shed("inflight_bytes");
     return request.body;
   }
 
@@ -127,7 +138,7 @@ export class RequestContext {
   async waitUntilUnblocked(): Promise<number> {
     const reservation = this.#reservations[0]!;
     reservation.grow(WAITING_REQUEST_BYTES);
-    if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
+    if (reservation.isExceeded) throw this.shed("inflight_bytes");
     const startMs = performance.now();
     await new Promise<void>((resolve) => (this.#entry.onStart = resolve));
     if (this.#connection.isClosing) throw new RequestAborted();
@@ -144,6 +155,13 @@ export class RequestContext {
     // That would make the request 10 to 33 % more expensive (measured on plain node:http with 1 KiB values).
     if (body instanceof Uint8Array && body.length <= MAX_SINGLE_WRITE_BYTES) {
       this.#response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString("latin1"), "latin1");
+    } else if (
+      typeof body === "string" &&
+      body.length <= MAX_SINGLE_WRITE_BYTES &&
+      Buffer.byteLength(body) === body.length
+    ) {
+      // The fast path needs only one write for Latin-1, which makes a rejection under overload cheaper.
+      this.#response.end(body, "latin1");
     } else {
       this.#response.end(body);
     }

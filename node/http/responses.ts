@@ -14,6 +14,7 @@ import {
   SIBLINGS_TYPE,
   TIME_HEADER,
 } from "../../common/api/http.ts";
+import { percentEncode } from "../core/codec/bytes.ts";
 import type {
   RequestError,
   ScannedRecord,
@@ -229,7 +230,7 @@ export function sendRange(
   }
   headers.push("Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
   const toJson = (item: RangeItem): object => ({
-    sort: encodeName(item.sort),
+    sort: percentEncode(item.sort),
     ...versionsToJson(item, projection === "records"),
   });
   ctx.endStreaming(200, headers, serializePage("items", items, toJson, next && encodeRangeCursor(next)));
@@ -366,7 +367,7 @@ function* decodeUtf8Chunks(value: Uint8Array): Generator<string, void, void> {
 type Page = Extract<PageResult, { kind: "page" }>;
 
 function serializeKeys({ records, next }: Page): string {
-  const keys = records.map(({ key }) => encodeName(key));
+  const keys = records.map(({ key }) => percentEncode(key));
   // Positions are uniformly distributed, so the cursor's position approximates the fraction scanned.
   const progress = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
   return JSON.stringify({ keys, progress: Math.round(progress * 1e4) / 1e4, next: encodeCursor(next) });
@@ -391,7 +392,7 @@ function* serializePage<T>(
 
 function recordToJson(record: ScannedRecord, withValues: boolean): object {
   const { bucket, key, sort } = toClientName(record);
-  const name = { bucket: encodeName(bucket), key: encodeName(key), sort: sort && encodeName(sort) };
+  const name = { bucket: percentEncode(bucket), key: percentEncode(key), sort: sort && percentEncode(sort) };
   return { ...name, ...versionsToJson(record, withValues) };
 }
 
@@ -412,25 +413,6 @@ function versionsToJson({ context, siblings }: ScannedRecord | RangeItem, withVa
 
 function encodeCursor(position: Uint8Array | undefined): string | undefined {
   return position === undefined ? undefined : asBuffer(position).toString("hex");
-}
-
-/**
- * What `encodeURIComponent` makes of each byte. That function cannot be used, because a name need not be
- * valid UTF-8. Pages encode names as in a path, so that clients can use them in URLs as they are, without
- * losing bytes.
- */
-const ENCODED_BYTES = Array.from({ length: 256 }, (_, byte) =>
-  byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : `%${byte.toString(16).toUpperCase()}`,
-);
-
-function encodeName(name: Uint8Array): string {
-  const text = Buffer.allocUnsafe(3 * name.length);
-  let length = 0;
-  for (let at = 0; at < name.length; at++) {
-    const encoded = ENCODED_BYTES[name[at]!]!;
-    for (let i = 0; i < encoded.length; i++) text[length++] = encoded.charCodeAt(i);
-  }
-  return text.toString("latin1", 0, length);
 }
 
 /** The range of a Date, in milliseconds from the Unix epoch. */

@@ -14,12 +14,14 @@ import type {
   RequestErrorCode,
   ScannedRecord,
   RequestOptions,
+  RequestTrace,
 } from "../core/coordinator/types.ts";
 import type { VisibleSibling } from "../core/version/kind.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
 import { toClientName } from "../core/version/item-name.ts";
-import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
+import { type Admission, OverloadedError, type Slot } from "../server/admission.ts";
+import type { ClientRequest, RequestResult } from "../server/request-monitor.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
 import { BUFFER_OVERHEAD_BYTES, type ErrorCode, RedisError, type Reply } from "./resp.ts";
@@ -72,7 +74,8 @@ export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }
   Buffer.from(redisBucket(database)),
 );
 
-const ADMISSION_RETRY_MS = 20;
+/** How much of its timeout a command may wait for admission. */
+const MAX_WAIT_SHARE = 3 / 4;
 const RETRY_MS = 100;
 /** Redis clients cannot send a context, so their writes replace whatever is stored. */
 const EMPTY = new Uint8Array(0);
@@ -147,7 +150,7 @@ export class Keyspace {
     if (!isStorable(key)) return undefined;
     const timeoutMs = isConsistent ? this.#conditionalTimeoutMs : this.node.keyTimeoutMs;
     const { siblings } = await retryTransient(timeoutMs, (deadlineMs) =>
-      this.#call("read", { key, deadlineMs }, (request) =>
+      this.#call("get", { key, deadlineMs }, (request) =>
         this.node.service.get({ isConsistent, ...request }),
       ),
     );
@@ -161,7 +164,8 @@ export class Keyspace {
     timeToLive: RequestedTimeToLive | undefined,
   ): Promise<void> {
     this.checkWrite(key, value);
-    await this.#call("write", { key, deadlineMs: performance.now() + this.node.keyTimeoutMs }, (request) =>
+    const deadlineMs = performance.now() + this.node.keyTimeoutMs;
+    await this.#call("put", { key, deadlineMs, bytes: value.length }, (request) =>
       this.node.service.put({
         value,
         contentType: DEFAULT_CONTENT_TYPE,
@@ -175,7 +179,7 @@ export class Keyspace {
 
   /** Deletes exactly the versions that a scan returned. */
   async remove({ key, context }: ScannedRecord, timeoutMs: number): Promise<void> {
-    await this.#call("write", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
+    await this.#call("delete", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
       this.node.service.delete({ context, attempt: 1, ...request }),
     );
   }
@@ -185,13 +189,17 @@ export class Keyspace {
     this.checkWrite(key, content?.value);
     const { service } = this.node;
     const { kind } = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
-      this.#call<{ kind: "written" | "rejected" }>("write", { key, deadlineMs }, async (request) => {
-        const write = { precondition, attempt: 1, context: undefined, ...request };
-        const result = await (content ? service.put({ ...content, ...write }) : service.delete(write));
-        return result.kind === "failed" && result.code === "precondition_failed"
-          ? { kind: "rejected" }
-          : result;
-      }),
+      this.#call<{ kind: "written" | "rejected" }>(
+        "conditional",
+        { key, deadlineMs, bytes: content?.value.length },
+        async (request) => {
+          const write = { precondition, attempt: 1, context: undefined, ...request };
+          const result = await (content ? service.put({ ...content, ...write }) : service.delete(write));
+          return result.kind === "failed" && result.code === "precondition_failed"
+            ? { kind: "rejected" }
+            : result;
+        },
+      ),
     );
     return kind === "written";
   }
@@ -213,13 +221,12 @@ export class Keyspace {
     if (!isStorable(key)) {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
+    const bytes = operations.reduce((sum, each) => sum + (each.kind === "put" ? each.value.length : 0), 0);
+    const commands = operations.length;
     return retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
-      this.#call("write", { key, deadlineMs }, async (request) => {
-        const result = await this.node.conditionalWrite({ ...request, operations });
-        if (result.kind === "failed" && result.maybeApplied && isNonIdempotent)
-          throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
-        return result;
-      }),
+      this.#call("conditional", { key, deadlineMs, bytes, commands, isNonIdempotent }, (request) =>
+        this.node.conditionalWrite({ ...request, operations }),
+      ),
     );
   }
 
@@ -240,35 +247,44 @@ export class Keyspace {
     const result = await this.#call(
       "scan",
       { key: undefined, deadlineMs },
-      async ({ options, reservation }) =>
-        roundCursor(await this.node.service.scanPage({ ...pageRequest, options, reservation }), pageRequest),
+      async ({ options, reservation, trace }) =>
+        roundCursor(
+          await this.node.service.scanPage({ ...pageRequest, options, reservation, trace }),
+          pageRequest,
+        ),
     );
     // HTTP clients can store items in a database's bucket, but Redis has no names for them.
     const records = result.records.filter((record) => toClientName(record).sort === undefined);
     return { keys: records.map(({ key }) => key), records, next: result.next };
   }
 
-  /** Acquires an admission slot and calls the coordinator. The command is not shed before its deadline. */
-  async #call<O extends { readonly kind: string }>(
-    requestClass: RequestClass,
-    target: { readonly key: Uint8Array | undefined; readonly deadlineMs: number },
+  /** Acquires an admission slot and calls the coordinator. */
+  async #call<O extends RequestResult>(
+    operation: ClientRequest["operation"],
+    target: Target,
     send: (request: {
       readonly bucket: Uint8Array;
       readonly key: Uint8Array;
       readonly requestId: string;
       readonly options: RequestOptions;
       readonly reservation: Reservation;
+      readonly trace: RequestTrace;
     }) => Promise<O | RequestError>,
   ): Promise<Exclude<O, RequestError>> {
-    const { key = EMPTY, deadlineMs } = target;
+    const { key = EMPTY, isNonIdempotent = false } = target;
+    const requestId = randomUUID();
     const reservation = this.#openReservation();
-    const slot = await this.#acquire(requestClass, deadlineMs);
+    const slot = await this.#acquire(operation, target, requestId);
     let failed = true;
     try {
       const { pr, pw } = this.node.ownerQuorums();
       const options = { r: undefined, w: undefined, pr, pw, timeoutMs: slot.timeoutMs };
-      const requestId = randomUUID();
-      const result = await send({ bucket: this.#bucket, key, requestId, options, reservation });
+      const { trace } = slot;
+      const result = slot.record(
+        await send({ bucket: this.#bucket, key, requestId, options, reservation, trace }),
+      );
+      if (isFailure(result) && result.maybeApplied && isNonIdempotent)
+        throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
       if (isFailure(result)) throw toRedisError(result, reservation);
       failed = false;
       return result as Exclude<O, RequestError>;
@@ -279,28 +295,47 @@ export class Keyspace {
   }
 
   #openReservation(): Reservation {
-    const reservation = this.node.admission.openReservation();
+    const reservation = this.node.admission.openReservation(this.#user);
     this.#reservations.push(reservation);
     return reservation;
   }
 
-  /** Redis clients do not retry, so a rejected command is retried here until its deadline. */
-  async #acquire(requestClass: RequestClass, deadlineMs: number): Promise<Slot> {
-    const { admission } = this.node;
-    let cause = "the command used up its time before it could start: retry, or send fewer keys at once";
-    for (;;) {
-      const timeoutMs = deadlineMs - performance.now();
-      if (timeoutMs <= 0) throw retryableError(cause);
-      try {
-        admission.check(requestClass, this.#user);
-        return await admission.acquire(requestClass, this.#user, timeoutMs);
-      } catch (error) {
-        if (!(error instanceof OverloadedError)) throw error;
-        cause = error.message;
-      }
-      await pause(ADMISSION_RETRY_MS);
+  /**
+   * Redis clients do not retry, so a command waits for a slot however long the queue is. One that is not idempotent
+   * gets its entire timeout after that wait, because a timeout in the coordinator would leave its outcome unknown.
+   */
+  async #acquire(
+    operation: ClientRequest["operation"],
+    { key, deadlineMs, bytes = 0, commands, isNonIdempotent }: Target,
+    requestId: string,
+  ): Promise<Slot> {
+    const timeoutMs = deadlineMs - performance.now();
+    if (timeoutMs <= 0)
+      throw retryableError(
+        "the command used up its time before it could start: retry, or send fewer keys at once",
+      );
+    const name = { bucket: this.#bucket, ...(key && { key }) };
+    const maxWaitMs = MAX_WAIT_SHARE * timeoutMs;
+    const totalMs = isNonIdempotent ? maxWaitMs + timeoutMs : timeoutMs;
+    const request = { operation, user: this.#user, name, bytes, timeoutMs: totalMs, commands, requestId };
+    try {
+      const slot = await this.node.admission.acquire(request, maxWaitMs);
+      return slot.timeoutMs > timeoutMs ? { ...slot, timeoutMs: Math.ceil(timeoutMs) } : slot;
+    } catch (error) {
+      throw error instanceof OverloadedError ? retryableError(error.message) : error;
     }
   }
+}
+
+interface Target extends Pick<ClientRequest, "commands"> {
+  /** Undefined for a scan. */
+  readonly key: Uint8Array | undefined;
+  /** On the clock of `performance.now`. */
+  readonly deadlineMs: number;
+  /** The size of the values that it writes. */
+  readonly bytes?: number | undefined;
+  /** Whether a client must not retry it blindly. */
+  readonly isNonIdempotent?: boolean;
 }
 
 /**

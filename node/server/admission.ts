@@ -1,20 +1,36 @@
+import { toLatin1 } from "../core/codec/bytes.ts";
+import type { RequestTrace } from "../core/coordinator/types.ts";
+import { InFlightMap } from "../core/in-flight-map.ts";
 import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
+import { toClientName } from "../core/version/item-name.ts";
+import {
+  type ClientRequest,
+  OPERATIONS,
+  type RequestClass,
+  type RequestMonitor,
+  type RequestResult,
+} from "./request-monitor.ts";
 
 /**
- * Admission control for the HTTP and Redis listeners. Each request class has a concurrency limit and
- * one bounded FIFO queue, and all classes share one memory budget. The classes are separate so that a slow
- * disk does not delay reads. A rejected request has not been applied.
+ * Admission control for the HTTP and Redis listeners. A request passes two semaphores:
  *
- * A request takes a slot only after its body has arrived, so slow clients cannot exhaust the slots. See
- * docs/contributing/decisions/0010-overload-and-memory.md.
+ * 1. One for its key, so that a hot key leaves slots for the user's other keys.
+ * 2. One for its class (reads, writes or scans), whose slots the users share equally. The classes are separate so that
+ *    a slow disk does not delay reads.
+ *
+ * The number of slots follows a latency target, and a request that would wait too long for one is rejected on arrival,
+ * when that is cheapest. A rejected request has not been applied. A request takes a slot only after its body has
+ * arrived, so slow clients hold none. See docs/contributing/decisions/0010-overload-and-memory.md.
  */
 
-export type RequestClass = "read" | "write" | "scan";
-
-/** A request's share of the concurrency limit. */
+/** A request's permission to run. */
 export interface Slot {
   /** What remains of the request's timeout after its wait in the queue: an integer, at least 1. */
   readonly timeoutMs: number;
+  /** Pass this to the coordinator. */
+  readonly trace: RequestTrace;
+  /** Notes the coordinator's result for the request monitor, and returns it. */
+  readonly record: <Result extends RequestResult>(result: Result) => Result;
   /** Call exactly once, when the coordinator has returned. */
   release(): void;
 }
@@ -23,7 +39,9 @@ export interface Slot {
 export type ShedReason = keyof typeof SHED_MESSAGES;
 
 export const SHED_MESSAGES = {
-  queue_full: "this node has too many queued requests: retry, or use another node",
+  queue_full: "this node has too many queued requests of this user: retry later, or use another node",
+  hot_key:
+    "this node has too many queued requests for this key: retry later, or spread the load over more keys",
   queue_timeout: "the request waited too long in this node's queue: retry, or use another node",
   inflight_bytes: "this node's memory budget for requests is exhausted: retry, or use another node",
   pipeline: "this connection has too many pipelined requests: wait for responses, or open another connection",
@@ -40,77 +58,170 @@ export class OverloadedError extends Error {
   }
 }
 
-/** Queue capacity for reads and writes, as a multiple of the concurrency limit. */
-const QUEUE_FACTOR = 4;
-/** A queue that has not been empty for this long indicates overload rather than a burst. */
-const MAX_BURST_MS = 1_000;
-const OVERLOAD_WAIT_MS = 100;
+// These are shared, because an overloaded node cannot afford a stack trace for each rejection.
+const QUEUE_FULL = new OverloadedError("queue_full");
+const HOT_KEY = new OverloadedError("hot_key");
+const QUEUE_TIMEOUT = new OverloadedError("queue_timeout");
+const OUT_OF_MEMORY = new OverloadedError("inflight_bytes");
+
+/** The longest wait for a slot, as a share of the request's timeout. */
+const MAX_WAIT_SHARE = 3 / 4;
 /**
- * The share of a request's timeout that the running requests may keep the event loop busy, and the queued ones
- * again. The other half is for the waits that the node cannot see, in the accept queue and in socket buffers.
+ * Under lasting overload, a request is rejected if it would wait for more than this share of its timeout. The rest is
+ * for its execution, and for the waits that the node cannot see, in the accept queue and in socket buffers.
  */
-const TIMEOUT_SHARE = 1 / 4;
-/** With fewer running requests, their duration is latency rather than load, so it is not measured or limited. */
-const MIN_CONCURRENCY = 64;
-/** The share of the concurrency limit that a user gets even while other users hold every slot. */
+const OVERLOAD_WAIT_SHARE = 1 / 4;
+/** A request leaves the queue only if it has this multiple of the usual execution time left, or half of its timeout. */
+const EXECUTION_MARGIN = 1.5;
+/**
+ * A write that has timed out still occupies the disk, so it keeps its slot for this long. Otherwise a client with a
+ * timeout of 1 ms could fill the write queue.
+ */
+const MIN_UNFINISHED_WRITE_MS = 100;
+/** Concurrent plain writes of a key become siblings, and each sibling makes the next write more expensive. */
+const MAX_PLAIN_WRITES_PER_KEY = 12;
+/** A full batch of the coordinator, which combines a key's updates and its conditional requests (key-queue.ts). */
+const MAX_REQUESTS_PER_KEY = 64;
+/** Storage reads one page at a time, so a higher limit would only add latency. */
+const MAX_SCANS = 2;
+/** A parallel scan keeps its queue occupied by design, so it is never taken for overload. */
+const SCAN_QUEUE = { maxLength: 32, burstLength: Infinity };
+/** The share of the slots that a user gets even while other users hold all of them. */
 const GUARANTEED_SHARE = 1 / 16;
+
 /** Above this share of the memory budget, the node is under memory pressure and disconnects slow clients. */
 const PRESSURE_THRESHOLD = 0.75;
+/** An estimate of the objects behind a queued request. Charging it bounds the length of all queues together. */
+const QUEUED_REQUEST_BYTES = 2 * 1024;
 
-/**
- * Storage reads one page at a time, so a higher limit would only add latency. A parallel scan keeps this
- * queue occupied by design, so its wait is never shortened.
- */
-const SCAN_LIMITS: QueueLimits = {
-  maxRunning: 2,
-  maxQueued: 64,
-  maxBurstMs: Infinity,
-  overloadWaitMs: Infinity,
-};
+interface AdmissionOptions {
+  /** The upper bound of the concurrency limit, for reads and writes separately. */
+  readonly maxRunning: number;
+  readonly budget: MemoryBudget;
+  readonly monitor: Pick<RequestMonitor, "finished">;
+  readonly timeoutScale: number;
+}
 
 export class Admission {
   readonly #budget: MemoryBudget;
-  readonly #queues: Readonly<Record<RequestClass, RequestQueue>>;
+  readonly #monitor: AdmissionOptions["monitor"];
+  readonly #limit: ConcurrencyLimit;
+  /** Each has a queue for each user. */
+  readonly #classes: Readonly<Record<RequestClass, FairSemaphore>>;
+  /** These have a queue for each pair of a user and a key. The items of a key share it. */
+  readonly #keys: Readonly<Record<Exclude<RequestClass, "scan">, FairSemaphore>>;
+  /** Like those, but each item has its own. */
+  readonly #plainWrites: FairSemaphore;
+  readonly #semaphores: readonly FairSemaphore[];
 
-  /** `maxRunning` is the concurrency limit for reads and, separately, for writes. */
-  constructor(maxRunning: number, budget: MemoryBudget, timeoutScale = 1) {
-    const limits = {
-      maxRunning,
-      maxQueued: QUEUE_FACTOR * maxRunning,
-      maxBurstMs: MAX_BURST_MS * timeoutScale,
-      overloadWaitMs: OVERLOAD_WAIT_MS * timeoutScale,
-    };
+  constructor({ maxRunning, budget, monitor, timeoutScale }: AdmissionOptions) {
     this.#budget = budget;
-    this.#queues = {
-      read: new RequestQueue(limits),
-      write: new RequestQueue(limits),
-      scan: new RequestQueue(SCAN_LIMITS),
+    this.#monitor = monitor;
+    const limit = new ConcurrencyLimit(maxRunning, timeoutScale, () => {
+      for (const semaphore of this.#semaphores) semaphore.dispatch();
+    });
+    const queue = { maxLength: 4 * maxRunning, burstLength: 2 * maxRunning };
+    const perKey = (max: number, slots = (): number => limit.value): FairSemaphore =>
+      new FairSemaphore(queue, (own) => own < Math.min(max, Math.max(1, slots() / 2)));
+    const perUser = (limits: QueueLimits, slots: () => number): FairSemaphore =>
+      new FairSemaphore(
+        limits,
+        (own, all) => all < slots() || (all < 2 * slots() && own < GUARANTEED_SHARE * slots()),
+      );
+    this.#limit = limit;
+    this.#classes = {
+      read: perUser(queue, () => limit.value),
+      write: perUser(queue, () => limit.value),
+      scan: perUser(SCAN_QUEUE, () => MAX_SCANS),
     };
+    // Combined writes get cheaper in larger batches, so a low limit must not shrink those further.
+    this.#keys = {
+      read: perKey(MAX_REQUESTS_PER_KEY),
+      write: perKey(MAX_REQUESTS_PER_KEY, () => Math.max(limit.value, limit.initial)),
+    };
+    this.#plainWrites = perKey(MAX_PLAIN_WRITES_PER_KEY);
+    this.#semaphores = [this.#plainWrites, ...Object.values(this.#keys), ...Object.values(this.#classes)];
   }
 
   /**
    * Rejects a request before its body is read. This reserves nothing, because a client could otherwise
    * exhaust the budget by declaring bodies that it never sends.
    *
-   * @param user Empty for an anonymous request.
-   * @throws OverloadedError if the queue is full or `bodyBytes` would not fit into the memory budget.
+   * @throws OverloadedError if a queue is full, or `request.bytes` would not fit into the memory budget.
    */
-  check(requestClass: RequestClass, user: string, bodyBytes = 0): void {
-    if (this.#queues[requestClass].isFullFor(user)) throw new OverloadedError("queue_full");
-    if (!this.#budget.hasCapacityFor(Math.max(1, bodyBytes))) throw new OverloadedError("inflight_bytes");
+  check(request: ClientRequest): void {
+    const fits = this.#budget.hasCapacityFor(Math.max(1, request.bytes), request.user);
+    const error = this.#checkQueues(request) ?? (fits ? undefined : OUT_OF_MEMORY);
+    if (error !== undefined) throw this.reject(request, error);
   }
 
   /**
-   * Waits for a slot, for at most half of `timeoutMs`. Rejects with OverloadedError if the queue is full or
-   * the wait expires.
+   * Waits for a slot, for at most three quarters of the request's timeout. Rejects with OverloadedError.
+   *
+   * @param maxWaitMs For a client that never retries, but sends no more while it waits. Its request waits this long,
+   * however long the queue is.
    */
-  acquire(requestClass: RequestClass, user: string, timeoutMs: number): Promise<Slot> {
-    return this.#queues[requestClass].acquire(user, timeoutMs);
+  async acquire(request: ClientRequest, maxWaitMs?: number): Promise<Slot> {
+    const refusal = maxWaitMs === undefined ? this.#checkQueues(request) : undefined;
+    if (refusal !== undefined) throw this.reject(request, refusal);
+    const { operation, user, timeoutMs } = request;
+    const arrivedMs = performance.now();
+    const permits: Permit[] = [];
+    const releasePermits = (): void => {
+      for (let i = permits.length - 1; i >= 0; i--) permits[i]!();
+    };
+    let queued: Reservation | undefined;
+    try {
+      for (const [semaphore, name] of [
+        ...this.#keyQueues(request),
+        [this.#classes[OPERATIONS[operation]], user] as const,
+      ]) {
+        const permit = semaphore.tryAcquire(name);
+        if (permit === undefined) (queued ??= this.openReservation(user)).growTo(QUEUED_REQUEST_BYTES);
+        const wait = { arrivedMs, timeoutMs, maxWaitMs: maxWaitMs ?? MAX_WAIT_SHARE * timeoutMs };
+        permits.push(permit ?? (await semaphore.enqueue(name, wait)));
+      }
+    } catch (error) {
+      releasePermits();
+      throw this.reject(request, error as OverloadedError, performance.now() - arrivedMs);
+    } finally {
+      queued?.release();
+    }
+    this.#limit.started();
+    const queuedMs = performance.now() - arrivedMs;
+    const trace = { coordinator: undefined, unanswered: [] };
+    let result: RequestResult | undefined;
+    return {
+      timeoutMs: Math.max(1, Math.round(timeoutMs - queuedMs)),
+      trace,
+      record: (returned) => (result = returned),
+      release: () => {
+        const durationMs = performance.now() - arrivedMs;
+        const holdMs = result?.maybeApplied === true ? MIN_UNFINISHED_WRITE_MS - (durationMs - queuedMs) : 0;
+        this.#limit.finished();
+        if (holdMs > 0) setTimeout(releasePermits, Math.ceil(holdMs));
+        else releasePermits();
+        this.#monitor.finished(request, { result, trace, queuedMs, durationMs });
+      },
+    };
   }
 
-  /** Starts counting one request's bytes against the memory budget. */
-  openReservation(): Reservation {
-    return this.#budget.createReservation();
+  /** Counts and logs a rejection, and returns its error. Listeners call it for the limits that they check themselves. */
+  reject(request: ClientRequest, error: OverloadedError, queuedMs = 0): OverloadedError {
+    this.#limit.rejected();
+    const result = { kind: "failed", code: "overloaded", message: error.message } as const;
+    this.#monitor.finished(request, { result, trace: undefined, queuedMs, durationMs: queuedMs });
+    return error;
+  }
+
+  /** Starts counting the bytes of one request against the memory budget. */
+  openReservation(user: string): Reservation {
+    return this.#budget.createReservation(user);
+  }
+
+  /** Whether a user may take on requests that will need more memory when they run. */
+  hasSpareMemory(user: string): boolean {
+    return this.#budget.bytesOf(user) < this.#budget.maxBytes / 2 && this.#budget.hasCapacityFor(1, user);
   }
 
   get isUnderPressure(): boolean {
@@ -118,141 +229,239 @@ export class Admission {
   }
 
   /** For metrics. `requests` counts both running and queued requests. */
-  load(): { requests: number; queued: number; inflightBytes: number } {
-    const queues = Object.values(this.#queues);
-    const running = queues.reduce((sum, queue) => sum + queue.running, 0);
-    const queued = queues.reduce((sum, queue) => sum + queue.queued, 0);
-    return { requests: running + queued, queued, inflightBytes: this.#budget.inflightBytes };
+  load(): { requests: number; queued: number; limit: number; inflightBytes: number } {
+    const running = Object.values(this.#classes).reduce((sum, semaphore) => sum + semaphore.running, 0);
+    const queued = this.#semaphores.reduce((sum, semaphore) => sum + semaphore.queued, 0);
+    const { inflightBytes } = this.#budget;
+    return { requests: running + queued, queued, limit: this.#limit.value, inflightBytes };
+  }
+
+  #checkQueues(request: ClientRequest): OverloadedError | undefined {
+    const { operation, user, timeoutMs } = request;
+    const maxWaitMs = OVERLOAD_WAIT_SHARE * timeoutMs;
+    if (this.#classes[OPERATIONS[operation]].isFull(user, maxWaitMs)) return QUEUE_FULL;
+    const hasHotKey = this.#plainWrites.queued + this.#keys.read.queued + this.#keys.write.queued > 0;
+    const isHot = hasHotKey && this.#keyQueues(request).some(([keys, name]) => keys.isFull(name, maxWaitMs));
+    return isHot ? HOT_KEY : undefined;
+  }
+
+  /** The queues that a request passes before its user's. Users share none, or one could lock the others out of a key. */
+  #keyQueues({ operation, user, name: stored }: ClientRequest): (readonly [FairSemaphore, name: string])[] {
+    const requestClass = OPERATIONS[operation];
+    if (stored?.key === undefined || requestClass === "scan") return [];
+    const { bucket, key, sort } = toClientName({ bucket: stored.bucket, key: stored.key });
+    const name = `${user} ${bucket.length} ${key.length} ${toLatin1(bucket)}${toLatin1(key)}`;
+    const keyQueue = [this.#keys[requestClass], name] as const;
+    if (operation !== "put" && operation !== "delete" && operation !== "renew") return [keyQueue];
+    return sort === undefined
+      ? [[this.#plainWrites, name]]
+      : [[this.#plainWrites, name + toLatin1(sort)], keyQueue];
   }
 }
 
-interface QueueLimits {
-  readonly maxRunning: number;
-  readonly maxQueued: number;
-  readonly maxBurstMs: number;
-  readonly overloadWaitMs: number;
-}
+/** How long the running requests of a class should keep the event loop busy. Every request waits about this long. */
+const TARGET_MS = 100;
+/** Fewer running requests share too few commits and messages, so the limit falls below this only at `MAX_LATENCY_MS`. */
+const EFFICIENT_CONCURRENCY = 48;
+const MAX_LATENCY_MS = 400;
+/**
+ * What a rejection costs, relative to a request that is served. Without this allowance, a flood of rejections would
+ * look like expensive requests and lower the limit, which would cause even more rejections.
+ */
+const REJECTION_COST = 1 / 4;
+const MIN_CONCURRENCY = 8;
+const WINDOW_MS = 250;
 
 /**
- * A counting semaphore whose queue timeout follows CoDel (Maurer, "Fail at Scale", ACM Queue 2015). A burst
- * drains, so its requests may wait long. Under overload the queue never drains, so they are rejected early,
- * while the client still has time to try another node.
+ * The number of requests that may run at once. By Little's law, that is the target latency divided by the event loop's
+ * time per request. For example, requests that take 1 ms each get 100 slots, those that take 4 ms get 48, and those that
+ * take 25 ms get 16.
  *
- * A node that is short of CPU runs and queues only as many requests as it can finish well within the timeout of
- * the next one. Otherwise clients time out and reconnect, and their requests then wait in the kernel's accept
- * queue, where they cannot be rejected, until the node works only for clients that have gone.
- *
- * Two rules keep one user from locking out the others: no user may fill more than half of the queue, and a
- * user below the guaranteed share bypasses it. Bypassing requests can at most double `maxRunning`.
+ * Only the time in which the event loop is busy counts, because fewer requests would not speed up a slow disk or a
+ * distant peer. A node starts at a low limit, since it is several times slower until its code has been compiled.
  */
-class RequestQueue {
-  readonly #limits: QueueLimits;
-  /** The function that starts each queued request, in order of arrival. */
-  readonly #waiters = new Map<() => void, { readonly user: string; readonly timeoutMs: number }>();
-  readonly #runningByUser = new UserCounts();
-  readonly #queuedByUser = new UserCounts();
-  #lastEmptyMs = 0;
-  /** The event loop's time per request, by Little's law from the last one that finished. 0 under light load. */
-  #costMs = 0;
-  running = 0;
+class ConcurrencyLimit {
+  readonly initial: number;
+  value: number;
+  readonly #max: number;
+  readonly #timeoutScale: number;
+  readonly #onChanged: () => void;
+  #running = 0;
+  /** Undefined under light load, which says nothing about the cost of requests. */
+  #window:
+    { readonly startBusyMs: number; finished: number; rejected: number; mostRunning: number } | undefined;
 
-  constructor(limits: QueueLimits) {
-    this.#limits = limits;
+  constructor(max: number, timeoutScale: number, onChanged: () => void) {
+    this.#max = max;
+    this.#timeoutScale = timeoutScale;
+    this.#onChanged = onChanged;
+    this.value = this.initial = Math.min(max, EFFICIENT_CONCURRENCY);
   }
 
-  get queued(): number {
-    return this.#waiters.size;
+  started(): void {
+    this.#running += 1;
+    if (this.#window !== undefined)
+      this.#window.mostRunning = Math.max(this.#window.mostRunning, this.#running);
+    else if (this.#running >= MIN_CONCURRENCY / 2) this.#measure();
   }
 
-  isFullFor(user: string, timeoutMs = Infinity): boolean {
-    if (this.#canStart(user, timeoutMs)) return false;
-    const maxQueued = Math.min(this.#limits.maxQueued, this.#capacityWithin(timeoutMs));
-    return this.queued >= maxQueued || this.#queuedByUser.get(user) >= maxQueued / 2;
+  finished(): void {
+    this.#running -= 1;
+    if (this.#window !== undefined) this.#window.finished += 1;
   }
 
-  acquire(user: string, timeoutMs: number): Promise<Slot> {
-    if (this.#canStart(user, timeoutMs)) return Promise.resolve(this.#start(user, timeoutMs));
-    if (this.isFullFor(user, timeoutMs)) return Promise.reject(new OverloadedError("queue_full"));
+  rejected(): void {
+    if (this.#window !== undefined) this.#window.rejected += 1;
+  }
 
-    const enqueuedMs = performance.now();
-    if (this.queued === 0) this.#lastEmptyMs = enqueuedMs;
-    const isOverloaded = enqueuedMs - this.#lastEmptyMs > this.#limits.maxBurstMs;
-    const maxWaitMs = Math.min(timeoutMs / 2, isOverloaded ? this.#limits.overloadWaitMs : Infinity);
-
-    return new Promise((resolve, reject) => {
-      const dequeue = (): void => {
-        clearTimeout(timer);
-        this.#waiters.delete(start);
-        this.#queuedByUser.add(user, -1);
-      };
-      const start = (): void => {
-        dequeue();
-        resolve(this.#start(user, timeoutMs - (performance.now() - enqueuedMs)));
-      };
-      // Node.js keeps one timer list per distinct duration, hence the rounding.
-      const timer = setTimeout(() => {
-        dequeue();
-        reject(new OverloadedError("queue_timeout"));
-      }, Math.ceil(maxWaitMs));
-      this.#waiters.set(start, { user, timeoutMs });
-      this.#queuedByUser.add(user, 1);
+  #measure(): void {
+    const window = (this.#window = {
+      startBusyMs: busyMs(),
+      finished: 0,
+      rejected: 0,
+      mostRunning: this.#running,
     });
-  }
-
-  /** How many requests the event loop can finish in TIMEOUT_SHARE of `timeoutMs`. */
-  #capacityWithin(timeoutMs: number): number {
-    return this.#costMs > 0
-      ? Math.max(MIN_CONCURRENCY, (TIMEOUT_SHARE * timeoutMs) / this.#costMs)
-      : Infinity;
-  }
-
-  #canStart(user: string, timeoutMs: number): boolean {
-    const { maxRunning } = this.#limits;
-    if (this.running < Math.min(maxRunning, this.#capacityWithin(timeoutMs))) return true;
-    return this.running < 2 * maxRunning && this.#runningByUser.get(user) < GUARANTEED_SHARE * maxRunning;
-  }
-
-  #start(user: string, timeoutMs: number): Slot {
-    this.running += 1;
-    this.#runningByUser.add(user, 1);
-    const concurrency = this.running;
-    const startMs = concurrency < MIN_CONCURRENCY ? undefined : busyMs();
-    const release = (): void => {
-      if (startMs !== undefined) this.#costMs = (busyMs() - startMs) / Math.max(concurrency, this.running);
-      else if (this.running < MIN_CONCURRENCY) this.#costMs = 0;
-      this.#release(user);
+    const end = (): void => {
+      const spentMs = Math.max(1, busyMs() - window.startBusyMs) / this.#timeoutScale;
+      const isLoaded = window.mostRunning >= MIN_CONCURRENCY / 2;
+      // Running requests count too, so that the limit rises while all of them wait for a disk or a peer.
+      const atTarget = (TARGET_MS * Math.max(window.finished, window.mostRunning)) / spentMs;
+      const handled = window.finished + REJECTION_COST * window.rejected;
+      const atMaxLatency = Math.min(EFFICIENT_CONCURRENCY, (MAX_LATENCY_MS * handled) / spentMs);
+      const measured = Math.round(Math.max(atTarget, atMaxLatency, MIN_CONCURRENCY));
+      this.value = isLoaded ? Math.min(this.#max, measured) : this.initial;
+      this.#window = undefined;
+      if (isLoaded) this.#measure();
+      this.#onChanged();
     };
-    return { timeoutMs: Math.max(1, Math.round(timeoutMs)), release };
-  }
-
-  #release(user: string): void {
-    this.running -= 1;
-    this.#runningByUser.add(user, -1);
-    const { running } = this;
-    // Several may start if the cost has dropped. Stopping after them avoids a scan of the queue per request.
-    for (const [start, waiter] of this.#waiters) {
-      if (this.#canStart(waiter.user, waiter.timeoutMs)) start();
-      else if (this.running > running) return;
-    }
+    setTimeout(end, WINDOW_MS * this.#timeoutScale).unref();
   }
 }
 
-/** A clock that stops while the event loop is idle, because fewer requests would not speed up a slow disk or peer. */
+/** A clock that stops while the event loop is idle. */
 function busyMs(): number {
   return performance.eventLoopUtilization().active;
 }
 
-/** Holds only users with a nonzero count. */
-export class UserCounts {
-  readonly #counts = new Map<string, number>();
+/** Call it exactly once, to release the permit. */
+type Permit = () => void;
 
-  get(user: string): number {
-    return this.#counts.get(user) ?? 0;
+/** The durations count from `arrivedMs`, which is on the clock of `performance.now`. */
+interface Wait {
+  readonly arrivedMs: number;
+  readonly timeoutMs: number;
+  readonly maxWaitMs: number;
+}
+
+interface QueueLimits {
+  readonly maxLength: number;
+  /** This many requests may join a queue that was empty, however long they will wait. More indicate overload. */
+  readonly burstLength: number;
+}
+
+/** The requests of one user or key. */
+interface Queue {
+  readonly name: string;
+  running: number;
+  /** In order of arrival. Each function gives its request a permit, or rejects it if its time is up. */
+  waiters: Set<() => void> | undefined;
+  /** How many requests have joined since it was last empty. */
+  arrivals: number;
+  /** A moving average of how long a permit is held. 0 until the first one is released. */
+  holdMs: number;
+}
+
+/** A semaphore with one FIFO queue for each name. A free permit goes to the queue that holds the fewest. */
+class FairSemaphore {
+  readonly #limits: QueueLimits;
+  readonly #mayStart: (own: number, all: number) => boolean;
+  /** Those that have a running or a waiting request. */
+  readonly #queues = new InFlightMap<string, Queue>();
+  readonly #backlogged = new Set<Queue>();
+  running = 0;
+  queued = 0;
+
+  /** `mayStart` gets the number of permits that a queue holds, and that all queues hold. */
+  constructor(limits: QueueLimits, mayStart: (own: number, all: number) => boolean) {
+    this.#limits = limits;
+    this.#mayStart = mayStart;
   }
 
-  add(user: string, delta: number): void {
-    const count = this.get(user) + delta;
-    if (count === 0) this.#counts.delete(user);
-    else this.#counts.set(user, count);
+  /** Whether another request would exceed the queue's length, or wait for longer than this after a burst. */
+  isFull(name: string, maxWaitMs: number): boolean {
+    const queue = this.#queues.get(name);
+    if (queue?.waiters === undefined) return this.#limits.maxLength === 0;
+    const { waiters, arrivals, holdMs, running } = queue;
+    if (waiters.size >= this.#limits.maxLength) return true;
+    return arrivals >= this.#limits.burstLength && (waiters.size * holdMs) / Math.max(1, running) > maxWaitMs;
+  }
+
+  tryAcquire(name: string): Permit | undefined {
+    const queue = this.#queues.get(name);
+    if (queue?.waiters !== undefined || !this.#mayStart(queue?.running ?? 0, this.running)) return undefined;
+    return this.#grant(queue ?? this.#createQueue(name));
+  }
+
+  /** Waits for a permit. Rejects when the wait is over, or if too little of the timeout is left by then. */
+  enqueue(name: string, { arrivedMs, timeoutMs, maxWaitMs }: Wait): Promise<Permit> {
+    const queue = this.#queues.get(name) ?? this.#createQueue(name);
+    const waiters = (queue.waiters ??= new Set());
+    return new Promise((resolve, reject) => {
+      const leave = (hasExpired = false): void => {
+        const neededMs = Math.min(EXECUTION_MARGIN * queue.holdMs, timeoutMs / 2);
+        const isInTime =
+          !hasExpired && performance.now() - arrivedMs < Math.min(maxWaitMs, timeoutMs - neededMs);
+        clearTimeout(timer);
+        this.queued -= 1;
+        waiters.delete(leave);
+        if (isInTime) resolve(this.#grant(queue));
+        else reject(QUEUE_TIMEOUT);
+        if (waiters.size > 0) return;
+        queue.waiters = undefined;
+        queue.arrivals = 0;
+        this.#backlogged.delete(queue);
+        if (queue.running === 0) this.#queues.delete(name);
+      };
+      // Node.js keeps one timer list per distinct duration, hence the rounding.
+      const timer = setTimeout(() => leave(true), Math.ceil(arrivedMs + maxWaitMs - performance.now()));
+      this.queued += 1;
+      queue.arrivals += 1;
+      waiters.add(leave);
+      this.#backlogged.add(queue);
+    });
+  }
+
+  /** Starts all waiting requests that may start. */
+  dispatch(): void {
+    while (this.#backlogged.size > 0) {
+      let next: Queue | undefined;
+      for (const queue of this.#backlogged) if (queue.running < (next?.running ?? Infinity)) next = queue;
+      if (!this.#mayStart(next!.running, this.running)) return;
+      // Queues that hold equally many take turns.
+      this.#backlogged.delete(next!);
+      this.#backlogged.add(next!);
+      const [first] = next!.waiters!;
+      first!();
+    }
+  }
+
+  #createQueue(name: string): Queue {
+    const queue = { name, running: 0, waiters: undefined, arrivals: 0, holdMs: 0 };
+    this.#queues.set(name, queue);
+    return queue;
+  }
+
+  #grant(queue: Queue): Permit {
+    const grantedMs = performance.now();
+    this.running += 1;
+    queue.running += 1;
+    return () => {
+      const heldMs = performance.now() - grantedMs;
+      queue.holdMs = queue.holdMs === 0 ? heldMs : queue.holdMs + (heldMs - queue.holdMs) / 32;
+      this.running -= 1;
+      queue.running -= 1;
+      if (queue.running === 0 && queue.waiters === undefined) this.#queues.delete(queue.name);
+      this.dispatch();
+    };
   }
 }

@@ -146,6 +146,10 @@ const CLIENT_GAUGES: MetricTable<ReturnType<Admission["load"]>> = {
     "requests queued because the concurrency limit is reached",
     ({ queued }) => queued,
   ],
+  dynamokv_http_concurrency_limit: [
+    "requests that may run at once, for reads and writes separately; it falls while the node is short of CPU",
+    ({ limit }) => limit,
+  ],
   dynamokv_http_inflight_bytes: [
     "memory reserved by client requests; more are rejected at DYNAMOKV_MAX_INFLIGHT_BYTES",
     ({ inflightBytes }) => inflightBytes,

@@ -87,7 +87,7 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
     log: () => ({
       level: "warn",
       message:
-        "too many of this node's keys are watched; changes to further keys are noticed up to 15 s late",
+        "too many of this node's keys are watched; changes to some of them are noticed up to 15 s late",
       action: "watch fewer keys, or add nodes",
       throttleBy: "",
     }),

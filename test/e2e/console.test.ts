@@ -333,6 +333,15 @@ describe("cluster: the web console", function () {
     for (const { name } of nodes) await page.getByRole("button", { name, pressed: true }).waitFor();
   });
 
+  it("shows the busiest key", async () => {
+    await page.goto(printedUrl);
+    await page.getByRole("link", { name: "Top" }).click();
+    const row = page.getByRole("region", { name: "Keys" }).getByRole("row", { name: /^prices a b 100\.0%/ });
+    while (!(await row.isVisible()))
+      await (await fetch(`http://${nodes[0]!.client}/v1/kv/prices/a%20b`)).text();
+    await page.getByRole("region", { name: "Users" }).getByText("(anonymous)").waitFor();
+  });
+
   it("has no axe accessibility violations on any page, in light or dark mode", async () => {
     for (const colorScheme of ["light", "dark"] as const) {
       const context = await browser.newContext({ colorScheme, bypassCSP: true });
@@ -341,7 +350,7 @@ describe("cluster: the web console", function () {
       await other.addScriptTag({ path: AXE });
       // Only the color rules depend on the color scheme.
       const rules = colorScheme === "light" ? "" : `{ runOnly: ["color-contrast"] }`;
-      for (const name of ["Ring", "Nodes", "Data", "Repair", "Metrics"]) {
+      for (const name of ["Ring", "Nodes", "Data", "Repair", "Metrics", "Top"]) {
         await other.getByRole("link", { name }).click({ timeout: WAIT_MS });
         await other.locator("main").waitFor({ timeout: WAIT_MS });
         const violations = await other.evaluate(

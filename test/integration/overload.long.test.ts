@@ -1,11 +1,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
+import { Redis } from "ioredis";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
-/** More than the 256 running and 512 queued writes that one user may have by default. */
-const CLIENTS = 1_000;
+/** More than the 256 running and 1,024 queued writes that one user may have by default. */
+const CLIENTS = 1_500;
 const PROBES = 10;
 
 /** test/unit/node/http/overload.test.ts covers the individual limits. */
@@ -13,6 +14,21 @@ describe("cluster: a node with more clients than it admits", () => {
   const harness = new LocalClusterHarness();
   before(async () => expectCode(await harness.up(), 0));
   after(() => harness.remove());
+
+  it("counts every INCR of 600 clients of one key, and none is uncertain", async () => {
+    const nodes = harness.nodes(3);
+    const clients = Array.from({ length: 600 }, (_, i) => new Redis(`redis://${nodes[i % 3]!.redis}`));
+    try {
+      await Promise.all(
+        clients.map(async (client) => {
+          for (let i = 0; i < 10; i++) await client.incr("counter");
+        }),
+      );
+      expect(await clients[0]!.get("counter")).to.equal("6000");
+    } finally {
+      for (const client of clients) client.disconnect();
+    }
+  });
 
   it("rejects the excess, stays live and connected to its peers, and recovers by itself", async () => {
     const node = harness.nodes(3)[0]!;

@@ -321,3 +321,21 @@ export function equalsLatin1(text: string, bytes: Uint8Array): boolean {
   for (let i = 0; i < bytes.length; i++) if (text.charCodeAt(i) !== bytes[i]) return false;
   return true;
 }
+
+const ENCODED_BYTES = Array.from({ length: 256 }, (_, byte) =>
+  byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : `%${byte.toString(16).toUpperCase()}`,
+);
+
+/**
+ * Like `encodeURIComponent`, which cannot be used because a name need not be valid UTF-8. A client can use the result in
+ * a URL as it is.
+ */
+export function percentEncode(name: Uint8Array): string {
+  const text = new Uint8Array(3 * name.length);
+  let length = 0;
+  for (let at = 0; at < name.length; at++) {
+    const encoded = ENCODED_BYTES[name[at]!]!;
+    for (let i = 0; i < encoded.length; i++) text[length++] = encoded.charCodeAt(i);
+  }
+  return decodeUtf8(text.subarray(0, length));
+}

@@ -34,7 +34,7 @@ export function readPage(source: PageSource, request: PageOptions, deps: ReadDep
 
 export type PageDeps = CoordinatorDeps & { readonly pages: PageStore };
 
-type PageOptions = Pick<PageRequest, "limit" | "projection" | "options" | "reservation">;
+type PageOptions = Pick<PageRequest, "limit" | "projection" | "options" | "reservation" | "trace">;
 
 /** The rows that a page is read from: those with after < cursor <= through. */
 export interface PageSource {
@@ -198,8 +198,8 @@ class PageScan {
   }
 
   #plan(key: BucketKey, timeoutMs: number, pr?: number) {
-    const { reservation, options } = this.#request;
-    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation }, this.#deps);
+    const { reservation, trace, options } = this.#request;
+    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation, trace }, this.#deps);
   }
 
   async #yieldIfDue(): Promise<void> {
@@ -246,7 +246,7 @@ export async function queryOwner<Query extends PageQuery | RangeQuery>(
       node,
       endpoint,
       { ringVersion: plan.ring, body: query },
-      { timeoutMs },
+      { timeoutMs, unanswered: plan.trace?.unanswered },
     );
     if (response === undefined) return { status: "failed", message: status };
     if (!isStale(response)) return response;

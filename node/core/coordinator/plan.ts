@@ -36,8 +36,9 @@ import type {
   RequestedTimeToLive,
   RequestError,
   RequestErrorCode,
-  BucketKey,
+  GetRequest,
   RequestOptions,
+  RequestTrace,
   TimeToLive,
 } from "./types.ts";
 
@@ -90,6 +91,7 @@ export interface RequestPlan extends RingPlan {
   readonly options: RequestOptions;
   /** See `ClientRequest` in types.ts. */
   readonly reservation: Reservation | undefined;
+  readonly trace: RequestTrace | undefined;
   /** On the coordinator's monotonic clock. */
   readonly deadlineMs: number;
   /** Nodes that did not respond to this request. They still appear connected, but may be down. */
@@ -111,7 +113,7 @@ interface RingPlan {
 const noNodes: ReadonlySet<NodeId> = new Set();
 
 export function planRequest(
-  request: BucketKey & { options: RequestOptions; reservation?: Reservation | undefined },
+  request: Omit<GetRequest, "requestId">,
   deps: CoordinatorDeps,
 ): RequestPlan | RequestError {
   const ring = deps.ring.current();
@@ -126,7 +128,7 @@ export function planRequest(
       "`dynamokv status`)";
     return requestError("no_ring", message);
   }
-  const { options, reservation } = request;
+  const { options, reservation, trace } = request;
   const position = positionOf(request, deps.hash);
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
   const quorum = resolveQuorumFor(routes, options, deps.settings);
@@ -140,6 +142,7 @@ export function planRequest(
     position,
     options,
     reservation,
+    trace,
     ring,
     routes,
     zoneOf: createZoneLookup(ring),

@@ -1,5 +1,6 @@
 import type { CoreError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
+import type { NodeId } from "../node-id.ts";
 import type { DocumentOperation } from "../version/document-update.ts";
 import type { VisibleSibling } from "../version/kind.ts";
 
@@ -44,11 +45,20 @@ export interface RequestedTimeToLive {
     { readonly expiresAtMs: number; readonly renewableUntilMs?: number | undefined } | undefined;
 }
 
+/** Where a request has spent its time, for the log line of one that is slow or fails. The coordinator fills it in. */
+export interface RequestTrace {
+  /** The last node that was asked to coordinate. Undefined if that was left to the node that received the request. */
+  coordinator: NodeId | undefined;
+  /** The peer of each call that has had no response. */
+  readonly unanswered: NodeId[];
+}
+
 interface ClientRequest extends BucketKey {
   readonly requestId: string;
   readonly options: RequestOptions;
   /** The memory reservation to which the records read for this request are charged. */
   readonly reservation?: Reservation | undefined;
+  readonly trace?: RequestTrace | undefined;
 }
 
 /**
@@ -135,6 +145,7 @@ export interface PageRequest {
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;
+  readonly trace?: RequestTrace | undefined;
 }
 
 /**
@@ -153,6 +164,7 @@ interface RangeSelection extends BucketKey {
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;
+  readonly trace?: RequestTrace | undefined;
 }
 
 /** Requests one page of items in sort key order. The page ends early like that of a scan. */

@@ -271,8 +271,11 @@ class Subscribers {
   add(position: PositionKey, node: NodeId): void {
     const { clock, observer } = this.#deps;
     const nodes = this.#byPosition.get(position)?.nodes;
-    if (nodes === undefined && this.#byPosition.size >= MAX_SUBSCRIBED_KEYS)
-      return observer.event({ kind: "watch_subscription_dropped" });
+    // The oldest one has most likely been abandoned, because a watch that still waits subscribes again.
+    if (!this.#byPosition.delete(position) && this.#byPosition.size >= MAX_SUBSCRIBED_KEYS) {
+      this.#byPosition.delete(this.#byPosition.keys().next().value!);
+      observer.event({ kind: "watch_subscription_dropped" });
+    }
     const expiresAtMs = clock.monotonicMs() + SUBSCRIPTION_TTL_MS;
     this.#byPosition.set(position, { nodes: (nodes ?? new Set<NodeId>()).add(node), expiresAtMs });
     this.#scheduleSweep();

@@ -20,6 +20,7 @@ import type { NodeId } from "../../core/node-id.ts";
 import type { AdminQueryHandler, AdminQueryRelay } from "../../core/ports/transport.ts";
 import type { PartitionRoutes, PlanningRing } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
+import type { RequestMonitor, Usage } from "../../server/request-monitor.ts";
 import { HttpError } from "../errors.ts";
 import { parseName } from "../params.ts";
 import type { AdminError } from "./bodies.ts";
@@ -46,6 +47,8 @@ interface ClusterViewDeps {
 const REPORT_TIMEOUT_MS = 800;
 /** Timeout for a query that is forwarded for an administrator, which may read from disk. */
 const FORWARD_TIMEOUT_MS = 5_000;
+/** Longer than for a report, because the counts of an overloaded node matter most. */
+const COUNT_MARGIN_MS = 3_000;
 
 /** The cluster as seen from this node. Peers are queried over the existing peer connections. */
 export class ClusterView {
@@ -85,6 +88,28 @@ export class ClusterView {
     const targets = members.filter(({ state, reachable }) => state !== "none" && reachable);
     const responses = await Promise.all(targets.map((member) => this.#send(member, COMPARE)));
     return targets.filter((_, i) => responses[i] !== undefined).map(({ id }) => names.of(id));
+  }
+
+  /** Has every reachable member count the requests that it receives in the next `seconds`. */
+  async countRequests(seconds: number): Promise<{ usages: Usage[]; missingNodes: string[] }> {
+    const { status, handleQuery, queries, timeoutScale } = this.#deps;
+    const { members } = status.members();
+    const names = new NodeNames(members);
+    const targets = members.filter(({ state, self }) => self || state !== "none");
+    const query = `${COUNT}${seconds}`;
+    const timeoutMs = 1_000 * seconds + COUNT_MARGIN_MS * timeoutScale;
+    const responses = await Promise.all(
+      targets.map(({ id, self }) =>
+        self ? handleQuery(query) : queries.query(id as NodeId, query, timeoutMs),
+      ),
+    );
+    return {
+      usages: responses.filter((response) => response !== undefined) as Usage[],
+      missingNodes: targets
+        .filter((_, i) => responses[i] === undefined)
+        .map(({ id }) => names.of(id))
+        .sort(),
+    };
   }
 
   /** Takes at most the timeout of a report. With `owners`, the result includes the owners of each partition. */
@@ -356,14 +381,18 @@ function sum(values: readonly number[]): number {
 const REPORT = "report";
 /** Starts anti-entropy with all peer replicas, without waiting for it to finish. */
 export const COMPARE = "compare";
+/** Followed by a number of seconds. */
+const COUNT = "count/";
 
 /** Creates the handler for admin queries about this node. */
 export function createQueryHandler(
   status: Pick<NodeStatus, ForwardableRoute>,
   runAntiEntropy: () => void,
+  monitor: Pick<RequestMonitor, "count">,
 ): AdminQueryHandler {
   return async (query) => {
     if (query === REPORT) return buildSelfReport(status.status(), status.history());
+    if (query.startsWith(COUNT)) return monitor.count(Number(query.slice(COUNT.length)));
     if (query === COMPARE) {
       runAntiEntropy();
       return {};

@@ -15,12 +15,14 @@ import type {
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
 import { HttpError } from "../errors.ts";
 import { addAuditDetails } from "./audit.ts";
+import type { AdminAuth } from "./auth.ts";
 import { type AdminError, invalidBody } from "./bodies.ts";
 import type { ClusterView } from "./cluster.ts";
 import type { BootstrapParams, NodeAdmin } from "./node-admin.ts";
 import type { PlannedChange, RingAdmin } from "./ring.ts";
 import type { Handlers } from "./router.ts";
 import { NO_RING_ERROR, type NodeStatus } from "./status.ts";
+import { findTop } from "./top.ts";
 
 /** One handler for each route of common/api/routes.ts. A missing one does not compile. */
 
@@ -28,16 +30,21 @@ export interface HandlerDeps {
   readonly status: Pick<NodeStatus, keyof NodeStatus>;
   readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
   readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
-  readonly cluster: Pick<ClusterView, "read" | "query" | "startAntiEntropy">;
+  readonly cluster: Pick<ClusterView, "read" | "query" | "startAntiEntropy" | "countRequests">;
   readonly access: Pick<AclReplicator, "rules" | "etag" | "replace">;
 }
 
-export function createHandlers({ status, admin, ringChanges, cluster, access }: HandlerDeps): Handlers {
+export function createHandlers(
+  { status, admin, ringChanges, cluster, access }: HandlerDeps,
+  auth: Pick<AdminAuth, "requireAdministrator">,
+): Handlers {
   return {
     cluster: ({ owners = false }) => cluster.read({ owners }),
     status: () => status.status(),
     members: () => status.members(),
     history: () => status.history(),
+    top: ({ seconds = 10, limit = 10 }, { req }) =>
+      findTop({ seconds, limit }, auth.requireAdministrator(req), { cluster, status }),
     ring: () => {
       const ring = status.ring();
       if (ring === undefined) throw new HttpError(404, "no_ring", NO_RING_ERROR.message);

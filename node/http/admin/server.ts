@@ -197,7 +197,7 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
     ),
   );
   const forward = (node: string, path: string): Promise<object> => cluster.query(node, path);
-  app.use(serveRoutes(createHandlers(options), { auth, forward, ring: () => status.ring() }));
+  app.use(serveRoutes(createHandlers(options, auth), { auth, forward, ring: () => status.ring() }));
   addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
 }

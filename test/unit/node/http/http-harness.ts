@@ -102,7 +102,12 @@ export class HttpHarness {
       audit: { authenticationFailed: (entry) => void this.failedAuthentications.push(entry) },
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
-    this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));
+    this.admission = new Admission({
+      maxRunning: maxRequests,
+      budget: new MemoryBudget(maxInflightBytes),
+      monitor: { finished: () => {} },
+      timeoutScale: 1,
+    });
     this.service.onWritten = ({ bucket, key }) =>
       this.watches.subscribers.written({
         bucket,

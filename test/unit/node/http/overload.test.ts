@@ -49,7 +49,6 @@ describe("client port: overload and slow clients", () => {
     const open = blockStore(node);
     const statuses = burst(node, 500, "PUT");
     await until(() => node.admission.load().requests === 500);
-    expect(node.service.puts.length).to.equal(256);
     open();
     expect(new Set(await statuses)).to.deep.equal(new Set([204]));
   });
@@ -57,8 +56,8 @@ describe("client port: overload and slow clients", () => {
   it("serves reads while a slow disk holds every write slot, and recovers afterwards", async () => {
     const node = await start({ maxRequests: 2 });
     const open = blockStore(node);
-    const statuses = burst(node, 6, "PUT");
-    await until(() => node.admission.load().requests === 6);
+    const statuses = burst(node, 2 + 8, "PUT");
+    await until(() => node.admission.load().requests === 2 + 8);
     node.service.gate = undefined;
 
     const rejected = await sendRequest(node, request("PUT", "/v1/kv/b/k", [], "v"));
@@ -74,6 +73,20 @@ describe("client port: overload and slow clients", () => {
     expect(node.admission.load()).to.include({ requests: 0, inflightBytes: 0 });
   });
 
+  it("rejects the puts of a hot key, and serves the same user's other keys", async () => {
+    const node = await start({ maxRequests: 4 });
+    const open = blockStore(node);
+    const put = (key: string) =>
+      sendRequest(node, request("PUT", `/v1/kv/b/${key}?timeout_ms=60000`, [], "v"));
+    const hot = Promise.all(Array.from({ length: 2 + 16 }, () => put("hot")));
+    await until(() => node.admission.load().requests === 2 + 16 && node.service.puts.length === 2);
+    node.service.gate = undefined;
+    expect((await put("hot")).body.toString()).to.include("too many queued requests for this key");
+    expect((await put("other")).status).to.equal(204);
+    open();
+    await hot;
+  });
+
   it("serves other reads while 200 wait for an unresponsive peer", async () => {
     const node = await start({});
     const open = blockStore(node);
@@ -85,14 +98,14 @@ describe("client port: overload and slow clients", () => {
     await stuck;
   });
 
-  it("serves other users while one holds every slot and its half of the queue", async () => {
+  it("serves other users while one holds every slot and has a full queue", async () => {
     const node = await start({ maxRequests: 16 });
     node.access = new Access({ ...rulesFor([{ name: "b", permissions: ["read"] }]), anonymous: "read" });
     const greedy = [`Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`];
     clock.freeze();
     const open = blockStore(node);
-    const flood = burst(node, 16 + 32, "GET", greedy);
-    await until(() => node.admission.load().requests === 16 + 32);
+    const flood = burst(node, 16 + 64, "GET", greedy);
+    await until(() => node.admission.load().requests === 16 + 64);
     node.service.gate = undefined;
     expect(await burst(node, 1, "GET", greedy)).to.deep.equal([503]);
     expect(await burst(node, 1, "GET")).to.deep.equal([404]);

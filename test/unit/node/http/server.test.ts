@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import type { RequestErrorCode } from "../../../../node/core/coordinator/types.ts";
+import { until } from "../../until.ts";
 import { describeBadInput } from "./bad-input-catalog.ts";
 import { HttpHarness } from "./http-harness.ts";
 import { failed } from "./cluster-service.ts";
@@ -297,7 +298,9 @@ describe("client port", () => {
     expect(put.body.toString()).to.include('"maybeApplied":true').and.not.include("injected");
     expect(harness.observed).to.include("failed Error: injected");
     expect((await send(request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
-    expect(harness.admission.load()).to.include({ requests: 0, inflightBytes: 0 });
+    await until(
+      () => harness.admission.load().requests === 0 && harness.admission.load().inflightBytes === 0,
+    );
   });
 
   it("serves the routing table, with 503 if there is no ring and 405 for other methods", async () => {

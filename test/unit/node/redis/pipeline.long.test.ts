@@ -76,7 +76,7 @@ describe("pipelined Redis commands", () => {
 
   it("retry a read that failed for lack of memory", async () => {
     await storeLongValue();
-    const others = harness.http.admission.openReservation();
+    const others = harness.http.admission.openReservation("");
     others.grow(7.5 * MIB);
     client.send(["STRLEN", "long"]);
     await until("the first read", () => harness.http.service.gets.length > 0);

@@ -2,19 +2,23 @@ import { mock } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { expect } from "chai";
 import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
-import {
-  Admission,
-  type OverloadedError,
-  type RequestClass,
-  type Slot,
-} from "../../../../node/server/admission.ts";
+import { toStoredName } from "../../../../node/core/version/item-name.ts";
+import { Admission, type OverloadedError, type Slot } from "../../../../node/server/admission.ts";
+import type { ClientRequest } from "../../../../node/server/request-monitor.ts";
 import { FakeClock } from "../../fake-clock.ts";
 
 describe("admission control", () => {
   const clock = new FakeClock();
   let admission: Admission;
+  let budget: MemoryBudget;
   /** How long the event loop has been busy. */
   let busyMs: number;
+  let lastKey = 0;
+
+  function start(maxRunning: number, budgetBytes = 64_000_000): void {
+    budget = new MemoryBudget(budgetBytes);
+    admission = new Admission({ maxRunning, budget, monitor: { finished: () => {} }, timeoutScale: 1 });
+  }
 
   afterEach(() => mock.restoreAll());
 
@@ -22,94 +26,96 @@ describe("admission control", () => {
     clock.freeze();
     busyMs = 0;
     mock.method(performance, "eventLoopUtilization", () => ({ active: busyMs }));
-    admission = new Admission(16, new MemoryBudget(1_000_000));
+    start(16);
   });
 
   interface Request {
-    /** "queued", "running", or the reason for the rejection. */
+    /** "queued", "running", "finished", or the reason for the rejection. */
     state: string;
     slot?: Slot;
   }
 
-  async function send(
-    count: number,
-    {
-      user = "a",
-      kind = "read",
-      timeoutMs = 4_000,
-    }: { user?: string; kind?: RequestClass; timeoutMs?: number } = {},
-  ) {
+  type Options = Partial<ClientRequest> & { key?: string; maxWaitMs?: number };
+
+  /** Each request has its own key, unless one is given. */
+  async function send(count: number, { key, maxWaitMs, ...fields }: Options = {}): Promise<Request[]> {
     const requests = Array.from({ length: count }, () => {
       const request: Request = { state: "queued" };
-      admission.acquire(kind, user, timeoutMs).then(
-        (slot) => Object.assign(request, { state: "running", slot }),
-        (error: OverloadedError) => (request.state = error.reason),
-      );
+      const name = { bucket: Buffer.from("b"), key: Buffer.from(key ?? String(lastKey++)) };
+      admission
+        .acquire({ operation: "get", user: "a", name, bytes: 0, timeoutMs: 4_000, ...fields }, maxWaitMs)
+        .then(
+          (slot) => Object.assign(request, { state: "running", slot }),
+          (error: OverloadedError) => (request.state = error.reason),
+        );
       return request;
     });
     await setImmediate();
     return requests;
   }
 
-  const states = (requests: readonly Request[]): string[] => requests.map(({ state }) => state);
+  /** Finishes those that are running. */
+  async function finish(requests: readonly Request[]): Promise<void> {
+    for (const request of requests.filter(({ state }) => state === "running")) {
+      request.state = "finished";
+      request.slot!.release();
+    }
+    await setImmediate();
+  }
+
+  function tally(requests: readonly Request[]): Record<string, number> {
+    const counts: Record<string, number> = {};
+    for (const { state } of requests) counts[state] = (counts[state] ?? 0) + 1;
+    return counts;
+  }
 
   it("starts queued requests in order of arrival, with the rest of their timeout", async () => {
-    const [running] = await send(16);
+    const running = await send(16);
     const queued = await send(2);
     await clock.advance(300);
-    running!.slot!.release();
-    await setImmediate();
-    expect(states(queued)).to.deep.equal(["running", "queued"]);
+    await finish(running.slice(0, 1));
+    expect(queued.map(({ state }) => state)).to.deep.equal(["running", "queued"]);
     expect(queued[0]!.slot!.timeoutMs).to.equal(3_700);
   });
 
-  it("rejects a request after half of its timeout", async () => {
+  it("rejects a request after three quarters of its timeout, also if no other one finishes", async () => {
     await send(16);
-    const queued = await send(1);
-    await clock.advance(1_999);
-    expect(states(queued)).to.deep.equal(["queued"]);
+    const queued = await send(1, { timeoutMs: 400 });
+    await clock.advance(299);
+    expect(tally(queued)).to.deep.equal({ queued: 1 });
     await clock.advance(1);
-    expect(states(queued)).to.deep.equal(["queue_timeout"]);
+    expect(tally(queued)).to.deep.equal({ queue_timeout: 1 });
     expect(admission.load()).to.include({ requests: 16, queued: 0 });
   });
 
-  it("rejects after 100 ms once the queue has not been empty for a second, until it drains", async () => {
-    await send(16);
-    await send(1);
-    await clock.advance(1_001);
-    const duringOverload = await send(1);
-    await clock.advance(100);
-    expect(states(duringOverload)).to.deep.equal(["queue_timeout"]);
-
-    await clock.advance(1_000);
-    const afterwards = await send(1);
-    await clock.advance(500);
-    expect(states(afterwards)).to.deep.equal(["queued"]);
+  it("queues a burst, but then rejects on arrival what would wait for over a quarter of its timeout", async () => {
+    const running = await send(16);
+    await clock.advance(800);
+    const burst = await send(2);
+    // Sixteen slots that are held for 800 ms each serve one request every 50 ms.
+    await finish(running.slice(0, 1));
+    burst.push(...(await send(30)));
+    expect(tally(burst)).to.deep.equal({ running: 1, queued: 31 });
+    expect(tally(await send(1))).to.deep.equal({ queue_full: 1 });
+    expect(tally(await send(1, { timeoutMs: 8_000 }))).to.deep.equal({ queued: 1 });
+    expect(tally(await send(100, { maxWaitMs: 3_000 })), "Redis commands").to.deep.equal({ queued: 100 });
   });
 
-  it("keeps the long wait for scans", async () => {
-    await send(3, { kind: "scan" });
-    await clock.advance(1_001);
-    const page = await send(1, { kind: "scan" });
-    await clock.advance(500);
-    expect(states(page)).to.deep.equal(["queued"]);
+  it("never takes the queue of scans for overload", async () => {
+    const pages = await send(20, { operation: "scan", name: undefined });
+    await clock.advance(1_200);
+    await finish(pages.slice(0, 1));
+    pages.push(...(await send(16, { operation: "scan", name: undefined })));
+    expect(tally(pages)).to.deep.equal({ finished: 1, running: 2, queued: 32, queue_full: 1 });
   });
 
-  it("limits one user to half of the queue, and all users to the whole queue", async () => {
-    await send(100, { user: "a" });
-    expect(admission.load()).to.include({ requests: 16 + 32, queued: 32 });
-    await send(100, { user: "b" });
-    expect(admission.load().queued).to.equal(64);
-    expect(states(await send(2, { user: "c" }))).to.deep.equal(["running", "queue_full"]);
-  });
-
-  it("starts a user's queued request when that user falls below the guaranteed share", async () => {
-    await send(16, { user: "a" });
-    const [waitingA] = await send(1, { user: "a" });
-    const [running, waitingB] = await send(2, { user: "b" });
-    running!.slot!.release();
-    await setImmediate();
-    expect(states([waitingA!, waitingB!])).to.deep.equal(["queued", "running"]);
+  it("starts a request at once beside a user with a full queue, and then shares the slots equally", async () => {
+    const noisy = await send(100, { user: "noisy" });
+    expect(tally(noisy)).to.deep.equal({ running: 16, queued: 64, queue_full: 20 });
+    const other = await send(20, { user: "other" });
+    expect(tally(other)).to.deep.equal({ running: 1, queued: 19 });
+    await finish(noisy);
+    expect([tally(noisy)["running"], tally(other)["running"]]).to.deep.equal([8, 8]);
   });
 
   it("runs at most twice the limit, however many users claim their guaranteed share", async () => {
@@ -117,45 +123,110 @@ describe("admission control", () => {
     expect(admission.load()).to.include({ requests: 40, queued: 8 });
   });
 
-  describe("on a node that is short of CPU", () => {
-    beforeEach(() => (admission = new Admission(256, new MemoryBudget(1_000_000))));
+  for (const [operation, slots] of [
+    ["get", 24],
+    ["put", 12],
+    ["delete", 12],
+    ["update", 24],
+    ["conditional", 24],
+  ] as const)
+    it(`leaves slots for a user's other keys beside a hot key: ${operation}`, async () => {
+      start(256);
+      const hot = await send(2_000, { operation, key: "hot" });
+      expect(tally(hot)).to.deep.equal({ running: slots, queued: 1_024, hot_key: 2_000 - 1_024 - slots });
+      expect(tally(await send(20, { operation }))).to.deep.equal({ running: 20 });
+      expect(tally(await send(1, { operation, key: "hot", user: "b" }))).to.deep.equal({ running: 1 });
+      while (hot.some(({ state }) => state === "running")) await finish(hot);
+      expect(admission.load()).to.include({ requests: 21, queued: 0 });
+    });
 
-    /** Runs `count` requests together, which keeps the event loop busy for `costMs` each. */
-    async function serve(count: number, costMs: number): Promise<void> {
-      const requests = await send(count);
-      busyMs += count * costMs;
-      for (const { slot } of requests) slot!.release();
+  it("frees a key's slot when its request times out in the user's queue", async () => {
+    const running = await send(16);
+    await send(8, { key: "hot", timeoutMs: 4 });
+    await clock.advance(3);
+    await finish(running);
+    expect(tally(await send(8, { key: "hot" }))).to.deep.equal({ running: 8 });
+  });
+
+  it("leaves slots for a user's other keys beside a hot collection", async () => {
+    start(256);
+    const items: Request[] = [];
+    for (let i = 0; i < 100; i++) {
+      const name = toStoredName({ bucket: Buffer.from("b"), key: Buffer.from("hot"), sort: Buffer.of(i) });
+      items.push(...(await send(1, { operation: "put", name })));
+    }
+    expect(tally(items)).to.deep.equal({ running: 24, queued: 76 });
+  });
+
+  it("does not start a queued request that has too little time left to finish", async () => {
+    const running = await send(16);
+    const queued = await send(1, { timeoutMs: 800, maxWaitMs: 700 });
+    await clock.advance(500);
+    await finish(running);
+    expect(tally(queued)).to.deep.equal({ queue_timeout: 1 });
+  });
+
+  it("keeps the slot of a write that has timed out at once, because the disk still has it", async () => {
+    const requests = await send(17, { operation: "put" });
+    requests[0]!.slot!.record({ kind: "failed", maybeApplied: true });
+    await finish(requests.slice(0, 1));
+    expect(requests[16]!.state).to.equal("queued");
+    await clock.advance(100);
+    expect(requests[16]!.state).to.equal("running");
+  });
+
+  it("leaves a quarter of the memory budget to the others, whatever one user holds or queues", async () => {
+    start(16, 1_000_000);
+    admission.openReservation("noisy").grow(900_000);
+    expect(budget.hasCapacityFor(1, "noisy")).to.equal(true);
+    await send(16 + 64, { user: "noisy" });
+    expect(budget.hasCapacityFor(1, "noisy")).to.equal(false);
+    expect(budget.hasCapacityFor(250_000, "other")).to.equal(true);
+    admission.openReservation("third").grow(250_000);
+    expect(budget.hasCapacityFor(1, "other")).to.equal(false);
+  });
+
+  describe("concurrency limit", () => {
+    beforeEach(() => start(256));
+
+    /** Keeps the node saturated for two seconds with requests that take `costMs` of its event loop each. */
+    async function saturate(costMs: number): Promise<Request[]> {
+      let requests = await send(300, { timeoutMs: 60_000 });
+      for (let elapsedMs = 0; elapsedMs < 2_000; elapsedMs += 25) {
+        const done = requests.filter(({ state }) => state === "running").slice(0, 25 / costMs);
+        busyMs += 25;
+        await finish(done);
+        requests = [
+          ...requests.filter((each) => !done.includes(each)),
+          ...(await send(done.length, { maxWaitMs: 60_000 })),
+        ];
+        await clock.advance(25);
+      }
+      return requests;
     }
 
-    it("runs what fits into a quarter of the timeout, queues half as much, and rejects the rest at once", async () => {
-      await serve(200, 10);
-      expect(states(await send(200)).slice(150)).to.deep.equal(Array(50).fill("queue_full"));
-      expect(admission.load()).to.include({ requests: 100 + 50, queued: 50 });
-      expect(states(await send(1, { timeoutMs: 8_000 }))).to.deep.equal(["running"]);
-      expect(states(await send(17, { user: "b" })).slice(15)).to.deep.equal(["running", "queued"]);
+    for (const [costMs, limit] of [
+      [1, 100],
+      [5, 48],
+      [25, 16],
+    ] as const)
+      it(`is ${limit} for requests that take ${costMs} ms of CPU time`, async () => {
+        await saturate(costMs);
+        expect(admission.load().limit).to.equal(limit);
+      });
+
+    it("starts low, and rises to the maximum while requests wait for a disk or a peer", async () => {
+      const requests = await send(300);
+      expect(tally(requests)["running"]).to.equal(48);
+      await clock.advance(250);
+      expect(tally(requests)["running"]).to.equal(256);
     });
 
-    it("starts the queued requests as soon as requests are fast again", async () => {
-      await serve(200, 10);
-      const requests = await send(150);
-      busyMs += 100;
-      requests[99]!.slot!.release();
-      expect(admission.load()).to.include({ requests: 149, queued: 0 });
-    });
-
-    it("admits a burst after a request that ran alone, however slow it was", async () => {
-      await serve(200, 10);
-      await serve(1, 1_000);
-      await send(300);
-      expect(admission.load()).to.include({ requests: 300, queued: 300 - 256 });
-    });
-
-    it("does not mistake a wait for the disk for a lack of CPU", async () => {
-      const requests = await send(200);
-      await clock.advance(2_000);
-      for (const { slot } of requests) slot!.release();
-      await send(300);
-      expect(admission.load()).to.include({ requests: 300, queued: 300 - 256 });
+    it("returns to its initial value when the load is over", async () => {
+      const requests = await saturate(25);
+      while (requests.some(({ state }) => state === "running")) await finish(requests);
+      await clock.advance(500);
+      expect(admission.load()).to.include({ requests: 0, limit: 48 });
     });
   });
 });

@@ -30,6 +30,23 @@ describe("the connection layer on the client port", () => {
     expect(harness.observed.filter((each) => each === "rejected max_connections")).to.have.length(13);
     expect(await get(user, credentials)).to.equal(404);
   });
+
+  it("admits another client while one user has a request running on every connection", async () => {
+    harness.access = new Access({ ...rulesFor([{ name: "b", permissions: ["read"] }]), anonymous: "read" });
+    harness.service.gate = new Promise(() => undefined);
+    const credentials = [`Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`];
+    const hog = async (): Promise<void> => {
+      const gets = harness.service.gets.length;
+      new RawConnection(harness).write(request("GET", `/v1/kv/b/${gets}`, credentials));
+      await until(() => harness.service.gets.length > gets);
+    };
+    for (let i = 0; i < harness.limits.maxConnections; i++) await hog();
+    const other = new RawConnection(harness);
+    for (let i = 0; i < 3; i++) await hog();
+    harness.service.gate = undefined;
+    other.write(request("GET", "/v1/kv/b/k"));
+    expect((await other.readResponse()).status).to.equal(404);
+  });
 });
 
 describe("the connection layer on the Redis port", () => {
@@ -71,6 +88,20 @@ describe("the connection layer on the Redis port", () => {
     expect(busy.text).to.equal("+OK\r\n");
   });
 
+  it("stops reading the pipelines of many connections when they have used up the memory budget", async () => {
+    await start({ maxInflightBytes: 4 * MIB });
+    let open = (): void => undefined;
+    harness.http.service.gate = new Promise((resolve) => (open = resolve));
+    const clients = await Promise.all(Array.from({ length: 10 }, () => harness.connect()));
+    for (const [i, client] of clients.entries())
+      client.send(...Array.from({ length: 64 }, () => ["SET", `k${i}`, "v".repeat(8_000), "EX", "60"]));
+    await until("each has started", () => harness.http.service.puts.length >= clients.length);
+    expect(harness.inflightBytes).to.be.below(4 * MIB);
+    open();
+    await until("all have their replies", () => clients.every(({ text }) => text.split("\n").length > 64));
+    for (const { text } of clients) expect(text).to.equal("+OK\r\n".repeat(64));
+  });
+
   it("evicts a client that does not read its replies if no connection is idle", async () => {
     await start({ maxConnections: 2 });
     harness.http.service.gate = new Promise(() => undefined);
@@ -89,7 +120,7 @@ describe("the connection layer on the Redis port", () => {
       return stalled.timeout;
     };
     expect(timeoutAfterCheck()).to.equal(defaultConnectionLimits.responseIdleTimeoutMs);
-    const others = harness.http.admission.openReservation();
+    const others = harness.http.admission.openReservation("");
     others.grow(7 * MIB);
     expect(timeoutAfterCheck()).to.equal(defaultConnectionLimits.pressureIdleTimeoutMs);
     others.release();
@@ -98,14 +129,14 @@ describe("the connection layer on the Redis port", () => {
 
     stalled.destroy();
     const another = await connectWithUnreadReply();
-    harness.http.admission.openReservation().grow(7 * MIB);
+    harness.http.admission.openReservation("").grow(7 * MIB);
     await until("it is closed", () => another.destroyed);
     expect(harness.observed).to.include("rejected too_slow");
   });
 
   it("does not count it as a stall when the node has stopped reading for lack of memory", async () => {
     await start();
-    const others = harness.http.admission.openReservation();
+    const others = harness.http.admission.openReservation("");
     others.grow(8 * MIB);
     const [client, serverSocket] = await connect();
     client.send(["SET", "a", Buffer.alloc(MIB / 2)]);

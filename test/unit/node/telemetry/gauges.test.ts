@@ -11,7 +11,7 @@ describe("gauges", () => {
     const hints = { hintRows: 0, hintMarkers: 1, hintBytesUsed: 4, hintsByOwner: new Map([[PEER, 2]]) };
     const stats = { dataRows: 1, tombstones, ...hints, ...bytes };
     const counters = { id: PEER, connected: true, queuedBytes: 8, messagesSent: 9 };
-    const load = { requests: 1, queued: 4, inflightBytes: 2 };
+    const load = { requests: 1, queued: 4, limit: 48, inflightBytes: 2 };
     const deps = {
       version: "1.2.3",
       node: {

@@ -23,7 +23,7 @@ export function adminApp(secret: Uint8Array, deps: Partial<HandlerDeps>): Expres
   const app = createApp(() => true);
   const auth = adminAuth(secret);
   const ring = () => deps.status?.ring();
-  const handlers = createHandlers(deps as HandlerDeps);
+  const handlers = createHandlers(deps as HandlerDeps, auth);
   app.use(auth.protectApi, serveRoutes(handlers, { auth, ring, forward: () => Promise.resolve({}) }));
   addErrorHandlers(app, () => {});
   return app;

@@ -40,7 +40,12 @@ describe("admin port", () => {
   let access: Access;
   const audited: LogLine[] = [];
   const audit = new AuditLog((line) => audited.push(line));
-  const admission = new Admission(256, new MemoryBudget(1_000_000));
+  const admission = new Admission({
+    maxRunning: 256,
+    budget: new MemoryBudget(1_000_000),
+    monitor: { finished: () => {} },
+    timeoutScale: 1,
+  });
   const limits = { ...adminHttpLimits, ...GENEROUS_LIMITS };
   const server = new AdminServer({
     timeoutScale: 1,
@@ -52,6 +57,7 @@ describe("admin port", () => {
     cluster: {
       read: ({ owners }) => Promise.resolve({ reportedBy: "node-1", owners } as unknown as AdminCluster),
       query: (node, query) => Promise.resolve({ node, query }),
+      countRequests: () => Promise.resolve({ usages: [], missingNodes: [] }),
       startAntiEntropy: () => Promise.resolve(["node-1"]),
     },
     keys: () => [SECRET, RETIRED],
@@ -294,7 +300,7 @@ describe("admin port", () => {
   });
 
   it("rejects a stalled body under memory pressure", async () => {
-    const others = admission.openReservation();
+    const others = admission.openReservation("");
     others.grow(800_000);
     Object.assign(limits, { pressureIdleTimeoutMs: 50 });
     try {

@@ -1,0 +1,282 @@
+import { type Log, pluralize } from "../../common/log.ts";
+import { percentEncode } from "../core/codec/bytes.ts";
+import type { BucketKey, RequestErrorCode, RequestTrace } from "../core/coordinator/types.ts";
+import type { NodeId } from "../core/node-id.ts";
+import { toClientName } from "../core/version/item-name.ts";
+
+/**
+ * Shows an operator which requests are slow or fail, and which keys, buckets and users cause the load. It sees every
+ * request that reaches admission control, from HTTP or Redis, on the node that received it.
+ */
+
+export type RequestClass = "read" | "write" | "scan";
+
+/** The class of each operation. The operations of a batch are admitted one by one, once its body has been read. */
+export const OPERATIONS = {
+  get: "read",
+  range: "read",
+  batch: "read",
+  scan: "scan",
+  put: "write",
+  delete: "write",
+  renew: "write",
+  update: "write",
+  conditional: "write",
+  deleteRange: "write",
+} as const satisfies Record<string, RequestClass>;
+
+/** One call of the coordinator for a client. */
+export interface ClientRequest {
+  readonly operation: keyof typeof OPERATIONS;
+  /** Empty for an anonymous request. */
+  readonly user: string;
+  /** The stored name (version/item-name.ts). A scan has no key, and one of all buckets has no name. */
+  readonly name: { readonly bucket: Uint8Array; readonly key?: Uint8Array } | undefined;
+  /** The size of its body or value. */
+  readonly bytes: number;
+  readonly timeoutMs: number;
+  /** The number of Redis commands that were combined into it. Defaults to 1. */
+  readonly commands?: number | undefined;
+  readonly requestId?: string;
+  /** The headers of an HTTP request. They have not been validated. */
+  readonly headers?: Readonly<Record<string, unknown>>;
+}
+
+interface Values {
+  readonly siblings: readonly { readonly value: Uint8Array }[];
+}
+
+/** What the monitor uses of the coordinator's results. */
+export interface RequestResult extends Partial<Values> {
+  readonly kind: string;
+  readonly code?: RequestErrorCode;
+  readonly message?: string;
+  readonly maybeApplied?: boolean;
+  readonly items?: readonly Values[];
+  readonly records?: readonly Values[];
+}
+
+interface Outcome {
+  /** Undefined if the coordinator was not called, because the body was invalid or the client had gone. */
+  readonly result: RequestResult | undefined;
+  /** Undefined if admission control rejected the request. */
+  readonly trace: RequestTrace | undefined;
+  readonly queuedMs: number;
+  /** It includes `queuedMs`, but not the transfer of the request or the response. */
+  readonly durationMs: number;
+}
+
+export interface Counts {
+  reads: number;
+  writes: number;
+  bytes: number;
+  failures: number;
+}
+
+/** What one node has counted. Buckets are percent-encoded, and keys are `{bucket}/{key}`. */
+export type Usage = { readonly total: Counts } & Readonly<
+  Record<"keys" | "buckets" | "users", readonly (readonly [name: string, counts: Counts])[]>
+>;
+
+interface MonitorDeps {
+  readonly log: Log;
+  readonly self: NodeId;
+  readonly slowRequestMs: number;
+  /** The key's position in hex, and its owners that are considered down. Undefined without a ring. */
+  readonly locate: (key: BucketKey) => { position: string; downOwners: readonly string[] } | undefined;
+}
+
+/** The errors that are the cluster's and not the client's. HTTP reports them as 503. */
+const UNAVAILABLE: ReadonlySet<RequestErrorCode | undefined> = new Set([
+  "no_ring",
+  "overloaded",
+  "read_only",
+  "quorum_unreachable",
+  "coordinator_lost",
+  "storage_failed",
+] as const);
+
+/** Per second. The line that counts the omitted ones is the tenth. */
+const MAX_LINES = 9;
+/** After this many, only a user without a line of that event gets one, so that a noisy user hides no victim. */
+const MAX_LINES_OF_ANY_USER = 5;
+const MAX_CONCURRENT_COUNTS = 4;
+
+export class RequestMonitor {
+  readonly #deps: MonitorDeps;
+  readonly #counters = new Set<UsageCounter>();
+  /** The event and the user of each line in the current second. */
+  #logged: string[] = [];
+  #omitted = 0;
+
+  constructor(deps: MonitorDeps) {
+    this.#deps = deps;
+  }
+
+  finished(request: ClientRequest, outcome: Outcome): void {
+    const hasFailed = UNAVAILABLE.has(outcome.result?.code);
+    for (const counter of this.#counters) counter.add(request, sizeOf(request, outcome.result), hasFailed);
+    // A scan is throttled on purpose.
+    const isSlow = outcome.durationMs > this.#deps.slowRequestMs && request.operation !== "scan";
+    if ((hasFailed || isSlow) && this.#mayLog(`${hasFailed} ${request.user}`))
+      this.#log(request, outcome, hasFailed);
+  }
+
+  /** Counts the requests that finish in the next `seconds`. Resolves to undefined if too many callers do so already. */
+  async count(seconds: number): Promise<Usage | undefined> {
+    if (this.#counters.size >= MAX_CONCURRENT_COUNTS) return undefined;
+    const counter = new UsageCounter();
+    this.#counters.add(counter);
+    await new Promise((resolve) => setTimeout(resolve, 1_000 * seconds).unref());
+    this.#counters.delete(counter);
+    return counter.usage();
+  }
+
+  #mayLog(source: string): boolean {
+    const logged = this.#logged;
+    if (logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source))) {
+      this.#omitted += 1;
+      return false;
+    }
+    if (logged.push(source) === 1) setTimeout(() => this.#endSecond(), 1_000).unref();
+    return true;
+  }
+
+  #endSecond(): void {
+    const requests = this.#omitted;
+    this.#logged = [];
+    this.#omitted = 0;
+    if (requests === 0) return;
+    const message = `omitted the lines of ${pluralize(requests, "slow or failed request")} in the last second`;
+    this.#deps.log({ level: "info", event: "requests_omitted", message, action: TOP_ACTION, requests });
+  }
+
+  /** A key can be a session ID, so the line has only its position, which is a hash. */
+  #log(request: ClientRequest, { result, trace, queuedMs, durationMs }: Outcome, hasFailed: boolean): void {
+    const { log, self, locate } = this.#deps;
+    const { operation, user, requestId, headers } = request;
+    const { bucket, key } = clientName(request);
+    const location = bucket && key && locate({ bucket, key });
+    const bucketName = bucket && percentEncode(bucket);
+    const subject = `${operation}${bucketName === undefined ? "" : ` in bucket ${bucketName}`} by ${user || "an anonymous client"}`;
+    const duration = `${Math.round(durationMs)} ms`;
+    log({
+      level: hasFailed ? "warn" : "info",
+      event: hasFailed ? "request_failed" : "request_slow",
+      message: hasFailed
+        ? `${subject} failed after ${duration}: ${result!.message}`
+        : `${subject} took ${duration}`,
+      requestId,
+      attempt: headers && (Number(headers["x-dynamo-attempt"]) || 1),
+      traceId: TRACEPARENT.exec(String(headers?.["traceparent"]))?.[1],
+      protocol: headers === undefined ? "redis" : "http",
+      user,
+      operation,
+      bucket: bucketName,
+      position: location?.position,
+      bytes: sizeOf(request, result),
+      result: result === undefined ? "not_executed" : (result.code ?? "ok"),
+      durationMs,
+      queuedMs,
+      coordinator: trace && (trace.coordinator ?? self),
+      unresponsive: trace && [...new Set([...trace.unanswered, ...(location?.downOwners ?? [])])],
+    });
+  }
+}
+
+const TOP_ACTION = "run `dynamokv top` to see which keys and users cause the load";
+
+/** W3C Trace Context, section 3.2. The first group is the trace ID. Later versions may append fields. */
+const TRACEPARENT =
+  /^(?!ff|00.{53}.)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)/;
+
+/** An item counts for its key, because all items of a key have the same owners. */
+function clientName({ name }: ClientRequest): Partial<BucketKey> {
+  return name?.key === undefined ? { ...name } : toClientName({ bucket: name.bucket, key: name.key });
+}
+
+/** The bytes of the values that were sent and returned. */
+function sizeOf({ bytes }: ClientRequest, result: RequestResult | undefined): number {
+  let size = bytes;
+  for (const { siblings = [] } of result?.items ?? result?.records ?? (result ? [result] : []))
+    for (const { value } of siblings) size += value.length;
+  return size;
+}
+
+class UsageCounter {
+  readonly #total = noCounts();
+  readonly #keys = new HeavyHitters();
+  readonly #buckets = new HeavyHitters();
+  readonly #users = new HeavyHitters();
+
+  add(request: ClientRequest, bytes: number, hasFailed: boolean): void {
+    const { operation, user, commands = 1 } = request;
+    const writes = OPERATIONS[operation] === "write" ? commands : 0;
+    const counts = { reads: commands - writes, writes, bytes, failures: hasFailed ? commands : 0 };
+    addCounts(this.#total, counts);
+    this.#users.add(user, counts);
+    const { bucket, key } = clientName(request);
+    if (bucket === undefined) return;
+    const bucketName = percentEncode(bucket);
+    this.#buckets.add(bucketName, counts);
+    if (key !== undefined) this.#keys.add(`${bucketName}/${percentEncode(key)}`, counts);
+  }
+
+  usage(): Usage {
+    return {
+      total: this.#total,
+      keys: this.#keys.top(),
+      buckets: this.#buckets.top(),
+      users: this.#users.top(),
+    };
+  }
+}
+
+export function noCounts(): Counts {
+  return { reads: 0, writes: 0, bytes: 0, failures: 0 };
+}
+
+export function addCounts(sum: Counts, { reads, writes, bytes, failures }: Counts): void {
+  sum.reads += reads;
+  sum.writes += writes;
+  sum.bytes += bytes;
+  sum.failures += failures;
+}
+
+export const requestsOf = ({ reads, writes }: Counts): number => reads + writes;
+
+const COUNTERS = 1_000;
+/** More than a caller can ask for, so that a name that is spread over many nodes still adds up. */
+const REPORTED_NAMES = 100;
+
+/**
+ * Finds the most frequent names in bounded memory, by the Space-Saving algorithm (Metwally et al., 2005). It evicts half
+ * of its counters at once instead of one for each new name, which needs no ordered structure.
+ *
+ * It keeps every name that has more than 0.1 % of the requests, and misses at most that share of a name's requests.
+ */
+class HeavyHitters {
+  #counters = new Map<string, Counts & { readonly missed: number }>();
+  /** The most requests that a name without a counter can have had. */
+  #missed = 0;
+
+  add(name: string, counts: Counts): void {
+    const counter = this.#counters.get(name);
+    if (counter !== undefined) return addCounts(counter, counts);
+    this.#counters.set(name, { ...counts, missed: this.#missed });
+    if (this.#counters.size < 2 * COUNTERS) return;
+    const upperBound = ([, each]: [string, Counts & { missed: number }]): number =>
+      requestsOf(each) + each.missed;
+    const sorted = [...this.#counters].sort((a, b) => upperBound(b) - upperBound(a));
+    this.#missed = upperBound(sorted[COUNTERS]!);
+    this.#counters = new Map(sorted.slice(0, COUNTERS));
+  }
+
+  /** Reports only the requests that it has seen. */
+  top(): Usage["keys"] {
+    return [...this.#counters]
+      .sort(([, a], [, b]) => requestsOf(b) - requestsOf(a))
+      .slice(0, REPORTED_NAMES)
+      .map(([name, { missed: _, ...counts }]) => [name, counts]);
+  }
+}
