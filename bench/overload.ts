@@ -64,6 +64,11 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   gets: { title: "Gets", load: { mode: "get" }, capacity: "get" },
   puts: { title: "Puts", load: { mode: "put" }, capacity: "put" },
   "noisy-user": { title: "Noisy user", load: { mode: "put" }, capacity: "put", bystander: "another user" },
+  "large-values": {
+    title: "96 clients that put 1 MiB values",
+    load: { mode: "put", connections: 96, "value-bytes": 1024 * 1024 },
+    bystander: "another user",
+  },
   "hot-get": hotKey("gets", "get"),
   "hot-put": hotKey("puts", "overwrite"),
   "hot-lww": hotKey("last-write-wins puts", "overwrite", "bench.lww"),

@@ -82,6 +82,11 @@ const MIN_UNFINISHED_WRITE_MS = 100;
 const MAX_PLAIN_WRITES_PER_KEY = 12;
 /** A full batch of the coordinator, which combines a key's updates and its conditional requests (key-queue.ts). */
 const MAX_REQUESTS_PER_KEY = 64;
+/**
+ * The size of the records that one user may be writing at once, such as four of 1 MiB. The disk's queue is first come,
+ * first served, and its time does not show in the event loop.
+ */
+const MAX_WRITE_BYTES_PER_USER = 4 * 1024 * 1024;
 /** Storage reads one page at a time, so a higher limit would only add latency. */
 const MAX_SCANS = 2;
 /** A parallel scan keeps its queue occupied by design, so it is never taken for overload. */
@@ -113,6 +118,8 @@ export class Admission {
   /** Like those, but each item has its own. */
   readonly #plainWrites: FairSemaphore;
   readonly #semaphores: readonly FairSemaphore[];
+  /** A moving average for each user who has written. A small write can produce a large record. */
+  readonly #recordBytes = new Map<string, number>();
 
   constructor({ maxRunning, budget, monitor, timeoutScale }: AdmissionOptions) {
     this.#budget = budget;
@@ -123,16 +130,18 @@ export class Admission {
     const queue = { maxLength: 4 * maxRunning, burstLength: 2 * maxRunning };
     const perKey = (max: number, slots = (): number => limit.value): FairSemaphore =>
       new FairSemaphore(queue, (own) => own < Math.min(max, Math.max(1, slots() / 2)));
-    const perUser = (limits: QueueLimits, slots: () => number): FairSemaphore =>
-      new FairSemaphore(
-        limits,
-        (own, all) => all < slots() || (all < 2 * slots() && own < GUARANTEED_SHARE * slots()),
-      );
+    const hasShare = (slots: number, own: number, all: number): boolean =>
+      all < slots || (all < 2 * slots && own < GUARANTEED_SHARE * slots);
     this.#limit = limit;
     this.#classes = {
-      read: perUser(queue, () => limit.value),
-      write: perUser(queue, () => limit.value),
-      scan: perUser(SCAN_QUEUE, () => MAX_SCANS),
+      read: new FairSemaphore(queue, (own, all) => hasShare(limit.value, own, all)),
+      write: new FairSemaphore(
+        queue,
+        (own, all, user) =>
+          hasShare(limit.value, own, all) &&
+          own * (this.#recordBytes.get(user) ?? 0) < MAX_WRITE_BYTES_PER_USER,
+      ),
+      scan: new FairSemaphore(SCAN_QUEUE, (own, all) => hasShare(MAX_SCANS, own, all)),
     };
     // Combined writes get cheaper in larger batches, so a low limit must not shrink those further.
     this.#keys = {
@@ -166,6 +175,7 @@ export class Admission {
     if (refusal !== undefined) throw this.reject(request, refusal);
     const { operation, user, timeoutMs } = request;
     const arrivedMs = performance.now();
+    if (request.bytes > (this.#recordBytes.get(user) ?? 0)) this.#addRecordSize(user, request.bytes);
     const permits: Permit[] = [];
     const releasePermits = (): void => {
       for (let i = permits.length - 1; i >= 0; i--) permits[i]!();
@@ -189,7 +199,7 @@ export class Admission {
     }
     this.#limit.started();
     const queuedMs = performance.now() - arrivedMs;
-    const trace = { coordinator: undefined, unanswered: [] };
+    const trace = { coordinator: undefined, unanswered: [], recordBytes: 0 };
     let result: RequestResult | undefined;
     return {
       timeoutMs: Math.max(1, Math.round(timeoutMs - queuedMs)),
@@ -199,6 +209,8 @@ export class Admission {
         const durationMs = performance.now() - arrivedMs;
         const holdMs = result?.maybeApplied === true ? MIN_UNFINISHED_WRITE_MS - (durationMs - queuedMs) : 0;
         this.#limit.finished();
+        if (OPERATIONS[operation] === "write")
+          this.#addRecordSize(user, Math.max(request.bytes, trace.recordBytes));
         if (holdMs > 0) setTimeout(releasePermits, Math.ceil(holdMs));
         else releasePermits();
         this.#monitor.finished(request, { result, trace, queuedMs, durationMs });
@@ -234,6 +246,11 @@ export class Admission {
     const queued = this.#semaphores.reduce((sum, semaphore) => sum + semaphore.queued, 0);
     const { inflightBytes } = this.#budget;
     return { requests: running + queued, queued, limit: this.#limit.value, inflightBytes };
+  }
+
+  #addRecordSize(user: string, bytes: number): void {
+    const average = this.#recordBytes.get(user) ?? 0;
+    this.#recordBytes.set(user, Math.ceil(average + (bytes - average) / 8));
   }
 
   #checkQueues(request: ClientRequest): OverloadedError | undefined {
@@ -374,15 +391,15 @@ interface Queue {
 /** A semaphore with one FIFO queue for each name. A free permit goes to the queue that holds the fewest. */
 class FairSemaphore {
   readonly #limits: QueueLimits;
-  readonly #mayStart: (own: number, all: number) => boolean;
+  readonly #mayStart: (own: number, all: number, name: string) => boolean;
   /** Those that have a running or a waiting request. */
   readonly #queues = new InFlightMap<string, Queue>();
   readonly #backlogged = new Set<Queue>();
   running = 0;
   queued = 0;
 
-  /** `mayStart` gets the number of permits that a queue holds, and that all queues hold. */
-  constructor(limits: QueueLimits, mayStart: (own: number, all: number) => boolean) {
+  /** `mayStart` gets the number of permits that a queue holds, that all queues hold, and the queue's name. */
+  constructor(limits: QueueLimits, mayStart: (own: number, all: number, name: string) => boolean) {
     this.#limits = limits;
     this.#mayStart = mayStart;
   }
@@ -398,7 +415,8 @@ class FairSemaphore {
 
   tryAcquire(name: string): Permit | undefined {
     const queue = this.#queues.get(name);
-    if (queue?.waiters !== undefined || !this.#mayStart(queue?.running ?? 0, this.running)) return undefined;
+    if (queue?.waiters !== undefined || !this.#mayStart(queue?.running ?? 0, this.running, name))
+      return undefined;
     return this.#grant(queue ?? this.#createQueue(name));
   }
 
@@ -435,12 +453,17 @@ class FairSemaphore {
   dispatch(): void {
     while (this.#backlogged.size > 0) {
       let next: Queue | undefined;
-      for (const queue of this.#backlogged) if (queue.running < (next?.running ?? Infinity)) next = queue;
-      if (!this.#mayStart(next!.running, this.running)) return;
+      for (const queue of this.#backlogged)
+        if (
+          queue.running < (next?.running ?? Infinity) &&
+          this.#mayStart(queue.running, this.running, queue.name)
+        )
+          next = queue;
+      if (next === undefined) return;
       // Queues that hold equally many take turns.
-      this.#backlogged.delete(next!);
-      this.#backlogged.add(next!);
-      const [first] = next!.waiters!;
+      this.#backlogged.delete(next);
+      this.#backlogged.add(next);
+      const [first] = next.waiters!;
       first!();
     }
   }

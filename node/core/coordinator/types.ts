@@ -45,12 +45,14 @@ export interface RequestedTimeToLive {
     { readonly expiresAtMs: number; readonly renewableUntilMs?: number | undefined } | undefined;
 }
 
-/** Where a request has spent its time, for the log line of one that is slow or fails. The coordinator fills it in. */
+/** Where a request has spent its time, for admission control and the log. The coordinator fills it in. */
 export interface RequestTrace {
   /** The last node that was asked to coordinate. Undefined if that was left to the node that received the request. */
   coordinator: NodeId | undefined;
   /** The peer of each call that has had no response. */
   readonly unanswered: NodeId[];
+  /** The size of the record that this node has replicated for it, or 0. */
+  recordBytes: number;
 }
 
 interface ClientRequest extends BucketKey {

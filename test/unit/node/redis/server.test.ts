@@ -401,7 +401,7 @@ describe("RedisServer", () => {
     it("refuses to repeat a field beyond the memory that other requests have left", async () => {
       await start({ maxInflightBytes: 8_000_000 });
       const client = await harness.connect();
-      harness.http.admission.openReservation().grow(5_000_000);
+      harness.http.admission.openReservation("").grow(5_000_000);
       client.send(["HSET", "h", "f", "x".repeat(10_000)], ["HMGET", "h", ...times(1_000, () => "f")]);
       await expectText(
         client,

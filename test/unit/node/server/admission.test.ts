@@ -158,6 +158,18 @@ describe("admission control", () => {
     expect(tally(items)).to.deep.equal({ running: 24, queued: 76 });
   });
 
+  it("runs few of a user's writes at once if they are large, or turn out to be", async () => {
+    start(256);
+    const large = await send(40, { operation: "put", bytes: 1024 * 1024 });
+    await finish(large);
+    expect(tally(large)["running"]).to.be.within(4, 5);
+    const small = await send(100, { operation: "put", user: "b" });
+    for (const { slot } of small) if (slot !== undefined) slot.trace.recordBytes = 5 * 1024 * 1024;
+    await finish(small);
+    expect(tally(small)["running"]).to.equal(1);
+    expect(tally(await send(30, { operation: "put", user: "c" }))).to.deep.equal({ running: 30 });
+  });
+
   it("does not start a queued request that has too little time left to finish", async () => {
     const running = await send(16);
     const queued = await send(1, { timeoutMs: 800, maxWaitMs: 700 });
