@@ -48,8 +48,12 @@ export function checkAcknowledgment(
     w,
     ...cluster.hostsByActiveRing().map((host) => fewestCopies(cluster.routesAt(host, key), w)),
   );
-  // With half of the clocks wrong, every node can have taken it for long expired, so that no disk shows it.
-  if (replicaCount < required && (cluster.expiry.areClocksValid || !cluster.expiry.mayHaveExpired(id))) {
+  // With half of the clocks wrong, every node can have taken it for long expired, so that no disk shows it. That does
+  // not apply to a write that replaces a value without a TTL.
+  const mayBeSwept = (): boolean =>
+    !cluster.expiry.areClocksValid &&
+    cluster.registry.covered(key, ackContext).every(({ writeId }) => cluster.expiry.mayHaveExpired(writeId));
+  if (replicaCount < required && !mayBeSwept()) {
     cluster.reportViolation(
       "acknowledged_before_durable",
       `${id} of ${key}: only ${replicaCount} durable replicas for w=${w}`,

@@ -8,6 +8,12 @@ export function checkDocument(view: View): Finding | undefined {
       const kind = times === 0 ? checkMissing(view, write, effect) : checkShown(view, write, effect, times);
       if (kind !== undefined) return { kind, detail: `${effect.token} is shown ${times} times` };
     }
+  // Of two puts, one wins whole.
+  const puts = view.writes.filter((each) => each.kind === "put" && view.shows(each));
+  for (const [i, a] of puts.entries())
+    for (const b of puts.slice(i + 1))
+      if (!mayBeMerged(view, a, b) && !mayBeMerged(view, b, a))
+        return { kind: "delete_undone", detail: `the puts ${a.id} and ${b.id} are shown together` };
   return undefined;
 }
 

@@ -75,7 +75,10 @@ export class Exemptions {
   ): { readonly reason: Exemption; readonly sinceMs: number } | undefined {
     const { hasChangedRing } = this.#cluster;
     const { owners } = this.#cluster.preferenceList(key);
-    const losses = this.#losses.filter(({ node }) => hasChangedRing || owners.includes(node));
+    const firstMs = Math.min(...requests.map(({ startMs }) => startMs));
+    const losses = this.#losses.filter(
+      ({ node, recoveredMs }) => (hasChangedRing || owners.includes(node)) && recoveredMs >= firstMs,
+    );
     const second = losses.find(({ node, atMs }) =>
       losses.some((first) => first.node !== node && first.atMs <= atMs && atMs < first.recoveredMs),
     );

@@ -70,7 +70,10 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
  * Checks that every remaining value lives at least until the expiry time that was returned to a client. A
  * retried write can have two dots and stays visible as long as either of them is live.
  */
-function findEarlyExpiries({ key, record, history, registry }: FinalState): UntimedViolation[] {
+function findEarlyExpiries({ key, record, history, registry, purgedClock }: FinalState): UntimedViolation[] {
+  const isReplaced = (version: KnownDot): boolean =>
+    !hasDot(record!, version) &&
+    [record!.vectorClock, purgedClock].some((clock) => clock !== undefined && covers(clock, version.dot));
   const expiriesMs = new Map<string, number>();
   for (const sibling of currentVersions(record)) {
     const id = registry.writeIdOf(sibling);
@@ -80,7 +83,7 @@ function findEarlyExpiries({ key, record, history, registry }: FinalState): Unti
     const storedExpiryMs = expiriesMs.get(id);
     if (storedExpiryMs === undefined || storedExpiryMs >= expiresAtMs) return [];
     // The client may have been told the expiry of another execution, which has been replaced.
-    if (registry.dotsOf(id).some((each) => !hasDot(record!, each))) return [];
+    if (registry.dotsOf(id).some(isReplaced)) return [];
     const earlyByMs = expiresAtMs - storedExpiryMs;
     return [{ kind: "expired_too_early", detail: `${key}: ${id} expires ${earlyByMs} ms too early` }];
   });

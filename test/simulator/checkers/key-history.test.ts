@@ -40,9 +40,9 @@ function read(startMs: number, tokens: string[], readOwners = Infinity): Read {
 }
 
 /** Returns the kind of violation, or else the excuses that were needed. */
-function verdict(rules: Rules, writes: Write[], response: Read): string {
+function verdict(rules: Rules, writes: Write[], response: Read, wasPurged = false): string {
   const memory = { requests: 128, markers: 1_000, idleMs: 86_400_000 };
-  const causes = { replicas: 3, damage: undefined, lastLossMs: -1, hasLongVector: false, memory };
+  const causes = { replicas: 3, damage: undefined, lastLossMs: -1, hasLongVector: false, wasPurged, memory };
   const { finding, excuses } = judge((allows) =>
     checkRead(new View({ writes, reads: [], causes }, response, allows), rules),
   );
@@ -113,7 +113,7 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkLww, history(0, 0), read(900, ["a"]))).to.equal("later_write_hidden");
   });
 
-  it("keeps a logout final until its tombstone can have gone", () => {
+  it("keeps a logout final until its tombstone has gone", () => {
     const context = { ids: ["a"], read: read(200, ["a"], 2) };
     const history = (savedMs: number) => [
       write("a", 100),
@@ -122,7 +122,14 @@ describe("simulator: what a client would accept", () => {
     ];
     expect(verdict(checkLww, history(400), read(90_000, []))).to.equal("");
     expect(verdict(checkLww, history(400), read(90_000, ["b"]))).to.equal("delete_undone");
-    expect(verdict(checkLww, history(80_000), read(90_000, ["b"]))).to.equal("forgotten removal");
+    expect(verdict(checkLww, history(80_000), read(90_000, ["b"]))).to.equal("delete_undone");
+    expect(verdict(checkLww, history(80_000), read(90_000, ["b"]), true)).to.equal("forgotten removal");
+  });
+
+  it("lets only one of two concurrent puts of a document win", () => {
+    const puts = [write("a", 100, { removes: ["/"] }), write("b", 105, { removes: ["/"] })];
+    expect(verdict(checkDocument, puts, read(900, ["a"]))).to.equal("");
+    expect(verdict(checkDocument, puts, read(900, ["a", "b"]))).to.equal("delete_undone");
   });
 
   it("lets a delete take a later update along only if that could miss it", () => {

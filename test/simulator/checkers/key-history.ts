@@ -25,6 +25,8 @@ export interface Causes {
   lastLossMs: number;
   /** Whether its version vector can have been too long for a context. */
   hasLongVector: boolean;
+  /** Whether tombstone GC has purged a record of it, or the sweep can have. */
+  wasPurged: boolean;
   /** How many requests and removed counters it remembers, and for how long. */
   readonly memory: { readonly requests: number; readonly markers: number; readonly idleMs: number };
 }

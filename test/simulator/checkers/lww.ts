@@ -78,7 +78,9 @@ function endsHistory(view: View, end: Write, put: Write): boolean {
   if (beganMs >= end.startMs) return false;
   if (view.latestClockMs(beganMs) >= earliestClockMs(end) && view.allows("clock skew")) return false;
   const isLate = view.latestClockMs(view.actsUntilMs(put)) >= earliestClockMs(end) + MIN_RETENTION_MS;
-  return !(isLate && view.allows("forgotten removal")) && !mayHaveBeenPurged(view, end, put);
+  // The tombstone of a value with a TTL stops counting when it could be swept, even in a record that stays.
+  const isGone = view.causes.wasPurged || view.writes.some((each) => view.mayHaveExpired(each));
+  return !(isLate && isGone && view.allows("forgotten removal")) && !mayHaveBeenPurged(view, end, put);
 }
 
 function earliestOriginMs(view: View, put: Write): number {

@@ -8,6 +8,7 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import type { VisibleSibling } from "../../../node/core/version/kind.ts";
 import { recordLimits } from "../../../node/core/version/limits.ts";
+import { isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
 import { checkDocument } from "../checkers/documents.ts";
 import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
@@ -76,6 +77,7 @@ export class ObservedKey {
       damage: undefined,
       lastLossMs: -1,
       hasLongVector: false,
+      wasPurged: false,
       memory: { requests, markers: recordLimits.markers, idleMs: settings.documentIdleMs },
     };
     this.history = cluster.histories.get(key) ?? { writes: [], reads: [], causes };
@@ -289,6 +291,7 @@ export class ObservedKey {
     const { causes, reads, writes } = this.history;
     causes.damage = exemptions.find(this.key, [...reads, ...writes.flatMap(({ attempts }) => attempts)]);
     causes.lastLossMs = Math.max(...hosts.map(({ id }) => this.#cluster.dataLossMs(id) ?? -1));
+    causes.wasPurged = !isEmptyVectorClock(this.#cluster.purgedWrites(this.key).vectorClock);
     causes.hasLongVector = registry.mayShortenContexts(this.key);
     if (causes.hasLongVector) this.#cluster.marks.hit("key whose contexts may be shortened");
   }
