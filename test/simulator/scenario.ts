@@ -43,6 +43,8 @@ const PHASE_ODDS = {
   owner_races: ["conditional_writes", 0.2],
   removal_races: ["conditional_writes", 0.15],
   gc_races: ["registers", 0.15],
+  missed_writes: [undefined, 0.1],
+  wrong_clocks: [undefined, 0.1],
   unconfirmed_quarantine: [undefined, 0.1],
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
@@ -363,6 +365,7 @@ const TRAITS = {
     Math.min(nodes.length - unjoinedNodes.length, replicas) > Math.max(2, readQuorum, writeQuorum),
   fallback_nodes: ({ nodes, unjoinedNodes = [], replicas }: Scenario) =>
     nodes.length - unjoinedNodes.length > replicas,
+  five_members: ({ nodes, unjoinedNodes }: Scenario) => nodes.length >= 5 && unjoinedNodes === undefined,
   file_order: ({ settings }: Scenario) => (settings.minFileOrderKeys ?? Infinity) < 10,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
   overlapping_quorums: ({ readQuorum, writeQuorum, replicas }: Scenario) =>

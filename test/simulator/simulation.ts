@@ -13,12 +13,13 @@ import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.t
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
-import { checkExpiry } from "./phases/expire.ts";
+import { checkExpiry, checkWrongClocks } from "./phases/expire.ts";
 import { checkGarbageRemoved } from "./phases/garbage.ts";
 import { checkGcRaces } from "./phases/gc-races.ts";
 import { checkLateRetries } from "./phases/late-retry.ts";
 import { checkLongOutage } from "./phases/long-outage.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
+import { checkMissedWrites } from "./phases/missed-writes.ts";
 import { checkServes } from "./phases/serve.ts";
 import { reconnect, settle } from "./phases/settle.ts";
 import { checkWatches } from "./phases/watches.ts";
@@ -68,6 +69,8 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   owner_races: checkOwnerRaces,
   removal_races: checkRemovalRaces,
   gc_races: checkGcRaces,
+  missed_writes: checkMissedWrites,
+  wrong_clocks: checkWrongClocks,
   unconfirmed_quarantine: checkCorruptDatabase,
 };
 

@@ -12,7 +12,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "accept_ignores_promise",
     breaks: "an owner stores a proposal below the ballot that it has promised",
-    needs: ["conditional_writes", "spare_owner", "round_delay"],
+    needs: ["owner_races", "default_quorums"],
     edits: [
       acceptor("const refusal = this.#promise(ballot, name);", "const refusal = this.#checkRing(ballot);"),
     ],
@@ -84,6 +84,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "plain_put_drops_consensus",
     breaks: "a plain put rebuilds the record without its consensus field",
+    needs: ["owner_races", "default_quorums"],
     edits: [editing("version/record.ts")("retry)), consensus));", "retry)), undefined));")],
   },
   {

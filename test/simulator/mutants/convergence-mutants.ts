@@ -257,7 +257,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "prefill_counts_as_synced",
     breaks: "a prefill misses a row, and the leaves are not compared after it",
-    needs: ["registers", "file_order", "lost_database"],
+    needs: ["registers", "owner_races", "file_order", "default_quorums"],
     edits: [
       {
         file: "node/core/repair/anti-entropy/exchange.ts",

@@ -17,7 +17,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "sweep_trusts_median_of_some_clocks",
     breaks: "a node sweeps once it has heard from a majority, even if most of those clocks are ahead",
-    needs: ["registers", "expiry", "idle", "fallback_nodes", "wall_jump"],
+    needs: ["wrong_clocks", "five_members"],
     edits: [
       {
         file: "node/core/membership/cluster-clock.ts",

@@ -12,7 +12,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   {
     name: "hints_quarantined_on_one_claim",
     breaks: "a recovering node discards its hints because of one peer's false GC epoch",
-    needs: ["corrupt_metadata", "lost_database", "fallback_nodes"],
+    needs: ["unconfirmed_quarantine", "default_quorums", "five_members"],
     edits: [
       {
         file: "node/core/repair/recovery/stale-data.ts",

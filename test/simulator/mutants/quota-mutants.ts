@@ -5,6 +5,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
   {
     name: "overwritten_row_still_counted",
     breaks: "a write adds its row to the usage without subtracting the old one, until the next count",
+    needs: ["registers", "quotas", "lossless"],
     edits: [
       {
         file: "node/core/storage/writer/usage-meter.ts",

@@ -41,7 +41,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "range_ends_at_furthest_owner",
     breaks: "a page of a range extends beyond the point at which one owner's list stopped",
-    needs: ["items", "three_replicas", "overlapping_quorums"],
+    needs: ["missed_writes", "default_quorums"],
     edits: [
       {
         file: "node/core/coordinator/page.ts",

@@ -6,7 +6,7 @@ import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
 import { CONDITIONAL_PREFIX } from "../workload/bucket.ts";
 import { checkRemoved, judgeLinearizable } from "../workload/conditional-clients.ts";
-import { type Answer, type Command, get, put, remove } from "../workload/conditional-commands.ts";
+import { type Answer, type Command, get, plainPut, put, remove } from "../workload/conditional-commands.ts";
 import { ConditionalHistory } from "../workload/conditional-history.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
@@ -32,6 +32,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
     repeatAfterWipe,
     ...(cluster.changesRing && { newOwners, acceptBeforeCutover }),
     voteAfterCorruption,
+    repeatAfterPlainPut,
   });
 }
 
@@ -141,7 +142,21 @@ const repeatAfterWipe: Script = async (race, a, b, c) => {
   await race.waitUntil(() => b.node!.recovery.countsForQuorum(c.id), RECOVERY_LIMIT_MS);
   race.isolate(a);
   await race.sleep(STEP_MS);
-  await race.history.repeatLast(b);
+  await race.history.repeat(b);
+};
+
+/** `c` has missed a write, whose value a plain put then replaces on `a`. The two decide the repeat of that write. */
+const repeatAfterPlainPut: Script = async (race, a, _, c) => {
+  race.isolate(c);
+  if ((await race.create(a)) === undefined) return;
+  const read = await race.send(a, get("consistent"));
+  if (read === undefined) return;
+  await race.sleep(STEP_MS);
+  race.isolate(a);
+  await race.send(a, plainPut('"plain"', read.context!, { w: 1 }));
+  race.cluster.network.unblock(a.id, c.id);
+  await race.sleep(RESTART_MS);
+  await race.history.repeat(a, race.history.requests[0]);
 };
 
 /** Two owners leave after many rounds. Their successors have seen none of those ballots, and get a request twice. */
@@ -157,7 +172,7 @@ const newOwners: Script = async (race, a, b, c) => {
   await race.sleep(STEP_MS);
   const successor = cluster.host(cluster.preferenceList(history.key).owners.find((id) => id !== c.id)!);
   await race.send(successor, put("present", '"next"', Infinity));
-  await history.repeatLast(successor);
+  await history.repeat(successor);
 };
 
 /** `a` is leaving. After the transfer only `b` gets its proposal, and after the cutover `c` proposes without them. */

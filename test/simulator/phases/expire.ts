@@ -1,10 +1,14 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { MAX_TIME_ERROR_MS, purgeTimeMs } from "../checkers/expiry.ts";
+import { rowKeyFor } from "../checkers/durable-records.ts";
+import { hasClockJumped, MAX_TIME_ERROR_MS, purgeTimeMs } from "../checkers/expiry.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "../workload/bucket.ts";
+import { FaultExecutor } from "../faults/fault-executor.ts";
+import { BUCKET, bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { awaitConvergence } from "./converge.ts";
 import { checkGarbageRemoved } from "./garbage.ts";
+import { reconnect } from "./settle.ts";
 
 /** The expiry phase: checks TTLs, renewals and the expiry sweep on a healthy cluster. */
 
@@ -14,6 +18,7 @@ import { checkGarbageRemoved } from "./garbage.ts";
  */
 const MAX_PURGE_DELAY_MS = 180_000;
 const MINUTE_MS = 60_000;
+const DAY_MS = 86_400_000;
 /**
  * A node that has sampled only its own, wrong clock may write an expiry time that is weeks away (seed 15141).
  */
@@ -152,6 +157,39 @@ async function checkRenewalDuringPartition(cluster: Cluster): Promise<void> {
     cluster.marks.hit("session renewed and deleted during a network partition");
   network.heal();
   await loop.runUntil(loop.nowMs + HEAL_WAIT_MS);
+}
+
+/**
+ * An owner restarts in a network partition with a minority whose clocks are a day ahead. Together they are a majority, and
+ * its cluster time is wrong, but it must not sweep a value that has an hour left.
+ */
+export async function checkWrongClocks(cluster: Cluster): Promise<void> {
+  const { hosts, loop, network } = cluster;
+  if (hosts.length < 5 || cluster.changesRing || hosts.some(hasClockJumped)) return;
+  await reconnect(cluster);
+  const key = "unswept";
+  cluster.keys.add(key);
+  const owner = cluster.host(cluster.preferenceList(key).owners[0]!);
+  const timeToLive = { ttlMs: 60 * MINUTE_MS, maxAgeMs: undefined };
+  await cluster.complete("a put", owner.node!.put({ ...NEW_SESSION, ...bucketAndKey(key), timeToLive }));
+  await awaitConvergence(cluster, "before the clocks jump");
+  if (!owner.disk.data.rows.has(rowKeyFor(key))) return;
+
+  const others = hosts.filter((host) => host !== owner);
+  const ahead = others.splice(0, (hosts.length - 1) >> 1);
+  const faults = new FaultExecutor(cluster);
+  const jump = (byMs: number): void => {
+    for (const { id } of ahead) faults.inject({ kind: "wall_jump", node: id, byMs });
+    faults.inject({ kind: "kill", node: owner.id, downMs: 1 });
+  };
+  for (const left of [owner, ...ahead]) for (const right of others) network.disconnect(left.id, right.id);
+  jump(DAY_MS);
+  await loop.runUntil(loop.nowMs + MINUTE_MS + RESPONSE_WAIT_MS);
+  if (!owner.disk.data.rows.has(rowKeyFor(key)))
+    cluster.reportViolation("expired_too_early", `${owner.id.slice(-2)} swept by the clocks of a minority`);
+  jump(-DAY_MS);
+  network.heal();
+  await awaitConvergence(cluster, "after the clocks were corrected");
 }
 
 function allRows({ data, hints }: Cluster["hosts"][number]["disk"]): StoredRow[] {

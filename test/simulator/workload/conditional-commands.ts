@@ -80,6 +80,20 @@ export function remove(condition: Condition): Command {
   );
 }
 
+/** A put without a condition. */
+export function plainPut(text: string, context: Uint8Array, quorums: Partial<RequestOptions>): Command {
+  const body = { value: utf8.encode(text), contentType: "application/json", context };
+  return {
+    name: `plain put ${text}`,
+    kind: "HTTP write",
+    async send(node, envelope): Promise<Answer | RequestError> {
+      const result = await node.put({ ...envelope, ...body, options: { ...envelope.options, ...quorums } });
+      return result.kind === "failed" ? result : { kind: "answer", reply: "written", isChange: true };
+    },
+    specify: () => ({ reply: "written", write: { text, ttlMs: Infinity } }),
+  };
+}
+
 function httpWrite(
   name: string,
   condition: Condition,

@@ -106,9 +106,8 @@ export class ConditionalHistory {
     return toAnswer(await this.#attempt(request, ++request.sentCount, { host, timeoutMs }));
   }
 
-  /** Sends the latest request again, as if its response had been lost. */
-  async repeatLast(host: SimulatedHost): Promise<void> {
-    const request = this.requests.at(-1)!;
+  /** Sends a request again, by default the latest, as if its response had been lost. */
+  async repeat(host: SimulatedHost, request = this.requests.at(-1)!): Promise<void> {
     await this.#attempt(request, ++request.sentCount, { host });
   }
 

@@ -1,10 +1,9 @@
-import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import { findDisagreement } from "../checkers/conditional-requests.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
-import { type Answer, type Command, get, put } from "./conditional-commands.ts";
+import { type Answer, type Command, get, plainPut, put } from "./conditional-commands.ts";
 import {
   ConditionalHistory,
   isBinding,
@@ -83,7 +82,7 @@ export class SharedKey implements Workload {
     const condition = text === undefined ? "absent" : { text, etag };
     const pw = kind === "majority" ? majority : undefined;
     const command =
-      kind === "conditional" ? put(condition, list, Infinity) : withPw(plainPut(list, seen.context!), pw);
+      kind === "conditional" ? put(condition, list, Infinity) : plainPut(list, seen.context!, { pw });
     this.#additions.set(command, { element, kind, base: { etag, siblings } });
     if (kind === "conditional") await this.#history.send(command);
     else await this.#history.sendTo(random.pick(hosts), command, scenario.requestTimeoutMs);
@@ -145,25 +144,5 @@ function toOutcome(request: Request): { ackedMs: number; isRejected: boolean } {
     ackedMs: Math.min(...changes.map(({ endMs }) => endMs)),
     isRejected:
       changes.length === 0 && (responses.length > 0 || uncertainUntil(request.attempts) === undefined),
-  };
-}
-
-function plainPut(text: string, context: Uint8Array): Command {
-  const body = { value: new TextEncoder().encode(text), contentType: "application/json", context };
-  return {
-    name: `plain put ${text}`,
-    kind: "HTTP write",
-    async send(node, envelope): Promise<Answer | RequestError> {
-      const result = await node.put({ ...envelope, ...body });
-      return result.kind === "failed" ? result : { kind: "answer", reply: "written", isChange: true };
-    },
-    specify: () => ({ reply: "written", write: { text, ttlMs: Infinity } }),
-  };
-}
-
-function withPw(command: Command, pw: number | undefined): Command {
-  return {
-    ...command,
-    send: (node, envelope) => command.send(node, { ...envelope, options: { ...envelope.options, pw } }),
   };
 }
