@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
 import { treeCommit } from "../../tree-commit.ts";
 import { exploreInChild } from "../child-exploration.ts";
+import type { ExplorationProgress } from "../exploration.ts";
 import { generateScenario } from "../scenario.ts";
 import { simulate } from "../simulation.ts";
 import { type Detection, mergeDetections, readDetections, writeDetections } from "./detection.ts";
@@ -27,7 +28,10 @@ export async function runMutant(
 ): Promise<MutantResult> {
   const build = await buildMutant(mutant);
   const search = async (from: number, count: number, features?: Mutant["needs"]): Promise<MutantResult> => {
-    const range = { from, count, features, ...selectionFor(mutant), stopAtFirst: true, signal };
+    // Some seeds take many seconds, so a silent search for a survivor would look like a hang.
+    const progress = ({ seeds }: ExplorationProgress): void =>
+      void process.stderr.write(`${mutant.name}: ${seeds} of ${count} seeds\n`);
+    const range = { from, count, features, ...selectionFor(mutant), stopAtFirst: true, signal, progress };
     const {
       failed: [failed],
       seeds,
