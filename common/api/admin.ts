@@ -245,7 +245,7 @@ export const NodeState = Type.Enum(
     description:
       "`no_ring`: waiting for the ring to be bootstrapped, or for a ring change to add this node. " +
       "`left`: a former member that serves no clients and hands off its remaining data. " +
-      "`read_only`: serves reads but rejects writes because of its disk. `stale`: its databases " +
+      "`read_only`: serves reads and deletes, but rejects other writes because of its disk. `stale`: its databases " +
       "predate the last tombstone GC round, or its GC epoch is ahead of most members. It serves no " +
       "clients until its data has been rebuilt or an administrator intervenes.",
     title: "NodeState",

@@ -29,6 +29,10 @@ export async function servedEndpoints(): Promise<Map<number, Endpoint<unknown, u
 /** Requests and responses of the endpoints that the simulator calls rarely or never. */
 const EXAMPLES: Partial<Record<EndpointName, readonly [request: unknown, response: unknown]>> = {
   "admin.query": [{ query: "status" }, { result: { state: "serving" } }],
+  "conditional.fence": [
+    { generation: 0, epoch: 2, ballot: { generation: 0, epoch: 2, counter: 300, member: 1 } },
+    true,
+  ],
   "handoff.compare": [undefined, undefined],
   "quota.usage": [
     { buckets: ["carts", "mail"], partitions: [0, 200], nowMs: 1_700_000_000_000 },

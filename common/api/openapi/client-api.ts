@@ -169,7 +169,8 @@ const ATTEMPT: Parameter = {
 const FIRST_SENT: Parameter = {
   ...header(
     FIRST_SENT_HEADER,
-    "When the first attempt was sent, as cluster time in Unix milliseconds. Send the same value with every attempt.",
+    "When the first attempt was sent, as cluster time in Unix milliseconds. Send the same value with every attempt. " +
+      "Without it, the retry of a conditional write often fails with `outcome_unknown`.",
   ),
   schema: Type.Integer({ format: "int64", minimum: 1 }),
 };

@@ -61,7 +61,9 @@ export const SHARED = {
   restartHints: 1,
   /** Number of reusable free pages in data.db. */
   freePages: 2,
-  words: 3,
+  /** Set to 1 to ask the checkpoint thread to truncate both WALs. */
+  truncateLogs: 3,
+  words: 4,
 } as const;
 
 /** The page size of both databases. */

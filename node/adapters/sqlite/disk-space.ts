@@ -1,10 +1,15 @@
 import { randomFillSync } from "node:crypto";
 import { open, rm, stat, statfs } from "node:fs/promises";
+import type { Reserve } from "../../core/ports/replica-store.ts";
 import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
 
 /**
  * Makes the node read-only before its disk fills up, and writable again when space is available. Free space
- * is polled every second, and a commit that fails for lack of space takes effect immediately.
+ * is polled every second, or sooner if writes could pass the watermark by much. A commit that fails for lack of space
+ * takes effect immediately.
+ *
+ * A read-only node still accepts deletes, whose tombstones may use a part of the space below the watermark
+ * (core/storage/writer/full-disk.ts).
  *
  * To avoid flapping, the node becomes writable again only when 25% more than the watermark is free in
  * addition to the ballast, and several seconds have passed since the last failed commit.
@@ -24,7 +29,9 @@ interface WatermarkOptions {
   /** Called on every mode change. `reason` explains the read-only mode to clients and administrators. */
   onChange(mode: StorageMode, reason: string): void;
   /** Called after every poll. */
-  onPoll(freeBytes: number): Promise<void>;
+  onPoll(freeBytes: number, reserve: Reserve): Promise<void>;
+  /** Returns the space of the write-ahead logs to the volume. */
+  truncateLogs(): void;
   /** Bytes inside data.db that later writes can reuse. */
   readonly reusableBytes: () => number;
   /** Returns the bytes available to unprivileged users. Defaults to statfs on the volume. */
@@ -41,12 +48,17 @@ const RESUME_FACTOR = 1.25;
  */
 const MIN_VOLUME_RATIO = 0.25;
 const RESUME_VOLUME_RATIO = 0.5;
+/** The fraction of the watermark that tombstones leave free. Less could keep the node from becoming writable again. */
+const RESERVE_RATIO = 0.75;
 
 export class DiskWatermark {
   readonly #options: WatermarkOptions;
   #mode: StorageMode = "read_write";
   #readOnlyReason = "";
   #lastFullMs = Number.NEGATIVE_INFINITY;
+  /** How much may be written before the next poll. */
+  #bytesUntilPoll = Infinity;
+  /** Undefined during a poll. */
   #cancel: CancelTimer | undefined;
   #stopped = false;
 
@@ -76,6 +88,12 @@ export class DiskWatermark {
     void this.#enterReadOnly(`disk full: ${message}`);
   }
 
+  /** In one second, a fast disk can fill more than the watermark, and data.db would never give that space back. */
+  reportWritten(bytes: number): void {
+    this.#bytesUntilPoll -= bytes;
+    if (this.#bytesUntilPoll <= 0 && this.#cancel !== undefined) this.#pollNow();
+  }
+
   stop(): void {
     this.#stopped = true;
     this.#cancel?.();
@@ -83,24 +101,32 @@ export class DiskWatermark {
 
   #schedule(): void {
     if (this.#stopped) return;
-    this.#cancel = this.#options.timers.after(POLL_INTERVAL_MS, () => {
-      void this.#poll().then(() => this.#schedule());
-    });
+    this.#cancel = this.#options.timers.after(POLL_INTERVAL_MS, () => this.#pollNow());
+  }
+
+  #pollNow(): void {
+    this.#cancel?.();
+    this.#cancel = undefined;
+    void this.#poll().then(() => this.#schedule());
   }
 
   async #poll(): Promise<void> {
-    const { minFreeBytes, ballastBytes, clock, onPoll } = this.#options;
+    const { minFreeBytes, ballastBytes, clock, onPoll, reusableBytes, truncateLogs } = this.#options;
+    this.#bytesUntilPoll = Infinity;
     const free = await this.#freeBytes();
     if (free === undefined || this.#stopped) return;
-    await onPoll(free);
+    const usable = this.#availableBytes(free, MIN_VOLUME_RATIO);
+    this.#bytesUntilPoll = Math.max(minFreeBytes / 16, (usable - minFreeBytes) / 4);
+    await onPoll(free, usable < RESERVE_RATIO * minFreeBytes ? "exhausted" : "available");
     if (this.#mode === "read_write") {
-      if (this.#availableBytes(free, MIN_VOLUME_RATIO) < minFreeBytes)
-        await this.#enterReadOnly(this.#describeLowSpace(free));
+      if (usable < minFreeBytes) await this.#enterReadOnly(this.#describeLowSpace(free));
       return;
     }
     const hasCooledDown = clock.monotonicMs() - this.#lastFullMs >= COOLDOWN_MS;
     const availableBytes = this.#availableBytes(free - ballastBytes, RESUME_VOLUME_RATIO);
     if (hasCooledDown && availableBytes >= minFreeBytes * RESUME_FACTOR) await this.#enterReadWrite();
+    // Deletes free pages in data.db, but a burst of them enlarges its log, which may be all that is in the way.
+    else if (reusableBytes() >= RESUME_VOLUME_RATIO * minFreeBytes) truncateLogs();
   }
 
   /**
@@ -150,7 +176,7 @@ export class DiskWatermark {
   #describeLowSpace(free: number): string {
     const { dataDir, minFreeBytes } = this.#options;
     const detail = `only ${free} bytes are free in ${dataDir}, below the minimum of ${minFreeBytes}`;
-    return `${detail}. Free up space or expand the volume to resume writes.`;
+    return `${detail}. Delete data, free up space or expand the volume to resume writes.`;
   }
 }
 

@@ -1,6 +1,4 @@
 import {
-  bool,
-  byteString,
   type Codec,
   decode,
   encode,
@@ -13,28 +11,31 @@ import {
   varint,
 } from "../codec/codec.ts";
 import type { Hash } from "../ports/runtime.ts";
-import { requestHashCodec } from "../version/codec.ts";
 import { entityTag, NO_ENTITY_TAG, viewRecord } from "../version/context.ts";
+import { type DecidedRequest, type DecisionLog, decisionLogCodec } from "../version/decision-log.ts";
 import { policyOf, type VisibleSibling } from "../version/kind.ts";
 import { lastWriteWins } from "../version/last-write-wins.ts";
 import {
   type ConflictPolicy,
   type Expiry,
   type KeyRecord,
+  MAX_CLOCK_SKEW_MS,
   put,
   recordVisibleUntil,
+  SWEEP_DELAY_MS,
   timeCodec,
 } from "../version/record.ts";
 import {
   hashRequest,
-  isPlausibleStamp,
+  MAX_STAMP_AGE_MS,
+  mayHaveDropped,
   type Stamp,
   trimLog,
-  type TrimTimes,
   UNSTAMPED_RETRY_MS,
 } from "../version/request-log.ts";
 import { type Dot, sameDot } from "../version/vector-clock.ts";
 import {
+  addsData,
   type KeyOperation,
   keyOperationCodec,
   isRead,
@@ -58,7 +59,7 @@ import {
 } from "./plan.ts";
 import { quorumsOverlap } from "./prepare-write.ts";
 import type { WriteDeps } from "./put.ts";
-import { checkStamp, outcomeUnknown } from "./retry.ts";
+import { checkStamp, outcomeUnknown, stampRefused } from "./retry.ts";
 import type {
   BucketKey,
   Precondition,
@@ -134,6 +135,11 @@ export function canWrite(command: Command): boolean {
   return command.kind === "operations" ? !command.operations.every(isRead) : command.kind !== "get";
 }
 
+/** Whether a full disk refuses the command. */
+export function mayAddData(command: Command): boolean {
+  return command.kind === "operations" ? command.operations.some(addsData) : command.kind === "put";
+}
+
 /** What the requests of one round have in common. */
 interface Round {
   readonly plan: RequestPlan;
@@ -160,7 +166,7 @@ export async function applyRequests(
   deps: WriteDeps,
 ): Promise<KeyAndLog & { readonly responses: readonly (Decision | RequestError)[] }> {
   const key = new KeyVersions(before.record, round, deps);
-  const log = before.log?.length ? decode(logCodec, before.log) : EMPTY_LOG;
+  const log = before.log?.length ? decode(decisionLogCodec, before.log) : EMPTY_LOG;
   const requests = [...log.requests];
   // The round may have been paused since `round.nowMs`, and the log swept.
   const nowMs = deps.clusterTimeMs();
@@ -186,11 +192,11 @@ export async function applyRequests(
     if (remainingMs(plan, deps) <= deps.clock.monotonicMs() - startMs) return timedOut;
     if (!key.reserveResult(command, plan)) return memoryBudgetExceeded;
     const isRetry = request.isRetry || request.wasProposed;
-    const refusal = checkStamp(log, { ...request, isRetry }, nowMs);
+    const isCertainlyNew = request.firstSentMs === undefined && key.hasVersionFor(command);
+    const refusal = isCertainlyNew ? undefined : checkRequest(log, { ...request, isRetry }, nowMs);
     const stampMs = request.firstSentMs ?? request.receivedMs;
     // The client will read the key to learn the outcome, after which a delayed first attempt must not change it.
-    if (refusal === outcomeUnknown && isPlausibleStamp(stampMs, nowMs))
-      requests.push({ requestHash, stampMs, isRetry, result: EMPTY });
+    if (refusal === outcomeUnknown) requests.push({ requestHash, stampMs, isRetry, result: EMPTY });
     if (refusal !== undefined) return refusal;
 
     const { record } = key;
@@ -207,14 +213,25 @@ export async function applyRequests(
   const after = await deps.steps.run(bytes, () => key.encoded());
   if (requests.length === log.requests.length) return { record: after, log: before.log, responses };
   requests.sort((a, b) => b.stampMs - a.stampMs);
-  const isRecent = ({ stampMs }: LoggedRequest): boolean => stampMs >= nowMs - UNSTAMPED_RETRY_MS;
+  const isRecent = ({ stampMs }: DecidedRequest): boolean => stampMs >= nowMs - UNSTAMPED_RETRY_MS;
   const trimmed = trimLog(log, requests, deps.settings, isRecent);
-  return { record: after, log: encode(logCodec, trimmed), responses };
+  return { record: after, log: encode(decisionLogCodec, trimmed), responses };
 }
 
 function valueBytes({ siblings }: KeyRecord): number {
   return siblings.reduce((sum, { value }) => sum + value.length, 0);
 }
+
+/**
+ * Like `checkStamp`, but `outcome_unknown` also promises that no attempt takes effect later. A stamp in the future
+ * becomes plausible later, so the log can promise that only if it outlasts the stamp.
+ */
+function checkRequest(log: DecisionLog, stamp: Stamp, nowMs: number): RequestError | undefined {
+  const isFarAhead = (stamp.firstSentMs ?? 0) > nowMs + MAX_LOGGED_LEAD_MS;
+  return isFarAhead && !mayHaveDropped(log, stamp) ? stampRefused : checkStamp(log, stamp, nowMs);
+}
+
+const MAX_LOGGED_LEAD_MS = SWEEP_DELAY_MS - MAX_STAMP_AGE_MS - MAX_CLOCK_SKEW_MS;
 
 /**
  * In a last-write-wins bucket, how a version competes with the plain writes that it has not seen
@@ -295,6 +312,16 @@ class KeyVersions {
     }
     if (values.length > 0) this.#write(undefined, "derived");
     return this.#written(NO_ENTITY_TAG, undefined);
+  }
+
+  /**
+   * Whether the command requires one particular version, and the key still has it. No attempt can then have taken
+   * effect, whatever the log has dropped, because the entity tag of a version never returns.
+   */
+  hasVersionFor(command: Command): boolean {
+    if (!("precondition" in command) || command.precondition.kind !== "matches") return false;
+    const values = this.#policy.visible(this.record, this.#round.nowMs);
+    return values.length > 0 && command.precondition.etags.join() === entityTag(values, this.#deps.hash);
   }
 
   /** The response to a request that is in the log. */
@@ -422,19 +449,7 @@ const preconditionFailed = requestError(
   "nothing was changed, because the key does not meet the condition",
 );
 
-interface LoggedRequest {
-  readonly requestHash: string;
-  readonly stampMs: number;
-  readonly isRetry: boolean;
-  /** Empty if the result was too large, or is unknown. */
-  readonly result: Uint8Array;
-}
-
-interface RequestLog extends TrimTimes {
-  readonly requests: readonly LoggedRequest[];
-}
-
-const EMPTY_LOG: RequestLog = { requests: [], trimmedMs: 0, trimmedRetryMs: 0 };
+const EMPTY_LOG: DecisionLog = { requests: [], trimmedMs: 0, trimmedRetryMs: 0 };
 
 /** The whole log is written in every round. */
 const MAX_LOGGED_OUTCOME_BYTES = 128;
@@ -532,17 +547,3 @@ const loggedResultCodec = oneOf(
   },
   ({ kind }) => kind,
 );
-
-const logCodec: Codec<RequestLog> = struct({
-  trimmedMs: varint,
-  trimmedRetryMs: varint,
-  requests: list(
-    struct({
-      requestHash: requestHashCodec,
-      stampMs: varint,
-      isRetry: bool,
-      result: byteString(MAX_TEXT_BYTES),
-    }),
-    Infinity,
-  ),
-});

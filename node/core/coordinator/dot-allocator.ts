@@ -7,7 +7,8 @@ import { type ActorId, type Dot, MAX_EPOCH, type VectorClock } from "../version/
  *
  * An actor consists of a random ID of this process and an actor epoch. If the vector clock that was read
  * contains the latest dot of such an actor, the next dot continues its counter, so a key's vector has only as
- * many entries as there are nodes that receive requests for it. Otherwise a new actor epoch begins.
+ * many entries as there are nodes that receive requests for it. Otherwise a new actor epoch begins, unless a forwarded
+ * write can continue the actor of the key's previous one (`nextForwarded`).
  *
  * Only 2^20 actor epochs can be continued, at 9 bytes each. A new one replaces the oldest that has not been
  * continued since the previous pass (second-chance replacement), so a busy key keeps its actor. An idle key
@@ -22,6 +23,9 @@ export class DotAllocator {
   #epochs = new Uint32Array(1_024);
   #counters = new Uint32Array(1_024);
   #wasContinued = new Uint8Array(1_024);
+  /** The actor of each key's latest forwarded write, in two generations. The older one is evicted as a whole. */
+  #forwarded = new Map<number, ActorId>();
+  #olderForwarded = new Map<number, ActorId>();
 
   constructor(random: Random) {
     this.#random = random;
@@ -34,16 +38,33 @@ export class DotAllocator {
     return dot;
   }
 
+  /**
+   * Like `next`, for a forwarded put or delete, whose context may be empty, outdated or shortened. It then continues
+   * the actor of the key's previous one. A dot is never repeated, so that is always safe, but it saves space only if the
+   * record gets all of the actor's dots. Call `retire` if it may not.
+   */
+  nextForwarded(position: Uint8Array, seen: VectorClock): Dot {
+    const name = nameOf(position);
+    const previous = this.#forwarded.get(name) ?? this.#olderForwarded.get(name);
+    const dot = this.#continueSeen(seen) ?? (previous && this.#continue(previous)) ?? this.#begin();
+    this.take(dot);
+    if (this.#forwarded.size >= MAX_FORWARDED_KEYS)
+      [this.#olderForwarded, this.#forwarded] = [this.#forwarded, new Map()];
+    this.#forwarded.set(name, dot.actor);
+    return dot;
+  }
+
+  /** After a gap in an actor's counters, each of its later dots would take a place in the dot cloud. */
+  retire(position: Uint8Array, actor: ActorId): void {
+    const name = nameOf(position);
+    if ((this.#forwarded.get(name) ?? this.#olderForwarded.get(name)) !== actor) return;
+    this.#forwarded.delete(name);
+    this.#olderForwarded.delete(name);
+  }
+
   /** Like `next`, for a write that may still be rejected. Unless it is, call `take` before any other method. */
   peek(seen: VectorClock): Dot {
-    for (const [actor, n] of seen.vector) {
-      if (!actor.startsWith(this.#processId) || seen.dotCloud.has(actor)) continue;
-      const epoch = this.#epochOf(actor);
-      const slot = this.#slot(epoch);
-      if (this.#epochs[slot] === epoch && this.#counters[slot] === n && n < MAX_COUNTER)
-        return { actor, n: n + 1 };
-    }
-    return { actor: this.#newActor(), n: 1 };
+    return this.#continueSeen(seen) ?? this.#begin();
   }
 
   take({ actor, n }: Dot): void {
@@ -54,7 +75,24 @@ export class DotAllocator {
     this.#wasContinued[slot] = Number(n > 1);
   }
 
-  #newActor(): ActorId {
+  #continueSeen(seen: VectorClock): Dot | undefined {
+    for (const [actor, n] of seen.vector) {
+      const dot = this.#continue(actor);
+      if (dot?.n === n + 1 && !seen.dotCloud.has(actor)) return dot;
+    }
+    return undefined;
+  }
+
+  /** Undefined unless this process still has the actor's counter. */
+  #continue(actor: ActorId): Dot | undefined {
+    if (!actor.startsWith(this.#processId)) return undefined;
+    const epoch = this.#epochOf(actor);
+    const slot = this.#slot(epoch);
+    const n = this.#counters[slot]!;
+    return this.#epochs[slot] === epoch && n < MAX_COUNTER ? { actor, n: n + 1 } : undefined;
+  }
+
+  #begin(): Dot {
     for (;;) {
       if (this.#lastEpoch === MAX_EPOCH) {
         this.#processId = generateId(this.#random);
@@ -63,7 +101,7 @@ export class DotAllocator {
       const epoch = ++this.#lastEpoch;
       if (epoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_EPOCHS) this.#grow();
       const slot = this.#slot(epoch);
-      if (this.#wasContinued[slot] === 0) return `${this.#processId}#${epoch}` as ActorId;
+      if (this.#wasContinued[slot] === 0) return { actor: `${this.#processId}#${epoch}` as ActorId, n: 1 };
       this.#wasContinued[slot] = 0;
     }
   }
@@ -89,5 +127,11 @@ export class DotAllocator {
   }
 }
 
+/** 30 bits of the position. Two keys that share them only leave gaps in each other's counters. */
+function nameOf(position: Uint8Array): number {
+  return (position[12]! << 22) | (position[13]! << 14) | (position[14]! << 6) | (position[15]! >> 2);
+}
+
+const MAX_FORWARDED_KEYS = 16_384;
 const MAX_TRACKED_EPOCHS = 2 ** 20;
 const MAX_COUNTER = 0xffff_ffff;

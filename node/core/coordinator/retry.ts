@@ -18,7 +18,7 @@ const overtaken = requestError(
     "node's clock was ahead: retry",
 );
 
-const stampRefused = requestError(
+export const stampRefused = requestError(
   "stamp_refused",
   "nothing was changed, because the time of the first attempt is too far from cluster time: correct the clock, " +
     "and send the request with a new time unless another attempt of it was sent",

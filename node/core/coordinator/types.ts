@@ -203,6 +203,8 @@ export type WriteResult =
       readonly expiresAtMs?: number | undefined;
       /** The entity tag after a conditional write. Its context is empty if it has been superseded since. */
       readonly etag?: string | undefined;
+      /** For the node that has assigned the dot: the record lacks an earlier dot of its actor (`DotAllocator`). */
+      readonly isAfterGap?: true;
     }
   | RequestError;
 

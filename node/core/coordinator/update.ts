@@ -165,7 +165,12 @@ export class Updates {
 
   /** The result of a put or delete is "written". That of an update is what a get would return directly after it. */
   async coordinate(update: Update, plan: RequestPlan): Promise<UpdateResult> {
-    return checkDisk(plan, this.#deps) ?? (await this.#queue.enqueue({ ...update, plan })) ?? resultUnknown;
+    const addsData = update.operations.some(({ op }) => op !== "remove");
+    return (
+      checkDisk(addsData, plan, this.#deps) ??
+      (await this.#queue.enqueue({ ...update, plan })) ??
+      resultUnknown
+    );
   }
 
   async #execute(batch: readonly QueuedUpdate[], last: QueuedUpdate): Promise<UpdateResult[]> {

@@ -190,6 +190,8 @@ export type SweepResult =
       readonly status: "swept";
       /** The positions of the rows deleted from data.db. */
       readonly removed: readonly Uint8Array[];
+      /** Those of the rows whose log of conditional requests was emptied. */
+      readonly trimmed: readonly Uint8Array[];
       /** False if more rows are due. */
       readonly isDone: boolean;
     }

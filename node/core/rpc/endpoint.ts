@@ -62,6 +62,7 @@ export const ENDPOINT_IDS = {
   "watch.notify": 28,
   "quota.usage": 29,
   "conditional.accept": 40,
+  "conditional.fence": 41,
 } as const;
 
 export type EndpointName = keyof typeof ENDPOINT_IDS;

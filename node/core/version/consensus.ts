@@ -13,7 +13,7 @@ export interface Consensus {
   readonly proposedMs: number;
   /** The entire next record, encoded. Undefined once it is committed, and so part of the record itself. */
   readonly proposal: Uint8Array | undefined;
-  /** The requests that have been decided (coordinator/conditional-request.ts). Only proposers decode it. */
+  /** The requests that have been decided (decision-log.ts). */
   readonly log: Uint8Array;
   /**
    * Until when some node may hold a losing proposal with a live value, which would win if this field were gone.
@@ -72,6 +72,10 @@ export function compareConsensus(a: ConsensusSummary | undefined, b: ConsensusSu
 export function mergeConsensus(a: Consensus | undefined, b: Consensus | undefined): Consensus | undefined {
   if (a === undefined || b === undefined) return a ?? b;
   // A ballot is used twice only after a loss that went undetected, but replicas must converge even then.
-  const order = compareConsensus(summarize(a), summarize(b)) || a.proposedMs - b.proposedMs;
+  // Of two copies of one decision, the one whose log has been emptied is the later.
+  const order =
+    compareConsensus(summarize(a), summarize(b)) ||
+    a.proposedMs - b.proposedMs ||
+    b.log.length - a.log.length;
   return { ...(order >= 0 ? a : b), retainUntilMs: Math.max(a.retainUntilMs, b.retainUntilMs) };
 }

@@ -292,7 +292,8 @@ function changeAt(
 
 /**
  * An actor continues its cell, even a marker, which bounds the size of a counter. It stops when the cell has been idle
- * for half of `documentIdleMs`, so that it never continues one that another node has dropped or compacted.
+ * for half of `documentIdleMs`, so that it never continues one that another node has dropped or compacted. It also
+ * leaves a cell with many canceled increments, because only compaction gets rid of them.
  */
 function increment(
   draft: Draft,
@@ -315,6 +316,7 @@ function increment(
     cell.kind === "counter" &&
     cell.path === path &&
     cell.dot.actor === dot.actor &&
+    cell.canceled.size < recordLimits.canceled &&
     cell.modifiedMs > nowMs - settings.documentIdleMs / 2;
   const own = old.findLast(isOwn) ?? markers.findLast(isOwn);
   if (own !== undefined && markers.includes(own)) markers.splice(markers.indexOf(own), 1);

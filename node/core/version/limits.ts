@@ -20,4 +20,6 @@ export const recordLimits = {
   elements: 2_000,
   /** The removed counter cells that a document remembers. */
   markers: 1_000,
+  /** The canceled increments at which an actor leaves its counter cell for a new one. */
+  canceled: 128,
 };

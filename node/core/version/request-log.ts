@@ -26,7 +26,7 @@ export function hashRequest(identity: Uint8Array, hash: Digester): string {
  * vouch for older stamps.
  */
 export const MAX_STAMP_AGE_MS = 50_000;
-/** A retry without a stamp is taken to come at most this long after its first attempt. */
+/** A plain retry without a stamp is taken to come at most this long after its first attempt. */
 export const UNSTAMPED_RETRY_MS = 60_000;
 
 /** When a request was first sent, as far as the node that received this attempt knows. */

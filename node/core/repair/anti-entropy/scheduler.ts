@@ -46,8 +46,11 @@ export type CompareNowResult =
   | { readonly status: "compared"; readonly exchanges: readonly ExchangeReport[] }
   | { readonly status: "no_ring" | "busy" };
 
-/** Called after each exchange with the partitions in which this node has everything that the peer had. */
-export type ComparedHandler = (peer: NodeId, partitions: readonly number[]) => void;
+/**
+ * Called after each exchange with the partitions in which this node has everything that the peer had at the monotonic
+ * time `sinceMs`. That is -Infinity if the peer has initiated the exchange.
+ */
+export type ComparedHandler = (peer: NodeId, partitions: readonly number[], sinceMs: number) => void;
 
 /** The maximum delay of the first exchange, which lets both connections come up and hints go first. */
 const SOON_MS = 2_000;
@@ -184,8 +187,9 @@ export class AntiEntropy {
     partitions: readonly number[],
     limits: ExchangeLimits,
   ): Promise<ExchangeReport> {
+    const sinceMs = this.#nowMs();
     const report = await new Exchange(peer, limits, this.#exchangeDeps, partitions).run();
-    this.#notifyCompared(peer, report.partitionsSynced);
+    this.#notifyCompared(peer, report.partitionsSynced, sinceMs);
     return report;
   }
 
@@ -308,7 +312,7 @@ export class AntiEntropy {
       });
     }
     observer.event({ kind: "anti_entropy_exchange_finished", ...report, result: status, peerId: peer });
-    this.#notifyCompared(peer, partitionsSynced);
+    this.#notifyCompared(peer, partitionsSynced, this.#activeSinceMs);
     return report;
   }
 
@@ -322,13 +326,13 @@ export class AntiEntropy {
       recordsMoved: 0,
       inSyncAtMs: nowMs,
     });
-    this.#notifyCompared(peer, partitions);
+    this.#notifyCompared(peer, partitions, -Infinity);
     this.#scheduleNext();
   }
 
-  #notifyCompared(peer: NodeId, partitions: readonly number[]): void {
+  #notifyCompared(peer: NodeId, partitions: readonly number[], sinceMs: number): void {
     this.#exchangeDeps.prefill.reset(peer, partitions);
-    if (partitions.length > 0) for (const handler of this.#handlers) handler(peer, partitions);
+    if (partitions.length > 0) for (const handler of this.#handlers) handler(peer, partitions, sinceMs);
   }
 
   async #rebuildRoots(leaves: readonly number[]): Promise<StoreResult> {

@@ -5,6 +5,7 @@ import { LEAF_COUNT } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
 import { stepTimer } from "../../scheduling.ts";
 import { encodeRecord } from "../../version/codec.ts";
+import { logEndMs, withEmptiedLog } from "../../version/decision-log.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, isRemovedByExpiry } from "../../version/kind.ts";
 import { removableAt, type KeyRecord } from "../../version/record.ts";
@@ -137,7 +138,7 @@ const NO_ACTOR = new Uint8Array(0);
  *
  * Invariant: a row that will expire has an entry at or before the minute of its removal. A renewal therefore
  * need not update the index, since a sweep that comes too early simply reindexes the row. Rows whose values
- * never expire have no entry.
+ * never expire have no entry, unless they have a log of conditional requests to empty (version/decision-log.ts).
  *
  * The writer never consults a clock for this. What counts as expired is determined by the last sweep, and the
  * main thread sends one only when it trusts the cluster time (repair/expiry.ts).
@@ -167,7 +168,7 @@ export class ExpiryIndex {
     tracksGcCandidates: boolean,
   ): void {
     const { before, after } = change;
-    const dueMs = this.#nextDueMs(after);
+    const dueMs = Math.min(this.#nextDueMs(after), after === undefined ? Infinity : logEndMs(after));
     // `expiredBeforeMs` can move in both directions, so the existing entry can be as late as this.
     const indexedMs = before === undefined ? Infinity : removableAt(before);
     if (dueMs < indexedMs) expiry.add({ minute: minuteAfter(dueMs), position });
@@ -178,7 +179,8 @@ export class ExpiryIndex {
   }
 
   /**
-   * Deletes expired rows. Returns an encoded result with their positions, for invalidating the read cache.
+   * Deletes expired rows and empties old logs. Returns an encoded result with the positions of both, for invalidating
+   * the read cache.
    */
   sweep({ expiredBeforeMs, maxRows }: SweepRequest, deps: GcDeps): Uint8Array {
     this.#expiredBeforeMs = expiredBeforeMs;
@@ -188,14 +190,14 @@ export class ExpiryIndex {
       this.#currentRow = undefined;
     }
     const minute = Math.floor(expiredBeforeMs / MINUTE_MS);
-    const removed: Uint8Array[] = [];
+    const changed = { removed: [] as Uint8Array[], trimmed: [] as Uint8Array[] };
     const isOver = stepTimer(deps.clock);
     let remainingRows = maxRows;
     let remainingBytes = BYTES_PER_SWEEP;
     for (const table of [deps.data, deps.hints])
       for (const entry of table.expiryEntriesDueBy(minute, remainingRows)) {
         if (remainingBytes <= 0 || (remainingRows < maxRows && isOver()))
-          return encode(sweepResultCodec, { removed, isDone: false });
+          return encode(sweepResultCodec, { ...changed, isDone: false });
         remainingRows -= 1;
         table.removeExpiryEntry(entry);
         const rowKey = entry.position.join();
@@ -207,12 +209,13 @@ export class ExpiryIndex {
         this.#currentRow = rowKey;
         const row = table.read(entry.position);
         remainingBytes -= row?.record.length ?? 0;
-        if (this.#sweepRow(entry, row, { table, deps }) && table === deps.data) removed.push(entry.position);
+        const change = this.#sweepRow(entry, row, { table, deps });
+        if (change !== undefined && table === deps.data) changed[change].push(entry.position);
         this.#currentRow = undefined;
         this.#failures.delete(rowKey);
       }
     this.#skipped.clear();
-    return encode(sweepResultCodec, { removed, isDone: remainingRows > 0 });
+    return encode(sweepResultCodec, { ...changed, isDone: remainingRows > 0 });
   }
 
   /**
@@ -230,26 +233,31 @@ export class ExpiryIndex {
   }
 
   /**
-   * Deletes or reindexes a due row, and returns true if deleted. A corrupt or partial row is reindexed
+   * Deletes a due row, or reindexes it and empties its log if that is old. A corrupt or partial row is reindexed
    * when it is repaired.
    */
   #sweepRow(
     { position }: ExpiryEntry,
     row: StoredRow | undefined,
-    { table, deps: { check, hints } }: { readonly table: BatchTable; readonly deps: GcDeps },
-  ): boolean {
+    { table, deps: { check, hints, hash } }: { readonly table: BatchTable; readonly deps: GcDeps },
+  ): "removed" | "trimmed" | undefined {
     const checked = check(table, row);
-    if (checked.state !== "valid") return false;
+    if (checked.state !== "valid") return undefined;
     if (removableAt(checked.record) > this.#expiredBeforeMs) {
-      table.reindexExpiry(position, checked.record);
-      return false;
+      const isLogOld = logEndMs(checked.record) <= this.#expiredBeforeMs;
+      const after = isLogOld ? withEmptiedLog(checked.record) : checked.record;
+      table.reindexExpiry(position, after);
+      if (!isLogOld) return undefined;
+      const record = encodeRecord(after);
+      table.replace(checked.row, { ...checked.row, record, digest: hash.md5(record) });
+      return "trimmed";
     }
     table.replace(checked.row, undefined);
     table.recordChanged(position, checked.record, undefined);
     // A hint marker refers to this row, so it is deleted with it.
     const marker = table === hints ? undefined : hints.read(position);
     if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);
-    return true;
+    return "removed";
   }
 
   /** When a sweep must next examine the record: when it can be removed, or when it becomes a GC candidate. */
@@ -264,6 +272,12 @@ export class ExpiryIndex {
 
 /** The minutes under which the record may be indexed. Empty if it needs no entry. */
 export function expiryMinutes(record: KeyRecord): number[] {
+  const logMs = logEndMs(record);
+  const minutes = minutesOfVersions(record);
+  return logMs === Infinity ? minutes : [minuteAfter(logMs), ...minutes];
+}
+
+function minutesOfVersions(record: KeyRecord): number[] {
   const finalExpiryMs = finalExpiry(record);
   if (finalExpiryMs === Infinity) return isCollectable(record, 0) ? [GC_CANDIDATE_MINUTE] : [];
   const removableMs = removableAt(record);

@@ -51,6 +51,8 @@ const TASKS = {
   /** Transfers, the change driver and the cleanup of misplaced rows. */
   rebalance: ["transfers", "ringChanged"],
   tombstoneGc: ["tombstoneGc", "start"],
+  /** The passes that close open rounds of Paxos. They need `antiEntropy`. */
+  openRounds: ["openRounds", "start"],
 } as const satisfies Record<string, readonly [keyof DynamoNode, ...string[]]>;
 type Task = keyof typeof TASKS;
 

@@ -61,6 +61,12 @@ describe("Checkpointer", () => {
     return statSync(join(dir, "data.db-wal")).size / PAGE_BYTES;
   }
 
+  it("returns the space of the WAL to the volume on request", () => {
+    commitRows(100);
+    checkpointer.truncate();
+    expect([walPages(), writer.count()]).to.deep.equal([0, 100]);
+  });
+
   /** Writes and reads continuously. Returns the peak size of the WAL in pages. */
   function underLoad({ mayRestart }: { mayRestart: boolean }): number {
     const reader = new SqliteDatabase({ path: join(dir, "data.db"), role: "read", cacheBytes: 1 << 20 });

@@ -17,6 +17,8 @@ describe("DiskWatermark", () => {
   let next: (() => void) | undefined;
   let changes: string[];
   let polls: number;
+  let reserve: string;
+  let truncations: number;
   let watermark: DiskWatermark;
   let scheduled: () => Promise<void>;
 
@@ -28,7 +30,7 @@ describe("DiskWatermark", () => {
     nowMs = 0;
     next = undefined;
     changes = [];
-    polls = 0;
+    polls = truncations = 0;
     let onSchedule = (): void => undefined;
     scheduled = () => new Promise((resolve) => (onSchedule = resolve));
     watermark = new DiskWatermark({
@@ -46,7 +48,8 @@ describe("DiskWatermark", () => {
         soon: (run) => run(),
       },
       onChange: (mode, reason) => changes.push(`${mode}: ${reason}`),
-      onPoll: async () => void (polls += 1),
+      onPoll: async (_, level) => void ([polls, reserve] = [polls + 1, level]),
+      truncateLogs: () => void (truncations += 1),
       measureFreeBytes: async () => free,
       reusableBytes: () => reusable,
     });
@@ -117,6 +120,37 @@ describe("DiskWatermark", () => {
     expect(watermark.mode).to.equal("read_write");
     free = 24_999;
     await poll();
+    expect(watermark.mode).to.equal("read_only");
+  });
+
+  it("leaves a quarter of the watermark to tombstones, and the pages that deletes have freed", async () => {
+    free = 75_000;
+    await watermark.start();
+    expect(reserve).to.equal("available");
+    free = 74_999;
+    await poll();
+    expect(reserve).to.equal("exhausted");
+    reusable = 1;
+    await poll();
+    expect(reserve).to.equal("available");
+  });
+
+  it("truncates the logs if much has been deleted, and the volume is still too full", async () => {
+    free = 60_000;
+    await watermark.start();
+    await poll();
+    expect(truncations).to.equal(0);
+    reusable = 1_000_000;
+    await poll();
+    expect([watermark.mode, truncations]).to.deep.equal(["read_only", 1]);
+  });
+
+  it("does not wait for the next poll if writes could pass the watermark", async () => {
+    await watermark.start();
+    free = 99_999;
+    const finished = scheduled();
+    watermark.reportWritten(900_000);
+    await finished;
     expect(watermark.mode).to.equal("read_only");
   });
 

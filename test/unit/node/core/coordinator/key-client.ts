@@ -9,9 +9,13 @@ import type {
   WriteResult,
 } from "../../../../../node/core/coordinator/types.ts";
 import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
+import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import type { KeyRecord } from "../../../../../node/core/version/record.ts";
+import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
+import { type ClusterHarness, type ClusterOptions, startCluster, type TestNode } from "../cluster-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { idleRuntime } from "../rpc/rpc-fixtures.ts";
 import { noOptions } from "./coordinator-harness.ts";
 
 const PARTITIONS = 8;
@@ -24,9 +28,14 @@ export interface Write extends Partial<PutRequest> {
   readonly text?: string | undefined;
 }
 
-export async function connect(bucket: string, nodes = 3): Promise<KeyClient> {
+export async function connect(
+  bucket: string,
+  nodes = 3,
+  tasks: ClusterOptions["tasks"] = [],
+  settings: ClusterOptions["settings"] = {},
+): Promise<KeyClient> {
   const ring = makeRing({ members: makeMembers(nodes), partitions: PARTITIONS });
-  const cluster = await startCluster({ nodes, ring });
+  const cluster = await startCluster({ nodes, ring, tasks, settings });
   // A new node counts toward R only once its peers have checked it again.
   await cluster.advance(2_000);
   return new KeyClient(cluster, bucket);
@@ -84,6 +93,22 @@ export class KeyClient {
     );
     if (result.kind === "failed") throw new Error(result.message);
     return { ...result, values: textsOf(result) };
+  }
+
+  /** The records on the disks of all nodes, including hints. */
+  stored(): KeyRecord[] {
+    const rowKey = toRowKey(positionOf(this.name, idleRuntime.hash));
+    return this.cluster.nodes
+      .flatMap(({ disk }) => [disk.data, disk.hints].flatMap(({ rows }) => rows.get(rowKey) ?? []))
+      .flatMap(({ record }) => (record.length === 0 ? [] : decodeRecord(record)));
+  }
+
+  /** The most entries that the vector clock of any copy has. */
+  clockEntries(): number {
+    const clocks = this.stored().map(({ vectorClock }) => vectorClock);
+    return Math.max(
+      ...clocks.map(({ vector, dotCloud }) => vector.size + [...dotCloud.values()].flat().length),
+    );
   }
 
   /** What all owners have together. */

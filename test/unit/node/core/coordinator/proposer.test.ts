@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import { ACCEPT, PREPARE } from "../../../../../node/core/coordinator/acceptor.ts";
+import { ACCEPT, INTENT, PREPARE } from "../../../../../node/core/coordinator/acceptor.ts";
 import type { ClientKeyOperation } from "../../../../../node/core/coordinator/key-operations.ts";
 import type { Precondition, PutRequest } from "../../../../../node/core/coordinator/types.ts";
 import { partitionOf, positionOf, redisBucket } from "../../../../../node/core/ring/ring.ts";
@@ -9,6 +9,7 @@ import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { entityTag } from "../../../../../node/core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
+import { MAX_STAMP_AGE_MS } from "../../../../../node/core/version/request-log.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, type Message, startCluster, type TestNode } from "../cluster-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
@@ -23,12 +24,12 @@ const INCR: ClientKeyOperation = { kind: "increment", type: "string", amount: "1
 const EMPTY = new Uint8Array(0);
 const MINUTE_MS = 60_000;
 
-/** A client of one key in a cluster of five nodes. */
+/** A client of one key in a cluster, normally of five nodes. */
 class Client {
   readonly cluster: ClusterHarness;
   readonly name;
   readonly position: Uint8Array;
-  /** The owners in the order in which they are asked to propose, and a node that is none. */
+  /** The owners in the order in which they are asked to propose, and a node that is none if there is one. */
   readonly owners: readonly [TestNode, TestNode, TestNode];
   readonly other: TestNode;
   #requests = 0;
@@ -40,7 +41,7 @@ class Client {
     this.position = positionOf(this.name, ports.hash);
     const { owners, fallbacks } = core.ring.routes(partitionOf(this.position, 8)).read;
     this.owners = owners.map((id) => cluster.node(id)) as [TestNode, TestNode, TestNode];
-    this.other = cluster.node(fallbacks[0]!);
+    this.other = cluster.node(fallbacks[0] ?? owners[1]!);
   }
 
   request() {
@@ -113,6 +114,18 @@ async function connect(bucket: string, settings: Partial<NodeSettings> = {}, rin
   const cluster = await startCluster({ nodes, ring, settings, tasks: ["membership", "rebalance"] });
   // Until then, the nodes have not told each other that they have no misplaced rows.
   await cluster.advance(10_000);
+  return new Client(cluster, bucket);
+}
+
+/** A cluster whose nodes have closed the rounds that may have been open when they started. */
+async function connectAndCloseRounds(bucket: string): Promise<Client> {
+  const tasks = ["membership", "rebalance", "antiEntropy", "openRounds"] as const;
+  const cluster = await startCluster({
+    nodes: 3,
+    ring: makeRing({ members: makeMembers(3), partitions: 8 }),
+    tasks,
+  });
+  await cluster.advance(MINUTE_MS);
   return new Client(cluster, bucket);
 }
 
@@ -262,7 +275,107 @@ describe("conditional requests", () => {
     });
   });
 
+  describe("that are repeated without the time of their first attempt", () => {
+    const retry = { requestId: "retried", attempt: 2 };
+
+    it("get no 412 after a success that the log has dropped, however long ago", async () => {
+      const client = await connect(SIBLINGS);
+      expect(await client.put("a", { ...retry, attempt: 1, precondition: ABSENT })).to.equal("ok");
+      await client.cluster.advance(5 * MINUTE_MS);
+      expect(await client.put("a", { ...retry, precondition: ABSENT })).to.equal("outcome_unknown?");
+    });
+
+    it("are executed if the log is complete, or the key still has the version that they require", async () => {
+      const client = await connect(SIBLINGS);
+      expect(await client.put("a", { ...retry, precondition: ABSENT })).to.equal("ok");
+      await client.cluster.advance(5 * MINUTE_MS);
+      const etags = [entityTag((await client.get(true)).siblings, client.other.ports.hash)];
+      const replace = { ...retry, precondition: { kind: "matches", etags } } as const;
+      expect([await client.put("b", replace), await client.put("b", replace)]).to.deep.equal(["ok", "ok"]);
+      expect(await client.put("c", replace)).to.equal("outcome_unknown?");
+      expect((await client.get(true)).text).to.equal("b");
+    });
+  });
+
+  describe("with one owner down", () => {
+    it("leave nothing of a read of a missing key, nor of a session that has expired", async () => {
+      const client = await connectAndCloseRounds(REDIS);
+      const { cluster, owners } = client;
+      owners[2].crash();
+      for (let i = 0; i < 3; i++) expect((await client.get(true)).text).to.equal("");
+      expect(owners.map((node) => client.recordOn(node))).to.deep.equal([undefined, undefined, undefined]);
+      await client.put("session", { timeToLive: { ttlMs: 3_000 } });
+      const expire = {
+        kind: "expire",
+        type: undefined,
+        timeToLive: { ttlMs: 3_000 },
+        conditions: [],
+      } as const;
+      for (let i = 0; i < 3; i++) expect((await cluster.run(client.apply(expire))).isApplied).to.equal(true);
+      await cluster.advance(3 * MINUTE_MS);
+      expect(owners.map((node) => client.recordOn(node))).to.deep.equal([undefined, undefined, undefined]);
+    });
+
+    it("leave nothing of a read after a false condition, once its round has been closed", async () => {
+      const client = await connectAndCloseRounds(SIBLINGS);
+      expect(await client.put("a", { precondition: PRESENT })).to.equal("precondition_failed");
+      await client.cluster.advance(2 * MINUTE_MS);
+      client.owners[2].crash();
+      await client.get(true);
+      expect(client.recordOn(client.owners[0])).to.equal(undefined);
+    });
+
+    for (const restarts of [false, true])
+      it(`still outrank its proposal${restarts ? " after the others have restarted" : ""}`, async () => {
+        const client = await connectAndCloseRounds(SIBLINGS);
+        const [first, ...others] = client.owners;
+        await client.strand("stray");
+        await client.cluster.partition(first);
+        if (restarts) for (const node of others) await node.restart();
+        await client.cluster.advance(5 * MINUTE_MS);
+        expect((await client.get(true)).text).to.equal("");
+        await client.cluster.advance(5 * MINUTE_MS);
+        await client.cluster.heal();
+        expect((await client.get(true, first)).text).to.equal("");
+      });
+
+    it("are not overtaken by a proposal that reaches it after the round was closed", async () => {
+      const client = await connectAndCloseRounds(SIBLINGS);
+      const { cluster, owners } = client;
+      const [first, second, third] = owners;
+      const ballot = { generation: 0, epoch: 1, counter: 100, member: 0 };
+      const prepare = { ...client.name, position: client.position, ballot, intent: INTENT.add };
+      expect((await first.call(second, PREPARE, prepare)).response).to.include({ status: "granted" });
+      await cluster.advance(2 * MINUTE_MS);
+      const accept = { ballot, position: client.position, record: EMPTY };
+      expect((await first.call(third, ACCEPT, accept)).response).to.include({ status: "outbid" });
+    });
+  });
+
   describe("with an unknown outcome", () => {
+    for (const leadMs of [3_000, 9_000, -50_100])
+      it(`stay undone if the client's clock is off by ${leadMs} ms`, async () => {
+        const client = await connect(SIBLINGS);
+        const firstSentMs = client.other.core.clusterClock.nowMs() + leadMs;
+        const delayed = { precondition: ABSENT, requestId: "delayed", firstSentMs };
+        expect(await client.put("late", { ...delayed, attempt: 2 })).to.equal("outcome_unknown?");
+        for (let waitedMs = 0; waitedMs < 3 * MINUTE_MS; waitedMs += 2_500) {
+          expect((await client.get(true)).text).to.equal("");
+          await client.cluster.advance(2_500);
+          expect(await client.put("late", delayed)).to.not.equal("ok");
+        }
+      });
+
+    it("are not settled by a retry whose time is far ahead, which must not block the key", async () => {
+      const client = await connect(SIBLINGS, { maxLoggedRequests: 1 });
+      const firstSentMs = client.other.core.clusterClock.nowMs() + 60 * MINUTE_MS;
+      for (const text of ["a", "b"])
+        expect(await client.put(text, { precondition: ABSENT, attempt: 2, firstSentMs })).to.equal(
+          "stamp_refused",
+        );
+      expect(await client.put("c", { precondition: ABSENT })).to.equal("ok");
+    });
+
     it("are settled by a retry that is too old for the log", async () => {
       const client = await connect(SIBLINGS, { maxLoggedRequests: 1 });
       const firstSentMs = client.other.core.clusterClock.nowMs();
@@ -380,6 +493,28 @@ describe("conditional requests", () => {
   });
 
   describe("in a Redis database", () => {
+    it("keep the value that GETDEL has returned only for as long as a retry can need it", async () => {
+      const client = await connect(REDIS);
+      const token = "0123456789abcdef0123456789abcdef";
+      const holders = (): number =>
+        client.owners.filter(({ disk }) =>
+          Buffer.from(disk.data.rows.get(toRowKey(client.position))!.record).includes(token),
+        ).length;
+      await client.put(token, {});
+      await client.cluster.run(client.apply({ kind: "take", type: "string" }));
+      await client.put("next", {});
+      await client.cluster.advance(MAX_STAMP_AGE_MS);
+      expect(holders()).to.equal(3);
+      const { record } = client.owners[0].disk.data.rows.get(toRowKey(client.position))!;
+      await client.cluster.advance(2 * MINUTE_MS - MAX_STAMP_AGE_MS + 1_000);
+      expect(holders()).to.equal(0);
+      await client.cluster.run(
+        client.owners[0].store.store({ position: client.position, record, hintFor: [] }),
+      );
+      expect(holders(), "after a merge with an old copy").to.equal(0);
+      expect((await client.get(true)).text).to.equal("next");
+    });
+
     it("keep the types of the fields that a command leaves alone", async () => {
       const client = await connect(REDIS);
       await client.put('{"nested":{"n":1}}', { contentType: DOCUMENT_CONTENT_TYPE });
@@ -427,7 +562,7 @@ describe("an acceptor", () => {
   }
 
   async function promise(client: Client, node: TestNode, fields = {}): Promise<void> {
-    const request = { ...client.name, position: client.position, ballot, isWrite: false, ...fields };
+    const request = { ...client.name, position: client.position, ballot, intent: INTENT.read, ...fields };
     expect((await client.other.call(node, PREPARE, request)).response).to.include({ status: "granted" });
   }
 

@@ -36,7 +36,7 @@ function startSweeper(startMs = 10 * MINUTE_MS + 20_000) {
         requests.push(sweep);
         harness.nowMs += harness.stepMs;
         throttle.recordRequest();
-        return harness.results.shift() ?? { status: "swept", removed: [], isDone: true };
+        return harness.results.shift() ?? { status: "swept", removed: [], trimmed: [], isDone: true };
       },
     },
   });
@@ -85,7 +85,7 @@ describe("expiry sweeper", () => {
   it("continues until no expired rows remain, and reports how many it deleted", async () => {
     const { harness, requests, events, advance } = startSweeper();
     const removed = [new Uint8Array(16), new Uint8Array(16)];
-    harness.results = [{ status: "swept", removed, isDone: false }];
+    harness.results = [{ status: "swept", removed, trimmed: [], isDone: false }];
     await advance(MINUTE_MS);
     expect(requests).to.have.length(2);
     expect(events).to.deep.equal([{ kind: "rows_expired", rows: 2 }]);
@@ -94,7 +94,12 @@ describe("expiry sweeper", () => {
   it("throttles itself on a busy node, but not enough to fall behind", async () => {
     const { harness, requests, advance } = startSweeper(11 * MINUTE_MS - 1);
     harness.stepMs = 500;
-    harness.results = Array.from({ length: 40 }, () => ({ status: "swept", removed: [], isDone: false }));
+    harness.results = Array.from({ length: 40 }, () => ({
+      status: "swept",
+      removed: [],
+      trimmed: [],
+      isDone: false,
+    }));
     await advance(10_000);
     expect(requests).to.have.length(10);
     await advance(10_000);

@@ -189,7 +189,7 @@ describe("StoreClient", () => {
 
   it("rejects writes with the given error until it is cleared, but keeps serving reads", async () => {
     harness.client.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
-    const result = await harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
+    const result = await harness.client.coordinate(writeOf("a", "1")).durable;
     expect(result).to.deep.equal({ kind: "failed", code: "read_only", message: "the disk is full" });
     const read = harness.read();
     harness.tick();
@@ -223,6 +223,7 @@ describe("StoreClient", () => {
     const readOnly = { kind: "failed", code: "read_only", message: "the disk is full" } as const;
     harness.client.rejectWrites(readOnly);
     const hintWrites = [deleteHint(), repairHint()];
+    harness.client.setReserve("exhausted");
     expect(await harness.client.addHintMarker({ position, owners: [OWNER_A] })).to.deep.equal(readOnly);
     harness.tick();
     harness.settle(0, 2);

@@ -266,6 +266,7 @@ describe("expiry sweep", () => {
     expect(first).to.deep.equal({
       status: "swept",
       removed: [keyNamed("m1").position, keyNamed("m2").position],
+      trimmed: [],
       isDone: false,
     });
     expect((await sweep(9 * MINUTE_MS, 2)).isDone).to.equal(true);

@@ -1,0 +1,103 @@
+import "./harness/default-timeouts.ts";
+import { randomBytes } from "node:crypto";
+import { mkdirSync } from "node:fs";
+import path from "node:path";
+import { expect } from "chai";
+import type { Redis } from "ioredis";
+import { ensureClusterSecret } from "../../cli/secrets.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { eventually, until } from "../unit/until.ts";
+import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
+import { openRedis } from "./harness/redis-client.ts";
+
+const VALUE = randomBytes(256 * 1024);
+const TEXT = randomBytes(1024).toString("hex");
+const WRITERS = 16;
+
+describe("cluster: three nodes whose volumes fill up together", function () {
+  this.timeout(240_000);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
+  let client: DynamoClient;
+  let redis: Redis;
+
+  before(async () => {
+    await ensureClusterSecret(path.join(harness.directory, "cluster-secret"));
+    for (const node of nodes) {
+      mkdirSync(node.dataDir, { recursive: true });
+      makeDiskSmall(node);
+      harness.startOne(node, nodes, { DYNAMOKV_REDIS_LISTEN: node.redis });
+    }
+    await eventually(async () => expectCode(await harness.cli(3, ["ring", "bootstrap"]), 0));
+    client = new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`), timeoutMs: 30_000 });
+    redis = openRedis(`redis://${nodes[0]!.redis}`);
+    await eventually(() => redis.set("first", "1"));
+  });
+
+  after(async () => {
+    client.close();
+    redis.disconnect();
+    await terminateNodes(nodes, "SIGKILL");
+    for (const node of nodes) removeSmallDisk(node);
+    await harness.remove();
+  });
+
+  async function countReadOnly(): Promise<number> {
+    const pages = await Promise.all(
+      nodes.map(async ({ admin }) => (await fetch(`http://${admin}/metrics`)).text()),
+    );
+    return pages.filter((page) => /^dynamokv_storage_read_only\S* 1$/m.test(page)).length;
+  }
+
+  /** Writes as fast as the nodes allow, so that they overshoot their watermarks. */
+  async function fill(round: number): Promise<void> {
+    let count = 0;
+    const write = async (): Promise<void> => {
+      for (;;) {
+        const error = await redis.set(`${round}:${count++}`, VALUE).then(() => "", String);
+        if (error !== "" && (await countReadOnly()) === nodes.length) return;
+      }
+    };
+    await Promise.all(Array.from({ length: WRITERS }, write));
+    expect(await redis.set("more", "1").catch(String)).to.include("OOM");
+  }
+
+  it("accept every kind of delete, and then writes, again and again", async () => {
+    const items = client.items("values", "collection");
+    for (const key of ["plain", "context", "conditional", "batch"]) await client.put("values", key, TEXT);
+    for (const sort of ["a", "b", "c"]) await items.put(sort, TEXT);
+    await client.put("carts.doc", "cart", { text: TEXT });
+    for (const key of ["del", "unlink", "getdel", "expire"]) await redis.set(key, TEXT);
+    await redis.hset("hash", { a: TEXT, b: TEXT });
+    await redis.sadd("set", "a", TEXT);
+    await fill(1);
+
+    await client.delete("values", "plain");
+    await client.delete(await client.get("values", "context"));
+    await client.delete("values", "conditional", {
+      ifMatch: (await client.get("values", "conditional")).etag,
+    });
+    expect((await client.batch([{ op: "delete", bucket: "values", key: "batch" }]))[0]!.error).to.equal(
+      undefined,
+    );
+    await items.delete("a");
+    expect(await items.deleteRange({ all: true })).to.equal(2);
+    await client.delete("carts.doc", "cart");
+    for (const bucket of ["values", "carts.doc"])
+      expect(await client.keys(bucket).next()).to.include({ done: true });
+    expect([await redis.del("del"), await redis.unlink("unlink")]).to.deep.equal([1, 1]);
+    expect(await redis.getdel("getdel")).to.equal(TEXT);
+    expect([await redis.hdel("hash", "a"), await redis.srem("set", TEXT)]).to.deep.equal([1, 1]);
+    expect(await redis.pexpire("expire", 1)).to.equal(1);
+    expect(await countReadOnly()).to.equal(nodes.length);
+
+    for (const round of [2, 3]) {
+      expect(await redis.flushdb()).to.equal("OK");
+      await until("all nodes are writable", async () => (await countReadOnly()) === 0);
+      expect(await redis.set("again", "1")).to.equal("OK");
+      if (round === 2) await fill(round);
+    }
+  });
+});

@@ -1,0 +1,124 @@
+import { expect } from "chai";
+import { recordLimits } from "../../../../../node/core/version/limits.ts";
+import { increment, set } from "../version/document-writes.ts";
+import { connect, type KeyClient, NONE } from "./key-client.ts";
+
+/** A record must not grow with the number of requests. Tombstone GC is off, as it is for a key that is never idle. */
+
+async function mergeSiblings(client: KeyClient, via = client.owners[0]): Promise<void> {
+  const { context } = await client.get({}, via);
+  expect(await client.write({ text: "merged", context }, via)).to.equal("ok");
+}
+
+describe("the vector clock of a busy key", () => {
+  it("has one entry for each node that forwards puts which have seen nothing", async () => {
+    const client = await connect("values", 5);
+    for (let i = 1; i <= 540; i++) {
+      expect(await client.write({ text: `${i}`, context: NONE }, client.fallbacks[i % 2])).to.equal("ok");
+      if (i % 20 === 0) await mergeSiblings(client);
+    }
+    for (let i = 0; i < 200; i++) await mergeSiblings(client, client.fallbacks[i % 2]);
+    expect(client.clockEntries()).to.equal(3);
+  });
+
+  it("has one entry for a node that forwards bursts of puts with an outdated context", async () => {
+    const client = await connect("values.lww", 5);
+    const { context } = await client.get();
+    for (let burst = 0; burst < 5; burst++) {
+      const puts = Array.from({ length: 50 }, () => client.send({ text: "v", context }, client.fallbacks[0]));
+      await client.cluster.run(Promise.all(puts));
+      await client.cluster.advance(600_000);
+    }
+    expect(client.clockEntries()).to.equal(1);
+  });
+
+  it("stops growing when the node that forwards has learned that the record was swept", async () => {
+    const client = await connect("values", 5);
+    await client.write({ text: "short", context: NONE, timeToLive: { ttlMs: 1_000 } }, client.fallbacks[0]);
+    await client.cluster.advance(180_000);
+    expect(client.stored()).to.have.length(0);
+    for (let i = 0; i < 20; i++) await client.write({ text: `${i}`, context: NONE }, client.fallbacks[0]);
+    expect(await client.values()).to.have.length(20);
+    expect(client.clockEntries()).to.equal(2);
+  });
+
+  it("gains one entry for a forwarded put that fails", async () => {
+    const client = await connect("values", 5);
+    const put = (pw?: number) =>
+      client.write(
+        { text: "v", context: NONE, options: { ...client.request().options, pw } },
+        client.fallbacks[0],
+      );
+    await put();
+    const stop = client.cluster.drop(({ endpoint }) => endpoint === "replicate");
+    expect(await put(3)).to.equal("quorum_unreachable");
+    stop();
+    for (let i = 0; i < 20; i++) expect(await put()).to.equal("ok");
+    expect(client.clockEntries()).to.equal(2);
+  });
+
+  it("gains at most one entry for each lost round of Paxos", async () => {
+    const client = await connect("redis.0");
+    const { cluster, owners } = client;
+    await cluster.partition(owners[0], [owners[1]]);
+    const operations = [{ kind: "increment", type: "string", amount: "1" }] as const;
+    const count = async ({ core }: KeyClient["owners"][number]): Promise<void> => {
+      for (let i = 0; i < 200; i++) await core.conditionalWrite({ ...client.request(), operations });
+    };
+    await cluster.run(Promise.all([count(owners[0]), count(owners[1])]));
+    const rounds = owners.flatMap((node) => node.eventsOf("conditional_round_finished"));
+    const lost = rounds.filter(({ result }) => result === "conflict").length;
+    expect(lost).to.be.greaterThan(0);
+    expect(client.clockEntries()).to.be.at.most(2 + lost);
+  });
+});
+
+describe("the siblings of a burst of plain puts", () => {
+  it("stay within the limit of each owner, and the next put replaces them all", async () => {
+    const client = await connect("values");
+    const puts = Array.from({ length: 900 }, (_, i) => client.send({ text: `${i}` }, client.owners[i % 3]));
+    const results = await client.cluster.run(Promise.all(puts));
+    const written = results.filter(({ kind }) => kind === "written").length;
+    await client.cluster.settle();
+    expect(await client.values()).to.have.length.within(2, Math.min(written, 300));
+    expect(await client.write({ text: "next" })).to.equal("ok");
+    expect(await client.values()).to.deep.equal(["next"]);
+  });
+});
+
+describe("a busy document", () => {
+  it("can be put after more retried puts than a context has dots", async () => {
+    const client = await connect("carts.doc", 5);
+    for (let i = 0; i < recordLimits.readDots + 8; i++) {
+      const firstSentMs = client.owners[0].core.clusterClock.nowMs();
+      const put = { text: `{"n":${i}}`, attempt: 2, firstSentMs };
+      expect(await client.write(put, client.fallbacks[i % 2])).to.equal("ok");
+    }
+    await client.update(set(["n"], "updated"));
+    expect(await client.write({ text: '{"n":"put"}' })).to.equal("ok");
+    expect(await client.values()).to.deep.equal(['{"n":"put"}']);
+    expect(client.clockEntries()).to.be.at.most(3);
+  });
+
+  it("forgets the increments that ran twice after a day, although its counter is never idle", async () => {
+    const client = await connect("counters.doc", 3, ["membership"], { documentIdleMs: 60_000 });
+    const { cluster, owners } = client;
+    const [total, operations] = [3 * recordLimits.canceled, [increment(["n"])]];
+    for (let i = 0; i < total; i++) {
+      const request = { ...client.request(), operations };
+      await cluster.run(Promise.all(owners.slice(1).map(({ core }) => core.update(request))));
+      await cluster.settle();
+    }
+    const countCanceled = (): number =>
+      client
+        .stored()[0]!
+        .document!.cells.reduce((sum, cell) => sum + ("canceled" in cell ? cell.canceled.size : 0), 0);
+    expect(countCanceled()).to.be.at.least(total - 1);
+    for (let i = 0; i < 20; i++) {
+      await cluster.advance(5_000);
+      await client.update(operations[0]!, {}, owners[1 + (i % 2)]);
+    }
+    expect(await client.values()).to.deep.equal([`{"n":${total + 20}}`]);
+    expect(countCanceled()).to.be.at.most(2 * recordLimits.canceled);
+  });
+});
