@@ -45,6 +45,7 @@ const PHASE_ODDS = {
   gc_races: ["registers", 0.15],
   missed_writes: [undefined, 0.1],
   wrong_clocks: [undefined, 0.1],
+  storage_bounds: [undefined, 0.15],
   unconfirmed_quarantine: [undefined, 0.1],
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
@@ -497,6 +498,7 @@ function generateRecordLimits(random: SeededRandom): Partial<typeof recordLimits
     carriedAttempts: [1],
     elements: [6, 12],
     markers: [1],
+    canceled: [1],
   };
   return Object.fromEntries(
     Object.entries(lowered)

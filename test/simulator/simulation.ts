@@ -22,6 +22,7 @@ import { checkLwwContention } from "./phases/lww-contention.ts";
 import { checkMissedWrites } from "./phases/missed-writes.ts";
 import { checkServes } from "./phases/serve.ts";
 import { reconnect, settle } from "./phases/settle.ts";
+import { checkStorageBounds } from "./phases/storage-bounds.ts";
 import { checkWatches } from "./phases/watches.ts";
 import { generateScenario, type PhaseName, type Scenario, type WorkloadName } from "./scenario.ts";
 import type { Schedule } from "./schedule.ts";
@@ -71,6 +72,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   gc_races: checkGcRaces,
   missed_writes: checkMissedWrites,
   wrong_clocks: checkWrongClocks,
+  storage_bounds: checkStorageBounds,
   unconfirmed_quarantine: checkCorruptDatabase,
 };
 

@@ -117,6 +117,8 @@ export type ViolationKind =
   | "not_linearizable"
   /** C2: two attempts of one conditional request got different definite answers. */
   | "attempts_disagree"
+  /** Every forwarded put of a key has added an entry to its vector clock. */
+  | "vector_grows"
   /** One ETag named two values. */
   | "etag_reused"
   /** Long after healing, a bucket's usage differs from the number of keys that clients can read. */

@@ -4,6 +4,7 @@ import {
   isBinding,
   type Request,
   type Response,
+  settledAt,
   toAnswer,
   uncertainUntil,
 } from "../workload/conditional-history.ts";
@@ -65,6 +66,7 @@ function toOperations(request: Request, texts: Map<string, string | undefined>, 
       label: `${label}: ${answer.reply}`,
       kind: isPlain ? command.kind : answer.isChange ? "write" : "read",
       startMs,
+      endMs: answer.isChange ? Math.min(times.endMs, settledAt(attempts)) : times.endMs,
       step: (value) => step(command, answer, value, times, rules),
     };
   };

@@ -44,13 +44,13 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "trimmed_log_trusted",
     breaks: "a request that is older than the log counts as new",
-    edits: [requests("checkStamp(log, ", "checkStamp(EMPTY_LOG, ")],
+    edits: [requests("checkRequest(log, {", "checkRequest(EMPTY_LOG, {")],
   },
   {
     name: "shortcut_on_majority",
     breaks: "a request that changes nothing is answered without a decision, although an owner is silent",
     needs: ["spare_owner", "owner_races"],
-    edits: [proposer("if (!(await this.awaitAll())) return 0;", "await this.awaitAll();")],
+    edits: [proposer("isSafe ? promises.countHolders(found) : 0", "promises.countHolders(found)")],
   },
   {
     name: "expiry_not_decided",
@@ -163,6 +163,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     needs: ["spare_owner", "removal_races", "ring_change"],
     edits: [
       proposer("deps.isRingSettled(ring) && (await promises.awaitAll())", "(await promises.awaitAll())"),
+      proposer("wasSettled && promises", "promises"),
     ],
   },
   {
@@ -180,5 +181,36 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
         "const consensus = candidate.consensus;",
       ),
     ],
+  },
+  {
+    name: "early_retry_not_logged",
+    breaks:
+      "a retry whose stamp is in the future gets outcome_unknown, and its first attempt is executed later",
+    edits: [
+      requests("if (refusal === outcomeUnknown)", "if (refusal === outcomeUnknown && stampMs <= nowMs)"),
+    ],
+  },
+  {
+    name: "round_never_open",
+    breaks: "an owner vouches for a key although it has promised a ballot whose proposal it has not seen",
+    needs: ["spare_owner", "owner_races"],
+    edits: [acceptor("refusal === undefined && intent !== INTENT.read", "false")],
+  },
+  {
+    name: "restart_closes_rounds",
+    breaks: "an owner vouches for all keys before it has compared them with its peers",
+    needs: ["spare_owner", "owner_races"],
+    edits: [
+      editing("coordinator/open-rounds.ts")(
+        "if (rounds === undefined) return true;",
+        "if (rounds === undefined) return false;",
+      ),
+    ],
+  },
+  {
+    name: "full_disk_refuses_conditional_delete",
+    breaks: "an owner whose disk is full prepares no round that can write",
+    needs: ["storage_bounds"],
+    edits: [acceptor("intent === INTENT.add &&", "intent !== INTENT.read &&")],
   },
 ];

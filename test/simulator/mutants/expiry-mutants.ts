@@ -86,7 +86,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
-        search: "      table.reindexExpiry(position, checked.record);\n",
+        search: "      table.reindexExpiry(position, after);\n",
         replace: "",
       },
       // The scrub would reindex the row, which takes a real node up to a day but a simulated one only

@@ -31,6 +31,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
     voteAfterWipe,
     repeatAfterWipe,
     ...(cluster.changesRing && { newOwners, acceptBeforeCutover }),
+    readAfterRestarts,
     voteAfterCorruption,
     repeatAfterPlainPut,
   });
@@ -89,6 +90,14 @@ const readWithoutProposer: Script = async (race, a, b, c) => {
   race.isolate(a);
   await first;
   await race.sleep(STEP_MS);
+  await race.send(b, get("consistent"));
+};
+
+/** The same, but the others have restarted, and forgotten that they took part in the round of `a`. */
+const readAfterRestarts: Script = async (race, a, b, c) => {
+  await Promise.all([race.create(a), race.atAccept(a, () => race.isolate(a))]);
+  for (const host of [b, c]) await race.restart(host, "restart");
+  await race.sleep(TRANSFER_MS);
   await race.send(b, get("consistent"));
 };
 

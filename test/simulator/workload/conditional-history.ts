@@ -1,6 +1,6 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
-import { UNSTAMPED_RETRY_MS } from "../../../node/core/version/request-log.ts";
+import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/record.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Forgery } from "../checkers/verdicts.ts";
@@ -80,9 +80,12 @@ export class ConditionalHistory {
     const random = this.#random.fork(this.requests.length);
     const isStamped = command.kind === "HTTP write" && random.chance(0.8);
     const stampMs = Math.floor(this.#cluster.expiry.timeMs + random.pick([0, 0, 0, -300, 300]));
-    const request = this.#add(command, isStamped ? stampMs : undefined);
+    // Such a stamp is refused at first, and plausible a moment later.
+    const leadMs = random.fork("fast clock").chance(0.1) ? MAX_CLOCK_SKEW_MS + 50 : 0;
+    const request = this.#add(command, isStamped ? stampMs + leadMs : undefined);
     if (command.kind !== "HTTP write") return toAnswer(await this.#attempt(request, ++request.sentCount));
-    const delayMs = isStamped && random.chance(0.15) ? random.skewed(1, MAX_DELAY_MS) : undefined;
+    const delayMs =
+      isStamped && (random.chance(0.15) || leadMs > 0) ? random.skewed(1, MAX_DELAY_MS) : undefined;
     if (delayMs !== undefined) {
       request.sentCount = 1;
       this.#cluster.recordRequest(
@@ -149,7 +152,7 @@ export class ConditionalHistory {
     const checkCovered = (requests: readonly Request[]) => (allows: Allows) => {
       const untilMs = exemption !== undefined && allows(exemption.reason) ? exemption.sinceMs : Infinity;
       return check(
-        requests.map((request) => truncate(withoutLateRetries(request, allows), untilMs)),
+        requests.map((request) => truncate(request, untilMs)),
         allows,
       );
     };
@@ -217,16 +220,26 @@ export function toAnswer(result: Response["result"] | undefined): Answer | undef
 
 /**
  * The time by which a request without a definite answer has taken effect, if it ever does. Undefined if it cannot
- * have. A 503 ends the uncertainty, but no response and `outcome_unknown` do not.
+ * have. A 503 ends the uncertainty about its attempt, and `outcome_unknown` that about all of them.
  */
 export function uncertainUntil(attempts: readonly Attempt[]): number | undefined {
   const ends = attempts.flatMap(({ response }) => {
     if (response === undefined) return Infinity;
     const { result, endMs } = response;
     if (result.kind === "answer") return [];
-    return result.code === "outcome_unknown" ? Infinity : result.maybeApplied ? endMs : [];
+    return result.maybeApplied ? endMs : [];
   });
-  return ends.length === 0 ? undefined : Math.max(...ends);
+  return ends.length === 0 ? undefined : Math.min(Math.max(...ends), settledAt(attempts));
+}
+
+/** When an attempt first got `outcome_unknown`, after which none takes effect. Infinity if none did. */
+export function settledAt(attempts: readonly Attempt[]): number {
+  const ends = attempts.map(({ response }) =>
+    response?.result.kind === "failed" && response.result.code === "outcome_unknown"
+      ? response.endMs
+      : Infinity,
+  );
+  return Math.min(...ends);
 }
 
 /**
@@ -236,18 +249,6 @@ export function uncertainUntil(attempts: readonly Attempt[]): number | undefined
 export function isBinding({ number, response }: Attempt, { sentCount }: Request): boolean {
   const answer = toAnswer(response?.result);
   return answer !== undefined && (answer.isChange || number > 1 || sentCount === 1);
-}
-
-/** A retry without a stamp is recognized only within a minute of cluster time, so later answers are not binding. */
-function withoutLateRetries(request: Request, allows: Allows): Request {
-  const first = request.attempts.findIndex((each) => isBinding(each, request));
-  const isLate = ({ response }: Attempt): boolean =>
-    response !== undefined && response.maxClockMs - response.minClockMs > UNSTAMPED_RETRY_MS;
-  if (request.firstSentMs !== undefined || first < 0) return request;
-  const attempts = request.attempts.filter(
-    (each, i) => i <= first || !(isLate(each) && allows("clock skew")),
-  );
-  return { ...request, attempts };
 }
 
 /** The request as it was at this time. */
