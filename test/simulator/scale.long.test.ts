@@ -13,8 +13,8 @@ describe("simulator: scale", () => {
         expect(decidedMs).to.be.below(200);
         expect(allMs).to.be.below(300);
         // Prepare, accept and decided messages, each with a response. A peer that first learns of the epoch
-        // through gossip also fetches it.
-        expect(messages).to.be.at.most(6 * nodes);
+        // through gossip also fetches it, which takes four more. That is allowed for three peers.
+        expect(messages).to.be.at.most(6 * (nodes - 1) + 3 * 4);
       }
       for (const { allMs } of metrics.gossiped) expect(allMs / 1_000).to.be.at.most(Math.log2(nodes) + 3);
     });
