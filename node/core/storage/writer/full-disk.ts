@@ -1,6 +1,7 @@
 import { tryDecode } from "../../codec/bytes.ts";
 import { coreError } from "../../errors.ts";
 import type { Reserve, StoreError } from "../../ports/replica-store.ts";
+import type { Cell } from "../../version/cells.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { storedLength } from "../../version/document.ts";
 import type { KeyRecord } from "../../version/record.ts";
@@ -38,7 +39,18 @@ const DECISION_BYTES = 48;
 function dataLength({ siblings, document, consensus }: KeyRecord): number {
   const values = siblings.reduce((sum, each) => sum + (each.tombstone ? 0 : 1 + each.value.length), 0);
   const proposed = consensus?.proposal && tryDecode(() => decodeRecord(consensus.proposal!));
-  return Math.max(values + storedLength(document?.cells ?? []), proposed ? dataLength(proposed) : 0);
+  return Math.max(values + cellsLength(document?.cells ?? []), proposed ? dataLength(proposed) : 0);
+}
+
+/** A set counts as much as the array of its members, because removing a member turns an array into a set. */
+function cellsLength(cells: readonly Cell[]): number {
+  const members = cells.filter((cell) => cell.kind === "member");
+  const sets = new Map(members.map((member) => [member.path, { ...member, value: "" }]));
+  const others = cells.filter((cell) => cell.kind !== "member");
+  return members.reduce(
+    (sum, { value }) => sum + value.length + 1,
+    storedLength([...others, ...sets.values()]),
+  );
 }
 
 const diskFull = coreError(

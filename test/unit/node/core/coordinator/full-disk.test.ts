@@ -74,6 +74,15 @@ describe("a cluster whose disks are all full", () => {
       expect(client.stored()).to.have.length(0);
     });
 
+  it("removes a member of an array, but adds none", async () => {
+    const client = await connect("carts.doc");
+    await client.write({ text: '{"tags":["a","b","c","d"]}' });
+    client.cluster.nodes.forEach(fill);
+    expect(await client.update({ op: "remove", path: ["tags"], members: ["a"] })).to.equal("ok");
+    expect(await client.update({ op: "add", path: ["tags"], members: ["e"] })).to.equal("read_only");
+    expect(await client.values()).to.deep.equal(['{"tags":["b","c","d"]}']);
+  });
+
   it("is emptied by a range delete", async () => {
     const client = await connect("values");
     const { cluster, owners, name } = client;
