@@ -171,7 +171,13 @@ export class ExpiryIndex {
     const dueMs = Math.min(this.#nextDueMs(after), after === undefined ? Infinity : logEndMs(after));
     // `expiredBeforeMs` can move in both directions, so the existing entry can be as late as this.
     const indexedMs = before === undefined ? Infinity : removableAt(before);
-    if (dueMs < indexedMs) expiry.add({ minute: minuteAfter(dueMs), position });
+    if (dueMs < indexedMs) {
+      // The new entry makes a later one unnecessary. Otherwise each renewal of a 30-day TTL would leave one for 30 days.
+      const replacedMs = this.#nextDueMs(before);
+      if (dueMs < replacedMs && replacedMs < Infinity)
+        expiry.remove({ minute: minuteAfter(replacedMs), position });
+      expiry.add({ minute: minuteAfter(dueMs), position });
+    }
     if (!tracksGcCandidates) return;
     const entry = { minute: GC_CANDIDATE_MINUTE, position };
     if (after !== undefined && isCollectable(after, this.#expiredBeforeMs)) expiry.add(entry);

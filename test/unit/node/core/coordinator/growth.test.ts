@@ -122,3 +122,19 @@ describe("a busy document", () => {
     expect(countCanceled()).to.be.at.most(2 * recordLimits.canceled);
   });
 });
+
+describe("the expiry index", () => {
+  it("keeps one entry for a key whose long TTL is renewed again and again", async () => {
+    const client = await connect("redis.0");
+    const [owner] = client.owners;
+    const timeToLive = { ttlMs: 30 * 86_400_000 };
+    await client.write({ text: "session" });
+    for (let i = 0; i < 10; i++) {
+      const operations = [{ kind: "expire", type: undefined, timeToLive, conditions: [] }] as const;
+      await client.cluster.run(owner.core.conditionalWrite({ ...client.request(), operations }));
+      await client.cluster.advance(200_000);
+    }
+    const entries = [...owner.disk.data.tree.values()].filter(({ kind }) => kind === "expiry");
+    expect(entries).to.have.length(1);
+  });
+});
