@@ -20,7 +20,7 @@ const overtaken = requestError(
 
 export const stampRefused = requestError(
   "stamp_refused",
-  "nothing was changed, because the time of the first attempt is too far from cluster time: correct the clock, " +
+  "this attempt changed nothing, because the time of the first attempt is too far from cluster time: correct the clock, " +
     "and send the request with a new time unless another attempt of it was sent",
 );
 
