@@ -83,10 +83,11 @@ const MAX_PLAIN_WRITES_PER_KEY = 12;
 /** A full batch of the coordinator, which combines a key's updates and its conditional requests (key-queue.ts). */
 const MAX_REQUESTS_PER_KEY = 64;
 /**
- * The size of the records that one user may be writing at once, such as four of 1 MiB. The disk's queue is first come,
- * first served, and its time does not show in the event loop.
+ * The size of the records that one user may be writing at once, such as four of 1 MiB, or one if another user has
+ * written recently. The disk's queue is first come, first served, and its time does not show in the event loop.
  */
-const MAX_WRITE_BYTES_PER_USER = 4 * 1024 * 1024;
+const [MAX_WRITE_BYTES, MAX_SHARED_WRITE_BYTES] = [4 * 1024 * 1024, 1024 * 1024];
+const SHARED_MS = 10_000;
 /** Storage reads one page at a time, so a higher limit would only add latency. */
 const MAX_SCANS = 2;
 /** A parallel scan keeps its queue occupied by design, so it is never taken for overload. */
@@ -103,7 +104,7 @@ interface AdmissionOptions {
   /** The upper bound of the concurrency limit, for reads and writes separately. */
   readonly maxRunning: number;
   readonly budget: MemoryBudget;
-  readonly monitor: Pick<RequestMonitor, "finished">;
+  readonly monitor: Pick<RequestMonitor, "finished" | "tryOmitFailure">;
   readonly timeoutScale: number;
 }
 
@@ -120,6 +121,9 @@ export class Admission {
   readonly #semaphores: readonly FairSemaphore[];
   /** A moving average for each user who has written. A small write can produce a large record. */
   readonly #recordBytes = new Map<string, number>();
+  #lastWriter: string | undefined;
+  /** When the writes were last from different users. */
+  #sharedMs = -Infinity;
 
   constructor({ maxRunning, budget, monitor, timeoutScale }: AdmissionOptions) {
     this.#budget = budget;
@@ -137,9 +141,7 @@ export class Admission {
       read: new FairSemaphore(queue, (own, all) => hasShare(limit.value, own, all)),
       write: new FairSemaphore(
         queue,
-        (own, all, user) =>
-          hasShare(limit.value, own, all) &&
-          own * (this.#recordBytes.get(user) ?? 0) < MAX_WRITE_BYTES_PER_USER,
+        (own, all, user) => hasShare(limit.value, own, all) && this.#hasDiskShare(user, own),
       ),
       scan: new FairSemaphore(SCAN_QUEUE, (own, all) => hasShare(MAX_SCANS, own, all)),
     };
@@ -164,6 +166,19 @@ export class Admission {
     if (error !== undefined) throw this.reject(request, error);
   }
 
+  /** Whether any user's reads or writes are waiting. */
+  get isBacklogged(): boolean {
+    return this.#classes.read.queued + this.#classes.write.queued > 0;
+  }
+
+  /** Like `check`, for a request that has not been parsed. It returns the error, or undefined to leave it to `check`. */
+  rejectEarly(requestClass: RequestClass, user: string, timeoutMs: number): OverloadedError | undefined {
+    const isFull = this.#classes[requestClass].isFull(user, OVERLOAD_WAIT_SHARE * timeoutMs);
+    if (!isFull || !this.#monitor.tryOmitFailure(user)) return undefined;
+    this.#limit.rejected();
+    return QUEUE_FULL;
+  }
+
   /**
    * Waits for a slot, for at most three quarters of the request's timeout. Rejects with OverloadedError.
    *
@@ -175,7 +190,7 @@ export class Admission {
     if (refusal !== undefined) throw this.reject(request, refusal);
     const { operation, user, timeoutMs } = request;
     const arrivedMs = performance.now();
-    if (request.bytes > (this.#recordBytes.get(user) ?? 0)) this.#addRecordSize(user, request.bytes);
+    if (OPERATIONS[operation] === "write") this.#writeArrived(request, arrivedMs);
     const permits: Permit[] = [];
     const releasePermits = (): void => {
       for (let i = permits.length - 1; i >= 0; i--) permits[i]!();
@@ -248,9 +263,23 @@ export class Admission {
     return { requests: running + queued, queued, limit: this.#limit.value, inflightBytes };
   }
 
+  #hasDiskShare(user: string, running: number): boolean {
+    const bytes = running * (this.#recordBytes.get(user) ?? 0);
+    return (
+      bytes < MAX_SHARED_WRITE_BYTES ||
+      (bytes < MAX_WRITE_BYTES && performance.now() > this.#sharedMs + SHARED_MS)
+    );
+  }
+
+  #writeArrived({ user, bytes }: ClientRequest, nowMs: number): void {
+    if (user !== (this.#lastWriter ?? user)) this.#sharedMs = nowMs;
+    this.#lastWriter = user;
+    if (bytes > (this.#recordBytes.get(user) ?? 0)) this.#addRecordSize(user, bytes);
+  }
+
   #addRecordSize(user: string, bytes: number): void {
     const average = this.#recordBytes.get(user) ?? 0;
-    this.#recordBytes.set(user, Math.ceil(average + (bytes - average) / 8));
+    this.#recordBytes.set(user, average + Math.ceil((bytes - average) / 8));
   }
 
   #checkQueues(request: ClientRequest): OverloadedError | undefined {

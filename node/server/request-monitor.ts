@@ -118,8 +118,18 @@ export class RequestMonitor {
     for (const counter of this.#counters) counter.add(request, sizeOf(request, outcome.result), hasFailed);
     // A scan is throttled on purpose.
     const isSlow = outcome.durationMs > this.#deps.slowRequestMs && request.operation !== "scan";
-    if ((hasFailed || isSlow) && this.#mayLog(`${hasFailed} ${request.user}`))
+    if ((hasFailed || isSlow) && this.#mayLog(sourceOf(request.user, hasFailed)))
       this.#log(request, outcome, hasFailed);
+  }
+
+  /**
+   * Counts a failure of this user as omitted, if that is all that `finished` would do with it. Otherwise it returns
+   * false, and the caller must describe the request.
+   */
+  tryOmitFailure(user: string): boolean {
+    const isOmitted = this.#counters.size === 0 && this.#isOverLimit(sourceOf(user, true));
+    if (isOmitted) this.#omitted += 1;
+    return isOmitted;
   }
 
   /** Counts the requests that finish in the next `seconds`. Resolves to undefined if too many callers do so already. */
@@ -132,13 +142,17 @@ export class RequestMonitor {
     return counter.usage();
   }
 
-  #mayLog(source: string): boolean {
+  #isOverLimit(source: string): boolean {
     const logged = this.#logged;
-    if (logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source))) {
+    return logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source));
+  }
+
+  #mayLog(source: string): boolean {
+    if (this.#isOverLimit(source)) {
       this.#omitted += 1;
       return false;
     }
-    if (logged.push(source) === 1) setTimeout(() => this.#endSecond(), 1_000).unref();
+    if (this.#logged.push(source) === 1) setTimeout(() => this.#endSecond(), 1_000).unref();
     return true;
   }
 
@@ -183,6 +197,8 @@ export class RequestMonitor {
     });
   }
 }
+
+const sourceOf = (user: string, hasFailed: boolean): string => `${hasFailed} ${user}`;
 
 const TOP_ACTION = "run `dynamokv top` to see which keys and users cause the load";
 

@@ -105,7 +105,7 @@ export class HttpHarness {
     this.admission = new Admission({
       maxRunning: maxRequests,
       budget: new MemoryBudget(maxInflightBytes),
-      monitor: { finished: () => {} },
+      monitor: { finished: () => {}, tryOmitFailure: () => true },
       timeoutScale: 1,
     });
     this.service.onWritten = ({ bucket, key }) =>

@@ -17,7 +17,12 @@ describe("admission control", () => {
 
   function start(maxRunning: number, budgetBytes = 64_000_000): void {
     budget = new MemoryBudget(budgetBytes);
-    admission = new Admission({ maxRunning, budget, monitor: { finished: () => {} }, timeoutScale: 1 });
+    admission = new Admission({
+      maxRunning,
+      budget,
+      monitor: { finished: () => {}, tryOmitFailure: () => true },
+      timeoutScale: 1,
+    });
   }
 
   afterEach(() => mock.restoreAll());
@@ -168,6 +173,8 @@ describe("admission control", () => {
     await finish(small);
     expect(tally(small)["running"]).to.equal(1);
     expect(tally(await send(30, { operation: "put", user: "c" }))).to.deep.equal({ running: 30 });
+    await finish(large);
+    expect(tally(large)["running"], "beside other users").to.be.within(1, 2);
   });
 
   it("does not start a queued request that has too little time left to finish", async () => {

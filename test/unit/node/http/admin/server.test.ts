@@ -43,7 +43,7 @@ describe("admin port", () => {
   const admission = new Admission({
     maxRunning: 256,
     budget: new MemoryBudget(1_000_000),
-    monitor: { finished: () => {} },
+    monitor: { finished: () => {}, tryOmitFailure: () => true },
     timeoutScale: 1,
   });
   const limits = { ...adminHttpLimits, ...GENEROUS_LIMITS };
