@@ -148,6 +148,8 @@ export type BatchOperation = BucketKey &
         readonly context?: string;
         /** For documents only: writes only if the key has no document, and has not recently had one. */
         readonly ifNew?: boolean | undefined;
+        /** Like `ifNew`, but also writes if the document was deleted or has expired. */
+        readonly ifMissing?: boolean | undefined;
         readonly contentType?: string;
         readonly ttlSeconds?: number;
         readonly maxAgeSeconds?: number;

@@ -41,6 +41,11 @@ export const BatchOperation = Type.Union([
         time("For last-write-wins buckets only, like `modified_ms`. Requires a context."),
       ),
       ifNew: Type.Optional(Type.Boolean({ description: "For documents only, like `if_new`." })),
+      ifMissing: Type.Optional(
+        Type.Boolean({
+          description: "Like `ifNew`, but also writes if the document was deleted or has expired.",
+        }),
+      ),
       requestId: Type.Optional(
         Type.String({
           pattern: `^[!-~]{1,${MAX_REQUEST_ID_LENGTH}}$`,

@@ -85,6 +85,8 @@ export interface PutRequest extends ClientRequest {
    * Such a put ends no history, so a concurrent update merges with it.
    */
   readonly ifNew?: boolean | undefined;
+  /** Like `ifNew`, but fails only if a get would return a document. */
+  readonly ifMissing?: boolean | undefined;
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly timeToLive?: RequestedTimeToLive | undefined;

@@ -54,7 +54,7 @@ import type {
 
 /** The write path for documents. A put and a delete run as updates, which also end the earlier history. */
 
-const MODES = ["update", "update_if_exists", "put", "put_if_new", "delete"] as const;
+const MODES = ["update", "update_if_exists", "put", "put_if_new", "put_if_missing", "delete"] as const;
 type Mode = (typeof MODES)[number];
 
 /** A write of a document, once its bucket's settings have been resolved. */
@@ -121,8 +121,9 @@ function toChange(request: UpdateRequest | WriteRequest): Pick<Update, "mode" | 
   if (!JSON_TYPE.test(request.contentType)) return notJson("its content type is not application/json");
   try {
     const value = compactJson(request.value);
+    const { ifNew = false, ifMissing = false } = request;
     return {
-      mode: request.ifNew === true ? "put_if_new" : "put",
+      mode: ifNew ? "put_if_new" : ifMissing ? "put_if_missing" : "put",
       operations: [{ op: "set", path: [], value }],
     };
   } catch (error) {
@@ -297,12 +298,14 @@ function applyUpdate(
   if (mode === "update_if_exists" && found.cells.length === 0)
     return shortfall ? tooFewOwners("the document", shortfall) : notFound;
   if (mode === "put_if_new" && record.siblings.length > 0) return notNew;
-  if (mode === "put_if_new" && shortfall) return tooFewOwners("the document", shortfall);
+  if (mode === "put_if_missing" && found.cells.length > 0) return notMissing;
+  const onlyCreates = mode === "put_if_new" || mode === "put_if_missing";
+  if (onlyCreates && shortfall) return tooFewOwners("the document", shortfall);
 
   const { cells, markers } = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
   const execution = { dot: dots.peek(record.vectorClock), nowMs, modifiedMs, settings };
   // A merge can grow a document beyond the limits, and it must be possible to put or restore that.
-  const limitFactor = mode === "put" || mode === "put_if_new" ? 2 : 1;
+  const limitFactor = mode === "put" || onlyCreates ? 2 : 1;
   const changed = applyDocumentOperations({ markers, cells }, update.operations, execution, limitFactor);
   if (isError(changed)) return requestError(changed.code, changed.message);
   if (shortfall && changed.isIncomplete) return tooFewOwners("what the update removes", shortfall);
@@ -379,6 +382,8 @@ const notNew = requestError(
   "precondition_failed",
   "nothing was changed, because the key is not new: it has a document, or has recently had one",
 );
+
+const notMissing = requestError("precondition_failed", "nothing was changed, because the key has a document");
 
 const timedOut = requestError(
   "overloaded",

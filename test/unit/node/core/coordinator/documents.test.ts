@@ -81,6 +81,18 @@ describe("a document", () => {
       expect(await client.write({ text: "3", ifNew: true })).to.equal("precondition_failed");
     });
 
+    it("with ifMissing undoes a delete, replaces nothing, and merges with a concurrent update", async () => {
+      await client.write({ text: "1" });
+      expect(await client.write({ text: "2", ifMissing: true })).to.equal("precondition_failed");
+      await client.write({});
+      await client.cluster.advance(100);
+      await client.cluster.partition(client.owners[2]);
+      await client.update(add("tea"), ALONE, client.owners[2]);
+      expect(await client.write({ text: '{"milk":1}', ifMissing: true })).to.equal("ok");
+      await client.cluster.heal();
+      expect(await client.values()).to.deep.equal(['{"milk":1,"tea":1}']);
+    });
+
     it("merges with a concurrent update", async () => {
       await client.cluster.partition(client.owners[2]);
       await client.update(add("tea"), ALONE, client.owners[2]);
