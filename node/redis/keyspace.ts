@@ -177,10 +177,10 @@ export class Keyspace {
     );
   }
 
-  /** Deletes exactly the versions that a scan returned. */
-  async remove({ key, context }: ScannedRecord, timeoutMs: number): Promise<void> {
+  /** Deletes a key that a scan returned. It sends no context, so that it also covers what was written since. */
+  async remove(key: Uint8Array, timeoutMs: number): Promise<void> {
     await this.#call("delete", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
-      this.node.service.delete({ context, attempt: 1, ...request }),
+      this.node.service.delete({ context: undefined, attempt: 1, ...request }),
     );
   }
 

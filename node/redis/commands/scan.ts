@@ -193,12 +193,11 @@ function flush(scope: ScanScope): (keyspace: Keyspace, args: readonly Buffer[]) 
   return async (keyspace, args) => {
     if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(toKeyword(args[0]))))
       throw syntaxError();
-    // The page includes each record's context, so the delete needs no additional read.
     const remove = async (record: KeyPage["records"][number]): Promise<void> => {
       const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
       if (database === -1) return;
       await keyspace.withScope(
-        (scoped) => scoped.remove(record, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
+        (scoped) => scoped.remove(record.key, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
         database,
       );
     };

@@ -300,6 +300,21 @@ describe("RedisServer", () => {
     await expectText(client, "+OK\r\n+OK\r\n:0\r\n");
   });
 
+  it("flushes a key that is written between the scan and its delete, by a node whose clock is ahead", async () => {
+    await start();
+    const client = await harness.connect();
+    client.send(["SET", "k", "v"]);
+    await expectText(client, "+OK\r\n");
+    const { service } = harness.http;
+    const { delete: remove } = service;
+    service.delete = async (request) => {
+      await service.put({ ...service.puts[0]!, requestId: "ahead", timestampMs: harness.http.nowMs + 500 });
+      return remove(request);
+    };
+    client.send(["FLUSHDB"], ["EXISTS", "k"]);
+    await expectText(client, "+OK\r\n+OK\r\n:0\r\n");
+  });
+
   it("batches each key of an MSET with its own EXPIRE", async () => {
     await start();
     const client = await harness.connect();
