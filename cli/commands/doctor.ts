@@ -260,7 +260,7 @@ const PROCESS_BYTES = 384 * 1024 ** 2;
 
 function checkMemory({ name, report }: ClusterNode): UnratedIssue[] {
   if (report === null) return [];
-  const indexBytes = INDEX_BYTES_PER_KEY * report.keys;
+  const indexBytes = INDEX_BYTES_PER_KEY * (report.keys + report.tombstones);
   // A small node also has smaller buffers, which leaves it some room.
   if (indexBytes <= Math.max(report.memoryBytes - PROCESS_BYTES, report.memoryBytes / 8)) return [];
   return [

@@ -38,7 +38,8 @@ Columns:
   STATUS     Up, Slow or Down, as seen by the node that was queried, with the reason and duration
   STATE      what the node reports about itself, such as Serving or Recovering, and whether it is Joining, Leaving
              or NotMember
-  KEYS       keys stored on the node, including tombstones
+  KEYS       keys and items of which the node has a replica; a deleted one counts for a few more seconds, and an
+             expired one until it is removed
   HINTS      writes that other nodes hold for this node until it can receive them
 
 Exits with 0 if the cluster is healthy, 1 if it is degraded, and 6 if some keys are unavailable. With --all, the

@@ -60,7 +60,10 @@ export const NodeReport = Type.Object(
     ringHash: Type.String({ description: "Empty if the node has no ring." }),
     ringGeneration: Type.Integer(),
     ringEpoch: Type.Integer(),
-    keys: Type.Integer({ description: "Includes tombstones and misplaced keys." }),
+    keys: Type.Integer({
+      description:
+        "Keys and items, without `tombstones`. Includes misplaced keys, and expired ones that have not been removed yet.",
+    }),
     tombstones: Type.Integer(),
     bytes: Type.Number(),
     freeBytes: Type.Number(),

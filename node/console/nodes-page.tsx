@@ -21,6 +21,11 @@ interface NodeField {
 
 const NODE_FIELDS: readonly NodeField[] = [
   { title: "Keys", isNumber: true, format: ({ report }) => report && report.keys.toLocaleString("en") },
+  {
+    title: "Tombstones",
+    isNumber: true,
+    format: ({ report }) => report && report.tombstones.toLocaleString("en"),
+  },
   { title: "Data", isNumber: true, format: ({ report }) => report && formatBytes(report.bytes) },
   { title: "Disk free", isNumber: true, format: ({ report }) => report && formatBytes(report.freeBytes) },
   { title: "Pending hints", isNumber: true, format: (node) => node.pendingHints.toLocaleString("en") },

@@ -4,6 +4,7 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
 import { entryToJson } from "../../client/entry.ts";
+import { eventually } from "../unit/until.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
@@ -150,6 +151,17 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(JSON.parse(out)).to.include({ stored: 0, same: KEYS - 2, changed: 1, deleted: 1 });
     expect((await clients.to.get("even", "k/0")).text()).to.equal("merged");
     expect((await clients.to.get("odd", "k/5")).exists).to.equal(false);
+  });
+
+  it("the key count of status and the console leaves out deleted keys of every kind", async () => {
+    for (const bucket of ["gone", "gone.lww", "gone.doc"]) {
+      await clients.from.put(bucket, "k", 1);
+      await clients.from.delete(bucket, "k");
+    }
+    await eventually("the node reports only the live keys", async () => {
+      const { out } = await run("from", ["status"]);
+      expect(out).to.match(new RegExp(`^node-1 +Up +Serving +\\S+ +${KEYS} `, "m"));
+    });
   });
 
   it("bench generates load without errors", async () => {

@@ -314,7 +314,8 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
       ringHash: ring.hash,
       ringGeneration: ring.generation,
       ringEpoch: ring.epoch,
-      keys: storage.keys,
+      // The tombstones are counted less often than the rows, so some may have been purged since.
+      keys: Math.max(0, storage.keys - tombstones),
       tombstones,
       bytes: storage.bytes,
       freeBytes: storage.volumeFreeBytes,
