@@ -150,6 +150,11 @@ export function parseCount(text: string, { min, max }: { min: number; max: numbe
   throw new InvalidArgumentError(`Expected an integer from ${min} to ${max}.`);
 }
 
+/** Parses an option that may be repeated. Unlike a variadic one, it does not take the next word too. */
+export function collect(text: string, previous: readonly string[] = []): readonly string[] {
+  return [...previous, text];
+}
+
 /** Parses a comma-separated list, and appends it to the items from earlier uses of the same option. */
 export function collectList(text: string, previous: readonly string[] | undefined): readonly string[] {
   const items = text.split(",").map((item) => item.trim());

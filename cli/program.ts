@@ -1,5 +1,5 @@
 import { Command, CommanderError, Help } from "commander";
-import { addGlobalOptions } from "./global-options.ts";
+import { addGlobalOptions, collect } from "./global-options.ts";
 import { readVersion } from "./installation.ts";
 import {
   type CliIo,
@@ -20,6 +20,7 @@ export async function runCli(args: readonly string[], rawIo: CliIo): Promise<Exi
     checkEncoding(args);
     await addCommands(program, args, io, (chosen) => (code = chosen));
     rejectRepeatedOptions(program);
+    program.commands.forEach(rejectUnknownSubcommands);
     await program.parseAsync(args, { from: "user" });
     return code;
   } catch (error) {
@@ -64,11 +65,11 @@ function checkEncoding(args: readonly string[]): void {
 
 /**
  * Commander keeps only the last value of a repeated option, so this makes conflicting values a usage error.
- * Lists, whose placeholders contain "...", accumulate instead.
+ * Lists, whose placeholders contain "..." or which use `collect`, accumulate instead.
  */
 function rejectRepeatedOptions(command: Command): void {
   for (const option of command.options) {
-    if (!option.required || option.flags.includes("...")) continue;
+    if (!option.required || option.flags.includes("...") || option.parseArg === collect) continue;
     let first: string | undefined;
     command.on(`option:${option.name()}`, (value: string) => {
       first ??= value;
@@ -77,6 +78,19 @@ function rejectRepeatedOptions(command: Command): void {
     });
   }
   command.commands.forEach(rejectRepeatedOptions);
+}
+
+/** Commander would pass an unknown name to the default subcommand, whose error is then about something else. */
+function rejectUnknownSubcommands(command: Command): void {
+  const names = command.commands.map((each) => each.name());
+  command.hook("preSubcommand", ({ args: [word] }, { options }) => {
+    if (word === undefined || names.includes(word)) return;
+    if (options.some(({ long, short }) => [long, short].includes(word.split("=")[0]))) return;
+    const problem = word.startsWith("-")
+      ? `expected a command before '${word}'`
+      : `unknown command '${word}'`;
+    command.error(`error: ${problem}; choose one of ${names.join(", ")}`);
+  });
 }
 
 /**

@@ -71,6 +71,15 @@ describe("dynamokv", () => {
       }
     });
 
+    it("an unknown subcommand is reported as such, also where there is a default one", async () => {
+      for (const line of ["bucket delete carts", "backup ls", "user remove-all", "ring status", "local ls"]) {
+        const args = line.split(" ");
+        const { code, err } = await cli(args);
+        expect([code, err.includes(`unknown command '${args[1]}'`)], err).to.deep.equal([2, true]);
+      }
+      expect((await cli(["backup", "--from", "b", "list"])).err).to.include("a command before '--from'");
+    });
+
     it("--version prints the package version", async () => {
       const { version } = JSON.parse(readFileSync("package.json", "utf8")) as { version: string };
       expect(await cli(["--version"])).to.deep.equal({ code: 0, out: `${version}\n`, err: "" });
@@ -88,7 +97,7 @@ describe("dynamokv", () => {
         ["put", "b", "k", "v", "--file", "f"],
         ["put", "b", "k", "v", "--context", ""],
         ["put", "b", "k", "v", "--context", "c", "--if-absent"],
-        ["import", "-", "--into", "b"],
+        ["import", "-", "--missing", "--replace"],
         ["put", "b", "", "v"],
         ["put", "b", "k", "v", "--ttl", "30"],
         ["put", "b", "k", "v", "--ttl", "1h", "--ttl", "2h"],
