@@ -35,16 +35,23 @@ function escapeControls(bytes: string | Uint8Array): string {
   return escapeControlCharacters(typeof bytes === "string" ? bytes : Buffer.from(bytes).toString("utf8"));
 }
 
-/** Asks the user for confirmation. Without a terminal it throws, so scripts must pass --yes. */
+/**
+ * Asks the user for confirmation. Without a terminal it throws, so scripts must pass --yes.
+ *
+ * @param answer what the user must type instead of "y"
+ */
 export async function confirm(
   io: CliIo,
-  { question, yes }: { question: string; yes: boolean },
+  { question, yes, answer }: { question: string; yes: boolean; answer?: string },
 ): Promise<boolean> {
   if (yes) return true;
   if (!io.stdinIsTerminal || !io.stderrIsTerminal)
     throw new UsageError("nothing was changed: pass --yes to proceed without confirmation");
-  io.err(`${question} [y/N] `);
-  for await (const chunk of io.stdin) return /^\s*y(es)?\s*$/i.test(Buffer.from(chunk).toString("utf8"));
+  io.err(answer === undefined ? `${question} [y/N] ` : `${question} `);
+  for await (const chunk of io.stdin) {
+    const typed = Buffer.from(chunk).toString("utf8").trim();
+    return answer === undefined ? /^y(es)?$/i.test(typed) : typed === answer.trim();
+  }
   return false;
 }
 
@@ -157,12 +164,12 @@ export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 export const exitCodesHelp = `Exit codes:
   0  success
-  1  failed (import and restore may have written some of the keys)
+  1  failed (import, restore and bucket clear may have changed some of the keys)
   2  invalid usage
   3  key not found (get, delete, renew)
   4  the key has siblings (get with text output), or still has a value (delete --context)
   5  a write failed but may have been applied; read the key before retrying
   6  some keys cannot be read or written (status, doctor)
-  7  the backup that was created, verified or restored may be missing acknowledged writes
+  7  the backup that was created, verified or restored, or bucket clear, may have missed acknowledged writes
   8  a backup was created, but --keep failed to delete older ones
   9  the condition of --if-match or --if-absent is false; nothing was changed`;

@@ -1,10 +1,13 @@
 import { type AdminClient, callAnyNode } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
+import type { BucketKey } from "../client/options.ts";
 import type { AdminMember, NodeAddress } from "../common/api/admin.ts";
 import type { RingPlan, RingPlanNode } from "../common/api/ring.ts";
 import { type NodeNames, formatBytes, sortByName } from "../common/format.ts";
+import type { CliIo } from "./io.ts";
+import { formatName, nameToJson } from "./names.ts";
 
-/** Formats tables and ring plans for text output. */
+/** Formats tables, dry runs and ring plans. */
 
 /** Aligns columns with spaces, without trailing padding. */
 export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string {
@@ -19,6 +22,31 @@ export function formatTable(header: readonly string[], rows: readonly (readonly 
           .trimEnd() + "\n",
     )
     .join("");
+}
+
+/** Prints what a dry run finds as it goes, because the list can be longer than fits in memory. */
+export class ChangeList {
+  readonly #io: CliIo;
+  readonly #isJson: boolean;
+  #isEmpty = true;
+
+  constructor(io: CliIo, output: "text" | "json") {
+    this.#io = io;
+    this.#isJson = output === "json";
+  }
+
+  add(action: string, name: BucketKey): void {
+    const json = (): string => JSON.stringify({ action, ...nameToJson(name) });
+    if (this.#isJson) this.#io.out(`${this.#isEmpty ? '{"changes":[' : ","}${json()}`);
+    else this.#io.out(`${action.padEnd(12)}  ${formatName(name)}\n`);
+    this.#isEmpty = false;
+  }
+
+  /** Prints the summary in the chosen format. In JSON, `changes` becomes one of its fields. */
+  end(summary: object, text: string): void {
+    if (!this.#isJson) this.#io.out(`Dry run, nothing was changed. A real run would report:\n${text}`);
+    else this.#io.out(`${this.#isEmpty ? '{"changes":[' : ""}],${JSON.stringify(summary).slice(1)}\n`);
+  }
 }
 
 export interface NodeRow {

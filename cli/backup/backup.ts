@@ -1,12 +1,11 @@
 import { createHash, randomBytes } from "node:crypto";
-import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import type { DynamoClient } from "../../client/client.ts";
+import type { Entry } from "../../client/entry.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { clusterViewCacheMs } from "../../common/api/deployment.ts";
 import { formatDuration } from "../../common/format.ts";
 import {
   type Cursors,
@@ -27,7 +26,7 @@ import {
   removeCheckpoint,
   writeCheckpoint,
 } from "./checkpoint.ts";
-import { awaitHints, PageReader, type Quorums } from "./completeness.ts";
+import { fetchQuorums, PageReader, settleHints } from "./completeness.ts";
 import { BackupCipher } from "./crypto.ts";
 import {
   ACCESS_NAME,
@@ -77,13 +76,8 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
   const runStartedAt = await withRetries(() => client.time());
   const runStartedMs = performance.now();
   const now = (): string => new Date(runStartedAt.getTime() + performance.now() - runStartedMs).toISOString();
-  // After a ring recovery there can be fewer members than replicas.
+  const quorums = await fetchQuorums(ring, fetchCluster);
   const members = ring.members.filter(({ state }) => state !== "joining").length;
-  const replicas = Math.min(ring.parameters.replicas, members);
-  const quorums = {
-    replicas,
-    writeQuorum: Math.min(replicas, (await fetchCluster()).ring?.writeQuorum ?? 1),
-  };
   const parallel = Math.min(members, MAX_PARALLEL);
 
   const resumed = await findResumable(options, runStartedAt.getTime(), io);
@@ -91,7 +85,7 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
     id: `${runStartedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`,
     cursors: initialCursors(SEGMENTS_PER_MEMBER * parallel),
     files: [],
-    evidence: await settleHints(options, quorums),
+    evidence: await settleHints(ring, fetchCluster, quorums),
   };
   const name = { clusterId: ring.clusterId, id: start.id };
   // The data key of an earlier run cannot be recovered without a private key, so each run adds its own.
@@ -142,14 +136,6 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
       io.err("The backup did not finish. To continue it, run the same command with --resume.\n");
     throw error;
   }
-}
-
-async function settleHints({ fetchCluster, ring }: BackupOptions, quorums: Quorums) {
-  if (ring.members.length <= quorums.replicas)
-    return { unsettled: [], fewestOwners: quorums.replicas, warnings: [] };
-  // Let the node's cached cluster view expire; one from before the backup would miss the latest hints.
-  await pause(clusterViewCacheMs(ring.members.length));
-  return awaitHints(fetchCluster, quorums);
 }
 
 /** Returns the unfinished backup that has the most keys, if the flags ask for it. Reports what it finds. */
@@ -221,7 +207,7 @@ async function copyKeys(
     writer,
     checkpoints,
     parallel,
-  }: { pages: PageReader; writer: FileWriter; checkpoints: CheckpointTimer; parallel: number },
+  }: { pages: PageReader<Entry>; writer: FileWriter; checkpoints: CheckpointTimer; parallel: number },
   io: CliIo,
 ): Promise<void> {
   const cursors = [...writer.cursors];

@@ -1,13 +1,14 @@
 import { setTimeout as pause } from "node:timers/promises";
-import type { Entry } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { Page, ScanOptions } from "../../client/options.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { clusterViewCacheMs } from "../../common/api/deployment.ts";
 import { scaled } from "../timeout-scale.ts";
 
 /**
- * Decides whether a backup has every write that was acknowledged before it started.
+ * Decides whether a backup has every write that was acknowledged before it started. `bucket clear` needs the
+ * same of its scan.
  *
  * Such a write has W copies, each on an owner or a fallback node, and a scan reads only owners. The backup has it
  * unless W members hide their copies. An owner hides its copy if the page is read without it. A member also counts
@@ -37,6 +38,29 @@ const PAUSE_MS = 1_000;
 const REPORT_MS = 1_000;
 /** A large cluster can have thousands of names or warnings; a few are enough to find the cause. */
 const MAX_LISTED = 5;
+
+export async function fetchQuorums(
+  ring: AdminRing,
+  fetchCluster: () => Promise<AdminCluster>,
+): Promise<Quorums> {
+  // After a ring recovery there can be fewer members than replicas.
+  const members = ring.members.filter(({ state }) => state !== "joining").length;
+  const replicas = Math.min(ring.parameters.replicas, members);
+  return { replicas, writeQuorum: Math.min(replicas, (await fetchCluster()).ring?.writeQuorum ?? 1) };
+}
+
+/** The step before the first page: waits for the hints, if the cluster can have any. */
+export async function settleHints(
+  ring: AdminRing,
+  fetchCluster: () => Promise<AdminCluster>,
+  quorums: Quorums,
+): Promise<Evidence> {
+  if (ring.members.length <= quorums.replicas)
+    return { unsettled: [], fewestOwners: quorums.replicas, warnings: [] };
+  // Let the node's cached cluster view expire; one from before the backup would miss the latest hints.
+  await pause(clusterViewCacheMs(ring.members.length));
+  return awaitHints(fetchCluster, quorums);
+}
 
 /**
  * Waits until the hints that were written before this call have been delivered. Asks silent members again, because
@@ -108,8 +132,8 @@ function describeSilent(names: readonly string[]): string {
 /** How long a page waits for enough members before the backup settles for fewer. */
 const DEGRADE_AFTER_MS = 30_000;
 
-interface PageReaderOptions extends Quorums {
-  readonly scan: (options: ScanOptions) => Promise<Page<Entry>>;
+interface PageReaderOptions<T> extends Quorums {
+  readonly scan: (options: ScanOptions) => Promise<Page<T>>;
   readonly fetchCluster: () => Promise<AdminCluster>;
   readonly evidence: Evidence;
   readonly degradeAfterMs?: number;
@@ -120,14 +144,14 @@ interface PageReaderOptions extends Quorums {
  * others are or were down. A page that could miss a write is rejected for a while, and then accepted with a warning,
  * because a possibly incomplete backup is better than none.
  */
-export class PageReader {
-  readonly #options: PageReaderOptions;
+export class PageReader<T> {
+  readonly #options: PageReaderOptions<T>;
   /** By segment: when its next page was first rejected. */
   readonly #failingSinceMs = new Map<number, number>();
   #evidence: Evidence;
   #view: { readonly cluster: Promise<AdminCluster>; readonly askedMs: number } | undefined;
 
-  constructor(options: PageReaderOptions) {
+  constructor(options: PageReaderOptions<T>) {
     this.#options = options;
     this.#evidence = options.evidence;
   }
@@ -137,7 +161,7 @@ export class PageReader {
   }
 
   /** Rejects with the errors of a scan. The caller should retry the page if they are retriable. */
-  async read(options: ScanOptions): Promise<Page<Entry>> {
+  async read(options: ScanOptions): Promise<Page<T>> {
     const { scan, replicas, writeQuorum, degradeAfterMs = scaled(DEGRADE_AFTER_MS) } = this.#options;
     const segment = options.shard?.segment ?? 0;
     const sinceMs = this.#failingSinceMs.get(segment);

@@ -8,10 +8,12 @@ import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from ".
 import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { updateBuckets, latestRing } from "../ring.ts";
+import { addBucketClearCommand } from "./bucket-clear.ts";
+import { addBucketStatsCommand } from "./bucket-stats.ts";
 
-/** `dynamokv bucket`: manages per-bucket settings: write defaults and quotas. */
+/** `dynamokv bucket`: manages per-bucket settings, and registers the subcommands for a bucket's data. */
 export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  const bucket = program.command("bucket").description("show and change bucket settings and quotas");
+  const bucket = program.command("bucket").description("configure, inspect or empty a bucket");
   const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions, usage?: Usage): void => {
     io.out(output === "json" ? `${JSON.stringify({ buckets, usage })}\n` : bucketTable(buckets, usage));
     exit(EXIT.ok);
@@ -80,6 +82,8 @@ With --output json, "buckets" has the settings, and "usage" has the usage of tho
         show(await updateBuckets(admins, (buckets) => buckets.filter((each) => each.name !== name)), options);
       });
     });
+  addBucketStatsCommand(bucket, io, exit);
+  addBucketClearCommand(bucket, io, exit);
 }
 
 const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];

@@ -91,12 +91,20 @@ describe("cluster: bucket quotas", () => {
 
   it("fails an import into a full bucket, and imports the other keys", async () => {
     const file = path.join(harness.directory, "import.jsonl");
-    const siblings = [{ value: "dg==", contentType: "text/plain" }];
-    const lines = ["small", "roomy"].map((bucket) => JSON.stringify({ bucket, key: "imported", siblings }));
+    const lines = ["small", "roomy"].map((bucket) => JSON.stringify({ bucket, key: "imported", value: "v" }));
     writeFileSync(file, `${lines.join("\n")}\n`);
     const { out, err } = expectCode(await run("import", file), 1);
     expect(out).to.equal("imported 1 keys\n1 rejected\n");
     expect(err).to.include("(quota_exceeded)");
+  });
+
+  it("lets a user who may only read and write a full bucket clear it", async () => {
+    const { out } = expectCode(await run("user", "add", "tenant", "--read", "small", "--write", "small"), 0);
+    const env = { DYNAMOKV_USER: "tenant", DYNAMOKV_PASSWORD: /DYNAMOKV_PASSWORD=(.*)/.exec(out)![1]! };
+    const clear = (bucket: string) => harness.command(4, ["bucket", "clear", bucket, "--yes"], { env });
+    expectCode(await clear("roomy"), 1);
+    expectCode(await clear("small"), 0);
+    await awaitUsage("small", { keys: 0 });
   });
 
   it("replies OOM to Redis commands that add data, and runs the others", async () => {

@@ -18,7 +18,7 @@ export async function cli(
   }
   const code = await runCli(args, {
     stdin: input(),
-    stdinIsTerminal: stdin === undefined,
+    stdinIsTerminal: stdin === undefined || atTerminal,
     stdoutIsTerminal: atTerminal,
     stderrIsTerminal: atTerminal,
     out: (bytes) => void out.push(Buffer.from(bytes as Uint8Array)),

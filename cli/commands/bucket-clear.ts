@@ -1,0 +1,151 @@
+import type { Command } from "commander";
+import { callAnyMember } from "../../client/admin.ts";
+import type { BatchOperation, DynamoClient } from "../../client/client.ts";
+import { DynamoError } from "../../client/errors.ts";
+import type { BucketKey, Page, ScanOptions } from "../../client/options.ts";
+import { bucketKind } from "../../common/api/http.ts";
+import { fetchQuorums, PageReader, settleHints } from "../backup/completeness.ts";
+import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
+import { globalOptions, type GlobalOptions, openAdmins, openClient } from "../global-options.ts";
+import { type CliIo, confirm, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { parsePrefix, startsWith } from "../names.ts";
+import { ChangeList } from "../output.ts";
+import { ScanProgress } from "../progress.ts";
+import { awaitCluster, withRetries } from "../retry.ts";
+import { fetchVerifiedRing } from "../ring.ts";
+import { SCAN_COST_HELP } from "./list.ts";
+
+interface ClearFlags {
+  readonly prefix?: string;
+  readonly dryRun: boolean;
+  readonly yes: boolean;
+}
+
+/** `dynamokv bucket clear`: scans a bucket as thoroughly as a backup does, and deletes what it finds. */
+export function addBucketClearCommand(parent: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  parent
+    .command("clear")
+    .description("delete all keys and items of a bucket; its settings are not affected")
+    .argument("<bucket>")
+    .option("--prefix <text>", "delete only keys with this prefix, and their items", parsePrefix)
+    .option("--dry-run", "list what would be deleted, and change nothing", false)
+    .option("-y, --yes", "do not ask for the bucket's name", false)
+    .addHelpText("after", clearHelp)
+    .action(async (bucket: string, flags: ClearFlags, command: Command) => {
+      const options = { ...globalOptions(command), ...flags };
+      if (bucket === "" || bucket.includes("*"))
+        throw new UsageError("name one bucket; patterns are not supported");
+      if (options.endpoint !== undefined && options.admin === undefined)
+        throw new UsageError(
+          "pass --admin too, because only the admin port shows writes that are still hints",
+        );
+      const { prefix, dryRun, yes, output } = options;
+      const keys = prefix === undefined ? "ALL keys" : `the keys that start with ${JSON.stringify(prefix)}`;
+      const question = `This deletes ${keys} in bucket ${bucket}, and their items. Type the bucket's name to proceed:`;
+      if (!(await confirm(io, { question, yes: yes || dryRun, answer: bucket })))
+        throw new UsageError("nothing was deleted, because that is not the bucket's name");
+      const changes = dryRun ? new ChangeList(io, output) : undefined;
+      const { deleted, warnings } = await clear(bucket, options, changes, io);
+      const summary = { deleted, complete: warnings.length === 0, warnings };
+      const hint = deleted === 0 ? "; `dynamokv count --by-bucket` lists the buckets that have some" : "";
+      const text = `deleted ${deleted} keys and items${hint}\n`;
+      if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(summary)}\n` : text);
+      else changes.end(summary, text);
+      if (summary.complete) return exit(EXIT.ok);
+      io.err(
+        `Some values may have been missed: ${warnings.join("; ")}. Repeat the command when all nodes are up.\n`,
+      );
+      exit(EXIT.incomplete);
+    });
+}
+
+type Found = BucketKey & { readonly context?: string };
+
+/** @param changes for a dry run, which lists the keys there instead of deleting them */
+async function clear(
+  bucket: string,
+  options: GlobalOptions & ClearFlags,
+  changes: ChangeList | undefined,
+  io: CliIo,
+): Promise<{ deleted: number; warnings: readonly string[] }> {
+  // A page that lacks an owner must fail at once, so that it can be read from the others.
+  const client = openClient(options, { retries: 0 });
+  const admins = await openAdmins(options);
+  const progress = new ScanProgress(io, changes === undefined ? "deleting" : "listing");
+  let deleted = 0;
+  try {
+    const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
+    const fetchCluster = () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster()));
+    const quorums = await fetchQuorums(ring, fetchCluster);
+    const evidence = await settleHints(ring, fetchCluster, quorums);
+    // With siblings, the context makes a delete cover what only one owner has. In the other kinds of bucket, a delete
+    // without one removes everything earlier.
+    const scan = (page: ScanOptions): Promise<Page<Found>> =>
+      bucketKind(bucket) === "values"
+        ? client.scan({ ...page, bucket })
+        : client.scanKeys({ ...page, bucket });
+    const pages = new PageReader({ scan, fetchCluster, evidence, ...quorums });
+    const cursors = initialCursors();
+    await scanSegments(
+      cursors,
+      (page) => pages.read(page),
+      async (page) => {
+        const selected = page.filter(({ key }) => startsWith(key, options.prefix ?? ""));
+        if (changes === undefined) await deleteAll(client, selected);
+        else for (const name of selected) changes.add("delete", name);
+        deleted += selected.length;
+        if (changes === undefined || !io.stdoutIsTerminal)
+          progress.show(scanProgress(cursors), () => `${deleted} keys and items`);
+      },
+    );
+    return { deleted, warnings: pages.evidence.warnings };
+  } catch (error) {
+    if (changes === undefined && deleted > 0)
+      io.err(`Stopped after at least ${deleted} keys and items. Repeat the command to delete the rest.\n`);
+    throw error;
+  } finally {
+    progress.close();
+    client.close();
+    for (const admin of admins) admin.close();
+  }
+}
+
+/** The limit of the batch API. */
+const BATCH_KEYS = 100;
+
+/** Rejects once no delete has succeeded for a minute, or if one is refused. */
+async function deleteAll(client: DynamoClient, found: readonly Found[]): Promise<void> {
+  const pending = found.map(({ bucket, key, sort, context }): BatchOperation => ({
+    op: "delete",
+    bucket,
+    key,
+    ...(sort !== undefined && { sort }),
+    ...(context !== undefined && { context }),
+  }));
+  // Deleting a key twice does no harm here, so an unknown outcome is retried too.
+  const isTransient = (error: unknown): boolean =>
+    error instanceof DynamoError && (error.retriable || error.maybeApplied);
+  while (pending.length > 0)
+    await withRetries(
+      async () => {
+        const batch = pending.slice(0, BATCH_KEYS);
+        const results = await client.batch(batch);
+        const failed = batch.filter((_, i) => results[i]!.error !== undefined);
+        if (failed.length === batch.length) throw results[0]!.error!;
+        pending.splice(0, batch.length, ...failed);
+      },
+      { isTransient },
+    );
+}
+
+const clearHelp = `${SCAN_COST_HELP}
+
+Exit code 0 means that every value that was acknowledged before the start is deleted. If too many nodes are down to be
+sure of that, the exit code is 7. Values that clients write meanwhile can survive, so stop them first. It is safe to
+interrupt and repeat, and works at a full quota. Database files reuse the space, but do not shrink.
+
+Only a backup can undo it: dynamokv restore --from LOCATION --bucket BUCKET --missing
+
+Examples:
+  dynamokv bucket clear carts --prefix test- --dry-run
+  dynamokv bucket clear carts --yes`;

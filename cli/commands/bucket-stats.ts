@@ -1,0 +1,146 @@
+import type { Command } from "commander";
+import type { Entry } from "../../client/entry.ts";
+import { pathSegment } from "../../client/http.ts";
+import type { BucketKey } from "../../client/options.ts";
+import { bucketKind } from "../../common/api/http.ts";
+import { formatBytes } from "../../common/format.ts";
+import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
+import { globalOptions, openClient } from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { formatName, nameToJson } from "../names.ts";
+import { formatTable } from "../output.ts";
+import { ScanProgress } from "../progress.ts";
+import { SCAN_COST_HELP } from "./list.ts";
+
+/** `dynamokv bucket stats`: sums up a scan of one bucket. */
+export function addBucketStatsCommand(parent: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  parent
+    .command("stats")
+    .description("count the keys, items and bytes of a bucket, and show the largest")
+    .argument("<bucket>")
+    .addHelpText("after", statsHelp)
+    .action(async (bucket: string, _: unknown, command: Command) => {
+      if (bucket.includes("*")) throw new UsageError("name one bucket; patterns are not supported");
+      const options = globalOptions(command);
+      const client = openClient(options);
+      const progress = new ScanProgress(io, "reading");
+      const cursors = initialCursors();
+      const stats = new BucketStats();
+      const { totals, collections } = stats;
+      try {
+        await scanSegments(
+          cursors,
+          (page) => client.scan({ ...page, bucket }),
+          (entries) => {
+            for (const entry of entries) stats.add(entry);
+            progress.show(scanProgress(cursors), () => `${totals.keys + totals.items} keys and items`);
+          },
+        );
+      } finally {
+        progress.close();
+        client.close();
+      }
+      io.out(
+        options.output === "json" ? `${JSON.stringify(toJson(bucket, stats))}\n` : toText(bucket, stats),
+      );
+      if (totals.keys + totals.items === 0)
+        io.err("The bucket is empty. `dynamokv count --by-bucket` lists those that have keys.\n");
+      if (collections.isPruned)
+        io.err(`There are over ${MAX_COLLECTIONS} collections, so their numbers of items may be too low.\n`);
+      exit(EXIT.ok);
+    });
+}
+
+const SHOWN = 10;
+/** Bounds memory usage. */
+const MAX_COLLECTIONS = 100_000;
+
+/** Adds up a number for each name. Beyond its capacity, it forgets all but the highest. */
+class Ranking {
+  readonly #capacity: number;
+  #rows = new Map<string, { readonly name: BucketKey; readonly count: number }>();
+  isPruned = false;
+
+  constructor(capacity = 100 * SHOWN) {
+    this.#capacity = capacity;
+  }
+
+  add({ bucket, key, sort }: BucketKey, count: number): void {
+    const id = `${pathSegment(key, "key")}/${sort === undefined ? "" : pathSegment(sort, "sort key")}`;
+    this.#rows.set(id, { name: { bucket, key, sort }, count: count + (this.#rows.get(id)?.count ?? 0) });
+    if (this.#rows.size <= this.#capacity) return;
+    this.#rows = new Map(this.#sorted().slice(0, this.#capacity / 10));
+    this.isPruned = true;
+  }
+
+  get top(): { readonly name: BucketKey; readonly count: number }[] {
+    return this.#sorted()
+      .slice(0, SHOWN)
+      .map(([, row]) => row);
+  }
+
+  #sorted() {
+    return [...this.#rows].sort(([idA, a], [idB, b]) => b.count - a.count || (idA < idB ? -1 : 1));
+  }
+}
+
+class BucketStats {
+  readonly totals = { keys: 0, items: 0, bytes: 0, withoutTtl: 0 };
+  readonly values = new Ranking();
+  readonly collections = new Ranking(MAX_COLLECTIONS);
+  readonly siblings = new Ranking();
+
+  add(entry: Entry): void {
+    const { bucket, key, sort, siblings } = entry;
+    const bytes = siblings.reduce((sum, sibling) => sum + sibling.bytes.length, 0);
+    this.totals[sort === undefined ? "keys" : "items"] += 1;
+    this.totals.bytes += bytes;
+    if (siblings.some(({ expires }) => expires === undefined)) this.totals.withoutTtl += 1;
+    this.values.add(entry, bytes);
+    if (sort !== undefined) this.collections.add({ bucket, key }, 1);
+    if (siblings.length > 1) this.siblings.add(entry, siblings.length);
+  }
+}
+
+function toJson(bucket: string, { totals, values, collections, siblings }: BucketStats): object {
+  const list = ({ top }: Ranking, unit: string): object[] =>
+    top.map(({ name, count }) => ({ ...nameToJson(name), bucket: undefined, [unit]: count }));
+  return {
+    bucket: pathSegment(bucket, "bucket"),
+    kind: bucketKind(bucket),
+    ...totals,
+    largestValues: list(values, "bytes"),
+    largestCollections: list(collections, "items"),
+    mostSiblings: list(siblings, "siblings"),
+  };
+}
+
+function toText(bucket: string, { totals, values, collections, siblings }: BucketStats): string {
+  const { keys, items, bytes, withoutTtl } = totals;
+  const table = ({ top }: Ranking, header: readonly string[], format: (count: number) => string = String) =>
+    top.length === 0
+      ? []
+      : formatTable(
+          header,
+          top.map(({ name, count }) => [formatName(name), format(count)]),
+        );
+  return [
+    formatTable(
+      ["BUCKET", "KIND", "KEYS", "ITEMS", "SIZE", "WITHOUT TTL"],
+      [[bucket, bucketKind(bucket), String(keys), String(items), formatBytes(bytes), String(withoutTtl)]],
+    ),
+    table(values, ["LARGEST VALUES", "SIZE"], formatBytes),
+    table(collections, ["LARGEST COLLECTIONS", "ITEMS"]),
+    table(siblings, ["MOST SIBLINGS", "SIBLINGS"]),
+  ]
+    .flat()
+    .join("\n");
+}
+
+const statsHelp = `${SCAN_COST_HELP}
+
+A size is that of the values as a get returns them, with all siblings. A quota also counts names and metadata.
+WITHOUT TTL counts the keys and items that never expire. With --output json, names are percent-encoded.
+
+Example:
+  dynamokv bucket stats carts`;
