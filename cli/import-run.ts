@@ -1,12 +1,52 @@
+import { type Command, Option } from "commander";
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
+import { pathSegment } from "../client/http.ts";
+import { bucketKind } from "../common/api/http.ts";
 import { formatBytes } from "../common/format.ts";
-import { BatchImporter, type Counts, type ImportOptions, type ImportProgress } from "./export/import.ts";
+import {
+  BatchImporter,
+  type Counts,
+  type ImportMode,
+  type ImportOptions,
+  type ImportProgress,
+  type Outcome,
+} from "./export/import.ts";
+import type { KeyLine } from "./export/lines.ts";
 import type { GlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "./io.ts";
+import { formatName } from "./names.ts";
+import { ChangeList } from "./output.ts";
 import { ScanProgress } from "./progress.ts";
 
-type ImportJob = Pick<ImportOptions, "admins" | "startedAt" | "dryRun"> & {
+/** The options and the output that `import` and `restore` share. */
+
+export interface ModeFlags {
+  readonly missing: boolean;
+  readonly replace: boolean;
+  readonly dryRun: boolean;
+}
+
+export function addModeOptions(command: Command): Command {
+  return command
+    .addOption(
+      new Option("--missing", "also bring back deleted keys, but leave changed ones alone")
+        .default(false)
+        .conflicts("replace"),
+    )
+    .option("--replace", "also bring back deleted keys, and overwrite changed ones", false)
+    .option("--dry-run", "list what would be written or skipped, and change nothing", false);
+}
+
+export function modeOf({ missing, replace }: ModeFlags): ImportMode {
+  return replace ? "replace" : missing ? "missing" : "new";
+}
+
+export const MODE_HELP = `
+By default, only keys of which the store has no record are written. It remembers a deleted key for some minutes, or
+until its maximum age. --missing writes every key that a get does not find, and --replace every key that differs.`;
+
+type ImportJob = Pick<ImportOptions, "admins" | "startedAt"> & {
   readonly source: {
     readonly progress: Pick<ImportProgress, "size" | "bytes" | "keys" | "counts">;
     run(importer: BatchImporter): Promise<void>;
@@ -18,12 +58,11 @@ type ImportJob = Pick<ImportOptions, "admins" | "startedAt" | "dryRun"> & {
 };
 
 const WORDS = {
-  import: { doing: "importing", done: "imported", source: "file", origin: "export", again: "again" },
+  import: { doing: "importing", done: "imported", source: "file", again: "again" },
   restore: {
     doing: "restoring",
     done: "restored",
     source: "backup",
-    origin: "backup",
     again: "with --resume",
   },
 } as const;
@@ -31,20 +70,27 @@ const WORDS = {
 /** Runs an import or restore with a progress bar, then prints a summary of the results. */
 export async function runImport(
   { client, verb, source, summary, ...job }: ImportJob,
-  { replace, output }: GlobalOptions & { readonly replace: boolean },
+  options: GlobalOptions & ModeFlags,
   io: CliIo,
 ): Promise<ExitCode> {
+  const { dryRun, output } = options;
+  const mode = modeOf(options);
   const fraction = (): number => source.progress.bytes / Math.max(1, source.progress.size);
   const bar = new ScanProgress(io, WORDS[verb].doing, fraction());
   const note = (): string => `${source.progress.keys} keys, ${formatBytes(source.progress.bytes)}`;
-  const onLine = (): void => bar.show(source.progress.size === 0 ? undefined : fraction(), note);
+  const changes = dryRun ? new ChangeList(io, output) : undefined;
+  const printRejection = createRejectionPrinter(io, dryRun ? Infinity : MAX_REJECTIONS_PRINTED);
+  const onOutcome: ImportOptions["onOutcome"] = (line, outcome) => {
+    if (outcome instanceof DynamoError) printRejection(line, outcome);
+    else if (outcome !== "same") changes?.add(describeOutcome(line, outcome, mode), line);
+    // On a terminal, the bar would be drawn into the list.
+    if (!dryRun || !io.stdoutIsTerminal) bar.show(source.progress.size === 0 ? undefined : fraction(), note);
+  };
   try {
-    await source.run(
-      new BatchImporter(client, { ...job, replace, onLine, onRejected: createRejectionPrinter(io) }),
-    );
+    await source.run(new BatchImporter(client, { ...job, mode, dryRun, onOutcome }));
   } catch (error) {
     // Rerunning would fail the same way, and the error already says what to change.
-    if (error instanceof DynamoError && error.code === "invalid_argument") throw error;
+    if (dryRun || (error instanceof DynamoError && error.code === "invalid_argument")) throw error;
     io.err(
       `The ${verb} did not finish. Run the same command ${WORDS[verb].again} to write the remaining keys.\n`,
     );
@@ -53,42 +99,49 @@ export async function runImport(
     bar.close();
   }
   const { counts } = source.progress;
-  const text = job.dryRun
-    ? `Dry run, nothing was written. A real run would report:\n${formatCounts(counts, verb)}`
-    : formatCounts(counts, verb);
-  io.out(output === "json" ? `${JSON.stringify({ ...summary, ...counts })}\n` : text);
+  const [json, text] = [{ ...summary, ...counts }, formatCounts(counts, verb)];
+  if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(json)}\n` : text);
+  else changes.end(json, text);
   return counts.rejected + counts.corrupt === 0 ? EXIT.ok : EXIT.failed;
 }
 
+function describeOutcome({ bucket }: KeyLine, outcome: Outcome, mode: ImportMode): string {
+  if (outcome === "changed" || outcome === "deleted" || outcome === "expired") return `skip-${outcome}`;
+  // Only a write reveals the tombstone of a document.
+  const isUncertain = mode === "new" && bucketKind(pathSegment(bucket, "bucket")) === "documents";
+  return isUncertain ? "create-unless-deleted" : outcome;
+}
+
 function formatCounts(
-  { stored, same, changed, deleted, expired, rejected, corrupt, droppedSiblings }: Counts,
+  { stored, same, changed, deleted, expired, rejected, corrupt }: Counts,
   verb: ImportJob["verb"],
 ): string {
-  const { done, source, origin } = WORDS[verb];
+  const { done, source } = WORDS[verb];
   const lines = [
     `${done} ${stored} keys`,
     ...(same === 0 ? [] : [`${same} already present`]),
     ...(changed === 0 ? [] : [`${changed} skipped: different values or expiry in the store`]),
     ...(deleted === 0 ? [] : [`${deleted} skipped: deleted or expired in the store`]),
-    ...(expired === 0 ? [] : [`${expired} expired since the ${origin}`]),
+    ...(expired === 0 ? [] : [`${expired} skipped: expired in the ${source}`]),
     ...(rejected === 0 ? [] : [`${rejected} rejected`]),
-    ...(corrupt === 0 ? [] : [`${corrupt} in corrupt ${origin} files`]),
-    ...(droppedSiblings === 0
+    ...(corrupt === 0 ? [] : [`${corrupt} in corrupt ${source} files`]),
+    ...(deleted === 0 ? [] : ["Pass --missing to bring back the deleted keys and leave the others alone."]),
+    ...(changed === 0
       ? []
-      : [`${droppedSiblings} older siblings dropped: their bucket is last-write-wins`]),
-    ...(changed + deleted === 0
-      ? []
-      : [`Pass --replace to overwrite the skipped keys with the values from the ${source}.`]),
+      : [
+          `Pass --replace to overwrite the changed keys with the values from the ${source}; --dry-run lists them.`,
+        ]),
   ];
   return `${lines.join("\n")}\n`;
 }
 
-function createRejectionPrinter(io: CliIo): (name: string, error: DynamoError) => void {
+function createRejectionPrinter(io: CliIo, limit: number): (line: KeyLine, error: DynamoError) => void {
   let printed = 0;
-  return (name, { message, code }) => {
+  return (line, { message, code }) => {
     printed += 1;
-    if (printed <= MAX_REJECTIONS_PRINTED) io.err(`rejected: ${name}: ${message} (${code})\n`);
-    if (printed === MAX_REJECTIONS_PRINTED) io.err("Further rejections are counted but not shown.\n");
+    const where = line.position === undefined ? "" : `${line.position}: `;
+    if (printed <= limit) io.err(`rejected: ${where}${formatName(line)}: ${message} (${code})\n`);
+    if (printed === limit) io.err("Further rejections are counted but not shown.\n");
   };
 }
 

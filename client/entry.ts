@@ -278,8 +278,8 @@ export function parseSibling(json: unknown): Sibling | undefined {
   if (typeof value !== "string" || typeof contentType !== "string") return undefined;
   const bytes = Buffer.from(value, "base64");
   const expiry = parseDate(expires);
-  // Without these checks, a truncated value would pass as complete, and a malformed expiry as no expiry.
-  if (bytes.length !== Buffer.byteLength(value, "base64")) return undefined;
+  // Without these checks, plain text or a truncated value would pass as base64, and a malformed expiry as no expiry.
+  if (bytes.toString("base64") !== value) return undefined;
   if (expires !== undefined && expiry === undefined) return undefined;
   const renewableUntil = parseDate(json["renewableUntil"]);
   if (json["renewableUntil"] !== undefined && renewableUntil === undefined) return undefined;

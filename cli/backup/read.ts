@@ -4,7 +4,7 @@ import { createGunzip } from "node:zlib";
 import { parseEntry } from "../../client/entry.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
-import { type Line, splitLines } from "../export/import.ts";
+import { type Line, splitLines } from "../export/lines.ts";
 import type { BackupCipher } from "./crypto.ts";
 import { ACCESS_NAME, type BackupFile, type Manifest } from "./manifest.ts";
 import type { BackupStorage } from "./storage.ts";

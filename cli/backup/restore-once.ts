@@ -40,8 +40,8 @@ export class RestoreRecord {
     const finished = runs.find(({ finishedAt }) => finishedAt !== undefined);
     if (finished !== undefined || runs.every((run) => mayResume(flags, run))) return finished;
     const message =
-      `this restore of ${runs[0]!.backup} has run before and did not finish. Running it again would replace what ` +
-      "clients have written since. If you want that, use another value for --once";
+      `this restore of ${runs[0]!.backup} has run before and did not finish. Running it again would undo what ` +
+      "clients have done since. If you want that, use another value for --once";
     throw new DynamoError(message, { code: "invalid_argument" });
   }
 

@@ -2,8 +2,11 @@ import { createHash } from "node:crypto";
 import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson, pathSegment } from "../../client/http.ts";
-import { type BatchImporter, type Counts, importLines, ImportProgress, type Line } from "../export/import.ts";
+import { type BatchImporter, type Counts, importLines, ImportProgress } from "../export/import.ts";
+import { type KeyLine, parseBackupLine } from "../export/lines.ts";
+import { type ModeFlags, modeOf } from "../import-run.ts";
 import type { CliIo } from "../io.ts";
+import { startsWith } from "../names.ts";
 import { withRetries } from "../retry.ts";
 import type { BackupCipher } from "./crypto.ts";
 import type { BackupFile, Manifest } from "./manifest.ts";
@@ -18,17 +21,21 @@ import type { BackupStorage } from "./storage.ts";
  * to the backups, and does not outlive the keys that it stands for if the cluster is recreated.
  */
 
-interface RestoreOptions extends ResumeFlags {
+/** Which keys a restore writes. A selected key includes its items. */
+export interface Scope extends ModeFlags {
+  /** Undefined for all buckets. */
+  readonly bucket?: readonly string[] | undefined;
+  readonly only?: readonly string[] | undefined;
+  readonly prefix?: string | undefined;
+}
+
+interface RestoreOptions extends Scope, ResumeFlags {
   readonly client: DynamoClient;
   readonly storage: BackupStorage;
   readonly manifest: Manifest;
   /** Undefined if the files are not encrypted. */
   readonly cipher: BackupCipher | undefined;
   readonly members: number;
-  /** Undefined for all buckets. */
-  readonly bucket?: readonly string[] | undefined;
-  readonly replace: boolean;
-  readonly dryRun: boolean;
 }
 
 interface RestoreCheckpoint {
@@ -40,8 +47,8 @@ interface RestoreCheckpoint {
   readonly unfinished: readonly number[];
   /** Of the files that are done. */
   readonly counts: Counts;
-  /** The requested buckets of which no key has been seen. */
-  readonly missingBuckets: readonly string[];
+  /** Those of `listSelectors` that no key has matched. */
+  readonly unmatched: readonly string[];
 }
 
 /** Keeps a small cluster busy while a file is being read. */
@@ -50,19 +57,23 @@ const MIN_PARALLEL = 3;
 const MAX_BYTES_IN_FLIGHT = 96 * 1024 * 1024;
 const CHECKPOINT_TTL_SECONDS = 7 * 24 * 3_600;
 
-type Scope = Pick<RestoreOptions, "bucket" | "replace">;
-
-function encodeBuckets({ bucket }: Scope): string[] | undefined {
-  return bucket && [...new Set(bucket.map((name) => pathSegment(name, "bucket")))];
+/** The parts of the scope that must each match a key, in the words of the error if one does not. */
+function listSelectors({ bucket = [], only = [], prefix }: Scope): string[] {
+  const keys = prefix === undefined ? only.map(keySelector) : [prefixSelector(prefix)];
+  return [...new Set([...bucket.map(bucketSelector), ...keys])];
 }
+
+const bucketSelector = (name: string): string => `keys in bucket ${name}`;
+const keySelector = (key: string): string => `key ${JSON.stringify(key)}`;
+const prefixSelector = (prefix: string): string => `keys that start with ${JSON.stringify(prefix)}`;
 
 /** Does not depend on the backup, so that a resumed restore can look up which one it was restoring. */
 function checkpointKey(scope: Scope): string {
-  const text = JSON.stringify([encodeBuckets(scope)?.toSorted(), scope.replace]);
+  const text = JSON.stringify([listSelectors(scope).toSorted(), modeOf(scope)]);
   return createHash("sha256").update(text).digest("hex").slice(0, 16);
 }
 
-/** Returns the checkpoint of the last restore that had the same buckets and mode, if it did not finish. */
+/** Returns the checkpoint of the last restore that had the same scope, if it did not finish. */
 export async function readRestoreCheckpoint(
   client: DynamoClient,
   flags: Scope & ResumeFlags,
@@ -84,15 +95,13 @@ export class KeyRestore {
   readonly #io: CliIo;
   /** In an order that is random but repeatable. Neighboring files have the same owners. */
   readonly #files: readonly BackupFile[];
-  /** Percent-encoded, or undefined for all buckets. */
-  readonly #buckets: readonly string[] | undefined;
   /** The key of the checkpoint. */
   readonly #key: string;
   readonly #done = new Set<number>();
   readonly #running = new Map<number, ImportProgress>();
   /** Of the files that are done or corrupt. */
   readonly #total: ImportProgress;
-  #missingBuckets: Set<string>;
+  #unmatched: Set<string>;
   #hasCheckpoint = false;
 
   constructor(options: RestoreOptions, io: CliIo) {
@@ -100,8 +109,7 @@ export class KeyRestore {
     this.#options = options;
     this.#io = io;
     this.#files = manifest.files.toSorted((a, b) => (a.sha256 < b.sha256 ? -1 : 1));
-    this.#buckets = encodeBuckets(options);
-    this.#missingBuckets = new Set(this.#buckets);
+    this.#unmatched = new Set(listSelectors(options));
     this.#key = checkpointKey(options);
     this.#total = new ImportProgress(this.#files.reduce((sum, file) => sum + file.uncompressedBytes, 0));
   }
@@ -142,10 +150,10 @@ export class KeyRestore {
       checkpoint.counts,
       done.reduce((sum, i) => sum + this.#files[i]!.uncompressedBytes, 0),
     );
-    this.#missingBuckets = new Set(checkpoint.missingBuckets);
+    this.#unmatched = new Set(checkpoint.unmatched);
   }
 
-  /** Rejects with the first persistent error, or with invalid_argument if a requested bucket has no keys. */
+  /** Rejects with the first persistent error, or with invalid_argument if a selected bucket or key is not there. */
   async run(importer: BatchImporter): Promise<void> {
     const { client, members, dryRun } = this.#options;
     const parallel = Math.min(MAX_PARALLEL, Math.max(MIN_PARALLEL, members));
@@ -173,7 +181,7 @@ export class KeyRestore {
       throw errors[0];
     }
     if (this.#hasCheckpoint) await withRetries(() => client.delete(RESTORE_BUCKET, this.#key));
-    this.#assertBucketsFound();
+    this.#assertAllMatched();
   }
 
   /** A corrupt file is reported. A resumed run tries it again, because it may have been repaired. */
@@ -182,7 +190,7 @@ export class KeyRestore {
     const progress = new ImportProgress(file.uncompressedBytes);
     this.#running.set(index, progress);
     try {
-      await importLines(importer, { lines: this.#readLines(file, isCanceled), from: file.name, progress }, 1);
+      await importLines(importer, this.#readLines(file, isCanceled), progress, 1);
     } catch (error) {
       if (!(error instanceof CorruptFileError)) throw error;
       progress.add("corrupt", { end: file.uncompressedBytes, keys: file.keys });
@@ -194,18 +202,28 @@ export class KeyRestore {
     if (progress.counts.corrupt === 0) this.#done.add(index);
   }
 
-  async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<Line, void, undefined> {
-    const { storage, cipher } = this.#options;
-    // Each entry's line starts with its bucket (client/entry.ts).
-    const prefixes = this.#buckets?.map((name) => ({
+  async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<KeyLine, void, undefined> {
+    const { storage, cipher, bucket: buckets, only, prefix } = this.#options;
+    // Each line starts with its bucket (client/entry.ts), so those of other buckets need not be parsed.
+    const starts = buckets?.map((name) => ({
       name,
-      prefix: Buffer.from(`{"bucket":${JSON.stringify(name)},`),
+      start: Buffer.from(`{"bucket":"${pathSegment(name, "bucket")}",`),
     }));
-    for await (const line of readFileLines(storage, file, cipher)) {
+    const keys = new Set(only);
+    for await (const raw of readFileLines(storage, file, cipher)) {
       if (isCanceled()) throw new Error("another file has failed");
-      const bucket = prefixes?.find(({ prefix }) => prefix.equals(line.bytes.subarray(0, prefix.length)));
-      if (bucket !== undefined) this.#missingBuckets.delete(bucket.name);
-      if (bucket !== undefined || prefixes === undefined) yield line;
+      const bucket = starts?.find(({ start }) => start.equals(raw.bytes.subarray(0, start.length)));
+      if (bucket !== undefined) this.#unmatched.delete(bucketSelector(bucket.name));
+      else if (starts !== undefined) continue;
+      const line = parseBackupLine(raw, file.name);
+      if (prefix !== undefined) {
+        if (!startsWith(line.key, prefix)) continue;
+        this.#unmatched.delete(prefixSelector(prefix));
+      } else if (only !== undefined) {
+        if (typeof line.key !== "string" || !keys.has(line.key)) continue;
+        this.#unmatched.delete(keySelector(line.key));
+      }
+      yield line;
     }
   }
 
@@ -220,7 +238,7 @@ export class KeyRestore {
         next,
         unfinished,
         counts: { ...this.#total.counts, corrupt: 0 },
-        missingBuckets: [...this.#missingBuckets],
+        unmatched: [...this.#unmatched],
       };
     };
     try {
@@ -232,13 +250,18 @@ export class KeyRestore {
     }
   }
 
-  /** A mistyped bucket name must not look like a successful restore. */
-  #assertBucketsFound(): void {
-    const missing = [...this.#missingBuckets];
+  /** A mistyped name must not look like a successful restore. */
+  #assertAllMatched(): void {
     // The keys may be in the corrupt files.
-    if (missing.length === 0 || this.#total.counts.corrupt > 0) return;
-    const others = missing.length < this.#buckets!.length ? " The other buckets were processed." : "";
-    const message = `${this.#options.manifest.id} has no keys in bucket ${missing.join(" or ")}; check the name or choose another backup.`;
+    if (this.#unmatched.size === 0 || this.#total.counts.corrupt > 0) return;
+    const { manifest, dryRun } = this.#options;
+    const others =
+      this.#total.keys === 0 || dryRun
+        ? ""
+        : ` Of the other keys, ${this.#total.counts.stored} were restored.`;
+    const message =
+      `${manifest.id} has no ${[...this.#unmatched].join(" and no ")}; check the name. If this backup is from ` +
+      "after the loss, choose an earlier one (`dynamokv backup list`).";
     throw new DynamoError(message + others, { code: "invalid_argument" });
   }
 }

@@ -2,88 +2,73 @@ import { createReadStream, statSync } from "node:fs";
 import type { Command } from "commander";
 import { DynamoError } from "../../client/errors.ts";
 import { isUnfinishedExport } from "../export/export.ts";
-import { type BatchImporter, importLines, ImportProgress, splitLines } from "../export/import.ts";
+import { type BatchImporter, importLines, ImportProgress } from "../export/import.ts";
+import { type KeyLine, parseFile } from "../export/lines.ts";
 import { globalOptions, openAdmins, openClient } from "../global-options.ts";
-import { runImport } from "../import-run.ts";
+import { addModeOptions, MODE_HELP, type ModeFlags, runImport } from "../import-run.ts";
 import { type CliIo, type ExitCode, isStandardStream, UsageError } from "../io.ts";
+import { ScanProgress } from "../progress.ts";
 import { awaitCluster } from "../retry.ts";
 
-interface ImportFlags {
-  readonly replace: boolean;
+interface ImportFlags extends ModeFlags {
   readonly bucket?: string;
   readonly into?: string;
 }
 
-/** `dynamokv import`: loads a file from `dynamokv export` into the same or another cluster. */
+/** `dynamokv import`: loads JSON Lines from `dynamokv export` or from another tool. */
 export function addImportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  program
+  const importCommand = program
     .command("import")
-    .description("import keys from an export file")
-    .argument("<file>", "a file created by `dynamokv export`, or - for stdin")
-    .option("--replace", "also overwrite keys that have been changed or deleted", false)
-    .option("--bucket <bucket>", "import only this bucket of the file")
-    .option("--into <bucket>", "with --bucket: write its keys to this bucket, which may be of another kind")
-    .addHelpText(
-      "after",
-      `
-By default, only keys that are unknown to the store are written. Keys that have other values or were deleted are
-skipped, unless you pass --replace. Tombstones are purged after a few minutes, and a deleted key is unknown again
-after that.
-
-All siblings are imported with their content types, expiry times and maximum ages. A last-write-wins bucket gets only
-the latest, and a .doc bucket rejects a key unless it has one value, which is JSON. An export has no bucket settings;
-apply them with \`dynamokv bucket set\`.
-
-It is safe to interrupt and repeat: each run checks every key and writes those that are missing.
-
-Examples:
-  dynamokv import store.jsonl
-  dynamokv import store.jsonl --endpoint http://10.0.0.7:8080
-  dynamokv import store.jsonl --bucket carts --into carts.doc
-  gunzip < store.jsonl.gz | dynamokv import -`,
-    )
+    .description("import keys from JSON Lines, such as an export")
+    .argument("<file>", "a file with one JSON object per line, or - for stdin")
+    .option("--bucket <bucket>", "import only the lines of this bucket")
+    .option("--into <bucket>", "write the keys to this bucket, which may be of another kind");
+  addModeOptions(importCommand)
+    .addHelpText("after", importHelp)
     .action(async (path: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<ImportFlags>() };
       const { bucket, into } = options;
-      if (bucket === undefined && into !== undefined)
-        throw new UsageError("--into requires --bucket, so that several buckets are not merged into one");
       if (bucket === "" || into === "") throw new UsageError("a bucket name must not be empty");
-      const only = bucket === undefined ? undefined : { bucket, into: into ?? bucket };
       if (isUnfinishedExport(path))
         throw new UsageError(`${path} is an unfinished export; run \`dynamokv export\` again to complete it`);
+      const stats = isStandardStream(path) ? undefined : statSync(path);
+      if (stats?.isDirectory() === true)
+        throw new UsageError(`${path} is a directory; if it holds backups, use \`dynamokv restore\``);
+      const isStream = stats?.isFile() !== true;
+      const name = stats === undefined ? "stdin" : path;
+      const read = (): AsyncIterable<KeyLine> => {
+        const chunks =
+          stats === undefined ? io.stdin : createReadStream(path, { highWaterMark: CHUNK_BYTES });
+        return parseFile(chunks, { name, bucket, into, isStream });
+      };
+      if (!isStream) await checkLines(read(), stats.size, io);
       const client = openClient(options);
       // The default admin ports belong to the local cluster, so they must not be used with other endpoints.
       const isRemote = options.endpoint !== undefined && options.admin === undefined;
       const admins = isRemote ? [] : await openAdmins(options);
       try {
-        const isStream = isStandardStream(path);
-        const progress = new ImportProgress(isStream ? 0 : statSync(path).size);
+        const progress = new ImportProgress(isStream ? 0 : stats.size);
         const startedAt = await awaitCluster(() => client.time(), io);
-        const chunks = isStream ? io.stdin : createReadStream(path, { highWaterMark: CHUNK_BYTES });
-        const from = isStream ? "stdin" : path;
-        const lines = splitLines(chunks, { name: from, start: 0 });
         const run = async (importer: BatchImporter): Promise<void> => {
-          await importLines(importer, { lines, from, progress, only });
+          await importLines(importer, read(), progress);
           // A mistyped bucket name must not look like a successful import.
           if (bucket !== undefined && progress.keys === 0)
-            throw new DynamoError(`nothing was imported, because ${from} has no keys in bucket ${bucket}`, {
+            throw new DynamoError(`nothing was imported, because ${name} has no keys in bucket ${bucket}`, {
               code: "invalid_argument",
             });
           // Probably the command that should have produced it has failed.
           if (isStream && progress.keys === 0)
-            throw new DynamoError("nothing was imported, because stdin is empty", {
+            throw new DynamoError(`nothing was imported, because ${name} is empty`, {
               code: "invalid_argument",
             });
         };
-        const job = {
-          client,
-          admins,
-          startedAt,
-          source: { progress, run },
-          verb: "import",
-          dryRun: false,
-        } as const;
-        exit(await runImport(job, options, io));
+        exit(
+          await runImport(
+            { client, admins, startedAt, source: { progress, run }, verb: "import" },
+            options,
+            io,
+          ),
+        );
       } finally {
         client.close();
         for (const admin of admins) admin.close();
@@ -92,3 +77,32 @@ Examples:
 }
 
 const CHUNK_BYTES = 256 * 1024;
+
+/** Reads a file to its end before anything is written, because the lines before a malformed one may be wrong too. */
+async function checkLines(lines: AsyncIterable<KeyLine>, size: number, io: CliIo): Promise<void> {
+  const progress = new ScanProgress(io, "checking");
+  try {
+    for await (const { end, position } of lines) progress.show(end / size, () => position!);
+  } finally {
+    progress.close();
+  }
+}
+
+const importHelp = `
+Each line is one that \`dynamokv export\` wrote, or has a plain value:
+  {"bucket": "countries", "key": "FR", "value": {"name": "France"}}
+A string is stored as text, and any other value as JSON. In a .doc bucket, every value is JSON. For bytes, write
+"base64" instead of "value". With --into, "bucket" may be omitted. Optional fields are "sort" for an item,
+"contentType", and "expires", such as "2040-01-31T10:00:00Z", without which the bucket's TTL applies.
+
+A file with a malformed line is not imported at all. From a pipe, the lines before it are. A key that its bucket cannot
+hold is rejected, and the others are imported: .lww and .doc take no siblings, and .doc only JSON.
+${MODE_HELP}
+
+It is safe to interrupt and repeat. An export has no bucket settings; apply them with \`dynamokv bucket set\`.
+
+Examples:
+  dynamokv import store.jsonl
+  dynamokv import store.jsonl --bucket carts --into carts.doc --dry-run
+  jq -c '.[] | {key: .id, value: .}' users.json | dynamokv import - --into users
+  gunzip < store.jsonl.gz | dynamokv import -`;

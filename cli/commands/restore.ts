@@ -1,3 +1,4 @@
+import { existsSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { DynamoError } from "../../client/errors.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
@@ -7,23 +8,25 @@ import { readAccess } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
 import { RestoreRecord } from "../backup/restore-once.ts";
 import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
-import { KeyRestore, readRestoreCheckpoint } from "../backup/restore.ts";
+import { KeyRestore, readRestoreCheckpoint, type Scope } from "../backup/restore.ts";
 import { addResumeOptions, mayResume, type ResumeFlags } from "../backup/resume.ts";
 import { ImportProgress } from "../export/import.ts";
 import {
+  collect,
   globalOptions,
   hasClusterSecret,
   openAdmins,
   openClient,
   readAdminToken,
 } from "../global-options.ts";
-import { runImport } from "../import-run.ts";
-import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { addModeOptions, MODE_HELP, runImport } from "../import-run.ts";
+import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { parsePrefix } from "../names.ts";
 import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
 import { cipherFor } from "./backup-key.ts";
 
-interface RestoreOptions extends TrustFlags, ResumeFlags {
+interface RestoreOptions extends TrustFlags, ResumeFlags, Scope {
   readonly from: string;
   readonly backup?: string;
   /** In milliseconds since the Unix epoch. */
@@ -32,10 +35,8 @@ interface RestoreOptions extends TrustFlags, ResumeFlags {
   readonly key?: string;
   readonly once?: string;
   readonly clusterId?: string;
-  readonly replace: boolean;
   readonly users: boolean;
   readonly bucketSettings: boolean;
-  readonly dryRun: boolean;
 }
 
 /** `dynamokv restore`: applies the settings of a backup, then writes its keys through the client API. */
@@ -53,18 +54,40 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         .argParser(parseTime)
         .conflicts("backup"),
     )
-    .option("--bucket <bucket...>", "restore only these buckets")
-    .option("--replace", "also overwrite keys that have been changed or deleted, and existing users", false)
-    .option("--users", "also restore users, their permissions and the anonymous setting", false)
+    .option("--bucket <bucket>", "restore only this bucket; may be repeated", collect)
+    .option("--only <key...>", "with --bucket: restore only these keys and their items")
+    .addOption(
+      new Option("--prefix <text>", "with --bucket: restore only keys with this prefix, and their items")
+        .argParser(parsePrefix)
+        .conflicts("only"),
+    );
+  addModeOptions(restore)
+    .option(
+      "--users",
+      "also restore users and the anonymous setting; with --replace, existing ones too",
+      false,
+    )
     .option("--no-bucket-settings", "do not apply the backup's settings to buckets that have none")
-    .option("--key <file>", "private key for an encrypted backup")
+    .option("--key <file>", "file with the private key for an encrypted backup")
     .option("--once <name>", "do nothing if a restore with this name has already finished in this cluster")
-    .option("--cluster-id <id>", "fail unless the cluster has this ID")
-    .option("--dry-run", "report what would be restored without changing anything", false);
+    .option("--cluster-id <id>", "fail unless the cluster has this ID");
   addTrustOptions(addResumeOptions(restore, "restore"))
     .addHelpText("after", restoreHelp)
+    .allowExcessArguments()
     .action(async (flags: RestoreOptions, command: Command) => {
       const options = { ...globalOptions(command), ...flags };
+      // If `--bucket carts alice --replace` named two buckets, it would roll back all carts.
+      if (command.args.length > 0)
+        throw new UsageError(
+          `unexpected argument "${command.args[0]}"; put --only before keys, and --bucket before each bucket`,
+        );
+      const selectsKeys = (flags.only ?? flags.prefix) !== undefined;
+      if (selectsKeys && flags.bucket?.length !== 1)
+        throw new UsageError("--only and --prefix need exactly one --bucket");
+      if (flags.key !== undefined && !existsSync(flags.key))
+        throw new UsageError(
+          `--key names a private key file, and ${flags.key} does not exist. To restore a single key, pass --only`,
+        );
       const hasCredentials = options.user !== undefined || hasClusterSecret(options);
       const storage = await openStorage(flags.from);
       const client = openClient(options);
@@ -104,9 +127,15 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
         const run = { backup: manifest.id, job: flags.job };
-        // Without --replace, an unfinished restore is safe to repeat.
-        if (flags.replace && !flags.dryRun) await record?.write(run);
-        const target = { ...flags, admins, hasCredentials };
+        // Otherwise an unfinished restore is safe to repeat.
+        if ((flags.replace || flags.missing) && !flags.dryRun) await record?.write(run);
+        // Bringing back some keys must not also bring back a TTL or a quota that was removed on purpose.
+        const target = {
+          ...flags,
+          admins,
+          hasCredentials,
+          bucketSettings: flags.bucketSettings && !selectsKeys,
+        };
         const users = await restoreUsers(readAccess(manifest, cipher), target, io);
         const { restoreQuotas, ...buckets } = await restoreBucketSettings(
           manifest.buckets,
@@ -120,7 +149,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         );
         await source.startFrom(checkpoint);
         const summary = { backup: manifest.id, complete: manifest.complete, ...users, ...buckets };
-        const job = { client, admins, startedAt, source, summary, dryRun: flags.dryRun };
+        const job = { client, admins, startedAt, source, summary };
         const code = await runImport({ ...job, verb: "restore" }, options, io);
         await restoreQuotas();
         if (code === EXIT.ok && !flags.dryRun)
@@ -146,21 +175,21 @@ function missingKeyError({ id, encryption }: Manifest): DynamoError {
   return new DynamoError(message, { code: "invalid_argument" });
 }
 
-const restoreHelp = `
-By default, only keys that are unknown to the store are written. Keys that have other values or were deleted are
-skipped, unless you pass --replace. Tombstones are purged after a few minutes, and a restore brings the deleted key
-back after that, so use --bucket if only one bucket is missing data. A dry run cannot recognize a deleted document,
-and counts it as restored.
+const restoreHelp = `${MODE_HELP}
+To undo a mistake, select no more than it affected, and check the list of --dry-run first.
 
 Only backups that were signed with the cluster secret are used. For a backup of another cluster, pass the public key
 that \`dynamokv backup\` printed with --signed-by. If the latest backup is incomplete, untrusted, empty, or less than
 half the size of another, you must choose one with --backup. Restoring an incomplete backup exits with code 7.
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
-without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs.
+without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs. With
+--only or --prefix, no settings change.
+
 It is safe to interrupt. With --resume, the next run continues with the same backup and skips the files that are
 done; without it, it checks every key.
 
 Examples:
   dynamokv restore --from s3://backups/dynamokv --signed-by MCowBQYDK2VwAyEA... --users
-  dynamokv restore --from backups --bucket carts --dry-run`;
+  dynamokv restore --from backups --bucket carts --missing --dry-run
+  dynamokv restore --from backups --bucket carts --only alice --replace`;

@@ -2,50 +2,49 @@ import { randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import type { BatchOperation, BatchOptions, BatchResult, DynamoClient } from "../../client/client.ts";
-import { Entry, latestExpiry, parseEntry, type RecordJson, type Sibling } from "../../client/entry.ts";
+import { type Entry, latestExpiry, Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
-import { keyOf } from "../../client/options.ts";
-import { type BucketKind, bucketKind, EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
+import { namePath, pathSegment } from "../../client/http.ts";
+import { type BucketKey, keyOf } from "../../client/options.ts";
+import { bucketKind, EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
 import { parseExactJson } from "../exact-json.ts";
 import { withRetries } from "../retry.ts";
+import type { KeyLine } from "./lines.ts";
+
+/** Imports the lines of a file or a backup through the batch API. An import is idempotent. */
 
 /**
- * Imports the lines of an export or a backup through the batch API. An import is idempotent, and by default
- * never overwrites or resurrects a key.
- */
-
-/**
- * The result of importing one key. Only `stored` writes anything.
+ * Which keys an import writes.
  *
+ * - new: those of which the store has no record, so that nothing replaced or deleted since the export comes back
+ * - missing: all that a get does not find
+ * - replace: all that differ from the file
+ */
+export type ImportMode = "new" | "missing" | "replace";
+
+/**
+ * What an import does with one key. Only the first three write.
+ *
+ * - create: the key has no value
+ * - overwrite: the key has other values, which are replaced
+ * - complete: an earlier run has left only some of the key's siblings, or some twice
  * - same: the key already has these values
  * - changed: the key has different values, expiry times or maximum ages
  * - deleted: the key was deleted or has expired, and the store still has its tombstone
- * - expired: the exported values have expired since the export
+ * - expired: the values in the file have expired
  */
-export type EntryResult = "stored" | "same" | "changed" | "deleted" | "expired";
-
-export interface LineSource {
-  readonly lines: AsyncIterable<Line>;
-  /** The name of the source, for error messages. */
-  readonly from: string;
-  readonly progress: ImportProgress;
-  /** Imports only the keys of one bucket, and writes them to `into`. */
-  readonly only?: { readonly bucket: string; readonly into: string } | undefined;
-}
+export type Outcome = "create" | "overwrite" | "complete" | "same" | "changed" | "deleted" | "expired";
 
 export interface ImportOptions {
-  readonly replace: boolean;
-  /** Counts the results without writing anything. */
+  readonly mode: ImportMode;
+  /** Reports the outcomes without writing anything. */
   readonly dryRun: boolean;
   /** The cluster's admin ports. Without them, a partially imported key is not completed. */
   readonly admins: readonly AdminClient[];
   /** The cluster time at the start of the import. This machine's clock must not decide what has expired. */
   readonly startedAt: Date;
-  /** Called after each line. */
-  readonly onLine: () => void;
-  /** Called when the store rejects a key. The import continues with the other keys. */
-  readonly onRejected: (name: string, error: DynamoError) => void;
+  /** Called for each key. After an error, which is a rejection of that key, the import continues. */
+  readonly onOutcome: (line: KeyLine, outcome: Outcome | DynamoError) => void;
 }
 
 /** The limit of the batch API. */
@@ -59,17 +58,18 @@ const CONCURRENT_BATCHES = 3;
 /** Imports the keys of an export or a backup. Rejects with the first persistent error. */
 export async function importLines(
   importer: BatchImporter,
-  source: LineSource,
+  lines: AsyncIterable<KeyLine>,
+  progress: ImportProgress,
   concurrentBatches = CONCURRENT_BATCHES,
 ): Promise<void> {
   const inFlight = new Map<Promise<void>, Batch>();
   const errors: unknown[] = [];
   try {
-    for await (const batch of readBatches(source)) {
+    for await (const batch of readBatches(lines)) {
       // If a file has a key twice, two concurrent batches would both find it missing, and write it.
       for (const [other, keys] of inFlight) if ([...batch.keys()].some((name) => keys.has(name))) await other;
       const work = importer
-        .import([...batch.values()], source.progress)
+        .import([...batch.values()], progress)
         .catch((error: unknown) => void errors.push(error))
         .finally(() => inFlight.delete(work));
       inFlight.set(work, batch);
@@ -85,18 +85,12 @@ export async function importLines(
   if (errors.length > 0) throw errors[0];
 }
 
-interface ParsedLine {
-  readonly entry: Entry;
-  /** The file offset of the next line. */
-  readonly end: number;
-}
-
 /** Lines by the path of their key. */
-type Batch = ReadonlyMap<string, ParsedLine>;
+type Batch = ReadonlyMap<string, KeyLine>;
 
 /** Groups lines into batches of distinct keys. Yields all lines that precede an error before throwing it. */
-async function* readBatches({ lines, from, only }: LineSource): AsyncGenerator<Batch, void, undefined> {
-  const batch = new Map<string, ParsedLine>();
+async function* readBatches(lines: AsyncIterable<KeyLine>): AsyncGenerator<Batch, void, undefined> {
+  const batch = new Map<string, KeyLine>();
   let batchBytes = 0;
   const take = (): Batch => {
     const taken = new Map(batch);
@@ -104,18 +98,12 @@ async function* readBatches({ lines, from, only }: LineSource): AsyncGenerator<B
     batchBytes = 0;
     return taken;
   };
-  let lineNumber = 0;
   try {
-    for await (const { bytes, end } of lines) {
-      lineNumber += 1;
-      const parsed = parseLine(bytes, `${from}:${lineNumber}`);
-      if (only !== undefined && parsed.bucket !== only.bucket) continue;
-      const { bucket, key, sort, siblings, context } = parsed;
-      const entry = new Entry({ bucket: only?.into ?? bucket, key, sort, siblings, context });
-      const name = keyPath(entry);
+    for await (const line of lines) {
+      const name = namePath(line);
       if (batch.has(name)) yield take();
-      batch.set(name, { entry, end });
-      batchBytes += bytes.length;
+      batch.set(name, line);
+      batchBytes += line.size;
       if (batch.size === BATCH_KEYS || batchBytes >= BATCH_BYTES) yield take();
     }
   } catch (error) {
@@ -128,14 +116,15 @@ async function* readBatches({ lines, from, only }: LineSource): AsyncGenerator<B
 type Get = BatchOperation & { readonly op: "get" };
 type Put = Extract<BatchOperation, { op: "put" }> & { readonly value: Uint8Array };
 
-/** What to do with one key. There are puts only if the result is `stored`. */
+/** What the store has for a key. */
+type Current = Pick<Entry, "siblings" | "context">;
+
+/** What to do with one key. */
 interface Decision {
-  readonly result: EntryResult | DynamoError;
+  readonly outcome: Outcome | DynamoError;
   readonly puts?: readonly Put[];
-  /** The exported values that a last-write-wins bucket has no room for. */
-  readonly droppedSiblings?: number;
   /** Set if the key may have one of these values more than once after the puts. */
-  readonly mayRepeat?: { readonly entry: Entry; readonly values: readonly Sibling[] } | undefined;
+  readonly mayRepeat?: KeyLine | undefined;
 }
 
 /** For how long after the start of a run the nodes may still be executing the puts of one that was killed. */
@@ -157,30 +146,31 @@ export class BatchImporter {
     this.#tombstones = new TombstoneProbe(client);
   }
 
-  async import(batch: readonly ParsedLine[], progress: ImportProgress): Promise<void> {
-    const { dryRun, onLine, onRejected } = this.#options;
+  async import(batch: readonly KeyLine[], progress: ImportProgress): Promise<void> {
+    const { dryRun, onOutcome } = this.#options;
     // A get does not show the tombstone of a document. Only the refusal of its put does.
-    const notNew = new Set<Entry>();
+    const notNew = new Set<KeyLine>();
     for (let round = 1, pending = batch; pending.length > 0; round++) {
-      const current = await this.#readFromOwners(pending.map(({ entry }) => entry));
+      const readAt = new Date(this.#options.startedAt.getTime() + performance.now() - this.#startedMs);
+      const current = await this.#readFromOwners(pending);
       const decisions = await Promise.all(
-        pending.map(({ entry }, i) => this.#decide(entry, current[i]!, notNew.has(entry))),
+        pending.map((line, i) => this.#decide(line, current[i]!, { readAt, isRefused: notNew.has(line) })),
       );
       const rejections = dryRun ? [] : await this.#apply(decisions);
-      const undecided: ParsedLine[] = [];
-      for (const [i, { entry, end }] of pending.entries()) {
-        const { result: decided, droppedSiblings = 0 } = decisions[i]!;
+      const undecided: KeyLine[] = [];
+      for (const [i, line] of pending.entries()) {
         const rejection = rejections[i];
-        if (rejection?.code === "precondition_failed") notNew.add(entry);
+        if (rejection?.code === "precondition_failed") notNew.add(line);
         if (rejection !== undefined && NEEDS_NEW_READ.has(rejection.code) && round < MAX_ROUNDS) {
-          undecided.push({ entry, end });
+          undecided.push(line);
           continue;
         }
-        const result = rejection ?? decided;
-        if (result instanceof DynamoError) onRejected(keyPath(entry), result);
-        progress.add(result instanceof DynamoError ? "rejected" : result, { end });
-        progress.counts.droppedSiblings += droppedSiblings;
-        onLine();
+        const outcome = rejection ?? decisions[i]!.outcome;
+        progress.add(
+          outcome instanceof DynamoError ? "rejected" : isWrite(outcome) ? "stored" : outcome,
+          line,
+        );
+        onOutcome(line, outcome);
       }
       pending = undecided;
     }
@@ -190,8 +180,8 @@ export class BatchImporter {
    * Reads each key from a majority of its owners. While owners are down, fallback nodes respond without
    * knowing the key, so a deleted or changed key would look unknown and its old value would come back.
    */
-  async #readFromOwners(entries: readonly Entry[]): Promise<BatchResult[]> {
-    const gets = entries.map(({ bucket, key, sort }): Get => ({ op: "get", bucket, key, sort }));
+  async #readFromOwners(lines: readonly KeyLine[]): Promise<(Current | DynamoError)[]> {
+    const gets = lines.map(({ bucket, key, sort }): Get => ({ op: "get", bucket, key, sort }));
     const results = await this.#run(gets, {});
     let majority = 0;
     const unconfirmed = gets.filter((get) => {
@@ -201,97 +191,105 @@ export class BatchImporter {
       return true;
     });
     const confirmed = await this.#run(unconfirmed, { r: majority, pr: majority });
-    return gets.map((get) => confirmed.get(get) ?? results.get(get)!);
+    return gets.map((get, i) => {
+      const { entry, error } = confirmed.get(get) ?? results.get(get)!;
+      if (entry === undefined || !lines[i]!.hasDefaultTtl) return entry ?? error!;
+      // The line says nothing about the expiry, so that cannot differ from it.
+      const siblings = entry.siblings.map(
+        ({ bytes, contentType, modified }) =>
+          new Sibling({ bytes, contentType, modified, expires: undefined }),
+      );
+      return { siblings, context: entry.context };
+    });
   }
 
-  async #decide(entry: Entry, { entry: current, error }: BatchResult, isKnown: boolean): Promise<Decision> {
-    if (current === undefined) return { result: error! };
-    const nowMs = this.#clusterTimeMs();
-    const values = entry.siblings.filter((sibling) => expiryMs(sibling) > nowMs);
-    if (values.length === 0) return { result: "expired" };
-    switch (kindOf(entry)) {
-      case "values":
-        return this.#decideSiblings(values, current);
-      case "last-write-wins":
-        return this.#decideLatest(values, current);
-      case "documents":
-        return this.#decideDocument(values, current, isKnown);
-    }
+  async #decide(
+    original: KeyLine,
+    current: Current | DynamoError,
+    { readAt, isRefused }: { readAt: Date; isRefused: boolean },
+  ): Promise<Decision> {
+    if (current instanceof DynamoError) return { outcome: current };
+    const siblings = original.siblings.filter((sibling) => expiryMs(sibling) > readAt.getTime());
+    if (siblings.length === 0) return { outcome: "expired" };
+    const line = { ...original, siblings };
+    const kind = bucketKind(pathSegment(line.bucket, "bucket"));
+    if (kind === "values") return this.#decideSiblings(line, current);
+    if (siblings.length > 1)
+      return misfit(
+        `it has ${siblings.length} siblings, but this bucket holds one. Merge them and export again`,
+      );
+    return kind === "documents"
+      ? this.#decideDocument(line, current, isRefused)
+      : this.#decideLatest(line, current, readAt);
   }
 
   /** All puts have the same context, so that the values become siblings of each other and of a concurrent write. */
-  async #decideSiblings(values: readonly Sibling[], current: Entry): Promise<Decision> {
+  async #decideSiblings(line: KeyLine, current: Current): Promise<Decision> {
     const { context, siblings } = current;
-    const mayRepeat = { entry: current, values };
-    const result = this.#classify(current, isSame(values, siblings), context !== EMPTY_CONTEXT_TOKEN);
-    if (result === "stored") {
-      const puts = values.map((each) => buildPut(current, each, { context }));
-      return performance.now() - this.#startedMs < OVERLAP_MS
-        ? { result, puts, mayRepeat }
-        : { result, puts };
+    const values = line.siblings;
+    const outcome = this.#classify(current, isSame(values, siblings), context !== EMPTY_CONTEXT_TOKEN);
+    if (isWrite(outcome)) {
+      const puts = values.map((each) => buildPut(line, each, { context }));
+      return {
+        outcome,
+        puts,
+        mayRepeat: performance.now() - this.#startedMs < OVERLAP_MS ? line : undefined,
+      };
     }
-    if (result !== "changed" || !areCopies(siblings, values)) return { result };
+    if (outcome !== "changed" || !areCopies(siblings, values)) return { outcome };
     // An earlier run has written a value twice, or was interrupted between two siblings.
     const missing = difference(values, siblings);
-    if (missing.length > 0 && !(await withRetries(() => wasNeverOverwritten(this.#options.admins, current))))
-      return { result };
-    const puts = missing.map((each) => buildPut(current, each, { context: EMPTY_CONTEXT_TOKEN }));
-    return { result: "stored", puts, mayRepeat };
+    if (missing.length > 0 && !(await withRetries(() => wasNeverOverwritten(this.#options.admins, line))))
+      return { outcome };
+    const puts = missing.map((each) => buildPut(line, each, { context: EMPTY_CONTEXT_TOKEN }));
+    return { outcome: "complete", puts, mayRepeat: line };
   }
 
-  async #decideLatest(values: readonly Sibling[], current: Entry): Promise<Decision> {
-    const value = latestSibling(values);
-    const isDeleted = await this.#tombstones.isDeleted(current);
-    const result = this.#classify(current, isSame([value], current.siblings), isDeleted);
-    if (result !== "stored") return { result };
-    // With the current time as its timestamp, the old value would win over a client's write since the get. The
+  async #decideLatest(line: KeyLine, current: Current, readAt: Date): Promise<Decision> {
+    const isDeleted = await this.#tombstones.isDeleted(line.bucket, current);
+    const outcome = this.#classify(current, isSame(line.siblings, current.siblings), isDeleted);
+    if (!isWrite(outcome)) return { outcome };
+    // With the current time as its timestamp, the value would win over a client's write since the get. The
     // context, even that of a missing key, lets a delete since then win too.
-    const { modified } = latestSibling([value, ...current.siblings]);
-    const puts = [buildPut(current, value, { context: current.context, modified })];
-    return { result, puts, droppedSiblings: values.length - 1 };
+    const times = [...line.siblings, ...current.siblings].map(({ modified = readAt }) => modified.getTime());
+    const options = { context: current.context, modified: new Date(Math.max(...times)) };
+    return { outcome, puts: [buildPut(line, line.siblings[0]!, options)] };
   }
 
   /** Any JSON fits, whatever its content type. */
-  #decideDocument(values: readonly Sibling[], current: Entry, isKnown: boolean): Decision {
-    if (values.length > 1)
-      return misfit(
-        `it has ${values.length} siblings, but a document is one value. Merge them and export again`,
-      );
-    const value = values[0]!;
+  #decideDocument(line: KeyLine, current: Current, isDeleted: boolean): Decision {
+    const value = line.siblings[0]!;
     const json = parseDocument(value);
-    if (json === undefined) return misfit(`its value is not JSON, but ${value.contentType}`);
+    if (json === undefined)
+      return misfit(`a document must be JSON, and this ${value.contentType} value is not`);
     const [stored] = current.siblings;
     const isEqual =
       stored !== undefined &&
       isDeepStrictEqual(json, parseDocument(stored)) &&
       !isExpiryChanged(value, stored);
-    const result = this.#classify(current, isEqual, isKnown);
-    if (result !== "stored") return { result };
-    const options = { contentType: "application/json", ...(!this.#options.replace && { ifNew: true }) };
-    return { result, puts: [buildPut(current, value, options)] };
+    const outcome = this.#classify(current, isEqual, isDeleted);
+    if (!isWrite(outcome)) return { outcome };
+    // A plain put would replace a document that a client has created since the get.
+    const guard = { new: { ifNew: true }, missing: { ifMissing: true }, replace: {} }[this.#options.mode];
+    const contentType = value.contentType.endsWith(".document+json") ? value.contentType : "application/json";
+    return { outcome, puts: [buildPut(line, value, { contentType, ...guard })] };
   }
 
-  /**
-   * By default only keys unknown to the store are written, so that values replaced or deleted since the export do not
-   * come back.
-   */
-  #classify(current: Entry, isEqual: boolean, isKnown: boolean): EntryResult {
+  #classify({ siblings }: Current, isEqual: boolean, isDeleted: boolean): Outcome {
+    const { mode } = this.#options;
     if (isEqual) return "same";
-    if (this.#options.replace) return "stored";
-    if (current.exists) return "changed";
-    return isKnown ? "deleted" : "stored";
+    if (siblings.length > 0) return mode === "replace" ? "overwrite" : "changed";
+    return isDeleted && mode === "new" ? "deleted" : "create";
   }
 
   /** Returns the rejection of each key, if any. */
   async #apply(decisions: readonly Decision[]): Promise<(DynamoError | undefined)[]> {
     const rejections = await this.#write(decisions.map(({ puts = [] }) => puts));
-    const suspects = decisions.flatMap(({ mayRepeat }, i) =>
-      mayRepeat && !rejections[i] ? { ...mayRepeat, i } : [],
+    const suspects = decisions.flatMap(({ mayRepeat: line }, i) =>
+      line && !rejections[i] ? { line, i } : [],
     );
-    const current = await this.#readFromOwners(suspects.map(({ entry }) => entry));
-    const errors = await this.#write(
-      suspects.map(({ values }, n) => replaceCopies(values, current[n]!.entry)),
-    );
+    const current = await this.#readFromOwners(suspects.map(({ line }) => line));
+    const errors = await this.#write(suspects.map(({ line }, n) => replaceCopies(line, current[n]!)));
     for (const [n, { i }] of suspects.entries()) rejections[i] = errors[n];
     return rejections;
   }
@@ -318,6 +316,8 @@ export class BatchImporter {
     const { op: _, bucket, key, sort, context, value, ...fields } = put;
     let attempt = 0;
     try {
+      // Only a batch has this option, and a document fits in one of its own.
+      if (put.ifMissing === true) return (await this.#run([put], {})).get(put)!.error;
       await withRetries(() => {
         const options = { ...fields, attempt: ++attempt };
         return context === undefined
@@ -351,10 +351,6 @@ export class BatchImporter {
       });
     return completed;
   }
-
-  #clusterTimeMs(): number {
-    return this.#options.startedAt.getTime() + performance.now() - this.#startedMs;
-  }
 }
 
 /** The errors after which only a read can tell what has become of a document. */
@@ -364,8 +360,8 @@ const NEEDS_NEW_READ: ReadonlySet<string> = new Set([
   "stamp_refused",
 ]);
 
-function kindOf({ bucket }: Entry): BucketKind {
-  return bucketKind(pathSegment(bucket, "bucket"));
+function isWrite(outcome: Outcome): outcome is "create" | "overwrite" | "complete" {
+  return outcome === "create" || outcome === "overwrite" || outcome === "complete";
 }
 
 /** Keeps the digits of numbers, or two 64-bit IDs could compare as equal. Returns undefined if the value is not JSON. */
@@ -378,20 +374,20 @@ function parseDocument(sibling: Sibling): unknown {
 }
 
 function misfit(problem: string): Decision {
-  const message = `the key does not fit a bucket of documents: ${problem}`;
-  return { result: new DynamoError(message, { code: "wrong_bucket_kind" }) };
+  return { outcome: new DynamoError(problem, { code: "wrong_bucket_kind" }) };
 }
 
 /**
  * A run is killed while a node has its put of a value. The next run reads the key, finds nothing, and puts the value
  * too. Both puts are executed. Returns the puts that rewrite such a key, or none if it has any other value.
  */
-function replaceCopies(values: readonly Sibling[], current: Entry | undefined): Put[] {
-  if (current === undefined || current.siblings.length <= values.length) return [];
+function replaceCopies(line: KeyLine, current: Current | DynamoError): Put[] {
+  const values = line.siblings;
+  if (current instanceof DynamoError || current.siblings.length <= values.length) return [];
   if (!areCopies(current.siblings, values) || !areCopies(values, current.siblings)) return [];
   // Only the last put replaces the copies, so that an interruption loses no value.
   return values.map((each, n) =>
-    buildPut(current, each, { context: n === values.length - 1 ? current.context : EMPTY_CONTEXT_TOKEN }),
+    buildPut(line, each, { context: n === values.length - 1 ? current.context : EMPTY_CONTEXT_TOKEN }),
   );
 }
 
@@ -441,22 +437,17 @@ function isSameValue(left: Sibling, right: Sibling): boolean {
   return left.contentType === right.contentType && Buffer.compare(left.bytes, right.bytes) === 0;
 }
 
-function latestSibling(siblings: readonly Sibling[]): Sibling {
-  const timeOf = ({ modified }: Sibling): number => modified?.getTime() ?? 0;
-  return siblings.reduce((latest, each) => (timeOf(each) > timeOf(latest) ? each : latest));
-}
-
 /**
  * The put has its own request ID, which it keeps when it is resent in another batch. An ID that a later run used again
  * would make its put a retry, which the store could acknowledge without writing a value that has been lost since.
  */
 function buildPut(
-  { bucket, key, sort }: Entry,
+  { bucket, key, sort, hasDefaultTtl }: KeyLine,
   { bytes: value, contentType, expires, renewableUntil }: Sibling,
-  options: Pick<Put, "context" | "modified" | "contentType" | "ifNew">,
+  options: Pick<Put, "context" | "modified" | "contentType" | "ifNew" | "ifMissing">,
 ): Put {
   // Without an explicit 0, the bucket's default TTL would apply.
-  const expiry = expires === undefined ? { ttlSeconds: 0 } : { expires, renewableUntil };
+  const expiry = expires === undefined && !hasDefaultTtl ? { ttlSeconds: 0 } : { expires, renewableUntil };
   return { op: "put", bucket, key, sort, value, contentType, requestId: randomUUID(), ...expiry, ...options };
 }
 
@@ -469,38 +460,11 @@ function isRejection({ status, code, retriable }: DynamoError): boolean {
   return status !== undefined && status < 500 && !retriable && code !== "invalid_response";
 }
 
-/**
- * Throws DynamoError invalid_argument for a malformed line. That includes unknown fields, because another tool
- * may have written the file, and ignoring its `ttlSeconds` would store a session forever.
- */
-function parseLine(bytes: Uint8Array, position: string): Entry {
-  const invalid = (problem: string): DynamoError =>
-    new DynamoError(
-      `${position}: ${problem}. All earlier lines were imported; fix this one and import again`,
-      {
-        code: "invalid_argument",
-      },
-    );
-  const record = parseJson(bytes);
-  const entry = parseEntry(record);
-  if (entry === undefined || !entry.exists) throw invalid("not a valid export line");
-  const check = (object: object, fields: readonly string[]): void => {
-    const unknown = Object.keys(object).find((name) => !fields.includes(name));
-    if (unknown !== undefined)
-      throw invalid(`unknown field ${JSON.stringify(unknown)}; valid fields are ${fields.join(", ")}`);
-  };
-  // A record from a scan also has a context.
-  check(record as RecordJson, ["bucket", "key", "sort", "siblings", "context"]);
-  for (const sibling of (record as RecordJson).siblings)
-    check(sibling, ["value", "contentType", "modified", "expires", "renewableUntil"]);
-  return entry;
-}
-
-/** The result for one key. `corrupt` means that its backup file could not be read. */
-export type ImportResult = EntryResult | "rejected" | "corrupt";
-
-/** `droppedSiblings` counts values, and the others count keys. */
-export type Counts = Record<ImportResult | "droppedSiblings", number>;
+/** Counts keys. `corrupt` means that their backup file could not be read. */
+export type Counts = Record<
+  "stored" | "same" | "changed" | "deleted" | "expired" | "rejected" | "corrupt",
+  number
+>;
 
 /** Counts the results of an import. */
 export class ImportProgress {
@@ -512,7 +476,6 @@ export class ImportProgress {
     expired: 0,
     rejected: 0,
     corrupt: 0,
-    droppedSiblings: 0,
   };
   /** The total size of all lines, in bytes, or 0 if it is unknown, as for a pipe. */
   readonly size: number;
@@ -533,7 +496,7 @@ export class ImportProgress {
   }
 
   /** @param end the offset of the next line */
-  add(result: ImportResult, { end, keys = 1 }: { end: number; keys?: number }): void {
+  add(result: keyof Counts, { end, keys = 1 }: { end: number; keys?: number }): void {
     this.#bytes = Math.max(this.#bytes, end);
     this.#keys += keys;
     this.counts[result] += keys;
@@ -544,7 +507,7 @@ export class ImportProgress {
     this.#bytes += bytes;
     for (const name of Object.keys(this.counts) as (keyof Counts)[]) {
       this.counts[name] += counts[name];
-      if (name !== "droppedSiblings") this.#keys += counts[name];
+      this.#keys += counts[name];
     }
   }
 }
@@ -563,11 +526,11 @@ class TombstoneProbe {
   }
 
   /** Whether the store still has a record that the key was deleted or has expired. */
-  async isDeleted({ bucket, exists, context }: Entry): Promise<boolean> {
-    return !exists && context.length > (await this.#emptyContextLength(bucket));
+  async isDeleted(bucket: BucketKey["bucket"], { siblings, context }: Current): Promise<boolean> {
+    return siblings.length === 0 && context.length > (await this.#emptyContextLength(bucket));
   }
 
-  #emptyContextLength(bucket: Entry["bucket"]): Promise<number> {
+  #emptyContextLength(bucket: BucketKey["bucket"]): Promise<number> {
     const name = pathSegment(bucket, "bucket");
     const cached = this.#emptyContextLengths.get(name);
     if (cached !== undefined) return cached;
@@ -590,7 +553,7 @@ const MAX_BUCKETS = 10_000;
  */
 async function wasNeverOverwritten(
   admins: readonly AdminClient[],
-  { bucket, key, sort }: Entry,
+  { bucket, key, sort }: BucketKey,
 ): Promise<boolean> {
   if (admins.length === 0) return false;
   const { owners } = await callAnyNode(admins, (admin) => admin.preferenceList(bucket, key));
@@ -606,46 +569,3 @@ async function wasNeverOverwritten(
   if (2 * failures.length >= owners.length) throw failures[0];
   return true;
 }
-
-export interface Line {
-  readonly bytes: Uint8Array;
-  /** The file offset of the next line. */
-  readonly end: number;
-}
-
-/**
- * Splits a stream of chunks into lines. Holds one line and one chunk in memory.
- *
- * @param name the file name, for error messages
- * @param start the file offset of the first chunk
- */
-export async function* splitLines(
-  chunks: AsyncIterable<Uint8Array>,
-  { name, start }: { name: string; start: number },
-): AsyncGenerator<Line, void, undefined> {
-  let fragments: Uint8Array[] = [];
-  let bufferedBytes = 0;
-  let end = start;
-  for await (const chunk of chunks) {
-    let from = 0;
-    for (let at = chunk.indexOf(NEWLINE); at >= 0; at = chunk.indexOf(NEWLINE, from)) {
-      const bytes = Buffer.concat([...fragments, chunk.subarray(from, at)]);
-      fragments = [];
-      bufferedBytes = 0;
-      end += bytes.length + 1;
-      yield { bytes, end };
-      from = at + 1;
-    }
-    fragments.push(chunk.subarray(from));
-    bufferedBytes += chunk.length - from;
-    if (bufferedBytes > MAX_LINE_BYTES) {
-      const message = `${name}: not an export file: the line after byte ${end} exceeds ${MAX_LINE_BYTES} bytes`;
-      throw new DynamoError(message, { code: "invalid_argument" });
-    }
-  }
-  if (bufferedBytes > 0) yield { bytes: Buffer.concat(fragments), end: end + bufferedBytes };
-}
-
-const NEWLINE = 10;
-/** Matches the largest response that the client accepts. */
-const MAX_LINE_BYTES = 64 * 1024 * 1024;

@@ -142,7 +142,6 @@ interface RestoreSummary {
   readonly corrupt: number;
   /** False if the backup may be missing acknowledged writes. */
   readonly complete: boolean;
-  readonly droppedSiblings: number;
   /** The number of buckets whose settings in the cluster differ from those in the backup. */
   readonly bucketsDiffering: number;
   /** If the restore had already run, the time at which it finished. All counts are then 0. */
@@ -167,7 +166,7 @@ function summaryToStatus(
 }
 
 function describeSuccess(summary: RestoreSummary): string {
-  const { stored, complete, droppedSiblings, bucketsDiffering, alreadyFinishedAt } = summary;
+  const { stored, complete, bucketsDiffering, alreadyFinishedAt } = summary;
   if (alreadyFinishedAt !== undefined)
     return (
       `this restore already ran on the cluster's data at ${alreadyFinishedAt}, so nothing was written. To restore ` +
@@ -175,7 +174,6 @@ function describeSuccess(summary: RestoreSummary): string {
     );
   const notes = [`restored ${stored} keys`];
   if (!complete) notes.push("The backup is incomplete: acknowledged writes may be missing");
-  if (droppedSiblings > 0) notes.push(`Dropped ${droppedSiblings} older siblings in last-write-wins buckets`);
   if (bucketsDiffering > 0)
     notes.push(
       `The settings of ${bucketsDiffering} buckets in the backup differ from spec.buckets; the Job's log names them`,

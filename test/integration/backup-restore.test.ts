@@ -89,7 +89,7 @@ describe("cluster: disaster recovery from a backup", () => {
   it("sets no quota before all keys are written, because a full bucket exceeds it", async () => {
     const restore = ["restore", "--from", location, "--signed-by", backup.signedBy];
     // The misspelled bucket ends the restore with an error, after the keys of the other one.
-    expectCode(await onFresh([...restore, "--bucket", "plain", "misspelled"]), 2);
+    expectCode(await onFresh([...restore, "--bucket", "plain", "--bucket", "misspelled"]), 2);
     expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(/^plain .* none\b/m);
   });
 

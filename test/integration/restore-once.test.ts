@@ -35,7 +35,7 @@ describe("cluster: a restore that a scheduler may start again", () => {
   });
 
   it("is continued after a failure only by the same job", async () => {
-    await restore(2, "--once", "failed", "--job", "1", "--bucket", "carts", "misspelled");
+    await restore(2, "--once", "failed", "--job", "1", "--bucket", "carts", "--bucket", "misspelled");
     await replace("friday");
     expect((await restore(2, "--once", "failed", "--job", "2")).err).to.include("did not finish");
     expect(await get()).to.equal("friday");

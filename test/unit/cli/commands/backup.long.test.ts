@@ -118,7 +118,7 @@ describe("dynamokv backup and restore", () => {
     const none = await to.run("restore", "--from", location, "--bucket", "cart");
     expect(none).to.include({ code: 2, out: "" });
     expect(none.err).to.include("has no keys in bucket cart;").and.not.to.include("Run the same command");
-    const some = await to.run("restore", "--from", location, "--bucket", "cart", "carts");
+    const some = await to.run("restore", "--from", location, "--bucket", "cart", "--bucket", "carts");
     expect([some.code, Object.keys(to.store.liveValues()).length]).to.deep.equal([2, 5]);
     expect(some.err).to.include("has no keys in bucket cart;");
   });
@@ -234,7 +234,7 @@ describe("dynamokv backup and restore", () => {
     const { code, out } = await run("restore", "--from", location, "--dry-run");
     expect([code, out]).to.satisfy(
       ([c, o]: [number, string]) =>
-        c === 0 && /^Dry run, nothing was written.*\nrestored 1 keys\n18 already present/.test(o),
+        c === 0 && /^create +carts\/k8$[^]*^Dry run.*\nrestored 1 keys\n18 already present/m.test(o),
     );
     const replaced = await run("restore", "--from", location, "--dry-run", "--replace", "-o", "json");
     expect(JSON.parse(replaced.out)).to.include({ stored: 2, same: 18 });
@@ -429,7 +429,7 @@ describe("dynamokv backup and restore", () => {
   it("restore --resume skips the files that are done, and reports the totals of all runs", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
-    const restore = ["restore", "--from", location, "--bucket", "carts", "a b"];
+    const restore = ["restore", "--from", location, "--bucket", "carts", "--bucket", "a b"];
     await interrupt(to, "/v1/batch", ...restore, "--job", "a");
     const done = Object.keys(to.store.liveValues()).filter((name) => !name.startsWith("dynamokv."));
     const partial = await to.run("backup", "--to", path.join(stores.directory, "partial"));

@@ -1,6 +1,6 @@
 import { readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
+import { gzipSync } from "node:zlib";
 import { expect } from "chai";
 import type { TestStore } from "../../client/test-store.ts";
 import { failed } from "../../node/http/cluster-service.ts";
@@ -18,7 +18,8 @@ function putsTo({ server }: TestStore): Record<string, unknown>[] {
 }
 
 function lineOf(bucket: string, key: string, text: string): string {
-  return `${JSON.stringify({ bucket, key, siblings: [{ value: btoa(text), contentType: "text/plain" }] })}\n`;
+  const siblings = [{ value: btoa(text), contentType: "text/plain", modified: "2026-01-01T00:00:00Z" }];
+  return `${JSON.stringify({ bucket, key, siblings })}\n`;
 }
 
 describe("dynamokv export and import", () => {
@@ -93,7 +94,7 @@ describe("dynamokv export and import", () => {
           ["changed", "deleted", "lost"].map(async (key) => (await client.get(bucket, key)).json()),
         );
       expect((await run("import", file)).out).to.match(
-        /^imported 1 keys\n1 already present\n1 skipped: different values.*\n1 skipped: deleted.*\n.*--replace/,
+        /^imported 1 keys\n1 already present\n1 skipped: different values.*\n1 skipped: deleted.*\n.*--missing.*\n.*--replace/,
       );
       expect(await read()).to.deep.equal([["new"], undefined, ["old"]]);
       const replaced = await run("import", file, "--replace", "-o", "json");
@@ -180,7 +181,7 @@ describe("dynamokv export and import", () => {
     const { code, out, err } = await run(...command);
     expect([code, out]).to.deep.equal([1, "imported 2 keys\n2 rejected\n"]);
     expect(err)
-      .to.match(/b\.doc\/text: .*not JSON/)
+      .to.match(/b\.doc\/text: .*must be JSON/)
       .and.match(/b\.doc\/siblings: .*2 siblings/);
     expect((await run(...command)).out).to.equal("imported 0 keys\n2 already present\n2 rejected\n");
     await run("export", `${file}2`);
@@ -194,17 +195,19 @@ describe("dynamokv export and import", () => {
     expect((await run("import", file, "--bucket", "misspelled", "--into", "c")).code).to.equal(2);
   });
 
-  it("import into a last-write-wins bucket writes only the latest value and skips deleted keys", async () => {
+  it("import into a last-write-wins bucket rejects siblings and skips deleted keys", async () => {
     const [from, to] = [await stores.start(), await stores.start()];
-    for (const key of ["in", "out"]) await from.client.putBlind("sessions", key, "first");
-    await pause(2);
-    await from.client.putBlind("sessions", "in", "second");
+    for (const key of ["conflict", "out"]) await from.client.putBlind("sessions", key, "first");
+    for (const key of ["conflict", "in"]) await from.client.putBlind("sessions", key, "second");
     await from.run("export", file);
     await to.client.delete(await to.client.put("sessions.lww", "out", "here"));
-    const command = ["import", file, "--bucket", "sessions", "--into", "sessions.lww"];
-    expect((await to.run(...command)).out).to.match(
-      /^imported 1 keys\n1 skipped: deleted.*\n1 older siblings dropped/,
-    );
+    const command = ["import", file, "--into", "sessions.lww"];
+    const { code, out, err } = await to.run(...command);
+    expect(out).to.match(/^imported 1 keys\n1 skipped: deleted.*\n1 rejected/);
+    expect([code, /jsonl:\d: sessions.lww\/conflict: it has 2 siblings/.test(err)], err).to.deep.equal([
+      1,
+      true,
+    ]);
     expect(to.store.liveValues()).to.deep.equal({ "sessions.lww/in": ["second"] });
     const put = putsTo(to.store).at(-1)!;
     expect(put["context"], "a concurrent delete wins").to.be.a("string").that.is.not.empty;
@@ -296,39 +299,117 @@ describe("dynamokv export and import", () => {
     expect(store.server.requests.length).to.be.below(17);
   });
 
-  it("import rejects an unfinished export, and fields that it would ignore", async () => {
-    const { store, run } = await stores.start();
-    const sibling = { value: "dg==", contentType: "text/plain" };
-    for (const [name, fields, problem] of [
-      [`${file}.part`, { siblings: [sibling] }, "unfinished export"],
-      [file, { siblings: [{ ...sibling, ttlSeconds: 60 }] }, 'unknown field "ttlSeconds"'],
-      [file, { siblings: [sibling], expires: "2040-01-01" }, 'unknown field "expires"'],
+  it("import stores plain values as the file has them, and a repetition changes nothing", async () => {
+    const { store, client, run } = await stores.start();
+    await store.setBuckets([{ name: "b", ttlSeconds: 600 }]);
+    const json = '{"2": 1.0, "1": [9007199254740993, "}\\",:"]}';
+    const lines = [
+      `\uFEFF{"key": "a b%20é", "value": ${json} }\r`,
+      '{"key":"text","value":"FRA"}',
+      "",
+      '{"key":"null","value":null,"expires":"2040-01-01T02:00:00+02:00"}',
+      '{"key":"text","sort":"1","base64":"WzFd","contentType":"text/x-list"}',
+      "\n",
+    ];
+    writeFileSync(file, lines.join("\n"));
+    for (const [bucket, text] of [
+      ["b", "FRA"],
+      ["b.lww", "FRA"],
+      ["b.doc", '"FRA"'],
     ] as const) {
-      writeFileSync(name, JSON.stringify({ bucket: "b", key: "k", ...fields }));
-      const { code, err } = await run("import", name);
-      expect([code, err.includes(problem)], err).to.deep.equal([2, true]);
+      expect(await run("import", file, "--into", bucket)).to.include({ code: 0, out: "imported 4 keys\n" });
+      expect((await run("import", file, "--into", bucket)).out).to.equal(
+        "imported 0 keys\n4 already present\n",
+      );
+      expect((await client.get(bucket, "text")).text()).to.equal(text);
+      expect((await client.get(bucket, "a b%20é")).text()).to.include("9007199254740993");
+      expect((await client.get(bucket, { key: "text", sort: "1" })).text()).to.equal("[1]");
+      expect((await client.get(bucket, "null")).siblings[0]!.expires).to.deep.equal(new Date("2040-01-01Z"));
     }
+    const [stored] = (await client.get("b", "a b%20é")).siblings;
+    expect([stored!.text(), stored!.contentType]).to.deep.equal([json, "application/json"]);
+    expect(stored!.expires, "the bucket's TTL").to.be.a("date");
+  });
+
+  it("import does not overwrite a last-write-wins value that is put after its read", async () => {
+    const { store, client, run } = await stores.start();
+    writeFileSync(file, '{"bucket":"b.lww","key":"k","value":"old"}');
+    const { service } = store.node;
+    const { put } = service;
+    service.put = async (request) => {
+      service.put = put;
+      await client.put("b.lww", "k", "new");
+      return put(request);
+    };
+    await run("import", file);
+    expect(store.liveValues()).to.deep.equal({ "b.lww/k": ["new"] });
+  });
+
+  it("import names the line and the field of a mistake, and stores nothing of that file", async () => {
+    const { store, run } = await stores.start();
+    const good = '{"bucket":"b","key":"good","value":1}\n';
+    const plain = (fields: object): string => JSON.stringify({ bucket: "b", key: "k", value: 1, ...fields });
+    const exported = (sibling: object, fields = {}): string =>
+      plain({
+        value: undefined,
+        siblings: [{ value: "dg==", contentType: "text/plain", ...sibling }],
+        ...fields,
+      });
+    const modified = "2026-01-01T00:00:00Z";
+    const expectRefusal = async (
+      content: string | Buffer,
+      problem: string,
+      ...flags: string[]
+    ): Promise<void> => {
+      writeFileSync(file, content);
+      const { code, err } = await run("import", file, ...flags);
+      expect([code, err.includes(`${file}:${problem}`)], `${problem}: ${err}`).to.deep.equal([2, true]);
+    };
+    for (const [line, problem] of [
+      [exported({ value: "FRA", modified }), '"siblings[0].value" must be padded base64'],
+      [exported({ value: "Peru" }), '"siblings[0].modified" is missing'],
+      [exported({ modified }, { key: "a b" }), '"key" must be percent-encoded'],
+      [exported({ modified, ttlSeconds: 60 }), 'unknown field "siblings[0].ttlSeconds"'],
+      [exported({ modified }, { expires: modified }), 'unknown field "expires"'],
+      [plain({ ttl: 60 }), 'unknown field "ttl"'],
+      [plain({ bucket: undefined }), '"bucket" is missing'],
+      [plain({ key: 7 }), '"key" must be a string, not a number'],
+      [plain({ key: "k".repeat(1_025) }), '"key" is longer'],
+      [plain({ key: "good" }), '"key" is the same as in line 1'],
+      [plain({ sort: null }), '"sort" must be a string'],
+      [plain({ value: undefined }), '"value" is missing'],
+      [plain({ value: "\uD800" }), '"value" has a lone surrogate'],
+      [plain({ value: "FRA", contentType: "application/json" }), '"value" is a string'],
+      [plain({ value: undefined, base64: "FRA" }), '"base64" must be'],
+      [plain({ expires: "2040-01-01T00:00:00" }), '"expires" must be a time'],
+      [plain({ expires: "2040-02-30T00:00:00Z" }), '"expires" must be a time'],
+      ['{"bucket":"b","key":"k","value":1,"value":2}', '"value" appears twice'],
+      [`[${plain({})}]`, "found an array"],
+      ["{", "not JSON"],
+    ])
+      await expectRefusal(good + line!, `2: ${problem}`);
+    await expectRefusal(Buffer.from(good + plain({ value: "é" }), "latin1"), "2: the line is not UTF-8");
+    await expectRefusal(Buffer.from(`\uFEFF${good}`, "utf16le"), "1: the file is UTF-16");
+    await expectRefusal(gzipSync(good), "1: the file is compressed");
+    await expectRefusal(good + plain({ bucket: "c" }), '2: "bucket" is c', "--into", "d");
+    const { endpoint } = store.server;
+    expect(
+      (await cli(["import", "-", "--into", "d", "--endpoint", endpoint], { stdin: good })).code,
+    ).to.equal(2);
+    expect((await run("import", stores.directory)).code).to.equal(2);
+    expect((await run("import", `${file}.part`)).err).to.include("unfinished export");
     expect(store.liveValues()).to.deep.equal({});
   });
 
-  it("reports the number of an invalid line, and continues after a rejected key", async () => {
+  it("import continues after a rejected key, and names its line", async () => {
     const { store, run } = await stores.start();
-    const line = (key: string): string =>
-      JSON.stringify({ bucket: "b", key, siblings: [{ value: "dg==", contentType: "text/plain" }] });
-    writeFileSync(file, `${line("one")}\n${line("large")}\n{"bucket": "b"}\n`);
+    writeFileSync(file, ["one", "large", "two"].map((key) => lineOf("b", key, "v")).join(""));
     store.node.service.failure = (method, { key }) =>
       method === "put" && Buffer.from(key!).toString() === "large"
         ? failed("record_too_large", "injected")
         : undefined;
-    const broken = await run("import", file);
-    expect(broken.code).to.equal(2);
-    expect(broken.err).to.include(`${file}:3: not a valid export line`);
-    writeFileSync(file, `${line("one")}\n${line("large")}\n${line("two")}\n`);
-    const rejected = await run("import", file);
-    expect([rejected.code, rejected.out]).to.deep.equal([
-      1,
-      "imported 1 keys\n1 already present\n1 rejected\n",
-    ]);
-    expect(rejected.err).to.include("rejected: /v1/kv/b/large: injected");
+    const { code, out, err } = await run("import", file);
+    expect([code, out]).to.deep.equal([1, "imported 2 keys\n1 rejected\n"]);
+    expect(err).to.include(`rejected: ${file}:2: b/large: injected`);
   });
 });

@@ -1,0 +1,312 @@
+import { isUtf8 } from "node:buffer";
+import { hash } from "node:crypto";
+import { decodeName, parseSibling, Sibling } from "../../client/entry.ts";
+import { DynamoError } from "../../client/errors.ts";
+import { isObject, LONE_SURROGATE, namePath, parseJson, pathSegment } from "../../client/http.ts";
+import type { BucketKey, Name } from "../../client/options.ts";
+import { bucketKind, DEFAULT_CONTENT_TYPE, MAX_BUCKET_BYTES, MAX_KEY_BYTES } from "../../common/api/http.ts";
+
+/**
+ * The JSON Lines that an import reads (docs/how-to/data-in-and-out.md). A plain line has one value and literal names.
+ * An export line has `siblings`, base64 and percent-encoded names. Nothing is guessed or ignored, because another
+ * tool may have written the file.
+ */
+
+/** One key of a file. */
+export interface KeyLine extends BucketKey {
+  readonly siblings: readonly Sibling[];
+  /** Whether the line leaves the expiry to the bucket, like an ordinary put. */
+  readonly hasDefaultTtl: boolean;
+  /** Such as "store.jsonl:7". Undefined in a backup, whose files nobody edits. */
+  readonly position?: string;
+  /** The length of the line in bytes. */
+  readonly size: number;
+  /** The file offset of the next line. */
+  readonly end: number;
+}
+
+export interface ImportFile {
+  readonly name: string;
+  /** Skips the lines of other buckets. */
+  readonly bucket?: string | undefined;
+  /** Replaces the bucket of each line. */
+  readonly into?: string | undefined;
+  /** Whether the file is read only once, so that the lines before a malformed one have been imported. */
+  readonly isStream: boolean;
+}
+
+/** Bounds the memory for finding a repeated key. */
+const MAX_REMEMBERED_KEYS = 500_000;
+
+/** Throws DynamoError invalid_argument for a malformed line. */
+export async function* parseFile(
+  chunks: AsyncIterable<Uint8Array>,
+  { name, bucket, into, isStream }: ImportFile,
+): AsyncGenerator<KeyLine, void, undefined> {
+  const selected = bucket === undefined ? undefined : pathSegment(bucket, "bucket");
+  /** By the hash of the name of each plain line. */
+  const lineNumbers = new Map<string, number>();
+  let firstBucket: string | undefined;
+  let number = 0;
+  const parse = (line: Line): KeyLine | undefined => {
+    const text = decodeLine(line.bytes);
+    if (text === "") return undefined;
+    const record = parseObject(text);
+    const isExported = "siblings" in record;
+    const own =
+      "bucket" in record || into === undefined ? parseName(record, "bucket", isExported) : undefined;
+    const source = own === undefined ? undefined : pathSegment(own, "bucket");
+    if (source !== undefined && selected !== undefined && source !== selected) return undefined;
+    if (source !== undefined && selected === undefined && into !== undefined) {
+      firstBucket ??= source;
+      // In a stream, the first keys would be stored before another bucket shows up.
+      if (isStream || source !== firstBucket)
+        throw new LineError(
+          `"bucket" is ${source}, but ${isStream ? "a stream may have others" : `an earlier line has ${firstBucket}`}; ` +
+            `pass --bucket to choose the one to import into ${into}`,
+        );
+    }
+    const target = into ?? own!;
+    const parsed = isExported ? parseExported(record, target) : parsePlain(record, text, target);
+    if (!isExported) {
+      const id = hash("md5", namePath(parsed), "binary");
+      const earlier = lineNumbers.get(id);
+      if (earlier !== undefined)
+        throw new LineError(
+          `"key" is the same as in line ${earlier}; to keep both, give each a "sort" field`,
+        );
+      if (lineNumbers.size < MAX_REMEMBERED_KEYS) lineNumbers.set(id, number);
+    }
+    return { ...parsed, position: `${name}:${number}`, size: line.bytes.length, end: line.end };
+  };
+  for await (const line of splitLines(chunks, { name, start: 0 })) {
+    number += 1;
+    try {
+      const parsed = parse(line);
+      if (parsed !== undefined) yield parsed;
+    } catch (error) {
+      if (!(error instanceof LineError)) throw error;
+      const state =
+        isStream && number > 1 ? "Only the lines before it were processed" : "Nothing was imported";
+      throw new DynamoError(`${name}:${number}: ${error.message}. ${state}`, { code: "invalid_argument" });
+    }
+  }
+}
+
+/** Throws DynamoError invalid_argument if the line is malformed. */
+export function parseBackupLine({ bytes, end }: Line, fileName: string): KeyLine {
+  try {
+    const record = parseObject(decodeLine(bytes));
+    return { ...parseExported(record, parseName(record, "bucket", true)), size: bytes.length, end };
+  } catch (error) {
+    if (!(error instanceof LineError)) throw error;
+    throw new DynamoError(`${fileName} has a malformed line: ${error.message}`, { code: "invalid_argument" });
+  }
+}
+
+class LineError extends Error {}
+
+type Fields = Readonly<Record<string, unknown>>;
+type Content = Omit<KeyLine, "position" | "size" | "end">;
+
+/** `trim` also removes a byte order mark and a carriage return. */
+function decodeLine(bytes: Uint8Array): string {
+  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  const start = buffer.toString("hex", 0, 2);
+  if (start === "1f8b")
+    throw new LineError("the file is compressed; use `gunzip < FILE | dynamokv import -`");
+  if (/^(?:fffe|feff|7b00|007b)$/.test(start))
+    throw new LineError("the file is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`");
+  if (!isUtf8(buffer)) throw new LineError("the line is not UTF-8; convert the file with iconv");
+  return buffer.toString().trim();
+}
+
+function parseObject(text: string): Fields {
+  const expected =
+    'each line must be one object, such as {"bucket":"b","key":"k","value":1}, as `jq -c` prints them';
+  let record: unknown;
+  try {
+    record = JSON.parse(text);
+  } catch (error) {
+    throw new LineError(`not JSON (${(error as Error).message}); ${expected}`);
+  }
+  if (!isObject(record)) throw new LineError(`found ${describeType(record)}, but ${expected}`);
+  return record;
+}
+
+function parsePlain(record: Fields, text: string, bucket: Name): Content {
+  checkFields(record, ["bucket", "key", "sort", "value", "base64", "contentType", "expires"]);
+  const names = parseNames(record, bucket, false);
+  const source = splitFields(text).get("value");
+  if ((source !== undefined) === "base64" in record)
+    throw new LineError(
+      source === undefined ? '"value" is missing' : '"value" and "base64" cannot be combined',
+    );
+  const type = "contentType" in record ? parseString(record, "contentType") : undefined;
+  const expires = parseTime(record, "expires");
+  const toContent = (bytes: Uint8Array, defaultType: string): Content => ({
+    ...names,
+    siblings: [new Sibling({ bytes, contentType: type ?? defaultType, modified: undefined, expires })],
+    hasDefaultTtl: expires === undefined,
+  });
+  if (source === undefined) {
+    const sibling = parseSibling({ value: record["base64"], contentType: "" });
+    if (sibling === undefined) throw new LineError('"base64" must be a string of padded base64');
+    return toContent(sibling.bytes, DEFAULT_CONTENT_TYPE);
+  }
+  const { value } = record;
+  const isDocument = bucketKind(pathSegment(bucket, "bucket")) === "documents";
+  if (typeof value !== "string" || (isDocument && type === undefined))
+    return toContent(Buffer.from(source), "application/json");
+  if (LONE_SURROGATE.test(value))
+    throw new LineError('"value" has a lone surrogate, which UTF-8 cannot encode');
+  if (
+    type !== undefined &&
+    /^[^;]*[/+]json\s*(?:;|$)/i.test(type) &&
+    parseJson(Buffer.from(value)) === undefined
+  )
+    throw new LineError(`"value" is a string, which is stored as its text, but that is not ${type}`);
+  return toContent(Buffer.from(value), "text/plain; charset=utf-8");
+}
+
+function parseExported(record: Fields, bucket: Name): Content {
+  // A record that was copied from a scan may also have a context and an ETag.
+  checkFields(record, ["bucket", "key", "sort", "siblings", "context", "etag"]);
+  const list = record["siblings"];
+  if (!Array.isArray(list) || list.length === 0 || !list.every(isObject))
+    throw new LineError(`"siblings" must be a list of objects; ${USE_PLAIN_LINE}`);
+  const siblings = list.map((fields, i) => {
+    const path = `siblings[${i}].`;
+    checkFields(fields, ["value", "contentType", "modified", "expires", "renewableUntil"], path);
+    parseString(fields, "contentType", path);
+    for (const field of ["modified", "expires", "renewableUntil"]) parseTime(fields, field, path);
+    const sibling = parseSibling(fields);
+    if (sibling === undefined) throw new LineError(`"${path}value" must be padded base64; ${USE_PLAIN_LINE}`);
+    // Text such as "Peru" is also valid base64. Only an export has a reason to write this field.
+    if (sibling.modified === undefined)
+      throw new LineError(`"${path}modified" is missing; ${USE_PLAIN_LINE}`);
+    return sibling;
+  });
+  return { ...parseNames(record, bucket, true), siblings, hasDefaultTtl: false };
+}
+
+const USE_PLAIN_LINE = 'for data that is not from an export, replace "siblings" with a plain "value"';
+
+function checkFields(record: Fields, valid: readonly string[], path = ""): void {
+  const unknown = Object.keys(record).find((field) => !valid.includes(field));
+  if (unknown !== undefined)
+    throw new LineError(
+      `unknown field ${JSON.stringify(path + unknown)}; valid fields are ${valid.join(", ")}`,
+    );
+}
+
+function parseNames(record: Fields, bucket: Name, isExported: boolean): BucketKey {
+  const key = parseName(record, "key", isExported);
+  return { bucket, key, sort: "sort" in record ? parseName(record, "sort", isExported) : undefined };
+}
+
+function parseName(record: Fields, field: "bucket" | "key" | "sort", isExported: boolean): Name {
+  if (field === "bucket" && !(field in record))
+    throw new LineError('"bucket" is missing; add it to each line, or pass --into BUCKET');
+  const text = parseString(record, field);
+  if (LONE_SURROGATE.test(text))
+    throw new LineError(`"${field}" has a lone surrogate, which UTF-8 cannot encode`);
+  const name = isExported ? decodeName(text) : text;
+  if (name === undefined) throw new LineError(`"${field}" must be percent-encoded; ${USE_PLAIN_LINE}`);
+  const maxBytes = field === "bucket" ? MAX_BUCKET_BYTES : MAX_KEY_BYTES;
+  if (Buffer.byteLength(name) > maxBytes) throw new LineError(`"${field}" is longer than ${maxBytes} bytes`);
+  return name;
+}
+
+function parseString(record: Fields, field: string, path = ""): string {
+  const value = record[field];
+  if (typeof value === "string" && value !== "") return value;
+  const problem =
+    value === undefined
+      ? "is missing"
+      : value === ""
+        ? "is empty"
+        : `must be a string, not ${describeType(value)}`;
+  throw new LineError(`"${path}${field}" ${problem}`);
+}
+
+/** `Date.parse` alone accepts "1", takes a time without an offset as local, and turns February 30 into March. */
+function parseTime(record: Fields, field: string, path = ""): Date | undefined {
+  const text = record[field];
+  if (text === undefined) return undefined;
+  const day = typeof text === "string" ? RFC_3339.exec(text)?.[1] : undefined;
+  const time = new Date(day === undefined ? Number.NaN : (text as string));
+  if (!Number.isNaN(time.getTime()) && new Date(day!).toISOString().startsWith(day!)) return time;
+  throw new LineError(`"${path}${field}" must be a time with its offset, such as "2040-01-31T10:00:00Z"`);
+}
+
+const RFC_3339 = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d)$/;
+
+function describeType(value: unknown): string {
+  if (value === null) return "null";
+  return Array.isArray(value) ? "an array" : typeof value === "object" ? "an object" : `a ${typeof value}`;
+}
+
+/** Returns the source text of each field of a valid JSON object. Serializing it again would round long numbers. */
+function splitFields(json: string): Map<string, string> {
+  const sources = new Map<string, string>();
+  let [depth, start, colon] = [0, 1, 0];
+  for (let i = 1; i < json.length; i++) {
+    const character = json[i];
+    if (character === '"') {
+      for (i++; json[i] !== '"'; i++) if (json[i] === "\\") i++;
+    } else if (character === "{" || character === "[") depth++;
+    else if (depth > 0) depth -= Number(character === "}" || character === "]");
+    else if (character === ":") colon = i;
+    else if (colon > start && (character === "," || character === "}")) {
+      const field = JSON.parse(json.slice(start, colon)) as string;
+      if (sources.has(field)) throw new LineError(`"${field}" appears twice`);
+      sources.set(field, json.slice(colon + 1, i).trim());
+      start = i + 1;
+    }
+  }
+  return sources;
+}
+
+export interface Line {
+  readonly bytes: Uint8Array;
+  /** The file offset of the next line. */
+  readonly end: number;
+}
+
+/**
+ * Splits a stream of chunks into lines. Holds one line and one chunk in memory.
+ *
+ * @param name the file name, for error messages
+ * @param start the file offset of the first chunk
+ */
+export async function* splitLines(
+  chunks: AsyncIterable<Uint8Array>,
+  { name, start }: { name: string; start: number },
+): AsyncGenerator<Line, void, undefined> {
+  let fragments: Uint8Array[] = [];
+  let bufferedBytes = 0;
+  let end = start;
+  for await (const chunk of chunks) {
+    let from = 0;
+    for (let at = chunk.indexOf(NEWLINE); at >= 0; at = chunk.indexOf(NEWLINE, from)) {
+      const bytes = Buffer.concat([...fragments, chunk.subarray(from, at)]);
+      fragments = [];
+      bufferedBytes = 0;
+      end += bytes.length + 1;
+      yield { bytes, end };
+      from = at + 1;
+    }
+    fragments.push(chunk.subarray(from));
+    bufferedBytes += chunk.length - from;
+    if (bufferedBytes > MAX_LINE_BYTES) {
+      const message = `${name}: not JSON Lines: the line after byte ${end} exceeds ${MAX_LINE_BYTES} bytes`;
+      throw new DynamoError(message, { code: "invalid_argument" });
+    }
+  }
+  if (bufferedBytes > 0) yield { bytes: Buffer.concat(fragments), end: end + bufferedBytes };
+}
+
+const NEWLINE = 10;
+/** Matches the largest response that the client accepts. */
+const MAX_LINE_BYTES = 64 * 1024 * 1024;
