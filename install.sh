@@ -70,7 +70,8 @@ e2e() {
   python
   redis_server
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
-  commands mvn:maven javac:default-jdk-headless
+  commands mvn:maven javac:default-jdk-headless jq:jq
+  [ -e /usr/share/iso-codes/json ] || debian="$debian iso-codes"
   rclone serve s3 --help 2>/dev/null | grep -q -- --auth-key || conda="$conda rclone>=1.65"
 }
 

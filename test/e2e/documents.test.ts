@@ -32,11 +32,13 @@ const PAGES = {
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
   "docs/how-to/inbox.md": /^2026-12-20T17:45:00Z_90c1$/,
+  "docs/how-to/log-out-everywhere.md": /^ada$/,
   "docs/how-to/quotas.md": /^uploads .*10(\.0)? GiB/,
   "docs/how-to/rate-limits.md": /^1$/,
   "docs/how-to/redis-clients.md": /^1$/,
   "docs/how-to/run-locally.md": /^hello$/,
   "docs/how-to/sessions.md": /^404$/,
+  "docs/how-to/undo-a-mistake.md": /^\["pen"\]$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
 /** Needs three machines, so three-machines.test.ts covers it. */
