@@ -263,10 +263,14 @@ export class BatchImporter {
     if (json === undefined)
       return misfit(`a document must be JSON, and this ${value.contentType} value is not`);
     const [stored] = current.siblings;
+    // A document without a maximum age can be renewed without end. But no renewal removes its expiry, and a plain line,
+    // which has no `modified`, is no earlier state of the key that could have been renewed since.
+    const mayBeRenewed = value.modified !== undefined && stored?.expires !== undefined;
     const isEqual =
       stored !== undefined &&
       isDeepStrictEqual(json, parseDocument(stored)) &&
-      !isExpiryChanged(value, stored);
+      !isExpiryChanged(value, stored) &&
+      (mayBeRenewed || expiryMs(value) === expiryMs(stored));
     const outcome = this.#classify(current, isEqual, isDeleted);
     if (!isWrite(outcome)) return { outcome };
     // A plain put would replace a document that a client has created since the get.

@@ -52,6 +52,7 @@ export async function* parseFile(
     const text = decodeLine(line.bytes);
     if (text === "") return undefined;
     const record = parseObject(text);
+    const sources = splitFields(text);
     const isExported = "siblings" in record;
     const own =
       "bucket" in record || into === undefined ? parseName(record, "bucket", isExported) : undefined;
@@ -67,7 +68,9 @@ export async function* parseFile(
         );
     }
     const target = into ?? own!;
-    const parsed = isExported ? parseExported(record, target) : parsePlain(record, text, target);
+    const parsed = isExported
+      ? parseExported(record, target)
+      : parsePlain(record, sources.get("value"), target);
     if (!isExported) {
       const id = hash("md5", namePath(parsed), "binary");
       const earlier = lineNumbers.get(id);
@@ -134,10 +137,10 @@ function parseObject(text: string): Fields {
   return record;
 }
 
-function parsePlain(record: Fields, text: string, bucket: Name): Content {
+/** @param source the JSON text of `value` */
+function parsePlain(record: Fields, source: string | undefined, bucket: Name): Content {
   checkFields(record, ["bucket", "key", "sort", "value", "base64", "contentType", "expires"]);
   const names = parseNames(record, bucket, false);
-  const source = splitFields(text).get("value");
   if ((source !== undefined) === "base64" in record)
     throw new LineError(
       source === undefined ? '"value" is missing' : '"value" and "base64" cannot be combined',
@@ -156,15 +159,16 @@ function parsePlain(record: Fields, text: string, bucket: Name): Content {
   }
   const { value } = record;
   const isDocument = bucketKind(pathSegment(bucket, "bucket")) === "documents";
-  if (typeof value !== "string" || (isDocument && type === undefined))
+  if (/charset=(?!"?utf-?8)/i.test(type ?? ""))
+    throw new LineError(
+      '"contentType" names another charset, but "value" is stored as UTF-8; use "base64" instead',
+    );
+  const isJsonType = /^[^;]*[/+]json\s*(?:;|$)/i.test(type ?? "");
+  if (typeof value !== "string" || (isDocument && !isJsonType))
     return toContent(Buffer.from(source), "application/json");
   if (LONE_SURROGATE.test(value))
     throw new LineError('"value" has a lone surrogate, which UTF-8 cannot encode');
-  if (
-    type !== undefined &&
-    /^[^;]*[/+]json\s*(?:;|$)/i.test(type) &&
-    parseJson(Buffer.from(value)) === undefined
-  )
+  if (isJsonType && parseJson(Buffer.from(value)) === undefined)
     throw new LineError(`"value" is a string, which is stored as its text, but that is not ${type}`);
   return toContent(Buffer.from(value), "text/plain; charset=utf-8");
 }

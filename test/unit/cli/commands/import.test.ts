@@ -331,6 +331,32 @@ describe("dynamokv export and import", () => {
     expect(stored!.expires, "the bucket's TTL").to.be.a("date");
   });
 
+  it("import keeps a string a string in a document, unless its content type is JSON", async () => {
+    const { store, run } = await stores.start();
+    const lines = ["text/plain", "application/json"].map((contentType, i) =>
+      JSON.stringify({ key: `k${i}`, value: "123", contentType }),
+    );
+    writeFileSync(file, lines.join("\n"));
+    await run("import", file, "--into", "b.doc");
+    expect(store.liveValues()).to.deep.equal({ "b.doc/k0": ['"123"'], "b.doc/k1": ["123"] });
+  });
+
+  for (const bucket of ["b", "b.lww", "b.doc"])
+    it(`import --replace into ${bucket} sets the file's expiry on a value that is otherwise the same`, async () => {
+      const { client, run } = await stores.start();
+      const expiry = async (): Promise<unknown> => (await client.get(bucket, "k")).siblings[0]!.expires;
+      await client.put(bucket, "k", [1]);
+      for (const expires of ["2045-01-01T00:00:00Z", "2040-01-01T00:00:00Z"]) {
+        writeFileSync(file, JSON.stringify({ bucket, key: "k", value: [1], expires }));
+        await run("import", file, "--replace");
+        expect(await expiry()).to.deep.equal(new Date(expires));
+      }
+      await run("export", `${file}2`);
+      await client.put(bucket, "k", [1]);
+      await run("import", `${file}2`, "--replace");
+      expect(await expiry(), "a put has removed the TTL").to.deep.equal(new Date("2040-01-01Z"));
+    });
+
   it("import does not overwrite a last-write-wins value that is put after its read", async () => {
     const { store, client, run } = await stores.start();
     writeFileSync(file, '{"bucket":"b.lww","key":"k","value":"old"}');
@@ -383,7 +409,9 @@ describe("dynamokv export and import", () => {
       [plain({ value: undefined, base64: "FRA" }), '"base64" must be'],
       [plain({ expires: "2040-01-01T00:00:00" }), '"expires" must be a time'],
       [plain({ expires: "2040-02-30T00:00:00Z" }), '"expires" must be a time'],
+      [plain({ value: "é", contentType: "text/plain; charset=iso-8859-1" }), '"contentType" names another'],
       ['{"bucket":"b","key":"k","value":1,"value":2}', '"value" appears twice'],
+      [exported({ modified }).replace("{", '{"key":"other",'), '"key" appears twice'],
       [`[${plain({})}]`, "found an array"],
       ["{", "not JSON"],
     ])
