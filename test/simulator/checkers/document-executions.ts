@@ -12,6 +12,8 @@ import type { Effect, Finding, Request } from "./key-history.ts";
 export interface DocumentRequest extends Request {
   /** Whether it lacks the time of its first attempt. */
   readonly isUnstamped?: boolean;
+  /** Lets a put of the kind `if_new` follow a delete or an expiry. It still explains no loss (documents.ts). */
+  readonly ifMissing?: boolean;
 }
 
 /** A response. Its cluster time is between `earliestMs` and `latestMs`. */
@@ -77,7 +79,7 @@ export function checkExecution(run: Execution, rules: Rules): Finding | undefine
     first.request === request && !(isUntimed && forgotAttempt(first, [run], earlier, rules));
   if (kind !== "renewal" && earlier.some(isRepeated))
     return { kind: "update_applied_twice", detail: `${id} ran again after reading its result` };
-  if (kind === "if_new" && earlier.length > 0)
+  if (kind === "if_new" && request.ifMissing !== true && earlier.length > 0)
     return { kind: "condition_ignored", detail: `${id} was put although the key was not new` };
   if (!shows(run, run)) return undefined;
   const creates = basesOf(run).length === 0;

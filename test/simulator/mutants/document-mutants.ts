@@ -267,6 +267,17 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "if_missing_replaces_document",
+    breaks: "a put with ifMissing replaces the document that it has found",
+    edits: [
+      {
+        file: UPDATE,
+        search: '"put_if_missing" && found.cells.length > 0',
+        replace: '"put_if_missing" && false',
+      },
+    ],
+  },
+  {
     name: "if_new_revives_document",
     breaks: "a put with if_new takes a deleted or expired document for a new one",
     edits: [{ file: UPDATE, search: "record.siblings.length > 0", replace: "found.cells.length > 0" }],

@@ -216,7 +216,9 @@ export class DocumentClients implements Workload {
     if (kind === "delete") return this.#write({ id, kind, removes: ["/"], effects: [] }, {}, random);
     const ifNew = kind === "if_new";
     const { json, ...change } = this.#requests.generateValue(id, ifNew, random);
-    return this.#write({ id, kind, ...change, ...this.#generateTtl(random) }, { json, ifNew }, random);
+    const ifMissing = ifNew && random.fork("ifMissing").chance(0.5);
+    const request = { id, kind, ifMissing, ...change, ...this.#generateTtl(random) } as const;
+    return this.#write(request, { json, ifNew: ifNew && !ifMissing, ifMissing }, random);
   }
 
   #generateTtl(random: SeededRandom): Pick<DocumentRequest, "ttlMs" | "maxAgeMs"> {
@@ -329,7 +331,20 @@ export class DocumentClients implements Workload {
 }
 
 /** Without `json`, it is a delete. */
-function toPut({ json, ifNew }: { readonly json?: string; readonly ifNew?: boolean }) {
+function toPut({
+  json,
+  ...guard
+}: {
+  readonly json?: string;
+  readonly ifNew?: boolean;
+  readonly ifMissing?: boolean;
+}) {
   const value = new TextEncoder().encode(json);
-  return { tombstone: json === undefined, value, contentType: "application/json", context: undefined, ifNew };
+  return {
+    tombstone: json === undefined,
+    value,
+    contentType: "application/json",
+    context: undefined,
+    ...guard,
+  };
 }
