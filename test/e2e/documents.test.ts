@@ -38,7 +38,7 @@ const PAGES = {
   "docs/how-to/redis-clients.md": /^1$/,
   "docs/how-to/run-locally.md": /^hello$/,
   "docs/how-to/sessions.md": /^404$/,
-  "docs/how-to/undo-a-mistake.md": /^\["pen"\]$/,
+  "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
 /** Needs three machines, so three-machines.test.ts covers it. */
