@@ -72,6 +72,9 @@ e2e() {
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
   commands mvn:maven javac:default-jdk-headless jq:jq
   [ -e /usr/share/iso-codes/json ] || debian="$debian iso-codes"
+  # Unlike Debian's packages apache2 and caddy, these start no service.
+  commands apache2:apache2-bin
+  has caddy || conda="$conda caddy>=2.8"
   rclone serve s3 --help 2>/dev/null | grep -q -- --auth-key || conda="$conda rclone>=1.65"
 }
 

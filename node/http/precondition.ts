@@ -1,6 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import { CONTEXT_HEADER } from "../../common/api/http.ts";
 import type { Precondition } from "../core/coordinator/types.ts";
+import { NO_ENTITY_TAG } from "../core/version/context.ts";
 import { unsupportedPrecondition } from "./errors.ts";
 import { consistentUnsupported, type KvQuery } from "./params.ts";
 import { isSafeMethod } from "./request.ts";
@@ -52,15 +53,34 @@ function checkCompatible(subject: string, headers: Head["headers"], query: KvQue
   if (query.modifiedMs !== undefined) throw unsupportedPrecondition(`${subject} takes no modified_ms`);
 }
 
+/**
+ * Removes what a proxy appends to the ETag of a response that it compresses. Apache and Caddy do so, and pass the altered
+ * tag on when the client sends it back.
+ */
+export function withoutEncodingSuffixes(header: string): string {
+  return header.replaceAll(/--?(?:gzip|br|zstd|deflate)"/g, '"');
+}
+
 const MAX_ETAGS = 16;
 /** Proxies add and remove "W/", so it is ignored. No tag of ours has a comma or is nearly this long. */
 const ETAG = /^(?:W\/)?"([\x21\x23-\x7e]{0,128})"$/;
+/** The forms of `entityTag`: no value, the dot of one, or the hash of several. */
+const ISSUED_TAG = new RegExp(`^(?:${NO_ENTITY_TAG}|[0-9a-f]{16}#\\d+\\.\\d+|[0-9a-f]{32})$`);
 
 /** Returns the tags without their quotes. Duplicate headers have been joined with a comma. */
 function parseEtags(header: string): string[] {
-  const etags = header.split(",").map((each) => ETAG.exec(each.trim())?.[1]);
-  if (etags.length <= MAX_ETAGS && etags.every((etag) => etag !== undefined)) return etags;
-  throw unsupportedPrecondition(
-    `If-Match must be *, or up to ${MAX_ETAGS} ETags as responses have them, including their quotes`,
-  );
+  const etags = withoutEncodingSuffixes(header)
+    .split(",")
+    .map((each) => ETAG.exec(each.trim())?.[1]);
+  if (etags.length > MAX_ETAGS || !etags.every((etag) => etag !== undefined))
+    throw unsupportedPrecondition(
+      `If-Match must be *, or up to ${MAX_ETAGS} ETags as responses have them, including their quotes`,
+    );
+  // After a 412, the client would read again, get another such tag, and never succeed.
+  if (!etags.some((etag) => ISSUED_TAG.test(etag)))
+    throw unsupportedPrecondition(
+      `If-Match has "${etags[0]}", which is not the ETag of a key or item. Send that of a get or a write; if you did, ` +
+        "a proxy has altered it, and must be told to leave ETags alone",
+    );
+  return etags;
 }

@@ -35,6 +35,7 @@ import { toClientName } from "../core/version/item-name.ts";
 import type { VisibleSibling } from "../core/version/kind.ts";
 import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
 import { encodeRangeCursor } from "./params.ts";
+import { withoutEncodingSuffixes } from "./precondition.ts";
 import type { RequestContext } from "./request-context.ts";
 
 /**
@@ -72,11 +73,11 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult, nowMs?: 
   if (matchesEtag(ctx.request.headers, etag)) {
     ctx.end(304, headers);
   } else if (withText) {
-    sendSiblings(ctx, 200, headers, { siblings, context, ownersResponded, ownersTotal, withText });
+    sendSiblings(ctx, 200, headers, { siblings, context, etag, ownersResponded, ownersTotal, withText });
   } else if (siblings.length > 1) {
     // A person with curl is likely to read this response, so short values are also included as text.
     const isShort = siblings.every(({ value }) => value.length <= MAX_READABLE_VALUE_BYTES);
-    const body = { siblings, context, ownersResponded, ownersTotal, withText: isShort };
+    const body = { siblings, context, etag, ownersResponded, ownersTotal, withText: isShort };
     sendSiblings(ctx, 300, headers, { ...body, message: SIBLINGS_MESSAGE });
   } else if (first === undefined && isUpdate) {
     ctx.end(204, headers);
@@ -107,9 +108,9 @@ export function prefersSiblings({ accept = "" }: IncomingHttpHeaders): boolean {
   return weightOf(SIBLINGS_TYPE) > Math.max(weightOf(DEFAULT_CONTENT_TYPE), weightOf(DOCUMENT_CONTENT_TYPE));
 }
 
-/** Whether If-None-Match lists the tag. Proxies may strip its "W/" prefix. */
-export function matchesEtag(headers: IncomingHttpHeaders, etag: string): boolean {
-  return headers["if-none-match"]?.includes(etag.slice(2)) === true;
+/** Whether If-None-Match lists the tag. Proxies may strip its "W/" prefix, and append to it. */
+export function matchesEtag({ "if-none-match": header }: IncomingHttpHeaders, etag: string): boolean {
+  return header !== undefined && withoutEncodingSuffixes(header).includes(etag.slice(2));
 }
 
 /** Ends a watch during which nothing has changed. */
@@ -137,7 +138,7 @@ const SIBLINGS_MESSAGE =
   "This key has several values (siblings), because it was written concurrently. " +
   `Choose or merge them, then PUT the result with the context below in the ${CONTEXT_HEADER} header.`;
 
-function computeEtag(siblings: readonly VisibleSibling[]): string {
+export function computeEtag(siblings: readonly VisibleSibling[]): string {
   return `W/"${entityTag(siblings, etagHash)}"`;
 }
 
@@ -150,7 +151,7 @@ export function encodeContext(context: Uint8Array | undefined): string | undefin
   return context && (base64url(context) || EMPTY_CONTEXT_TOKEN);
 }
 
-function formatEtag(tag: string): string {
+export function formatEtag(tag: string): string {
   return `W/"${tag}"`;
 }
 
@@ -245,7 +246,7 @@ export function toRangeSnapshot(result: RangeResult): Snapshot<RangeResult> {
 /** An entity tag that changes with the page's items, their visible versions, and the presence of `next`. */
 function rangeEtag({ items, next }: Extract<RangeResult, { kind: "range" }>): string {
   const tags = items.map(({ sort, siblings }) => `${base64url(sort)} ${computeEtag(siblings)}`);
-  return `W/"${hash("sha256", [...tags, next === undefined].join(), "base64url").slice(0, 22)}"`;
+  return `W/"${hash("sha256", [...tags, next === undefined].join(), "hex").slice(0, 24)}"`;
 }
 
 export function sendRangeDeleteResult(ctx: RequestContext, result: RangeDeleteResult): void {
@@ -294,6 +295,7 @@ export interface SiblingsBody {
   readonly siblings: readonly VisibleSibling[];
   /** Encoded as in the context header. */
   readonly context: string | undefined;
+  readonly etag: string;
   readonly ownersResponded: number;
   readonly ownersTotal: number;
   /** Whether values that are valid UTF-8 are also included as text. */
@@ -312,7 +314,7 @@ export function* serializeSiblings(
   body: SiblingsBody,
   encodeValue: (value: Uint8Array) => string = base64,
 ): Generator<string, void, void> {
-  const { siblings, withText, context, ownersResponded: responded, ownersTotal: total } = body;
+  const { siblings, withText, context, etag, ownersResponded: responded, ownersTotal: total } = body;
   let text = `${JSON.stringify({ dynamokv: "siblings", message: body.message }).slice(0, -1)},"siblings":[`;
   let prefix = "";
   for (const { value, contentType, modifiedMs, lifetime } of siblings) {
@@ -333,7 +335,7 @@ export function* serializeSiblings(
     text = "";
     prefix = ",";
   }
-  yield `${text}],${JSON.stringify({ context, owners: { responded, total } }).slice(1)}`;
+  yield `${text}],${JSON.stringify({ context, etag, owners: { responded, total } }).slice(1)}`;
 }
 
 /** The length in bytes of a body without text, computed without encoding the values. */
@@ -399,6 +401,7 @@ function recordToJson(record: ScannedRecord, withValues: boolean): object {
 function versionsToJson({ context, siblings }: ScannedRecord | RangeItem, withValues: boolean): object {
   return {
     context: encodeContext(context),
+    etag: computeEtag(siblings),
     siblings: siblings.map(
       ({ value, contentType, modifiedMs, lifetime: { expiresAtMs, renewableUntilMs } }) => ({
         value: withValues ? base64(value) : undefined,

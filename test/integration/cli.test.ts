@@ -80,7 +80,7 @@ describe("dynamokv on a real cluster", () => {
   it("puts, changes and deletes a document, which has no context", async () => {
     const onCart = (command: string, ...args: string[]) =>
       run(...command.split(" "), "baskets.doc", "ada", ...args);
-    expect(expectCode(await onCart("put", '{"milk":3,"tea":1}'), 0).out).to.equal("stored\n");
+    expect(expectCode(await onCart("put", '{"milk":3,"tea":1}'), 0).out).to.match(/^stored\netag: .*\n$/);
     expect(expectCode(await onCart("doc take", "milk", "2"), 0).out).to.equal('{"milk":1,"tea":1}\n');
     expect(expectCode(await onCart("doc take", "milk"), 0).out).to.equal('{"tea":1}\n');
     expect(JSON.parse((await onCart("get", "-o", "json")).out)).to.have.keys("siblings", "etag", "owners");

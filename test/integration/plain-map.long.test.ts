@@ -123,7 +123,13 @@ class CheckedBucket {
   readonly #slots = Object.fromEntries(
     PLACES.map((place): [Place, Slot] => [
       place,
-      { entry: undefined, isConfirmed: false, isNew: true, etag: 'W/"none"', oldEtag: '"other"' },
+      {
+        entry: undefined,
+        isConfirmed: false,
+        isNew: true,
+        etag: 'W/"none"',
+        oldEtag: '"0123456789abcdef#0.1"',
+      },
     ]),
   ) as Record<Place, Slot>;
   readonly #writes: SentWrite[] = [];

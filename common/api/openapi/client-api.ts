@@ -201,7 +201,10 @@ const EXPIRES = responseHeader(
   EXPIRES_HEADER,
   "When the value, or the earliest of several, expires (ISO 8601). Omitted if it never expires.",
 );
-export const NEW_ETAG = responseHeader("ETag", "After a conditional write, the key's new ETag.");
+export const NEW_ETAG = responseHeader(
+  "ETag",
+  "The ETag that the key has as long as it shows this write alone.",
+);
 export const PRECONDITION_FAILED = {
   description:
     "`precondition_failed`: the condition is false. No attempt of this request has changed or will change the key.",

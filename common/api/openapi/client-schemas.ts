@@ -44,6 +44,8 @@ const context = Type.Optional(
   }),
 );
 
+const etag = Type.String({ description: "As in the `ETag` header of a get. Send it as `If-Match`." });
+
 export const Siblings = Type.Object(
   {
     dynamokv: Type.Literal("siblings"),
@@ -54,6 +56,7 @@ export const Siblings = Type.Object(
     ),
     siblings: Type.Array(Sibling, { description: "Empty if the key does not exist." }),
     context,
+    etag,
     owners: Type.Object(
       { responded: Type.Integer(), total: Type.Integer() },
       { description: "How many of the key's owners responded." },
@@ -86,6 +89,7 @@ export const ScanPage = Type.Object(
           key: Type.String(),
           sort: Type.Optional(Type.String({ description: "The sort key, if the record is an item." })),
           context,
+          etag,
           siblings: Type.Array(Sibling),
         },
         { title: "ScanRecord" },
@@ -103,6 +107,7 @@ export const RangePage = Type.Object(
         {
           sort: Type.String({ description: "Percent-encoded as in a URL path." }),
           context,
+          etag,
           siblings: Type.Array(Sibling),
         },
         { title: "Item" },
@@ -131,6 +136,7 @@ const BatchResult = Type.Object(
       Type.Array(Sibling, { description: "Of a get. Empty if the key does not exist." }),
     ),
     context,
+    etag: Type.Optional(etag),
     owners: Type.Optional(Siblings.properties.owners),
     expires: Type.Optional(time("Of a put or renewal: when the value expires.")),
     error: Type.Optional(

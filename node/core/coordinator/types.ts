@@ -203,7 +203,10 @@ export type WriteResult =
       readonly context: Uint8Array;
       /** When the written value expires. Undefined for a delete or a value without a TTL. */
       readonly expiresAtMs?: number | undefined;
-      /** The entity tag after a conditional write. Its context is empty if it has been superseded since. */
+      /**
+       * The entity tag that the key has as long as it shows this write alone. The context of a conditional write is
+       * empty if it has been superseded since.
+       */
       readonly etag?: string | undefined;
       /** For the node that has assigned the dot: the record lacks an earlier dot of its actor (`DotAllocator`). */
       readonly isAfterGap?: true;

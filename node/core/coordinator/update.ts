@@ -5,6 +5,7 @@ import { isError } from "../errors.ts";
 import type { BucketSettings } from "../ring/ring.ts";
 import { emptyDocument, type Instant, laterInstant, NEVER } from "../version/cells.ts";
 import { encodeRecord, requestHashCodec } from "../version/codec.ts";
+import { entityTag, NO_ENTITY_TAG } from "../version/context.ts";
 import {
   applyDocumentOperations,
   compactCounters,
@@ -199,12 +200,17 @@ export class Updates {
       if (reservation?.isExceeded === true) return memoryBudgetExceeded;
       const updated = applyUpdate(record, update, { ...read, nowMs, modifiedMs }, deps);
       if (isError(updated)) return updated;
+      const isRepeated = updated === record;
       record = updated;
       if (!returnsDocument) {
         const [{ expiresAtMs } = NO_EXPIRY] = update.mode === "delete" ? [] : visibleLifetimes(record, nowMs);
+        // A repeated put may find what others have written since, and its user may lack the permission to read that.
+        const tagOfPut = () =>
+          isRepeated ? undefined : entityTag(visibleValues(record, nowMs, deps.hash), deps.hash);
         return {
           kind: "written",
           context: EMPTY,
+          etag: update.mode === "delete" ? NO_ENTITY_TAG : tagOfPut(),
           expiresAtMs: expiresAtMs < Infinity ? expiresAtMs : undefined,
         };
       }

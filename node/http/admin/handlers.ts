@@ -14,6 +14,7 @@ import type {
 } from "../../core/reconfig/changes.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
 import { HttpError } from "../errors.ts";
+import { withoutEncodingSuffixes } from "../precondition.ts";
 import { addAuditDetails } from "./audit.ts";
 import type { AdminAuth } from "./auth.ts";
 import { type AdminError, invalidBody } from "./bodies.ts";
@@ -87,7 +88,9 @@ export function createHandlers(
     },
     setAccess: async (body, response) => {
       // The quotes are optional, because they are easy to forget.
-      const etag = /^"?(\w{1,64})"?$/.exec(response.req.headers["if-match"] ?? "")?.[1];
+      const etag = /^(?:W\/)?"?(\w{1,64})"?$/.exec(
+        withoutEncodingSuffixes(response.req.headers["if-match"] ?? ""),
+      )?.[1];
       if (etag === undefined)
         return coreError(
           "precondition_required",

@@ -31,7 +31,7 @@ describe("client port: conditional requests", () => {
         await status("PUT", ""),
         await status("GET", "?consistent=true"),
         await status("PUT", "", "If-None-Match: *"),
-        await status("DELETE", "", 'If-Match: "other"'),
+        await status("DELETE", "", 'If-Match: "0123456789abcdef#0.1"'),
       ];
       grant("write");
       expect(await statuses()).to.deep.equal([204, 403, 403, 403]);
@@ -40,6 +40,17 @@ describe("client port: conditional requests", () => {
       grant("read", "write");
       expect(await statuses()).to.deep.equal([204, 200, 412, 412]);
     });
+
+  it("refuse an ETag that no node can have issued, unless a proxy has only appended its encoding", async () => {
+    grant("read", "write");
+    const put = (...headers: string[]) =>
+      sendRequest(node, request("PUT", "/v1/kv/names/ada", [SHOP, ...headers], "v"));
+    const etag = (await put()).headers.get("etag")!;
+    const refused = await put(`If-Match: ${etag.slice(0, -1)}-cdn"`);
+    expect([refused.status, refused.body.toString().includes("-cdn")]).to.deep.equal([400, true]);
+    for (const status of [204, 412])
+      expect((await put(`If-Match: ${etag.slice(0, -1)}-gzip"`)).status).to.equal(status);
+  });
 
   it("include if_new, which reveals whether a document exists", async () => {
     const put = request(

@@ -81,7 +81,7 @@ describe("client port", () => {
 
   it("scans records, with or without their values", async () => {
     await send(request("PUT", "/v1/kv/scanned/k?ttl_s=60", ["Content-Type: text/a"], "value"));
-    const context = (await send(request("GET", "/v1/kv/scanned/k"))).headers.get("x-dynamo-context");
+    const { headers } = await send(request("GET", "/v1/kv/scanned/k"));
     const scan = async (query: string) => {
       const response = await fetch(`http://${harness.host}:${harness.port}/v1/scan${query}`);
       const { records } = (await response.json()) as { records: { bucket: string }[] };
@@ -93,7 +93,12 @@ describe("client port", () => {
       expires: "2023-11-14T22:14:20.123Z",
       renewableUntil: "2023-11-14T22:14:20.123Z",
     };
-    const record = { bucket: "scanned", key: "k", context };
+    const record = {
+      bucket: "scanned",
+      key: "k",
+      context: headers.get("x-dynamo-context"),
+      etag: headers.get("etag"),
+    };
     const value = Buffer.from("value").toString("base64");
     expect(await scan("")).to.deep.equal([{ ...record, siblings: [{ value, ...sibling }] }]);
     expect(await scan("?values=false&limit=10000")).to.deep.equal([{ ...record, siblings: [sibling] }]);
@@ -160,6 +165,7 @@ describe("client port", () => {
         { value: Buffer.from("two").toString("base64"), text: "two", contentType: "text/b", modified },
       ],
       context: sharedContext,
+      etag: both.headers.get("etag"),
       owners: { responded: 2, total: 3 },
     });
     const context = `X-Dynamo-Context: ${sharedContext}`;

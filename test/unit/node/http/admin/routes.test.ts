@@ -47,6 +47,8 @@ describe("ACL routes", () => {
     expect(JSON.parse(read.body.toString())).to.deep.equal(rules);
     expect(read.headers.get("etag")).to.equal(stored.headers.get("etag"));
     expect((await put(rulesFor([]), `If-Match: ${read.headers.get("etag")}`)).status).to.equal(200);
+    const compressed = `If-Match: W/${read.headers.get("etag")!.slice(0, -1)}-gzip"`;
+    expect((await put(rulesFor([]), compressed)).status, "as a proxy alters it").to.equal(200);
   });
 });
 
