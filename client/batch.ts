@@ -114,6 +114,7 @@ function parseResult(
     sort,
     siblings: values,
     context,
+    etag: typeof result["etag"] === "string" ? result["etag"] : "",
     owners: owners as OwnersResponded,
   });
   return { entry, expires, error: undefined };

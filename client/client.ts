@@ -15,24 +15,10 @@ import {
   parseBatchResults,
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
-import {
-  DocumentHandle,
-  type DocumentOperation,
-  type DocumentSnapshot,
-  type Path,
-  type Untyped,
-} from "./document.ts";
-import {
-  assertNotDocument,
-  contextOf,
-  parseDate,
-  Entry,
-  type EntryFields,
-  latestExpiry,
-  withKeyInErrors,
-  Sibling,
-} from "./entry.ts";
+import { DocumentHandle, type DocumentOperation, type DocumentSnapshot, type Path } from "./document.ts";
+import { contextOf, parseDate, Entry, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
+import { ForeignNames } from "./foreign-names.ts";
 import {
   type RequestMeta,
   getHeader,
@@ -45,6 +31,7 @@ import {
   parseJson,
   buildQuery,
 } from "./http.ts";
+import { acquireLease, type Lease, type LeaseRequests } from "./lease.ts";
 import {
   type ApplyOptions,
   assertOptions,
@@ -53,10 +40,12 @@ import {
   type DeleteOptions,
   type DeleteRangeOptions,
   type DocumentOptions,
+  type EntriesOptions,
   type GetOptions,
   hasCondition,
   type Key,
   type KeysOptions,
+  type LeaseOptions,
   type Name,
   type BucketKey,
   type Page,
@@ -65,6 +54,7 @@ import {
   type RenewOptions,
   type ScanOptions,
   toBucketKey,
+  type Untyped,
   type UpdateOptions,
   type WatchOptions,
   type WatchRangeOptions,
@@ -85,7 +75,8 @@ import {
   type RetryingCallerDeps,
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
-import { encodeValue, keptContentType, type Value } from "./value.ts";
+import { type Change, NO_CHANGE, updateValue } from "./update.ts";
+import { encodeValue, type Value } from "./value.ts";
 import { type Watch, Watcher } from "./watch.ts";
 
 /**
@@ -93,7 +84,7 @@ import { type Watch, Watcher } from "./watch.ts";
  * point of the `dynamokv` package, so it re-exports everything that an application needs.
  *
  * - A put by name overwrites. Entries carry the causal context, so the put of an entry spares concurrent writes.
- * - Documents merge by themselves. For other values, the application supplies the function that merges siblings.
+ * - Documents merge by themselves. The update of any other value is atomic.
  * - A write can have a condition instead, which is checked by a majority of the key's owners.
  * - Retries within a deadline mask failures of individual nodes. A retried put keeps its request ID, so it is
  *   stored only once.
@@ -102,12 +93,13 @@ import { type Watch, Watcher } from "./watch.ts";
  *     await client.document("carts.doc", "alice").increment("books");
  */
 
-export { DynamoError, Entry };
+export { DynamoError, Entry, NO_CHANGE };
 export type {
   BatchOperation,
   BatchOptions,
   BatchResult,
   Bucket,
+  Change,
   DeleteRangeOptions,
   DocumentHandle,
   DocumentOperation,
@@ -116,6 +108,8 @@ export type {
   Items,
   Key,
   KeysOptions,
+  Lease,
+  LeaseOptions,
   BucketKey,
   Page,
   Path,
@@ -123,6 +117,7 @@ export type {
   RoutingTable,
   ScanOptions,
   Sibling,
+  UpdateOptions,
   Value,
   Watch,
   WatchedRange,
@@ -158,11 +153,6 @@ export interface DynamoClientOptions {
   /** Extra headers, for example for a proxy or for tracing. A function is called before each attempt. */
   readonly headers?: RequestHeaders | (() => RequestHeaders);
   /**
-   * Merges siblings into the single value that `entry.json()` returns after a get. It must not depend on
-   * their order or lose data. `update` does not use it.
-   */
-  readonly resolve?: Resolve;
-  /**
    * Sends requests directly to the key's owners. The nodes' advertised addresses must be reachable from the
    * client, which is true inside the cluster's network but rarely through a port-forward or an ingress.
    * Default: false. Ignored for endpoints with a path, where the proxy chooses the node.
@@ -172,30 +162,14 @@ export interface DynamoClientOptions {
 
 export type RequestHeaders = Readonly<Record<string, string>>;
 
-export type Resolve = (siblings: readonly Sibling[]) => Value;
-
-/**
- * Computes the new value from the current siblings: none for a new key, usually one, several after concurrent
- * writes.
- */
-export type Merge = (
-  siblings: readonly Sibling[],
-  entry: Entry,
-) => Value | typeof NO_CHANGE | Promise<Value | typeof NO_CHANGE>;
-
-/**
- * Returned by a merge function to write nothing. Undefined is an error, because it usually is a forgotten
- * `return`.
- */
-export const NO_CHANGE = Symbol("NO_CHANGE");
-
 /** A key and its causal context: either an Entry, or a context that the application stored elsewhere. */
 export interface Target extends BucketKey {
   readonly context: string;
 }
 
-export class DynamoClient {
+export class DynamoClient extends ForeignNames {
   readonly #options: DynamoClientOptions;
+  readonly #getHeaders: RetryingCallerDeps["getHeaders"];
   readonly #connections: HttpConnections;
   readonly #caller: RetryingCaller;
   /** Watches bypass the queue and have their own connections and retry budget, to take nothing from other calls. */
@@ -205,6 +179,9 @@ export class DynamoClient {
   readonly #budget = new RetryBudget(defaultRetryLimits);
   readonly #routes: RoutingTableCache | undefined;
   readonly #scanner = new Scanner((path, query, options) => this.#read(path, query, options));
+  readonly #closed = new AbortController();
+  /** Leases have a queue of their own, so that a burst of other calls cannot delay an extension. */
+  #leaseClient: DynamoClient | undefined;
 
   /**
    * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence.
@@ -215,21 +192,27 @@ export class DynamoClient {
 
   /** Throws DynamoError invalid_argument for an invalid option. Connections are opened on first use. */
   constructor(options: DynamoClientOptions) {
+    super();
     assertOptions("DynamoClient", options);
     const {
       endpoints,
       maxConcurrency = DEFAULT_MAX_CONCURRENCY,
       queueTimeoutMs = DEFAULT_QUEUE_TIMEOUT_MS,
     } = options;
-    const pool = new EndpointPool(endpoints, randomInt(1 << 20));
+    const pool = new EndpointPool(endpoints, randomInt(1 << 20), (endpoint, timeoutMs) =>
+      this.#probe(endpoint, timeoutMs),
+    );
     const limits = { ...defaultRetryLimits, retries: options.retries ?? defaultRetryLimits.retries };
     this.#options = options;
+    this.#getHeaders = createHeaderSource(options);
+    // Each lease adds a listener, and Node.js warns about a leak above ten.
+    setMaxListeners(0, this.#closed.signal);
     this.#queue = new CallQueue({ maxConcurrency, queueTimeoutMs });
     this.#connections = new HttpConnections(maxConcurrency, options);
     this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
     const deps = {
       pool,
-      getHeaders: createHeaderSource(options),
+      getHeaders: this.#getHeaders,
       onEndpointDown: () => this.#routes?.invalidate(performance.now()),
     };
     this.#caller = new RetryingCaller(
@@ -244,8 +227,8 @@ export class DynamoClient {
     this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls[0]!.protocol) : undefined;
   }
 
-  /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
-  async get(bucket: Name, key: Key, options: GetOptions = {}): Promise<Entry> {
+  /** Reads a key. A missing key is not an error: the result is an Entry whose `value` is undefined. */
+  async get<T = Untyped>(bucket: Name, key: Key, options: GetOptions = {}): Promise<Entry<T>> {
     assertOptions("get", options);
     const name = toBucketKey(bucket, key);
     const call = this.#getCall(name, options);
@@ -260,7 +243,7 @@ export class DynamoClient {
    * The first read fails like `get`. After that, the watch retries on any node for as long as an error is
    * retriable.
    */
-  watch(bucket: Name, key: Key, options: WatchOptions = {}): Watch<Entry> {
+  watch<T = Untyped>(bucket: Name, key: Key, options: WatchOptions = {}): Watch<Entry<T>> {
     assertOptions("watch", options);
     return this.#watch(toBucketKey(bucket, key), (entry) => entry, options);
   }
@@ -347,42 +330,47 @@ export class DynamoClient {
   }
 
   /**
-   * Read-modify-write: reads a key, calls `merge` with all siblings, and writes the result with the read's
-   * context, so that it replaces exactly what `merge` saw. The value keeps its expiry, maximum age and content
-   * type, unless `options` has new ones.
+   * Read-modify-write: calls `change` with the key's value, or undefined, and stores the result. If the key has changed
+   * meanwhile, it starts over, so `change` must have no side effects. It rejects with precondition_failed if it loses
+   * that race every time. The value keeps its expiry, maximum age and content type, unless `options` has new ones.
    *
-   * A concurrent write does not cause a failure; it becomes a sibling for the next read. If the key has too
-   * many siblings, the client reads, merges and writes again, so `merge` may run more than once and must have no
-   * side effects. A bucket of documents rejects with wrong_bucket_kind: use `document` there.
-   *
-   * With `atomic`, a concurrent conditional write makes the update start over instead, so that `merge` has seen
-   * the value that it replaces. It rejects with precondition_failed if it loses that race every time.
+   * A bucket of documents rejects with wrong_bucket_kind: use `document` there.
    */
-  async update(bucket: Name, key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
+  async update<T = Untyped>(
+    bucket: Name,
+    key: Key,
+    change: Change<T>,
+    options: UpdateOptions = {},
+  ): Promise<Entry<T>> {
     assertOptions("update", options);
-    assertNotDocument(bucket);
-    const { atomic = false } = options;
-    // A condition would catch a stale read, but not if `merge` decides on it to write nothing.
-    const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : {});
-    for (let merges = 1; ; merges++) {
-      const entry = await this.get(bucket, key, getOptions);
-      const value = await withKeyInErrors(entry, () => merge(entry.siblings, entry));
-      if (value === NO_CHANGE) return entry;
-      if (value === undefined) throw new DynamoError(NO_RETURN_MESSAGE, { code: "invalid_argument" });
-      const contentType = options.contentType ?? keptContentType(entry.siblings, value);
-      const putOptions = {
-        ...withDefaults<PutOptions>("put", options),
-        ...keptExpiry(entry.siblings, options),
-        ...(contentType === undefined ? {} : { contentType }),
-        ...(atomic && { ifMatch: entry.etag }),
-      };
-      try {
-        return await this.put(entry, value, putOptions);
-      } catch (error) {
-        if (merges === (atomic ? MAX_ATOMIC_MERGES : MAX_MERGES) || !needsNewRead(error, atomic)) throw error;
-        await pause(backoffMs(merges, defaultRetryLimits, Math.random), options.signal);
-      }
-    }
+    const get = (getOptions: GetOptions) => this.get(bucket, key, getOptions);
+    return updateValue(bucket, { get, put: (...args) => this.put(...args) }, change, options);
+  }
+
+  /**
+   * Acquires a lock that expires if its holder crashes, and extends it in the background until it is released or
+   * lost. Rejects with DynamoError lease_held if another holder keeps it for longer than `waitMs`.
+   */
+  async lease(bucket: Name, key: Name, options: LeaseOptions = {}): Promise<Lease> {
+    assertOptions("lease", options);
+    nameBytes(key, "key");
+    if (this.#closed.signal.aborted) throw new DynamoError("the client is closed", { code: "aborted" });
+    const client = (this.#leaseClient ??= new DynamoClient({
+      ...this.#options,
+      maxConcurrency: DEFAULT_MAX_CONCURRENCY,
+    }));
+    const requests: LeaseRequests = {
+      get: (call) => client.get(bucket, key, { ...call, consistent: true }),
+      put: (claim, call) => client.put(bucket, key, claim, call),
+      delete: (call) => client.delete(bucket, key, call),
+      drawToken: async (call) => {
+        const counter = { key, sort: "token" };
+        return (await client.update<number>(bucket, counter, (n = 0) => n + 1, { ...call, ttlSeconds: 0 }))
+          .value!;
+      },
+      closed: this.#closed.signal,
+    };
+    return acquireLease({ bucket, key }, requests, options);
   }
 
   /**
@@ -483,7 +471,7 @@ export class DynamoClient {
         watchOptions,
       );
     };
-    const ranges = new Ranges(collection, send, watch, (fields) => this.#resolvedEntry(fields));
+    const ranges = new Ranges(collection, send, watch);
     return new Items(this, collection, ranges, options);
   }
 
@@ -495,12 +483,25 @@ export class DynamoClient {
     return this.#scanner.keys(bucket, options);
   }
 
+  /** Like `keys`, but yields the entries. */
+  entries<T = Untyped>(
+    bucket: Name,
+    options: EntriesOptions = {},
+  ): AsyncGenerator<Entry<T>, void, undefined> {
+    return this.#scanner.entries(bucket, options);
+  }
+
   /**
    * Returns one page of keys and items with their values. Omit `after` for the first page, then pass the previous
    * page's `next` until it is undefined. A key that exists throughout the scan is returned exactly once.
    */
   scan(options: ScanOptions = {}): Promise<Page<Entry>> {
-    return this.#scanner.records(options);
+    const notIterable = (): never => {
+      const message =
+        "scan returns one page, with items and next; to iterate over a bucket, use entries(bucket)";
+      throw new DynamoError(message, { code: "invalid_argument" });
+    };
+    return Object.assign(this.#scanner.records(options), { [Symbol.asyncIterator]: notIterable });
   }
 
   /** Like `scan`, but cheaper because it omits the values. */
@@ -535,21 +536,35 @@ export class DynamoClient {
     });
   }
 
-  /** Closes all connections and ends all watches. In-flight and later calls fail with the code aborted. */
+  /** Closes all connections and ends all watches and leases. In-flight and later calls fail with the code aborted. */
   close(): void {
+    this.#closed.abort();
+    this.#leaseClient?.close();
     this.#connections.close();
     this.#watchConnections.close();
     this.#watcher.close();
   }
 
   /**
-   * A queue slot is held per request rather than per update; otherwise merge functions that call the client
+   * A queue slot is held per request rather than per update; otherwise a function that calls the client
    * could deadlock.
    */
   #send(call: Call): Promise<CallResult> {
     // Many calls can share one signal, and Node.js warns about a leak above ten listeners.
     if (call.signal !== undefined) setMaxListeners(0, call.signal);
     return this.#queue.run(() => this.#caller.call(call), call);
+  }
+
+  /** Any response shows that the endpoint is running. Unlike those of calls, these connections are never all in use. */
+  async #probe(endpoint: string, timeoutMs: number): Promise<boolean> {
+    try {
+      const { headers } = this.#getHeaders();
+      const request = { method: "HEAD", path: "/v1/time", body: undefined, signal: undefined } as const;
+      await this.#watchConnections.send({ ...request, endpoint, headers, timeoutMs });
+      return true;
+    } catch {
+      return false;
+    }
   }
 
   #watch<T>(name: BucketKey, parse: (entry: Entry) => T, options: WatchOptions): Watch<T> {
@@ -568,13 +583,7 @@ export class DynamoClient {
 
   #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
     const result = parseReadResponse(response, { endpoint, requestId, writes: false });
-    return this.#resolvedEntry({ ...name, ...result, etag: getHeader(response, "etag") });
-  }
-
-  #resolvedEntry(fields: EntryFields): Entry {
-    const { resolve } = this.#options;
-    if (fields.siblings.length < 2 || resolve === undefined) return new Entry(fields);
-    return new Entry({ ...fields, resolved: resolveSiblings(resolve, fields.siblings) });
+    return new Entry({ ...name, ...result, etag: getHeader(response, "etag") });
   }
 
   /** Sends a GET that is not for a single key. */
@@ -651,12 +660,13 @@ export class DynamoClient {
 }
 
 /** The methods of DynamoClient for one key or item, bound to a bucket or collection and to default options. */
-abstract class View {
+abstract class View extends ForeignNames {
   readonly #bucket: Name;
   readonly #client: DynamoClient;
   readonly #options: UpdateOptions;
 
   constructor(client: DynamoClient, bucket: Name, options: UpdateOptions) {
+    super();
     this.#client = client;
     this.#bucket = bucket;
     this.#options = options;
@@ -664,11 +674,11 @@ abstract class View {
 
   protected abstract resolveKey(name: Name): Key;
 
-  get(key: Name, options?: GetOptions): Promise<Entry> {
+  get<T = Untyped>(key: Name, options?: GetOptions): Promise<Entry<T>> {
     return this.#client.get(this.#bucket, this.resolveKey(key), withDefaults("get", this.#options, options));
   }
 
-  watch(key: Name, options?: WatchOptions): Watch<Entry> {
+  watch<T = Untyped>(key: Name, options?: WatchOptions): Watch<Entry<T>> {
     return this.#client.watch(
       this.#bucket,
       this.resolveKey(key),
@@ -713,11 +723,11 @@ abstract class View {
     );
   }
 
-  update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
+  update<T = Untyped>(key: Name, change: Change<T>, options?: UpdateOptions): Promise<Entry<T>> {
     return this.#client.update(
       this.#bucket,
       this.resolveKey(key),
-      merge,
+      change,
       withDefaults("update", this.#options, options),
     );
   }
@@ -738,6 +748,15 @@ class Bucket extends View {
 
   keys(options?: KeysOptions): AsyncGenerator<Name, void, undefined> {
     return this.#client.keys(this.name, withDefaults("keys", this.#options, options));
+  }
+
+  entries<T = Untyped>(options?: EntriesOptions): AsyncGenerator<Entry<T>, void, undefined> {
+    return this.#client.entries(this.name, withDefaults("entries", this.#options, options));
+  }
+
+  /** The bucket's default options do not apply. */
+  lease(key: Name, options?: LeaseOptions): Promise<Lease> {
+    return this.#client.lease(this.name, key, options);
   }
 
   protected resolveKey(key: Name): Key {
@@ -834,37 +853,6 @@ function contextAfterWrite(response: HttpResponse, options: Condition): string {
   return getHeader(response, CONTEXT_HEADER) || (hasCondition(options) ? EMPTY_CONTEXT_TOKEN : "");
 }
 
-/** The options that give a merged value the times of its siblings, where `options` has no new ones. */
-function keptExpiry(siblings: readonly Sibling[], options: UpdateOptions): PutOptions {
-  if (siblings.length === 0 || options.ttlSeconds === 0) return {};
-  const hasTtl = (options.ttlSeconds ?? options.expires) !== undefined;
-  const hasMaxAge = (options.maxAgeSeconds ?? options.renewableUntil) !== undefined;
-  const { expires, renewableUntil } = latestExpiry(siblings);
-  // A value that never expires must not get the bucket's default TTL.
-  if (expires === undefined) return hasTtl || hasMaxAge ? {} : { ttlSeconds: 0 };
-  return { ...(hasTtl ? {} : { expires }), ...(hasMaxAge ? {} : { renewableUntil }) };
-}
-
-const NO_RETURN_MESSAGE = "the merge function returned undefined; return the new value, or NO_CHANGE";
 const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_QUEUE_TIMEOUT_MS = 30_000;
 const DEFAULT_MAX_CONCURRENCY = 64;
-/** The maximum number of read-merge-write attempts in one update. */
-const MAX_MERGES = 10;
-/** Of the atomic updates that compete for a key, only one succeeds at a time. */
-const MAX_ATOMIC_MERGES = 30;
-
-/**
- * Whether the key has no capacity for another sibling or a condition has failed, so that merging again will help. If
- * the write may have been applied, the application must decide, because a second merge could apply the change twice.
- */
-function needsNewRead(error: unknown, isAtomic: boolean): boolean {
-  if (!(error instanceof DynamoError) || error.maybeApplied) return false;
-  if (isAtomic) return error.code === "precondition_failed";
-  return error.code === "too_many_siblings" || error.code === "record_too_large";
-}
-
-function resolveSiblings(resolve: Resolve, siblings: readonly Sibling[]): Sibling {
-  const { bytes, contentType } = encodeValue(resolve(siblings), undefined);
-  return new Sibling({ bytes, contentType, modified: undefined, ...latestExpiry(siblings) });
-}

@@ -6,6 +6,7 @@ import {
   type PutDocumentOptions,
   type PutOptions,
   type ReadOptions,
+  type Untyped,
   type WatchOptions,
   withDefaults,
   type WriteOptions,
@@ -21,10 +22,6 @@ export type DocumentOperation =
   | { readonly op: "unset"; readonly path: Path }
   | { readonly op: "increment" | "take"; readonly path: Path; readonly by?: number | undefined }
   | { readonly op: "add" | "remove"; readonly path: Path; readonly members: readonly string[] };
-
-/** The type of a document for which the application has declared none. As with JSON.parse, any use compiles. */
-// oxlint-disable-next-line typescript/no-explicit-any
-export type Untyped = any;
 
 /** A document as one read has shown it. */
 export interface DocumentSnapshot<T> {

@@ -1,8 +1,8 @@
 import { bucketKind } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import { isObject, nameBytes, pathSegment } from "./http.ts";
-import type { BucketKey, Name } from "./options.ts";
-import { findRoundedNumber } from "./value.ts";
+import type { BucketKey, Name, Untyped } from "./options.ts";
+import { findRoundedNumber, isJsonType, isTextType } from "./value.ts";
 
 /** Entries and siblings, and their JSON representation in scans and exports. */
 
@@ -10,7 +10,7 @@ import { findRoundedNumber } from "./value.ts";
  * The result of reading a key: its siblings and the context that covers exactly those. Because the entry
  * carries the context, `put(entry, value)` replaces what was read and nothing else (Dynamo §4.4).
  */
-export class Entry {
+export class Entry<T = Untyped> {
   readonly bucket: string | Uint8Array;
   readonly key: string | Uint8Array;
   /** The sort key of an item. Undefined for a plain key. */
@@ -18,17 +18,13 @@ export class Entry {
   /**
    * Empty if the key was not found. Several siblings are concurrent versions that the reader must reconcile.
    */
-  readonly siblings: readonly Sibling[];
+  readonly siblings: readonly Sibling<T>[];
   /** Opaque causal context. A missing value has one too. Empty in a bucket of documents, which have none. */
   readonly context: string;
-  /**
-   * Identifies this state of the key, for `ifMatch`. A missing key has one too. Empty unless the entry comes from
-   * a get, a watch or a conditional write.
-   */
+  /** Identifies this state of the key, for `ifMatch`. A missing key has one too. */
   readonly etag: string;
   /** How many of the key's owners responded to the read. Undefined for an entry returned by a write. */
   readonly owners: OwnersResponded | undefined;
-  readonly #resolved: Sibling | undefined;
 
   constructor(fields: EntryFields) {
     this.bucket = fields.bucket;
@@ -38,7 +34,6 @@ export class Entry {
     this.context = fields.context;
     this.etag = fields.etag ?? "";
     this.owners = fields.owners;
-    this.#resolved = fields.resolved ?? (fields.siblings.length === 1 ? fields.siblings[0] : undefined);
   }
 
   get exists(): boolean {
@@ -50,17 +45,20 @@ export class Entry {
     return this.siblings.length > 1;
   }
 
-  /**
-   * The single value, or the resolver's merge of several; undefined if there is none. Throws DynamoError
-   * siblings_unresolved if there are several and the client has no resolver.
-   */
-  get current(): Sibling | undefined {
-    if (this.#resolved !== undefined || this.siblings.length === 0) return this.#resolved;
+  /** The only sibling, or undefined if there is none. Throws DynamoError siblings_unresolved if there are several. */
+  get current(): Sibling<T> | undefined {
+    if (!this.conflicted) return this.siblings[0];
     throw new DynamoError(
-      `key has ${this.siblings.length} concurrent values; merge them with update(bucket, key, merge), ` +
-        "or give the client a resolve function",
+      `${nameOf(this)} has ${this.siblings.length} concurrent values; read them from the entry's siblings, pass ` +
+        "update a merge option, as in { merge: (values) => values.flat() }, or overwrite them with put",
       { code: "siblings_unresolved" },
     );
+  }
+
+  /** The value of `current`: parsed JSON, a string for text, or else bytes. Undefined if the key has none. */
+  get value(): T | undefined {
+    const { current } = this;
+    return withKeyInErrors(this, () => current?.value);
   }
 
   /** The bytes of `current`. */
@@ -79,6 +77,31 @@ export class Entry {
     const { current } = this;
     return withKeyInErrors(this, () => current?.json());
   }
+
+  /** `entry + 1` and `${entry}` would otherwise yield "[object Object]", and a put would store that. */
+  [Symbol.toPrimitive](): never {
+    throw notAValue("an entry");
+  }
+
+  /** Shows the value in `console.log`, which does not evaluate getters. */
+  [Symbol.for("nodejs.util.inspect.custom")](): object {
+    const { bucket, key, sort, etag, siblings } = this;
+    const values = siblings.map((sibling) => {
+      try {
+        return sibling.value;
+      } catch {
+        return sibling.bytes;
+      }
+    });
+    const content = this.conflicted ? { siblings: values.map((value) => ({ value })) } : { value: values[0] };
+    return { bucket, key, ...(sort !== undefined && { sort }), ...content, etag };
+  }
+}
+
+function notAValue(subject: string): DynamoError {
+  return new DynamoError(`${subject} is neither a string nor a number; use its value`, {
+    code: "invalid_argument",
+  });
 }
 
 /** Throws DynamoError if the context is missing or empty, because a write without one would overwrite. */
@@ -103,14 +126,10 @@ export function assertNotDocument(bucket: Name): void {
 }
 
 /** Runs `read` and adds the bucket and key to the message of any unreadable_value error. */
-export function withKeyInErrors<T>(
-  { bucket, key, sort }: Pick<Entry, "bucket" | "key" | "sort">,
-  read: () => T,
-): T {
+export function withKeyInErrors<T>(target: BucketKey, read: () => T): T {
   const annotate = (error: unknown): unknown => {
     if (!(error instanceof DynamoError) || error.code !== "unreadable_value") return error;
-    const parts = sort === undefined ? [bucket, key] : [bucket, key, sort];
-    const name = parts.map((part) => (typeof part === "string" ? part : utf8.decode(part))).join("/");
+    const name = nameOf(target);
     if (error.message.startsWith(name)) return error;
     return new DynamoError(`${name}: ${error.message}`, { code: error.code, cause: error });
   };
@@ -124,9 +143,15 @@ export function withKeyInErrors<T>(
   }
 }
 
+/** For messages. */
+export function nameOf({ bucket, key, sort }: BucketKey): string {
+  const parts = sort === undefined ? [bucket, key] : [bucket, key, sort];
+  return parts.map((part) => (typeof part === "string" ? part : utf8.decode(part))).join("/");
+}
+
 const utf8 = new TextDecoder();
 
-export interface EntryFields {
+interface EntryFields {
   readonly bucket: string | Uint8Array;
   readonly key: string | Uint8Array;
   readonly sort?: string | Uint8Array | undefined;
@@ -134,7 +159,6 @@ export interface EntryFields {
   readonly context: string;
   readonly etag?: string;
   readonly owners?: OwnersResponded | undefined;
-  readonly resolved?: Sibling;
 }
 
 /** If a key was not found and fewer than R owners responded, it may exist on the owners that are down. */
@@ -144,7 +168,7 @@ export interface OwnersResponded {
 }
 
 /** One version of a key's value. Siblings are concurrent: neither writer had seen the other's write. */
-export class Sibling {
+export class Sibling<T = Untyped> {
   readonly bytes: Uint8Array;
   readonly contentType: string;
   /** The time of the write, by the median of the nodes' clocks. Undefined if the server did not report it. */
@@ -160,6 +184,16 @@ export class Sibling {
     this.modified = modified;
     this.expires = expires;
     this.renewableUntil = renewableUntil;
+  }
+
+  /** What was put, by its content type: parsed JSON, a string for text, or else the bytes. Throws like `json`. */
+  get value(): T {
+    if (isJsonType(this.contentType)) return this.json() as T;
+    return (isTextType(this.contentType) ? this.text() : this.bytes) as T;
+  }
+
+  [Symbol.toPrimitive](): never {
+    throw notAValue("a sibling");
   }
 
   /** Throws DynamoError unreadable_value if the bytes are not UTF-8. */
@@ -259,7 +293,8 @@ export function parseEntry(record: unknown): Entry | undefined {
   const siblings = record["siblings"].map(parseSibling);
   if (name === undefined || siblings.includes(undefined)) return undefined;
   const context = typeof record["context"] === "string" ? record["context"] : "";
-  return new Entry({ ...name, context, siblings: siblings as Sibling[] });
+  const etag = typeof record["etag"] === "string" ? record["etag"] : "";
+  return new Entry({ ...name, context, etag, siblings: siblings as Sibling[] });
 }
 
 /** Returns undefined if the JSON is malformed. An item must never be mistaken for its plain key. */

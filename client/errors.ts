@@ -54,7 +54,9 @@ export class DynamoError extends Error {
  * - client_busy: the call timed out in the client's queue and was not sent
  * - invalid_response: the response is not from a DynamoKV node; another program may be listening there
  * - unreadable_value: the value was read as JSON or text, but is not
- * - siblings_unresolved: the key has several values and the client has no resolver
+ * - siblings_unresolved: the key has several values, which need merging
+ * - lease_held: the lease was not released in time
+ * - lease_lost: the lease has ended before its release
  * - aborted: the caller's signal was aborted, or the client was closed
  */
 export type ClientErrorCode =
@@ -67,6 +69,8 @@ export type ClientErrorCode =
   | "invalid_response"
   | "unreadable_value"
   | "siblings_unresolved"
+  | "lease_held"
+  | "lease_lost"
   | "aborted";
 
 export interface DynamoErrorFields {

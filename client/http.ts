@@ -26,6 +26,13 @@ export interface HttpRequest {
   /** Counted from when the request is assigned a connection. Connecting may take the same time again. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
+  readonly watchdog?: Watchdog | undefined;
+}
+
+/** Consulted at intervals while a request is pending. If it finds the endpoint frozen, the request times out early. */
+export interface Watchdog {
+  readonly intervalMs: number;
+  readonly isFrozen: () => Promise<boolean>;
 }
 
 /**
@@ -162,6 +169,7 @@ class Attempt implements Dispatcher.DispatchHandler {
   readonly #request: HttpRequest;
   readonly #resolvers: Resolvers;
   readonly #timer: NodeJS.Timeout;
+  readonly #watchdogTimer: NodeJS.Timeout | undefined;
   readonly #chunks: Buffer[] = [];
   #head: Pick<HttpResponse, "status" | "headers"> = { status: 0, headers: {} };
   /** Set when the request is assigned a connection. Until then, nothing has been sent. */
@@ -172,6 +180,8 @@ class Attempt implements Dispatcher.DispatchHandler {
     this.#request = request;
     this.#resolvers = resolvers;
     this.#timer = setTimeout(this.#onTimeout, request.timeoutMs);
+    this.#watchdogTimer =
+      request.watchdog && setTimeout(() => void this.#checkEndpoint(), request.watchdog.intervalMs);
     request.signal?.addEventListener("abort", this.#onAbort, { once: true });
   }
 
@@ -215,9 +225,17 @@ class Attempt implements Dispatcher.DispatchHandler {
     this.#fail("timeout", `${endpoint} did not respond within ${Math.round(timeoutMs)} ms`);
   };
 
+  async #checkEndpoint(): Promise<void> {
+    const { endpoint, watchdog } = this.#request;
+    if (await watchdog!.isFrozen()) this.#fail("timeout", `${endpoint} has stopped responding`);
+    else if (!this.#isSettled) this.#watchdogTimer!.refresh();
+  }
+
   readonly #onAbort = (): void => this.#fail("aborted", "aborted by the caller");
 
   #fail(reason: TransportErrorReason, message: string, cause?: unknown): void {
+    // Once the response is complete, the connection may be serving another request.
+    if (this.#isSettled) return;
     const sent = this.#connection !== undefined;
     this.#settle(() => this.#resolvers.reject(new TransportError(reason, sent, message, cause)));
     this.#connection?.abort(new Error(message));
@@ -227,6 +245,7 @@ class Attempt implements Dispatcher.DispatchHandler {
     if (this.#isSettled) return;
     this.#isSettled = true;
     clearTimeout(this.#timer);
+    clearTimeout(this.#watchdogTimer);
     this.#request.signal?.removeEventListener("abort", this.#onAbort);
     notify();
   }

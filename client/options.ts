@@ -2,6 +2,10 @@ import { DynamoError } from "./errors.ts";
 
 // Per-call options of DynamoClient.
 
+/** The type of a value for which the application has declared none. As with JSON.parse, any use compiles. */
+// oxlint-disable-next-line typescript/no-explicit-any
+export type Untyped = any;
+
 /** A bucket or key name. A string stands for its UTF-8 bytes. */
 export type Name = string | Uint8Array;
 
@@ -105,8 +109,26 @@ export interface UpdateOptions extends Omit<
   PutOptions & GetOptions,
   RetryOption | keyof Condition | "ifNew"
 > {
-  /** Reads consistently, writes only if the key is unchanged, and otherwise starts over. */
+  /**
+   * Default: true. With false, the update needs no majority, but a concurrent one becomes a sibling, or in a
+   * last-write-wins bucket one of the two is lost.
+   */
   readonly atomic?: boolean | undefined;
+  /** Combines the values of several siblings into the one that the function receives, whatever their order. */
+  readonly merge?: ((values: Untyped[]) => unknown) | undefined;
+}
+
+export interface LeaseOptions {
+  /** How long the lease outlives a holder that has crashed, in integer seconds. Default: 10. */
+  readonly ttlSeconds?: number;
+  /** How long to wait while another holds the lease, from 0 to Infinity. Default: twice the TTL. */
+  readonly waitMs?: number;
+  /** Tells others who holds the lease. Default: the host name and the process ID. */
+  readonly holder?: string;
+  /** Called once, if the lease is lost before its release. */
+  readonly onLost?: (error: DynamoError) => void;
+  /** Aborts the wait. It has no effect on a lease that has been acquired. */
+  readonly signal?: AbortSignal;
 }
 
 type RetryOption = (typeof RETRY)[number];
@@ -117,7 +139,7 @@ type RetryOption = (typeof RETRY)[number];
  */
 export interface DocumentOptions extends Omit<
   UpdateOptions,
-  "contentType" | "modified" | "atomic" | "consistent"
+  "contentType" | "modified" | "atomic" | "merge" | "consistent"
 > {
   /** An update rejects with key_not_found instead of creating the document, and a put is refused. */
   readonly ifExists?: boolean | undefined;
@@ -197,6 +219,8 @@ export interface KeysOptions extends Omit<CallOptions, "requestId"> {
   readonly onProgress?: (progress: number) => void;
 }
 
+export type EntriesOptions = Omit<KeysOptions, "prefix" | "onProgress">;
+
 export interface ScanOptions extends CallOptions {
   /** Default: all buckets. */
   readonly bucket?: Name;
@@ -229,7 +253,6 @@ const OPTIONS = {
     "maxConcurrency",
     "queueTimeoutMs",
     "headers",
-    "resolve",
     "routing",
   ],
   get: [...CALL, ...READ, "consistent", "requestId"],
@@ -237,7 +260,8 @@ const OPTIONS = {
   put: [...CALL, ...READ, ...WRITE, ...VALUE, ...CONDITION, "ifNew", ...RETRY],
   delete: [...CALL, ...READ, ...WRITE, "ifMatch", ...RETRY],
   renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],
-  update: [...CALL, ...READ, ...WRITE, ...VALUE, "consistent", "atomic"],
+  update: [...CALL, ...READ, ...WRITE, ...VALUE, "consistent", "atomic", "merge"],
+  lease: ["ttlSeconds", "waitMs", "holder", "onLost", "signal"],
   document: [...CALL, ...READ, ...WRITE, ...EXPIRY, "ifExists"],
   "document.get": [...CALL, ...READ, "requestId"],
   "document.put": [...CALL, ...READ, ...WRITE, ...EXPIRY, ...RETRY],
@@ -245,6 +269,7 @@ const OPTIONS = {
   "document.delete": [...CALL, ...READ, ...WRITE, ...RETRY],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
+  entries: [...CALL, "r"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
   watchRange: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit", "onError"],
   deleteRange: [...CALL, "r", ...WRITE, "from", "to", "prefix", "all"],
@@ -280,9 +305,13 @@ export function assertOptions(call: CallKind, options: object): void {
     const { [name]: flag = false } = options as Record<string, unknown>;
     if (typeof flag !== "boolean") throw invalid(`needs true or false for ${name}`);
   }
+  for (const name of ["merge", "onLost", "onError", "onProgress"]) {
+    const { [name]: callback } = options as Record<string, unknown>;
+    if (callback !== undefined && typeof callback !== "function")
+      throw invalid(`needs a function for ${name}`);
+  }
   const { ifMatch = "*" } = options as Condition;
-  if (typeof ifMatch !== "string" || ifMatch === "")
-    throw invalid("needs an ETag for ifMatch, which only a get, a watch or a conditional write returns");
+  if (typeof ifMatch !== "string" || ifMatch === "") throw invalid("needs the etag of an entry for ifMatch");
   // Under a new request ID, the retry would be applied again. The puts of a batch can have their own IDs.
   const { attempt = 1, requestId } = options as WriteOptions;
   if (attempt > 1 && !requestId && call !== "batch")

@@ -1,4 +1,4 @@
-import { type Entry, type EntryFields, decodeName, parseEntry } from "./entry.ts";
+import { type Entry, decodeName, parseEntry } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { buildQuery, isObject, parseJson, pathSegment, type RequestMeta } from "./http.ts";
 import type {
@@ -47,24 +47,15 @@ export class Ranges {
   readonly #collection: BucketKey;
   readonly #send: SendRange;
   readonly #watch: WatchRange;
-  readonly #resolve: (fields: EntryFields) => Entry;
 
-  /** `resolve` applies the client's resolver to the siblings. */
-  constructor(
-    collection: BucketKey,
-    send: SendRange,
-    watch: WatchRange,
-    resolve: (fields: EntryFields) => Entry,
-  ) {
+  constructor(collection: BucketKey, send: SendRange, watch: WatchRange) {
     this.#collection = collection;
     this.#send = send;
     this.#watch = watch;
-    this.#resolve = resolve;
   }
 
-  async *entries(options: RangeOptions): AsyncGenerator<Entry, void, undefined> {
-    for await (const entry of this.#read(options, {}, (result) => parseRangePage(this.#collection, result)))
-      yield entry.conflicted ? this.#resolve(entry) : entry;
+  entries(options: RangeOptions): AsyncGenerator<Entry, void, undefined> {
+    return this.#read(options, {}, (result) => parseRangePage(this.#collection, result));
   }
 
   watch(options: WatchRangeOptions): Watch<WatchedRange> {
@@ -72,7 +63,7 @@ export class Ranges {
     const parse = (result: WatchResult): WatchedRange => {
       const { items, next } = parseRangePage(this.#collection, { ...result, writes: false });
       return {
-        items: items.map((entry) => (entry.conflicted ? this.#resolve(entry) : entry)),
+        items,
         truncated: next !== undefined && items.length < limit,
       };
     };

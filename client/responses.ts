@@ -23,6 +23,7 @@ import {
   errorFromResponse,
   getHeader,
   isObject,
+  nameBytes,
   parseJson,
   pathSegment,
   buildQuery,
@@ -30,6 +31,7 @@ import {
 import {
   assertOptions,
   type CallOptions,
+  type EntriesOptions,
   type KeysOptions,
   type Name,
   type BucketKey,
@@ -171,6 +173,18 @@ export class Scanner {
       const { items, progress, next } = parseKeyPage(result.response, result);
       yield* items;
       onProgress?.(progress);
+      after = next;
+    } while (after !== undefined);
+  }
+
+  async *entries(bucket: Name, options: EntriesOptions): AsyncGenerator<Entry, void, undefined> {
+    assertOptions("entries", options);
+    // An undefined bucket would scan them all.
+    nameBytes(bucket, "bucket");
+    let after: string | undefined;
+    do {
+      const { items, next } = await this.records({ ...options, bucket, after });
+      yield* items.filter(({ sort }) => sort === undefined);
       after = next;
     } while (after !== undefined);
   }

@@ -84,6 +84,9 @@ export interface RetryingCallerDeps {
 const QUICK_RETRIES = 3;
 /** How often a call corrects the clock and sends a refused write again. These do not count as retries. */
 const MAX_RESTAMPS = 3;
+/** How often a pending attempt checks whether its endpoint is frozen. */
+const CALL_CHECK_MS = 150;
+const WATCH_CHECK_MS = 1_000;
 
 export class RetryingCaller {
   readonly #deps: RetryingCallerDeps;
@@ -117,6 +120,7 @@ export class RetryingCaller {
         { ...call, headers },
         {
           endpoint,
+          tried,
           deadlineMs,
           retriesLeft: this.#limits.retries - retry,
         },
@@ -150,11 +154,14 @@ export class RetryingCaller {
 
   async #attempt(
     call: Call,
-    attempt: { endpoint: string; deadlineMs: number; retriesLeft: number },
+    attempt: { endpoint: string; tried: readonly string[]; deadlineMs: number; retriesLeft: number },
   ): Promise<HttpResponse | DynamoError> {
-    const { endpoint, deadlineMs, retriesLeft } = attempt;
+    const { endpoint, tried, deadlineMs, retriesLeft } = attempt;
     const remainingMs = Math.max(1, deadlineMs - performance.now());
-    const timeoutMs = attemptTimeoutMs({ remainingMs, retriesLeft });
+    const timeoutMs =
+      retriesLeft === 0 || this.#deps.pool.isLastResponsive(endpoint)
+        ? remainingMs
+        : leaveTimeForRetry(remainingMs);
     // Give the node a slightly shorter timeout than ours, so that its response, with maybeApplied, arrives in
     // time.
     const serverMs = Math.max(1, Math.floor(timeoutMs * 0.95));
@@ -164,7 +171,11 @@ export class RetryingCaller {
     try {
       const { method, body, signal } = call;
       const { headers, fallback } = this.#deps.getHeaders();
-      const request = { method, endpoint, path: `${call.path}?${query}`, body, signal };
+      const intervalMs = waitMs === undefined ? CALL_CHECK_MS : WATCH_CHECK_MS;
+      const isFrozen = () =>
+        this.#deps.pool.isFrozen(endpoint, { preferred: call.preferred, tried }, intervalMs);
+      const watchdog = retriesLeft > 0 ? { intervalMs, isFrozen } : undefined;
+      const request = { method, endpoint, path: `${call.path}?${query}`, body, signal, watchdog };
       const sentMs = performance.now();
       let response = await this.#deps.connections.send({
         ...request,
@@ -186,13 +197,13 @@ export class RetryingCaller {
       return error ?? response;
     } catch (cause) {
       if (!(cause instanceof TransportError)) throw cause;
-      if (cause.reason !== "aborted") this.#markDown(endpoint);
+      if (cause.reason !== "aborted") this.#markDown(endpoint, cause.reason === "timeout");
       return errorFromTransport(cause, { ...call, endpoint });
     }
   }
 
-  #markDown(endpoint: string): void {
-    this.#deps.pool.markDown(endpoint, performance.now());
+  #markDown(endpoint: string, isSilent = false): void {
+    this.#deps.pool.markDown(endpoint, performance.now(), isSilent);
     this.#deps.onEndpointDown();
   }
 
@@ -344,18 +355,9 @@ export function pause(durationMs: number, signal: AbortSignal | undefined): Prom
   });
 }
 
-/**
- * The timeout for one attempt: half of the remaining time, so that an unresponsive node leaves time to try
- * another. The last attempt gets all of it.
- */
-function attemptTimeoutMs({
-  remainingMs,
-  retriesLeft,
-}: {
-  remainingMs: number;
-  retriesLeft: number;
-}): number {
-  return retriesLeft > 0 ? Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), remainingMs / 2) : remainingMs;
+/** A request can be stuck on a node that answers probes, or behind a proxy. */
+function leaveTimeForRetry(remainingMs: number): number {
+  return Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), remainingMs / 2);
 }
 
 export const MIN_ATTEMPT_MS = 50;

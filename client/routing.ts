@@ -4,25 +4,41 @@ import { DynamoError } from "./errors.ts";
 
 /** Chooses the endpoint for each request, from endpoint health and the cached routing table. */
 
+/** Sends a trivial request, and resolves with whether any response arrived in time. */
+type Probe = (endpoint: string, timeoutMs: number) => Promise<boolean>;
+
+interface Health {
+  /** Consecutive failures. */
+  failures: number;
+  cooldownUntilMs: number;
+  /** Whether a request has timed out since the last response. */
+  isSilent: boolean;
+  respondedMs: number;
+  /** The check that is in progress, which all pending requests share. */
+  isFrozen: Promise<boolean> | undefined;
+}
+
 /**
  * Picks the next endpoint to try.
  *
  * - An endpoint that failed to respond is put in cooldown, which doubles with each consecutive failure. After
- *   the cooldown, a single request probes it before others follow.
+ *   the cooldown, a single request tries it before others follow. After a timeout that would be expensive, so
+ *   calls avoid the endpoint until it has answered a probe.
  * - Preferred endpoints (the key's owners, see RoutingTableCache) come first, then the rest round-robin.
  * - An endpoint in cooldown is still used if no other is left, so a call never fails because of the client's
  *   own bookkeeping.
  */
 export class EndpointPool {
   readonly #configured: readonly string[];
-  readonly #cooldowns = new Map<string, { failures: number; untilMs: number }>();
+  readonly #probe: Probe;
+  readonly #health = new Map<string, Health>();
   #nextIndex: number;
 
   /**
    * @param startIndex where the round-robin starts; random, so that clients do not all start at the first
    * node
    */
-  constructor(endpoints: readonly string[], startIndex: number) {
+  constructor(endpoints: readonly string[], startIndex: number, probe: Probe) {
     if (!Array.isArray(endpoints) || endpoints.length === 0) {
       throw new DynamoError('endpoints must be a list, such as ["http://127.0.0.1:8081"]', {
         code: "invalid_argument",
@@ -30,6 +46,7 @@ export class EndpointPool {
     }
     this.#configured = endpoints.map(parseEndpoint);
     this.#nextIndex = startIndex;
+    this.#probe = probe;
   }
 
   get configured(): readonly string[] {
@@ -39,12 +56,18 @@ export class EndpointPool {
   /** @param tried the endpoints that this call has already tried, oldest first */
   pick(preferred: readonly string[], tried: readonly string[], nowMs: number): string {
     const candidates = [...preferred, ...this.#rotated().filter((endpoint) => !preferred.includes(endpoint))];
+    if (candidates.length > 1) for (const endpoint of candidates) this.#probeIfDue(endpoint, nowMs);
     const untried = candidates.filter((endpoint) => !tried.includes(endpoint));
-    const available = untried.find((endpoint) => this.#isAvailable(endpoint, nowMs));
     const picked =
-      available ?? untried[0] ?? tried.find((endpoint) => candidates.includes(endpoint)) ?? candidates[0]!;
-    const cooldown = this.#cooldowns.get(picked);
-    if (cooldown !== undefined) cooldown.untilMs = Math.max(cooldown.untilMs, nowMs + PROBE_MS);
+      untried.find((endpoint) => this.#isAvailable(endpoint, nowMs)) ??
+      untried.find((endpoint) => !this.#healthOf(endpoint).isSilent) ??
+      // Another attempt on a node that has responded is more promising than the first on a silent one.
+      tried.find((endpoint) => candidates.includes(endpoint) && this.#isAvailable(endpoint, nowMs)) ??
+      untried[0] ??
+      tried.find((endpoint) => candidates.includes(endpoint)) ??
+      candidates[0]!;
+    const health = this.#healthOf(picked);
+    if (health.failures > 0) health.cooldownUntilMs = Math.max(health.cooldownUntilMs, nowMs + TRIAL_MS);
     return picked;
   }
 
@@ -52,22 +75,92 @@ export class EndpointPool {
     return this.#configured.some((endpoint) => !tried.includes(endpoint));
   }
 
-  markUp(endpoint: string): void {
-    this.#cooldowns.delete(endpoint);
+  /** Whether there are other endpoints, and all of them are silent. */
+  isLastResponsive(endpoint: string): boolean {
+    const others = this.#configured.filter((each) => each !== endpoint);
+    return others.length > 0 && others.every((each) => this.#healthOf(each).isSilent);
   }
 
-  markDown(endpoint: string, nowMs: number): void {
-    const failures = (this.#cooldowns.get(endpoint)?.failures ?? 0) + 1;
-    this.#cooldowns.set(endpoint, {
-      failures,
-      untilMs: nowMs + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS * 2 ** (failures - 1)),
+  markUp(endpoint: string): void {
+    const health = this.#healthOf(endpoint);
+    Object.assign(health, {
+      failures: 0,
+      cooldownUntilMs: 0,
+      isSilent: false,
+      respondedMs: performance.now(),
     });
-    if (this.#cooldowns.size > MAX_COOLDOWNS) this.#cooldowns.delete(this.#cooldowns.keys().next().value!);
+  }
+
+  markDown(endpoint: string, nowMs: number, isSilent = false): void {
+    const health = this.#healthOf(endpoint);
+    health.cooldownUntilMs =
+      nowMs + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS * 2 ** (isSilent ? 0 : health.failures));
+    health.failures += 1;
+    health.isSilent = isSilent;
+  }
+
+  /**
+   * Whether a pending attempt should move on, because its endpoint has sent nothing for `quietMs` and does not answer
+   * a probe, although another one does. No fixed timeout could tell that from a slow request, a distant cluster or a stall
+   * of this process, where a retry only adds load.
+   */
+  async isFrozen(
+    endpoint: string,
+    { preferred, tried }: { readonly preferred: readonly string[]; readonly tried: readonly string[] },
+    quietMs: number,
+  ): Promise<boolean> {
+    const [health, nowMs] = [this.#healthOf(endpoint), performance.now()];
+    const other = [...preferred, ...this.#configured].find(
+      (each) => each !== endpoint && !tried.includes(each) && this.#isAvailable(each, nowMs),
+    );
+    if (other === undefined || nowMs - health.respondedMs < quietMs) return false;
+    health.isFrozen ??= this.#compare(endpoint, other).finally(() => (health.isFrozen = undefined));
+    return health.isFrozen;
+  }
+
+  async #compare(suspect: string, other: string): Promise<boolean> {
+    const suspectedMs = performance.now();
+    if (await this.#responds(suspect, FIRST_PROBE_MS)) return false;
+    const startedMs = performance.now();
+    if (!(await this.#responds(other, MAX_PROBE_MS))) {
+      this.markDown(other, performance.now());
+      return false;
+    }
+    await this.#responds(suspect, Math.max(SECOND_PROBE_MS, 4 * (performance.now() - startedMs)));
+    return this.#healthOf(suspect).respondedMs < suspectedMs;
+  }
+
+  #probeIfDue(endpoint: string, nowMs: number): void {
+    const health = this.#healthOf(endpoint);
+    if (!health.isSilent || nowMs < health.cooldownUntilMs) return;
+    health.cooldownUntilMs = nowMs + 2 * MAX_PROBE_MS;
+    void this.#responds(endpoint, MAX_PROBE_MS);
+  }
+
+  async #responds(endpoint: string, timeoutMs: number): Promise<boolean> {
+    const hasResponded = await this.#probe(endpoint, timeoutMs);
+    if (hasResponded) this.markUp(endpoint);
+    return hasResponded;
   }
 
   #isAvailable(endpoint: string, nowMs: number): boolean {
-    const cooldown = this.#cooldowns.get(endpoint);
-    return cooldown === undefined || nowMs >= cooldown.untilMs;
+    const { isSilent, cooldownUntilMs } = this.#healthOf(endpoint);
+    return !isSilent && nowMs >= cooldownUntilMs;
+  }
+
+  #healthOf(endpoint: string): Health {
+    let health = this.#health.get(endpoint);
+    if (health !== undefined) return health;
+    health = {
+      failures: 0,
+      cooldownUntilMs: 0,
+      isSilent: false,
+      respondedMs: -Infinity,
+      isFrozen: undefined,
+    };
+    this.#health.set(endpoint, health);
+    if (this.#health.size > MAX_ENDPOINTS) this.#health.delete(this.#health.keys().next().value!);
+    return health;
   }
 
   #rotated(): string[] {
@@ -78,9 +171,13 @@ export class EndpointPool {
 
 const MIN_COOLDOWN_MS = 200;
 const MAX_COOLDOWN_MS = 10_000;
-const PROBE_MS = 500;
+/** How long other calls stay away while one tries an endpoint after its cooldown. */
+const TRIAL_MS = 500;
+const FIRST_PROBE_MS = 100;
+const SECOND_PROBE_MS = 200;
+const MAX_PROBE_MS = 1_000;
 /** Bounds memory as the addresses in the routing table change. */
-const MAX_COOLDOWNS = 1_024;
+const MAX_ENDPOINTS = 1_024;
 
 /**
  * Normalizes an endpoint to `http://host:port` with an optional path and no trailing slash. A bare

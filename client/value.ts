@@ -1,5 +1,5 @@
 import { DynamoError } from "./errors.ts";
-import { LONE_SURROGATE, parseJson } from "./http.ts";
+import { LONE_SURROGATE } from "./http.ts";
 
 /**
  * Converts between application values and the bytes that the server stores. Whatever a conversion would
@@ -82,6 +82,8 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
     if (Object.keys(value).length > items.length) throw reject("an array with properties", "Use an object.");
     json = `[${items.join()}]`;
   } else if (isPlain(value)) {
+    // What `{ ...entry, field }` leaves.
+    if (ENTRY_FIELDS.every((field) => field in value)) throw reject("a copy of an Entry", USE_VALUE);
     const fields = Object.entries(value)
       .filter(([, field]) => field !== undefined)
       .map(([name, field]) => `${JSON.stringify(name)}:${toJson(field, `${path}.${name}`, ancestors)}`);
@@ -94,6 +96,8 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
   ancestors.delete(value);
   return json;
 }
+
+const ENTRY_FIELDS = ["siblings", "context", "etag", "owners", "bucket", "key", "sort"];
 
 /** Node.js 20 lacks it. What JSON.rawJSON returns would otherwise pass for an object with the field rawJSON. */
 const { isRawJSON } = JSON as { isRawJSON?: (value: unknown) => boolean };
@@ -109,13 +113,15 @@ function isPlain(value: object): boolean {
 }
 
 const USE_NULL = "Use null or a string.";
+const USE_VALUE = "Use its value.";
 const SUGGESTIONS: Readonly<Record<string, string>> = {
   Set: "Use an array.",
   Map: "Use Object.fromEntries(map).",
   Promise: "Is an await missing?",
   ArrayBuffer: "Wrap it: new Uint8Array(buffer).",
   Uint8Array: "Store bytes as a separate value, or encode them as text.",
-  Sibling: "Use its json(), text() or bytes.",
+  Entry: USE_VALUE,
+  Sibling: USE_VALUE,
 };
 
 function invalidValue(message: string, cause?: unknown): DynamoError {
@@ -144,12 +150,11 @@ function isRounded(token: string): boolean {
 const MAX_DOUBLE_DIGITS = 17;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
-/** Returns the content type of the replaced siblings, if they agree on it and it can describe `value`. */
-export function keptContentType(siblings: readonly EncodedValue[], value: Value): string | undefined {
-  const [kept, ...others] = new Set(siblings.map(({ contentType }) => contentType));
-  if (kept === undefined || others.length > 0) return undefined;
-  if (!(value instanceof Uint8Array) && /charset=(?!"?utf-?8)/i.test(kept)) return undefined;
-  const isJsonType = /^[^;]*[/+]json\s*(?:;|$)/i.test(kept);
-  if (typeof value !== "string" && !(value instanceof Uint8Array)) return isJsonType ? kept : undefined;
-  return !isJsonType || parseJson(Buffer.from(value)) !== undefined ? kept : undefined;
+export function isJsonType(contentType: string): boolean {
+  return /^[^;]*[/+]json\s*(?:;|$)/i.test(contentType);
+}
+
+/** Whether the content type is one for text in UTF-8. */
+export function isTextType(contentType: string): boolean {
+  return /^text\//i.test(contentType) && !/charset=(?!"?utf-?8)/i.test(contentType);
 }

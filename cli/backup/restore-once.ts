@@ -47,6 +47,6 @@ export class RestoreRecord {
 
   async write(run: RestoreRun): Promise<void> {
     const options = { w: this.#quorum, pw: this.#quorum };
-    await withRetries(() => this.#client.update(RESTORE_BUCKET, this.#key, () => run, options));
+    await withRetries(() => this.#client.put(RESTORE_BUCKET, this.#key, run, options));
   }
 }

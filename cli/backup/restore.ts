@@ -242,7 +242,7 @@ export class KeyRestore {
       };
     };
     try {
-      await client.update(RESTORE_BUCKET, this.#key, snapshot, { ttlSeconds: CHECKPOINT_TTL_SECONDS });
+      await client.put(RESTORE_BUCKET, this.#key, snapshot(), { ttlSeconds: CHECKPOINT_TTL_SECONDS });
       this.#hasCheckpoint = true;
     } catch (error) {
       if (error instanceof DynamoError && error.maybeApplied) this.#hasCheckpoint = true;

@@ -107,7 +107,7 @@ describe("the dynamokv npm package", function () {
     try {
       for (const key of ["..", "a/b?c", "%2e", Uint8Array.of(0xff, 0)]) {
         await client.putBlind("proxied", key, "x");
-        await client.update("proxied", key, ([sibling]) => `${sibling!.text()}y`);
+        await client.update("proxied", key, (text) => `${text}y`);
         expect((await client.get("proxied", key)).text()).to.equal("xy");
         await client.delete("proxied", key);
         expect((await client.get("proxied", key)).exists).to.equal(false);

@@ -138,5 +138,5 @@ async function takeScreenshots(page: Page, state: string): Promise<void> {
 /** Generates background load. Errors are ignored because the screenshots should show them. */
 async function generateLoad(): Promise<void> {
   for (let i = 0; !shutdown.signal.aborted; i++)
-    await Promise.allSettled([client.update("sessions", `user-${i}`, () => i), sleep(PAUSE_MS)]);
+    await Promise.allSettled([client.put("sessions", `user-${i}`, i), sleep(PAUSE_MS)]);
 }

@@ -251,11 +251,11 @@ describe("examples on a three-node cluster", function () {
         try {
           for (const key of ["..", "../../../../x", "a//b+c", "a/b?c", "%2e", "ü"]) {
             await client.putBlind(name, key, "x");
-            await client.update(name, key, ([sibling]) => `${sibling!.text()}y`);
+            await client.update(name, key, (text) => `${text}y`);
             expect((await client.get(name, key)).text(), key).to.equal("xy");
           }
           for (const count of [1, 2]) {
-            await client.update(name, "atomic", ([sibling]) => `${sibling?.text() ?? ""}x`, { atomic: true });
+            await client.update(name, "atomic", (text = "") => `${text}x`);
             expect((await client.get(name, "atomic", { consistent: true })).text()).to.have.length(count);
           }
           const { port, pathname } = new URL(`${endpoint}/v1/ring`);

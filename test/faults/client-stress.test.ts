@@ -44,8 +44,8 @@ describe("the client under stress", function () {
   it("loses none of 300 concurrent updates to one key from three processes", async () => {
     const addHundredItems = (from: number): Promise<string> =>
       runProgram(`
-        const add = (item) => client.update("carts", "busy", (siblings) =>
-          [...new Set([...siblings.flatMap((sibling) => sibling.json()), item])]);
+        const add = (item) => client.update("carts", "busy", (items = []) => [...new Set([...items, item])],
+          { atomic: false, merge: (lists) => lists.flat() });
         await Promise.all(Array.from({ length: 100 }, (_, i) => add(${from} + i)));`);
     await Promise.all([0, 100, 200].map(addHundredItems));
     const client = new DynamoClient({ endpoints });

@@ -47,7 +47,7 @@ describe("faults: restores", function () {
     };
     for (const { op, bucket, key } of operations) {
       if (op === "put") puts += 1;
-      if (op === "put" && key === "raced") await target.update(bucket, key, () => "new");
+      if (op === "put" && key === "raced") await target.put(bucket, key, "new");
     }
     const upstream = http.request(
       targetUrls[0]! + url,
@@ -109,7 +109,7 @@ describe("faults: restores", function () {
             isLww ? ["new"] : ["new", "old"],
           ],
         );
-        await target.update(bucket, "changed", () => "new");
+        await target.put(bucket, "changed", "new");
         await target.delete(await target.get(bucket, "deleted"));
       }
       const readExpiry = async (client: DynamoClient): Promise<number> =>

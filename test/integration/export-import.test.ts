@@ -139,13 +139,13 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     await importValues("one");
     expect(await importValues("one", "two")).to.equal("imported 1 keys\n");
     expect((await clients.to.get("half", "k")).siblings).to.have.length(2);
-    await clients.to.update("half", "k", () => "one", { contentType: "text/plain" });
+    await clients.to.put("half", "k", "one", { contentType: "text/plain" });
     expect(await importValues("one", "two")).to.include("1 skipped: different values");
     await clients.to.delete("half", "k");
   });
 
   it("a repeated import does not resurrect merged or deleted values", async () => {
-    await clients.to.update("even", "k/0", () => "merged");
+    await clients.to.put("even", "k/0", "merged");
     await clients.to.delete("odd", "k/5");
     const { out } = expectCode(await run("to", ["import", file, "-o", "json"]), 0);
     expect(JSON.parse(out)).to.include({ stored: 0, same: KEYS - 2, changed: 1, deleted: 1 });

@@ -137,8 +137,8 @@ describe("local cluster of three nodes", () => {
       const work = keys.map(async (key, i) => {
         await new Promise((resolve) => setTimeout(resolve, i * 20));
         await client.putBlind("demo", key, { i });
-        const entry = await client.update("demo", key, ([written]) => ({
-          ...(written!.json() as object),
+        const entry = await client.update("demo", key, (value: object | undefined) => ({
+          ...value,
           seen: true,
         }));
         expect(entry.json()).to.deep.equal({ i, seen: true });

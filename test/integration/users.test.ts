@@ -70,7 +70,7 @@ describe("cluster: users on three nodes", () => {
     process.env["SERVICE_BINDING_ROOT"] = root;
     const client = DynamoClient.fromBinding();
     delete process.env["SERVICE_BINDING_ROOT"];
-    await client.update("carts-1", "bound", () => "node");
+    await client.put("carts-1", "bound", "node");
     expect((await client.get("carts-1", "bound")).text()).to.equal("node");
     client.close();
   });

@@ -205,7 +205,7 @@ describe("kubernetes: a mistake and a fault at the same time", function () {
           NAME,
           `import { DynamoClient } from "/app/dist/client/client.js";
           const client = DynamoClient.fromBinding();
-          await client.update("carts", "ada", () => "${value}", { contentType: "text/plain" });
+          await client.put("carts", "ada", "${value}", { contentType: "text/plain" });
           client.close();`,
         );
       await inNode("put", "carts", "ada", "monday");

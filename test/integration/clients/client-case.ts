@@ -25,7 +25,8 @@ export interface Addresses {
 export interface Step {
   /**
    * "put", "delete" and "batchPut" write an entry, and "putKey" and "deleteKey" write by name. "update" adds items
-   * to a list, and "replace" is an update that returns `value`.
+   * to a list, "replace" is an update that returns `value`, and "change" one that applies `function`. "lease"
+   * acquires the lease of the key without waiting, and "release" and "awaitLoss" act on the one saved as `from`.
    */
   readonly do:
     | "get"
@@ -39,6 +40,12 @@ export interface Step {
     | "renew"
     | "update"
     | "replace"
+    | "change"
+    | "lease"
+    | "release"
+    | "awaitLoss"
+    | "sleep"
+    | "entries"
     | "keys"
     | "batch"
     | "range"
@@ -60,6 +67,14 @@ export interface Step {
   /** Whether the first result of a range watch is expected to be cut short. */
   readonly truncated?: true;
   readonly value?: Content;
+  /** Each is written as a newcomer to that language would. "slip" changes a list, and returns a number. */
+  readonly function?: "increment" | "identity" | "slip";
+  /** The expected `value` of the returned entry. */
+  readonly hasValue?: Content;
+  /** The saved entry whose ETag the returned one is expected to have. */
+  readonly hasEtagOf?: string;
+  /** The expected fencing token of a lease. */
+  readonly token?: number;
   /**
    * A method of a document with its arguments, and the expected result. For `read` and `watch` that is the first
    * value.
@@ -89,7 +104,7 @@ export interface Step {
   readonly options?: Readonly<Record<string, unknown>>;
   /** Passes the ETag of the entry with this name as `ifMatch`. */
   readonly ifMatch?: string;
-  /** The TTL of a put or a renewal, in seconds. */
+  /** The TTL of a put, a renewal or a lease, or the duration of a sleep, in seconds. */
   readonly ttl?: number;
   readonly maxAge?: number;
   readonly contentType?: string;
@@ -125,7 +140,7 @@ export interface Step {
 export type Content =
   | string
   | { readonly hex: string }
-  | { readonly json: JsonObject }
+  | { readonly json: JsonObject | number }
   | { readonly long: number }
   | { readonly items: number };
 

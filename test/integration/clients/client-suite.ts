@@ -88,21 +88,21 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(later).to.deep.equal([stamp, stamp, undefined]);
     });
 
-    it("an update merges again if the key has too many siblings", async () => {
+    it("a plain update starts over if the key has too many siblings", async () => {
       const missing = { siblings: [], context: "c", owners: { responded: 2, total: 3 } };
       const node = await ScriptedServer.start(({ method, headers }, count) => {
         if (method === "PUT")
           return count === 2 ? errorResponse(409, { code: "too_many_siblings" }) : written;
         return headers.accept === SIBLINGS_TYPE ? { status: 200, body: JSON.stringify(missing) } : noValue();
       });
-      const steps = [{ do: "update", key: "k", items: 1 }] as const;
+      const steps = [{ do: "update", key: "k", items: 1, options: { atomic: false } }] as const;
       await runner
         .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
         .finally(() => void node.stop());
       expect(node.requests.map(({ method }) => method)).to.deep.equal(["GET", "PUT", "GET", "PUT"]);
     });
 
-    it("an atomic update starts over after a failed condition, even of a retry, but not after an unknown outcome", async () => {
+    it("an update starts over after a failed condition, even of a retry, but not after an unknown outcome", async () => {
       const missing = { siblings: [], context: "c", owners: { responded: 2, total: 3 } };
       const node = await ScriptedServer.start(({ method, headers }, count) => {
         if (count === 2 || count === 5) return "hang_up";
@@ -118,7 +118,6 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
           do: "update",
           key: "k",
           items: 1,
-          options: { atomic: true },
           fails: "outcome_unknown",
           maybeApplied: true,
         },
@@ -133,6 +132,39 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(id).to.equal(sameId).and.not.equal(newId);
       const [stamp, sameStamp] = sentHeader("x-dynamo-first-sent-ms");
       expect(stamp).to.be.a("string").and.equal(sameStamp);
+    });
+
+    const gets = (count: number) =>
+      Array.from({ length: count }, () => ({ do: "get", key: "unset" }) as const);
+    /** So long that the test would time out before an attempt does. */
+    const endless = { bucket: "b", timeoutMs: 3_600_000 };
+
+    it("one call finds a frozen node, and the others avoid it until it responds again", async () => {
+      const node = await ScriptedServer.start(() => (node.answersProbes ? "hang_up" : "no_response"));
+      node.answersProbes = false;
+      const job = { ...endless, endpoints: [node.endpoint, addresses.cluster[0]!] };
+      try {
+        await runner.run({ ...job, steps: [...gets(4), { do: "sleep", ttl: 1 }, ...gets(4)] });
+        expect(node.requests).to.have.length(1);
+        node.answersProbes = true;
+        while (node.requests.length === 1) await runner.run({ ...job, steps: gets(1) });
+      } finally {
+        await node.stop();
+      }
+    });
+
+    it("a slow request is not repeated, whether its node answers probes or no node does", async () => {
+      for (const answersProbes of [true, false]) {
+        const servers = await Promise.all(
+          [1, 2].map(() => ScriptedServer.start(() => pause(1_600, written))),
+        );
+        for (const server of servers) server.answersProbes = answersProbes;
+        const endpoints = servers.map(({ endpoint }) => endpoint);
+        await runner
+          .run({ ...endless, endpoints, steps: [{ do: "putKey", key: "k" }] })
+          .finally(() => servers.forEach((server) => void server.stop()));
+        expect(servers.flatMap(({ requests }) => requests)).to.have.length(1);
+      }
     });
 
     it("watches that have used up their retries leave those of a write", async () => {

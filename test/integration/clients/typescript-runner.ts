@@ -1,5 +1,7 @@
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient, type Watch } from "../../../client/client.ts";
+import { type Change, DynamoClient, type Lease, type Watch } from "../../../client/client.ts";
 import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { keyOf } from "../../../client/options.ts";
@@ -15,6 +17,7 @@ export class TypeScriptRunner implements ClientRunner {
     const client = this.#clients.get(clientKey) ?? new DynamoClient({ endpoints, timeoutMs });
     this.#clients.set(clientKey, client);
     const savedEntries = new Map<string, Entry>();
+    const leases = new Map<string, Lease>();
     let entry: Entry | undefined;
     let retry: Step["options"];
     for (const step of steps) {
@@ -24,7 +27,7 @@ export class TypeScriptRunner implements ClientRunner {
         ...(step.ifMatch !== undefined && { ifMatch: savedEntries.get(step.ifMatch)!.etag }),
       };
       try {
-        entry = await runStep({ ...step, options }, { client, bucket, target });
+        entry = await runStep({ ...step, options }, { client, bucket, target, leases });
       } catch (error) {
         if (!(error instanceof DynamoError) || step.fails === undefined) throw error;
         const { code, maybeApplied, requestId, firstSentMs } = error;
@@ -36,6 +39,9 @@ export class TypeScriptRunner implements ClientRunner {
       }
       expect(step.fails, "the step should have failed").to.equal(undefined);
       if (step.as !== undefined) savedEntries.set(step.as, entry);
+      if (step.hasValue !== undefined) expect(entry.value).to.deep.equal(valueOf(step.hasValue));
+      if (step.hasEtagOf !== undefined)
+        expect(entry.etag).to.equal(savedEntries.get(step.hasEtagOf)!.etag).and.not.equal("");
       if (step.expires !== undefined)
         for (const { expires } of entry.siblings) expect(expires !== undefined).to.equal(step.expires);
       const [first] = entry.siblings;
@@ -61,7 +67,12 @@ export class TypeScriptRunner implements ClientRunner {
 
 async function runStep(
   step: Step,
-  { client, bucket, target }: { client: DynamoClient; bucket: string; target: Entry | undefined },
+  {
+    client,
+    bucket,
+    target,
+    leases,
+  }: { client: DynamoClient; bucket: string; target: Entry | undefined; leases: Map<string, Lease> },
 ): Promise<Entry> {
   const key = valueOf(step.key ?? "") as string | Uint8Array;
   const value = valueOf(step.value ?? "");
@@ -73,7 +84,30 @@ async function runStep(
   };
   const sort = step.sort === undefined ? undefined : (valueOf(step.sort) as string | Uint8Array);
   const name = keyOf({ key, sort });
+  const nothing = new Entry({ bucket, key, context: "", siblings: [] });
   switch (step.do) {
+    case "lease": {
+      const lease = await client.lease(bucket, key, { ttlSeconds: step.ttl ?? 600, waitMs: 0 });
+      expect([lease.token, lease.held, lease.lost]).to.deep.equal([step.token, true, false]);
+      leases.set(step.as!, lease);
+      return nothing;
+    }
+    case "release":
+      expect(await leases.get(step.from!)!.release()).to.equal(step.returns);
+      return nothing;
+    case "awaitLoss": {
+      const lease = leases.get(step.from!)!;
+      if (!lease.signal.aborted) await once(lease.signal, "abort");
+      expect([lease.held, lease.lost]).to.deep.equal([false, true]);
+      throw lease.signal.reason;
+    }
+    case "sleep":
+      return sleep(1_000 * step.ttl!, nothing);
+    case "change":
+      return client.update(bucket, name, FUNCTIONS[step.function!], options);
+    case "entries":
+      for await (const entry of client.bucket(bucket).entries()) if (entry.key === key) return entry;
+      return nothing;
     case "range": {
       const entries: Entry[] = [];
       for await (const entry of client.items(bucket, key).range(step.range)) entries.push(entry);
@@ -94,7 +128,7 @@ async function runStep(
         while ((await watch.next()).done !== true);
       };
       await Promise.all(Array.from({ length: step.count! }, follow));
-      return new Entry({ bucket, key, context: "", siblings: [] });
+      return nothing;
     }
     case "deleteRange":
       expect(await client.items(bucket, key).deleteRange(step.range!)).to.equal(step.count);
@@ -163,11 +197,14 @@ async function runStep(
       return new Entry({ bucket, key, context: "", siblings: read.flatMap(({ entry }) => entry!.siblings) });
     }
     case "replace":
-      await client.update(bucket, name, () => value, options);
+      await client.update(bucket, name, () => value, { ...options, merge: ([first]) => first });
       return client.get(bucket, name);
     case "update": {
       const add = (item: string): Promise<Entry> =>
-        client.update(bucket, key, (siblings) => mergeItems(siblings, item), step.options);
+        client.update(bucket, key, (items = []) => [...new Set<string>([...items, item])].sort(), {
+          ...step.options,
+          merge: (lists) => lists.flat(),
+        });
       const items = makeItems(step.items!);
       if (step.concurrent === true) return (await Promise.all(items.map(add)))[0]!;
       let entry: Entry | undefined;
@@ -182,9 +219,11 @@ async function firstOf<T>(watch: Watch<T>): Promise<T> {
   throw new Error("the watch has ended without a result");
 }
 
-function mergeItems(siblings: readonly Sibling[], item: string): string[] {
-  return [...new Set([...siblings.flatMap((sibling) => sibling.json() as string[]), item])].sort();
-}
+const FUNCTIONS: Record<NonNullable<Step["function"]>, Change> = {
+  increment: (n) => (n ?? 0) + 1,
+  identity: (value) => value,
+  slip: (list) => list.push(1),
+};
 
 function makeItems(count: number): string[] {
   return Array.from({ length: count }, (_, i) => String(i)).sort();

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { DynamoClient, type DynamoClientOptions, NO_CHANGE } from "../../../client/client.ts";
-import type { Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
+import type { Untyped } from "../../../client/options.ts";
 import {
   errorResponse,
   noValue,
@@ -41,9 +41,7 @@ async function expectError(promise: Promise<unknown>): Promise<DynamoError> {
   throw new Error("expected the promise to reject");
 }
 
-function union(siblings: readonly Sibling[]): string[] {
-  return [...new Set(siblings.flatMap((sibling) => sibling.json() as string[]))].sort();
-}
+const PLAIN = { atomic: false };
 
 describe("DynamoClient", () => {
   afterEach(async () => {
@@ -108,12 +106,18 @@ describe("DynamoClient", () => {
         ["delete", [{ bucket: "sessions", key: "s1" }], "context is missing"],
         ["put", [{ bucket: "sessions", key: "s1" }, "v"], "context is missing"],
         ["update", ["sessions", "s1", () => 1, { requestId: "a" }], 'update has no option "requestId"'],
+        ["update", ["sessions", "s1", { name: "ada" }], "to overwrite, use put"],
+        ["update", ["sessions", "s1", () => 1, { w: 3 }], "atomic: false"],
+        ["lease", ["locks", "job", { ttlSeconds: 0 }], "at least 1"],
+        ["lease", ["locks", "job", { ttl: 5 }], "ttlSeconds"],
+        ["set", ["sessions", "s1", "v"], "use put"],
+        ["lock", ["locks", "job"], "use lease"],
         ["batch", [[], { ttlSeconds: 60 }], 'batch has no option "ttlSeconds"'],
         ["scan", [{ prefix: "a" }], 'scan has no option "prefix"'],
         ["get", ["sessions"], "the key must be a string"],
         ["get", ["sessions", 7], "the key must be a string"],
       ] as const) {
-        const { code, message } = await expectError(client[method]!(...args));
+        const { code, message } = await expectError((async () => client[method]!(...args))());
         expect([code, message.includes(expected)], message).to.deep.equal(["invalid_argument", true]);
       }
       expect(server.requests).to.deep.equal([]);
@@ -121,6 +125,15 @@ describe("DynamoClient", () => {
       expect(() => new DynamoClient({ endpoints: address })).to.throw(DynamoError, "must be a list");
       const misspelled = { endpoints: [server.endpoint], username: "shop" };
       expect(() => new DynamoClient(misspelled)).to.throw(DynamoError, 'no option "username"');
+    });
+
+    it("refuses to let an entry pass for its value", async () => {
+      const client = connect({}, await serve(() => noValue()));
+      const entry: Untyped = await client.get("b", "k");
+      for (const slip of [() => entry + 1, () => `${entry}`])
+        expect(slip).to.throw(DynamoError, "use its value");
+      for (const slip of [entry, { ...entry, name: "ada" }, [entry]])
+        expect((await expectError(client.put("b", "k", slip))).message).to.include("Use its value");
     });
 
     it("suggests text() if a value is not JSON", async () => {
@@ -144,19 +157,12 @@ describe("DynamoClient", () => {
       expect((await expectError(adminPort.get("carts", "alice"))).code).to.equal("not_found");
     });
 
-    it("returns all siblings, and throws on value access without a resolver", async () => {
+    it("returns all siblings, and throws on value access", async () => {
       const client = connect({}, await serve(() => severalValues('["a"]', '["b"]')));
       const entry = await client.get("carts", "alice");
       expect(entry.conflicted).to.equal(true);
       expect(entry.siblings.map((sibling) => sibling.json())).to.deep.equal([["a"], ["b"]]);
       expect(() => entry.json()).to.throw(DynamoError, /2 concurrent values/);
-    });
-
-    it("merges siblings with the client's resolver", async () => {
-      const client = connect({ resolve: union }, await serve(() => severalValues('["b"]', '["a"]')));
-      const entry = await client.get("carts", "alice");
-      expect(entry.json()).to.deep.equal(["a", "b"]);
-      expect(entry.siblings).to.have.length(2);
     });
 
     it("sends the quorums and a server timeout shorter than its own", async () => {
@@ -194,7 +200,7 @@ describe("DynamoClient", () => {
       const carts = connect({}, server).bucket("carts");
       await carts.put("alice", "x");
       await carts.putBlind("alice", "x");
-      await carts.update("alice", () => "x");
+      await carts.update("alice", () => "x", PLAIN);
       const puts = server.requests.filter(({ method }) => method === "PUT");
       expect(puts.map(({ headers }) => headers["x-dynamo-context"])).to.deep.equal([
         undefined,
@@ -247,25 +253,36 @@ describe("DynamoClient", () => {
       expect([removed.exists, removed.context]).to.deep.equal([false, "after-write"]);
     });
 
-    it("update passes all siblings to merge and writes with their context", async () => {
+    it("a plain update merges all siblings and writes with their context", async () => {
       const server = await serve((request) =>
         request.method === "GET" ? severalValues('["a"]', '["b"]') : written,
       );
-      await connect({}, server).update("carts", "alice", (siblings) => [...union(siblings), "c"]);
+      await connect({}, server).update("carts", "alice", (items) => [...items, "c"], {
+        ...PLAIN,
+        merge: (lists) => lists.flat(),
+      });
       expect(server.requests[1]?.body.toString()).to.equal('["a","b","c"]');
       expect(server.requests[1]?.headers["x-dynamo-context"]).to.equal("of-all");
     });
 
-    it("update passes no siblings for a missing key, and writes nothing if merge returns NO_CHANGE", async () => {
+    it("update passes undefined for a missing key, and writes nothing if the function returns NO_CHANGE", async () => {
       const server = await serve(() => noValue());
-      const entry = await connect({}, server).update("carts", "alice", (siblings) => {
-        expect(siblings).to.deep.equal([]);
+      const entry = await connect({}, server).update("carts", "alice", (value) => {
+        expect(value).to.equal(undefined);
         return NO_CHANGE;
       });
       expect([entry.exists, server.requests.length]).to.deep.equal([false, 1]);
     });
 
-    it("update rejects a merge function that returns nothing", async () => {
+    it("update rejects a function that adds to the undefined of a missing key", async () => {
+      const client = connect({}, await serve(() => noValue()));
+      for (const operand of [1, "x"])
+        expect((await expectError(client.update("b", "k", (value) => value + operand))).message).to.include(
+          "default",
+        );
+    });
+
+    it("update rejects a function that returns nothing", async () => {
       const client = connect({}, await serve(() => noValue()));
       // @ts-expect-error: the return is missing
       expect((await expectError(client.update("b", "k", () => {}))).message).to.include("NO_CHANGE");
@@ -278,19 +295,19 @@ describe("DynamoClient", () => {
         ({ method }, count) =>
           method === "GET" ? oneValue(`[${count}]`) : count <= 2 * rejections ? tooManySiblings : written;
       const server = await serve(script(2));
-      await connect({}, server).update("b", "k", ([sibling]) => sibling!.json() as number[]);
+      await connect({}, server).update("b", "k", (value) => value, PLAIN);
       const puts = server.requests.filter(({ method }) => method === "PUT");
       expect(puts.map(({ body }) => body.toString())).to.deep.equal(["[1]", "[3]", "[5]"]);
       expect(new Set(puts.map(({ headers }) => headers["x-dynamo-request-id"])).size).to.equal(3);
 
       const full = await serve(script(Infinity));
-      const error = await expectError(connect({}, full).update("b", "k", () => "v"));
+      const error = await expectError(connect({}, full).update("b", "k", (value) => value, PLAIN));
       expect([error.code, full.requests.length]).to.deep.equal(["too_many_siblings", 20]);
     });
 
     it("a bucket view applies its name and default options", async () => {
       const server = await serve((request) => (request.method === "GET" ? oneValue("1") : written));
-      const carts = connect({}, server).bucket("carts", { w: 3, ttlSeconds: 60 });
+      const carts = connect({}, server).bucket("carts", { ...PLAIN, w: 3, ttlSeconds: 60 });
       await carts.update("alice", () => 2, { ttlSeconds: undefined as unknown as number });
       await carts.delete("alice", { w: 1 });
       const requests = server.requests.map(

@@ -7,20 +7,21 @@ import * as core from "../../../node/core/ring/ring.ts";
 
 describe("EndpointPool", () => {
   const [a, b, c] = ["http://a:1", "http://b:1", "http://c:1"];
+  const neverAnswers = (): Promise<boolean> => Promise.resolve(false);
 
   it("picks endpoints round-robin", () => {
-    const pool = new EndpointPool([a, b, c], 0);
+    const pool = new EndpointPool([a, b, c], 0, neverAnswers);
     expect([0, 1, 2, 3].map(() => pool.pick([], [], 0))).to.deep.equal([a, b, c, a]);
   });
 
   it("picks a preferred endpoint first, and another one for the retry", () => {
-    const pool = new EndpointPool([a, b], 0);
+    const pool = new EndpointPool([a, b], 0, neverAnswers);
     expect(pool.pick(["http://owner:1"], [], 0)).to.equal("http://owner:1");
     expect(pool.pick(["http://owner:1"], ["http://owner:1"], 0)).to.be.oneOf([a, b]);
   });
 
   it("skips an unresponsive endpoint during its cooldown, then sends a single probe", () => {
-    const pool = new EndpointPool([a, b], 0);
+    const pool = new EndpointPool([a, b], 0, neverAnswers);
     pool.markDown(a, 1_000);
     expect([1, 2, 3].map(() => pool.pick([], [], 1_100))).to.deep.equal([b, b, b]);
     const later = [1, 2, 3, 4].map(() => pool.pick([], [], 1_300));
@@ -30,7 +31,7 @@ describe("EndpointPool", () => {
   });
 
   it("increases the cooldown with each consecutive failure, up to ten seconds", () => {
-    const pool = new EndpointPool([a, b], 0);
+    const pool = new EndpointPool([a, b], 0, neverAnswers);
     for (let i = 0; i < 20; i++) pool.markDown(a, 0);
     const picks = (nowMs: number): string[] => [1, 2].map(() => pool.pick([], [], nowMs));
     expect(picks(9_999)).to.deep.equal([b, b]);
@@ -38,11 +39,19 @@ describe("EndpointPool", () => {
   });
 
   it("uses an endpoint in cooldown if there is no other, and the least recently tried once all were tried", () => {
-    const pool = new EndpointPool([a, b], 0);
+    const pool = new EndpointPool([a, b], 0, neverAnswers);
     pool.markDown(a, 0);
     pool.markDown(b, 0);
     expect(pool.pick([], [], 1)).to.be.oneOf([a, b]);
     expect(pool.pick([], [b, a], 1)).to.equal(b);
+  });
+
+  it("retries a responding endpoint before a silent one, and a silent one before a dead one", () => {
+    const pool = new EndpointPool([a, b], 0, neverAnswers);
+    pool.markDown(a, 0, true);
+    expect([[], [b]].map((tried) => pool.pick([], tried, 60_000))).to.deep.equal([b, b]);
+    pool.markDown(b, 60_000);
+    expect(pool.pick([], [b], 60_000)).to.equal(a);
   });
 
   it("accepts host:port and rejects invalid endpoints", () => {
@@ -52,7 +61,7 @@ describe("EndpointPool", () => {
     for (const text of ["", "ftp://a", "http://a?x", "http://u:p@a", "http://"]) {
       expect(() => parseEndpoint(text), text).to.throw(DynamoError, /expected http:\/\/host:port/);
     }
-    expect(() => new EndpointPool([], 0)).to.throw(DynamoError, /must be a list/);
+    expect(() => new EndpointPool([], 0, neverAnswers)).to.throw(DynamoError, /must be a list/);
   });
 });
 

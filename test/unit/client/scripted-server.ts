@@ -26,6 +26,8 @@ export class ScriptedServer {
   readonly requests: RecordedRequest[] = [];
   /** The number of connections accepted so far. */
   connections = 0;
+  /** The probes with which clients tell a frozen node from a slow one are neither scripted nor recorded. */
+  answersProbes = true;
   readonly #server: http.Server;
   #endpoint = "";
 
@@ -58,6 +60,10 @@ export class ScriptedServer {
     const chunks: Buffer[] = [];
     for await (const chunk of request as AsyncIterable<Buffer>) chunks.push(chunk);
     const { method = "", url: target = "", headers } = request;
+    if (method === "HEAD" && target.endsWith("/v1/time")) {
+      if (this.answersProbes) response.end();
+      return;
+    }
     const recorded = { method, target, headers, body: Buffer.concat(chunks) };
     this.requests.push(recorded);
     const scriptedResponse = await script(recorded, this.requests.length);

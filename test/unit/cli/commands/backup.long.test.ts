@@ -89,7 +89,7 @@ describe("dynamokv backup and restore", () => {
   it("restore skips newer values and can be limited to one bucket", async () => {
     const { store, client, run } = await storeWithKeys();
     await run("backup", "--to", location);
-    await client.update("carts", "k4", () => "newer");
+    await client.put("carts", "k4", "newer");
     await store.lose("carts/k8", "a b/k1");
     const { out } = await run("restore", "--from", location, "--bucket", "carts");
     expect(out).to.match(/^restored 1 keys\n3 already present\n1 skipped: different values/);
@@ -228,7 +228,7 @@ describe("dynamokv backup and restore", () => {
   it("--dry-run counts keys without writing them", async () => {
     const { store, client, run } = await storeWithKeys();
     await run("backup", "--to", location);
-    await client.update("carts", "k4", () => "newer");
+    await client.put("carts", "k4", "newer");
     await store.lose("carts/k8");
     const before = store.liveValues();
     const { code, out } = await run("restore", "--from", location, "--dry-run");

@@ -228,7 +228,7 @@ describe("dynamokv export and import", () => {
     to.store.intercept = () => undefined;
     expect((await to.run("import", file)).out).to.equal("imported 1 keys\n");
     expect(to.store.liveValues()).to.deep.equal({ "b/conflict": ["one", "two"] });
-    await to.client.update("b", "conflict", () => "one");
+    await to.client.put("b", "conflict", "one");
     expect((await to.run("import", file)).out).to.match(/1 skipped: different values/);
     expect(to.store.liveValues()).to.deep.equal({ "b/conflict": ["one"] });
   });

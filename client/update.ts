@@ -1,0 +1,147 @@
+import { assertNotDocument, type Entry, latestExpiry, type Sibling, withKeyInErrors } from "./entry.ts";
+import { DynamoError } from "./errors.ts";
+import {
+  type GetOptions,
+  type Name,
+  type PutOptions,
+  type Untyped,
+  type UpdateOptions,
+  withDefaults,
+} from "./options.ts";
+import { backoffMs, defaultRetryLimits, pause } from "./retry.ts";
+import { encodeJson, encodeValue, isJsonType, type Value } from "./value.ts";
+
+/** Read-modify-write of a value. `DynamoClient.update` describes the behavior. */
+
+/** Returned by the function of an update to write nothing. Undefined is an error: it usually is a forgotten `return`. */
+export const NO_CHANGE = Symbol("NO_CHANGE");
+
+/** Computes the new value from the current one, which is undefined if the key has none. */
+export type Change<T = Untyped> = (
+  value: T | undefined,
+) => Value | typeof NO_CHANGE | Promise<Value | typeof NO_CHANGE>;
+
+/** The requests for one key. */
+interface UpdateRequests {
+  readonly get: (options: GetOptions) => Promise<Entry>;
+  readonly put: (entry: Entry, value: Value, options: PutOptions) => Promise<Entry>;
+}
+
+const MAX_PLAIN_ATTEMPTS = 10;
+/** Of the atomic updates that compete for a key, only one succeeds at a time. */
+const MAX_ATOMIC_ATTEMPTS = 30;
+
+export async function updateValue<T>(
+  bucket: Name,
+  requests: UpdateRequests,
+  change: Change<T>,
+  options: UpdateOptions,
+): Promise<Entry> {
+  assertNotDocument(bucket);
+  const { atomic = true, r, w, pr, pw } = options;
+  if (typeof change !== "function")
+    throw invalid("update takes a function from the current value to the new one; to overwrite, use put");
+  if (atomic && (r ?? w ?? pr ?? pw) !== undefined)
+    throw invalid(
+      "an atomic update uses a majority of the owners: omit r, w, pr and pw, or pass atomic: false",
+    );
+  // A condition would catch a stale read, but not if the function decides on it to write nothing.
+  const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : {});
+  for (let attempts = 1; ; attempts++) {
+    const entry = await requests.get(getOptions);
+    const current = await withKeyInErrors(entry, () => currentValue(entry, options));
+    const value = await change(current as T | undefined);
+    if (value === NO_CHANGE) return entry;
+    const { bytes, contentType } = encodeResult(entry.siblings, current, value, options.contentType);
+    try {
+      return await requests.put(entry, bytes, {
+        ...withDefaults<PutOptions>("put", options),
+        ...keptExpiry(entry.siblings, options),
+        contentType,
+        ...(atomic && { ifMatch: entry.etag }),
+      });
+    } catch (error) {
+      if (attempts === (atomic ? MAX_ATOMIC_ATTEMPTS : MAX_PLAIN_ATTEMPTS) || !needsNewRead(error, atomic))
+        throw error;
+      await pause(backoffMs(attempts, defaultRetryLimits, Math.random), options.signal);
+    }
+  }
+}
+
+async function currentValue(entry: Entry, { merge }: UpdateOptions): Promise<unknown> {
+  if (merge === undefined || !entry.conflicted) return entry.value;
+  const merged: unknown = await merge(entry.siblings.map(({ value }): unknown => value));
+  if (merged === undefined) throw invalid("merge returned undefined; return the merged value");
+  return merged;
+}
+
+/**
+ * Encodes the function's result under the content type of the siblings, if they agree on one. A result of another
+ * form is refused, because it comes from a slip such as `list => list.push(x)`, or from `+` or `...` on a value
+ * that the function has mistaken for something else.
+ */
+function encodeResult(
+  siblings: readonly Sibling[],
+  current: unknown,
+  value: Value,
+  given: string | undefined,
+) {
+  if (value === undefined)
+    throw invalid("the function returned undefined; return the new value, or NO_CHANGE");
+  // What `+` makes of undefined.
+  const isSlip = Number.isNaN(value) || (typeof value === "string" && /^undefined|undefined$/.test(value));
+  if (current === undefined && given === undefined && isSlip)
+    throw invalid(
+      "the function has used undefined, because the key has no value; give it a default, as in (n = 0) => n + 1",
+    );
+  if (given !== undefined || current === undefined || current === null) return encodeValue(value, given);
+  const [kept, ...others] = new Set(siblings.map(({ contentType }) => contentType));
+  const [before, after] = [formOf(current), formOf(value)];
+  const remedy = "Return the whole new value; to change its type, also pass contentType";
+  if (before !== after)
+    throw invalid(`the value is ${before} (${kept}), but the function returned ${after}. ${remedy}`);
+  if (typeof current === "string" && typeof value === "string" && isConcatenatedNumber(current, value))
+    throw invalid(
+      `the value is the text "${current}", not a number, and the function returned "${value}". ${remedy}`,
+    );
+  if (others.length > 0 || formOf(siblings[0]!.value) !== after) return encodeValue(value, undefined);
+  return isJsonType(kept!) ? encodeJson(value, kept) : encodeValue(value, kept);
+}
+
+function formOf(value: unknown): string {
+  if (value instanceof Uint8Array) return "bytes";
+  if (value === null) return "null";
+  if (typeof value === "object") return Array.isArray(value) ? "an array" : "an object";
+  return typeof value === "string" ? "text" : `a ${typeof value}`;
+}
+
+/** Whether `"41" + 1` has happened, as it does to a number that the CLI has stored as text. */
+function isConcatenatedNumber(before: string, after: string): boolean {
+  const isNumber = (text: string): boolean => /^-?\d+(?:\.\d+)?$/.test(text.trim());
+  return isNumber(before) && after.startsWith(before) && isNumber(after.slice(before.length));
+}
+
+/** The options that give the new value the times of its siblings, where `options` has no new ones. */
+function keptExpiry(siblings: readonly Sibling[], options: UpdateOptions): PutOptions {
+  if (siblings.length === 0 || options.ttlSeconds === 0) return {};
+  const hasTtl = (options.ttlSeconds ?? options.expires) !== undefined;
+  const hasMaxAge = (options.maxAgeSeconds ?? options.renewableUntil) !== undefined;
+  const { expires, renewableUntil } = latestExpiry(siblings);
+  // A value that never expires must not get the bucket's default TTL.
+  if (expires === undefined) return hasTtl || hasMaxAge ? {} : { ttlSeconds: 0 };
+  return { ...(hasTtl ? {} : { expires }), ...(hasMaxAge ? {} : { renewableUntil }) };
+}
+
+/**
+ * Whether a condition has failed or the key has no capacity for another sibling, so that starting over will help. If
+ * the write may have been applied, the application must decide, because the change could be applied twice.
+ */
+function needsNewRead(error: unknown, isAtomic: boolean): boolean {
+  if (!(error instanceof DynamoError) || error.maybeApplied) return false;
+  if (isAtomic) return error.code === "precondition_failed";
+  return error.code === "too_many_siblings" || error.code === "record_too_large";
+}
+
+function invalid(message: string): DynamoError {
+  return new DynamoError(message, { code: "invalid_argument" });
+}
