@@ -4,4 +4,4 @@ from dynamokv import DynamoClient
 
 client = DynamoClient.from_binding()
 client.put("carts-1", "ada", "pears")
-print(client.get("carts-1", "ada").current.text())
+print(client.get("carts-1", "ada").value)

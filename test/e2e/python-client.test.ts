@@ -1,11 +1,14 @@
-import { spawnSync } from "node:child_process";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { describeClientCases, describeClientFailover } from "../integration/clients/client-suite.ts";
+import { reservePorts } from "../integration/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { PythonRunner } from "./python-runner.ts";
+import { PYTHON, PythonRunner } from "./python-runner.ts";
 
 const PYTHON_CLIENT = fileURLToPath(new URL("../../client/python", import.meta.url));
 
@@ -31,7 +34,7 @@ describe("the Python client on three nodes", () => {
       encoding: "utf8",
       timeout: 45_000,
     } as const;
-    const { status, stderr } = spawnSync("python3", ["-B", program, endpoint], options);
+    const { status, stderr } = spawnSync(PYTHON, ["-B", program, endpoint], options);
     expect(status, stderr).to.equal(0);
   });
 
@@ -41,7 +44,7 @@ from dynamokv import DynamoClient
 client = DynamoClient(sys.argv[1:], timeout=20)
 changes = [lambda: client.put("config", "flags", "on"), lambda: client.delete("config", "flags")]
 for entry in client.watch("config", "flags"):
-    print(entry.current and entry.current.text())
+    print(entry.value)
     if not changes:
         break
     threading.Timer(0.2, changes.pop(0)).start()`;
@@ -72,8 +75,50 @@ print([entry.sort for entry in next(pages).items])`;
     expect(stdout, stderr).to.equal("1\n['2']\n");
   });
 
-  describeClientCases(harness, () => new PythonRunner());
-  describeClientFailover(harness, () => new PythonRunner());
+  it("serves 100 watches in a FastAPI application without a thread for each", async () => {
+    const port = reservePorts([0]);
+    const endpoints = harness.nodes(3).map(({ client }) => `http://${client}`);
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT, DYNAMOKV_ENDPOINTS: endpoints.join() };
+    const directory = fileURLToPath(new URL("../../examples/fastapi", import.meta.url));
+    const args = [
+      "-B",
+      "-m",
+      "uvicorn",
+      "--log-level=warning",
+      `--app-dir=${directory}`,
+      `--port=${port}`,
+      "scores:app",
+    ];
+    const server = spawn(PYTHON, args, { env, stdio: ["ignore", "inherit", "inherit"] });
+    const url = `http://127.0.0.1:${port}/games`;
+    const countThreads = (): number => readdirSync(`/proc/${server.pid}/task`).length;
+    try {
+      while (server.exitCode === null && !(await fetch(`${url}/any`).catch(() => undefined))?.ok)
+        await sleep(100);
+      const threads = countThreads();
+      const games = Array.from({ length: 100 }, (_, i) => `${url}/${i}`);
+      const streams = await Promise.all(
+        games.map(async (game) =>
+          (await fetch(`${game}/live`)).body!.pipeThrough(new TextDecoderStream()).getReader(),
+        ),
+      );
+      const readEvents = async () =>
+        new Set(await Promise.all(streams.map(async (each) => (await each.read()).value)));
+      expect(await readEvents()).to.have.keys("data: 0\n\n");
+      await Promise.all(games.map((game) => fetch(`${game}/goals`, { method: "POST" })));
+      expect(await readEvents()).to.have.keys("data: 1\n\n");
+      expect(countThreads()).to.equal(threads);
+      await Promise.all(streams.map((each) => each.cancel()));
+    } finally {
+      server.kill();
+      if (server.exitCode === null) await once(server, "exit");
+    }
+  });
+
+  for (const kind of ["threads", "asyncio"] as const)
+    describe(`with ${kind}`, () => describeClientCases(harness, () => new PythonRunner(kind)));
+  for (const kind of ["threads", "asyncio"] as const)
+    describe(`with ${kind}`, () => describeClientFailover(harness, () => new PythonRunner(kind)));
 
   describe("with users", () => {
     it("reads the endpoint and credentials from a service binding", async () => {
@@ -94,7 +139,7 @@ client.update("carts", "bound", lambda _: "python")
 passwords = iter([${JSON.stringify(password.trim())}, "a changed password that the nodes do not have yet"])
 client = DynamoClient.from_binding(password=lambda: next(passwords))
 client.get("carts", "bound")
-print(client.get("carts", "bound").current.text())`;
+print(client.get("carts", "bound").value)`;
       const env = { ...process.env, SERVICE_BINDING_ROOT: root, PYTHONPATH: PYTHON_CLIENT };
       expectCode(await harness.command(1, ["user", "anonymous", "none"]), 0);
       const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program], { env, encoding: "utf8" });

@@ -4,21 +4,23 @@ import { fileURLToPath } from "node:url";
 import type { CaseJob, ClientRunner } from "../integration/clients/client-case.ts";
 
 const SOURCES = new URL("../../", import.meta.url);
-/**
- * Disables installed packages, because the client needs only the standard library, and turns warnings into
- * errors.
- */
-const FLAGS = ["-I", "-S", "-B", "-X", "dev", "-W", "error"];
+/** Has the packages of requirements.txt, which `make test-e2e` installs. */
+export const PYTHON = fileURLToPath(new URL(".local/e2e-python/bin/python", SOURCES));
+/** Turns warnings into errors. */
+const FLAGS = ["-I", "-B", "-X", "dev", "-W", "error"];
 
 export class PythonRunner implements ClientRunner {
-  readonly language = "Python";
+  readonly language: string;
   readonly #process: ChildProcess;
   readonly #results: AsyncIterator<string>;
 
-  constructor() {
+  constructor(kind: "threads" | "asyncio") {
+    this.language = `Python-${kind}`;
+    // The synchronous client must work without installed packages.
+    const flags = kind === "threads" ? [...FLAGS, "-S"] : FLAGS;
     const program = fileURLToPath(new URL("test/e2e/python_runner.py", SOURCES));
     const client = fileURLToPath(new URL("client/python", SOURCES));
-    this.#process = spawn("python3", [...FLAGS, program, client], { stdio: ["pipe", "pipe", "inherit"] });
+    this.#process = spawn(PYTHON, [...flags, program, client, kind], { stdio: ["pipe", "pipe", "inherit"] });
     this.#results = createInterface(this.#process.stdout!)[Symbol.asyncIterator]();
   }
 

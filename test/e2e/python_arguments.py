@@ -4,7 +4,7 @@ import sys
 import time
 from collections import namedtuple
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 from unittest import mock
 
@@ -27,7 +27,7 @@ for value in [None, float("nan"), [float("inf")], {1: "a"}, [{"a": {None: 1}}], 
     expect_rejected(client.put_blind, "arguments", "k", value)
 for options in [{"ttl": timedelta(0)}, {"ttl": timedelta(seconds=-5)}, {"content_type": ""}]:
     expect_rejected(client.put_blind, "arguments", "k", "v", **options)
-expect_rejected(client.update, "arguments", "k", lambda siblings: None)
+expect_rejected(client.update, "arguments", "k", lambda value: None)
 expect_rejected(client.batch, [Operation("put", "arguments", "k")])
 expect_rejected(client.delete, client.get("arguments", "k"), "k")
 expect_rejected(client.delete, "arguments", ("k", None))
@@ -43,11 +43,11 @@ for context in [None, ""]:
 expect_rejected(client.batch, [Operation("delete", "arguments", "k", sort=None)])
 expect_rejected(client.document("arguments.doc", "k").increment, "n", attempt=2)
 expect_rejected(client.items("arguments", "k").delete_range, start=None, stop="z")
-assert not client.update("arguments", "k", lambda siblings: NO_CHANGE)
+assert not client.update("arguments", "k", lambda value: NO_CHANGE)
 assert not client.get("arguments", "k")
 
-[failed] = client.batch([Operation("put", "arguments", "k", "v", context="AAAA")], request_id="batch")
-assert failed.request_id == "batch.0" and failed.first_sent_ms, failed
+[result] = client.batch([Operation("put", "arguments", "k", "v", context="AAAA")], request_id="batch")
+assert result.error.request_id == "batch.0" and result.error.first_sent_ms, result
 try:
     client.document("arguments.doc", "k", if_exists=True).increment("n", request_id="repeated", attempt=2)
     raise AssertionError("the document was created")
@@ -67,11 +67,45 @@ with mock.patch("time.time_ns", return_value=time.time_ns() - 3600 * 10**9):
     assert document().get() == 3
 
 client.put_blind("arguments", "k", [2**64 + 1, (1, 2), -0.0])
-assert repr(client.get("arguments", "k").current.json()) == repr([2**64 + 1, [1, 2], -0.0])
+assert repr(client.get("arguments", "k").value) == repr([2**64 + 1, [1, 2], -0.0])
 client.put_blind("arguments", "empty", b"")
 assert client.get("arguments", "empty")
 
 for stored in [b"text", b"\xff", b"NaN", b"1.123456789012345678", b"[1e-400]", b"-1E400"]:
     expect_rejected(Sibling(stored, "application/json").json, code="unreadable_value")
 assert Sibling(b"[1.50000000000000000000, 0e-400, 0.12345678901234567]", "").json() == [1.5, 0, 0.12345678901234567]
-assert client.update("arguments", "k", lambda siblings: "NaN").current.content_type.startswith("text/plain")
+
+
+async def change(value):
+    return 1
+
+
+entry = client.get("arguments", "k")
+expect_rejected(client.update, "arguments", "k", change)
+expect_rejected(client.update, "arguments", "k", {"name": "ada"})
+expect_rejected(client.update, "arguments", "k", lambda value: value, w=3)
+expect_rejected(client.put, "arguments", "k", entry)
+expect_rejected(format, entry)
+expect_rejected(client.put, "arguments", "k", "v", ttl_seconds=60)
+expect_rejected(client.put, "arguments", "k", "v", expires=datetime.now())
+expect_rejected(client.batch, [{"op": "get"}])
+for options in [{"ttl": 0}, {"ttl": 0.5}, {"wait": True}]:
+    expect_rejected(client.lease, "arguments", "lease", **options)
+try:
+    client.set("arguments", "k", "v")
+except AttributeError as error:
+    assert "use put" in str(error), error
+
+client.put(bucket="arguments", key="named", value={"a": 1})
+view = client.bucket("arguments", ttl=60)
+assert view.get("named").json() == {"a": 1} and view.put("named", "v").current.expires
+assert {"named", "k"} <= {name.key for name in client.scan_keys(bucket="arguments").items}
+assert client.time().tzinfo
+
+
+def lose_lease():
+    with view.lease("lease"):
+        view.delete("lease", if_match="*")
+
+
+expect_rejected(lose_lease, code="lease_lost")

@@ -1,26 +1,71 @@
 """Runs the test cases in `cases.json` with the Python client.
 
 Reads one CaseJob (see `client-case.ts`) per line from standard input, and prints one line of JSON for each: null
-on success, or the traceback. The argument is the directory that contains the client package.
+on success, or the traceback. The arguments are the directory that contains the client package, and "threads" or "asyncio".
 """
 
+import asyncio
+import inspect
 import json
+import queue
 import re
 import sys
+import threading
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
 sys.path.insert(0, sys.argv[1])
 
-from dynamokv import DynamoClient, DynamoError, Entry, Operation, Sibling  # noqa: E402
+from dynamokv import AsyncDynamoClient, DynamoClient, DynamoError, Entry, Operation, Sibling  # noqa: E402
 
 clients = {}
+leases = {}
+FUNCTIONS = {"increment": lambda n: (n or 0) + 1, "identity": lambda value: value, "slip": lambda items: items.pop()}
+loop = None
+
+
+class Awaiting:
+    """Lets the steps use an object of the asyncio client, whose event loop runs in another thread."""
+
+    def __init__(self, inner):
+        self._inner = inner
+
+    def __getattr__(self, name):
+        member = getattr(self._inner, name)
+        return (lambda *args, **options: self._wait(member(*args, **options))) if callable(member) else member
+
+    def __iter__(self):
+        return self
+
+    def __next__(self):
+        try:
+            return self._wait(anext(self._inner))
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def _wait(self, result):
+        async def resolve(awaitable):
+            return await awaitable
+
+        if inspect.isawaitable(result):
+            result = asyncio.run_coroutine_threadsafe(resolve(result), loop).result()
+        return Awaiting(result) if type(result).__name__.lower().startswith("async") else result
+
+
+if sys.argv[2] == "asyncio":
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+
+
+def connect(endpoints, **options):
+    return DynamoClient(endpoints, **options) if loop is None else Awaiting(AsyncDynamoClient(endpoints, **options))
 
 
 def run(job):
     endpoints = tuple(job["endpoints"])
-    client = clients.setdefault(endpoints, DynamoClient(endpoints, timeout=job["timeoutMs"] / 1000))
+    client = clients.setdefault(endpoints, connect(endpoints, timeout=job["timeoutMs"] / 1000))
     saved = {}
     entry = retry = None
     for step in job["steps"]:
@@ -40,6 +85,10 @@ def run(job):
         assert "fails" not in step, f"expected this step to fail: {step}"
         if "as" in step:
             saved[step["as"]] = entry
+        if "hasValue" in step:
+            assert entry.value == to_value(step["hasValue"]), entry
+        if "hasEtagOf" in step:
+            assert entry.etag == saved[step["hasEtagOf"]].etag != "", entry
         if "expires" in step:
             assert all((sibling.expires is not None) == step["expires"] for sibling in entry.siblings), entry
         if "hasType" in step:
@@ -51,7 +100,7 @@ def run(job):
             assert abs((getattr(entry.current, field) - entry.current.modified).total_seconds() - seconds) < 30, entry
         if "shows" in step:
             assert bool(entry) == entry.exists == bool(step["shows"]), entry
-            actual = sorted((sibling.content_type, sibling.value) for sibling in entry.siblings)
+            actual = sorted((sibling.content_type, sibling.bytes) for sibling in entry.siblings)
             expected = sorted(encode_content(content) for content in step["shows"])
             assert actual == expected, f"expected {str(expected)[:500]}, got {str(actual)[:500]}"
 
@@ -64,6 +113,26 @@ def run_step(step, client, bucket, target):
     sort = to_value(step["sort"]) if "sort" in step else None
     name = key if sort is None else (key, sort)
     bounds = {{"from": "start", "to": "stop"}.get(field, field): each for field, each in step.get("range", {}).items()}
+    if step["do"] == "lease":
+        losses = queue.SimpleQueue()
+        lease = client.lease(bucket, key, ttl=step.get("ttl", 600), wait=0, on_lost=losses.put)
+        assert (lease.token, lease.held, lease.lost) == (step.get("token"), True, False), lease.token
+        leases[step["as"]] = lease, losses
+        return target
+    if step["do"] == "release":
+        assert leases[step["from"]][0].release() is step["returns"]
+        return target
+    if step["do"] == "awaitLoss":
+        lease, losses = leases[step["from"]]
+        loss = losses.get()
+        assert lease.lost and not lease.held
+        raise loss
+    if step["do"] == "sleep":
+        return time.sleep(step["ttl"])
+    if step["do"] == "change":
+        return client.update(bucket, name, FUNCTIONS[step["function"]], **options)
+    if step["do"] == "entries":
+        return {entry.key: entry for entry in client.bucket(bucket).entries()}[key]
     if step["do"] == "range":
         entries = list(client.items(bucket, key).range(**bounds))
         sorts = [entry.sort for entry in entries]
@@ -114,11 +183,11 @@ def run_step(step, client, bucket, target):
         assert client.renew(bucket, key, ttl=timedelta(seconds=step["ttl"])) > datetime.now(timezone.utc)
         return client.get(bucket, key)
     if step["do"] == "replace":
-        client.update(bucket, name, lambda _: value, **options)
+        client.update(bucket, name, lambda _: value, merge=lambda values: values[0], **options)
         return client.get(bucket, name)
     if step["do"] == "keys":
         found = client.keys(bucket, prefix=key)
-        return Entry(bucket, key, tuple(Sibling(value, kind) for kind, value in map(encode_content, found)), "")
+        return Entry(bucket, key, None, tuple(Sibling(value, kind) for kind, value in map(encode_content, found)), "")
 
     if step["do"] == "batch":
         items = make_items(step["items"])
@@ -127,13 +196,13 @@ def run_step(step, client, bucket, target):
             puts = [Operation("put", bucket, key, value=item, sort=sort + item, **options) for item in items]
         send_puts(client, puts)
         missing = Operation("renew", bucket, key, ttl=60)
-        *read, error = client.batch([Operation("get", bucket, put.key, sort=put.sort) for put in puts] + [missing])
-        assert error.code == "key_not_found", error
-        return Entry(bucket, key, tuple(sibling for entry in read for sibling in entry.siblings), "")
+        *read, renewal = client.batch([Operation("get", bucket, put.key, sort=put.sort) for put in puts] + [missing])
+        assert renewal.error.code == "key_not_found", renewal
+        return Entry(bucket, key, None, tuple(sibling for result in read for sibling in result.entry.siblings), "")
 
     def add(item):
-        return client.update(bucket, key, lambda carts: sorted({i for cart in carts for i in cart.json()} | {item}),
-                             **extra)
+        return client.update(bucket, key, lambda items: sorted({*(items or []), item}),
+                             merge=lambda lists: sum(lists, []), **extra)
 
     items = make_items(step["items"])
     with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:
@@ -143,9 +212,9 @@ def run_step(step, client, bucket, target):
 def send_puts(client, puts):
     results = client.batch(puts)
     for result in results:
-        if isinstance(result, DynamoError):
-            raise result
-    return results
+        if result.error:
+            raise result.error
+    return [result.entry for result in results]
 
 
 def to_keywords(options):

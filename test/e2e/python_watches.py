@@ -4,11 +4,10 @@ import asyncio
 import sys
 import threading
 
-import dynamokv
-from dynamokv import DynamoClient
+from dynamokv import AsyncDynamoClient, DynamoClient, _watch
 
 # Otherwise a watch would also notice at the end of its request that it was closed.
-dynamokv._WAIT_S = 60
+_watch._WAIT_S = 60
 client = DynamoClient(sys.argv[1], timeout=20)
 
 watch = client.watch("config", "idle")
@@ -17,30 +16,30 @@ threading.Timer(0.2, watch.close).start()
 assert list(watch) == []
 assert not client.get("config", "idle")
 
-
-async def follow():
-    async for snapshot in client.document("config.doc", "followed").watch():
-        if snapshot.value is None:
-            await asyncio.to_thread(client.document("config.doc", "followed").increment, "n")
-        else:
-            asyncio.get_running_loop().call_later(0.2, asyncio.current_task().cancel)
+pages = client.items("config", "idle").watch_range()
+next(pages)
+threading.Timer(0.2, client.close).start()
+assert list(pages) == []
+assert list(client.watch("config", "idle")) == []
 
 
 async def main():
-    task = asyncio.create_task(follow())
-    await asyncio.wait([task])
-    assert task.cancelled()
-    pages = client.items("config", "idle").watch_range()
-    next(pages)
-    asyncio.get_running_loop().call_later(0.2, client.close)
-    assert await asyncio.to_thread(list, pages) == []
+    client, later = AsyncDynamoClient(sys.argv[1], timeout=20), asyncio.get_running_loop().call_later
+
+    async def follow(watch):
+        return [state async for state in watch]
+
+    watches = [client.watch("config", "idle") for _ in range(3)]
+    for watch in watches:
+        await anext(watch)
+    closed, canceled, abandoned = (asyncio.create_task(follow(watch)) for watch in watches)
+    later(0.2, watches[0].close)
+    later(0.2, canceled.cancel)
+    await asyncio.wait([closed, canceled])
+    assert closed.result() == [] and canceled.cancelled() and not abandoned.done()
+    await client.close()
+    assert await abandoned == []
+    assert asyncio.all_tasks() == {asyncio.current_task()}
 
 
 asyncio.run(main())
-assert list(client.watch("config", "idle")) == []
-
-# A watch whose task is never canceled must not keep the process from exiting.
-abandoned = DynamoClient(sys.argv[1], timeout=20).watch("config", "idle")
-next(abandoned)
-loop = asyncio.new_event_loop()
-loop.run_until_complete(asyncio.wait([loop.create_task(abandoned.__anext__())], timeout=0.2))

@@ -1,6 +1,9 @@
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 
 @dataclass(eq=False)
@@ -28,3 +31,40 @@ class DynamoError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"
+
+
+def invalid(message: str) -> DynamoError:
+    return DynamoError(message, "invalid_argument")
+
+
+@contextmanager
+def parsing_response() -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
+
+
+_REMEDIES = {
+    "put, which takes ttl and if_absent as options": ("set", "setex", "setnx", "insert", "create"),
+    "delete": ("remove", "pop"),
+    "update, as in lambda n: (n or 0) + 1, or the increment of a document": ("incr", "increment", "decr", "decrement"),
+    "get, and the entry's exists": ("has", "exists"),
+    "update, or put with if_match": ("cas", "compare_and_set", "compare_and_swap", "transaction"),
+    "lease": ("lock", "acquire", "acquire_lease"),
+    "keys or entries, or the range of items": ("list", "query"),
+    "batch": ("mget", "mset", "get_many", "put_many"),
+    "renew": ("expire", "touch"),
+    "watch": ("subscribe",),
+    "close": ("aclose", "quit", "disconnect"),
+}
+
+
+class ForeignNames:
+    """A base class on which the methods of other stores' clients fail with the remedy."""
+
+    # A type checker would accept any attribute.
+    if not TYPE_CHECKING:
+        def __getattr__(self, name):
+            hint = "".join(f"; use {remedy}" for remedy, names in _REMEDIES.items() if name in names)
+            raise AttributeError(f"{type(self).__name__} has no attribute {name!r}{hint}")

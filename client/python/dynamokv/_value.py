@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ._error import DynamoError
@@ -13,18 +13,19 @@ from ._error import DynamoError
 Value: TypeAlias = str | bytes | int | float | Sequence[Any] | Mapping[str, Any]
 """Bytes are stored unchanged, text as UTF-8, and anything else as JSON, in which a tuple is a list."""
 
-_BYTES = (bytes, bytearray, memoryview)
+BYTES = (bytes, bytearray, memoryview)
+_SUGGESTIONS = {"Entry": "Use its value.", "Sibling": "Use its value.", "coroutine": "Is an await missing?"}
 _JSON_TYPE = re.compile(r"[^;]*[/+]json\s*(;|$)", re.IGNORECASE)
 _OTHER_CHARSET = re.compile(r'charset=(?!"?utf-?8)', re.IGNORECASE)
 
 
-def encode_value(value: Value | None, content_type: str | None) -> tuple[bytes, str]:
+def encode_value(value: object, content_type: str | None) -> tuple[bytes, str]:
     """Returns the bytes and their content type, which is inferred if it is None. Raises `invalid_argument`."""
     if value is None:
         raise DynamoError("None cannot be stored; use delete() to remove a key", "invalid_argument")
     if content_type is not None and not (content_type and content_type.isascii() and content_type.isprintable()):
         raise DynamoError("content_type must consist of printable ASCII characters", "invalid_argument")
-    if isinstance(value, _BYTES):
+    if isinstance(value, BYTES):
         return bytes(value), content_type or "application/octet-stream"
     if not isinstance(value, str):
         return encode_json(value), content_type or "application/json"
@@ -37,11 +38,16 @@ def encode_value(value: Value | None, content_type: str | None) -> tuple[bytes, 
 def encode_json(value: object) -> bytes:
     """Raises `invalid_argument`."""
     try:
-        text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+        text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_reject)
         _check_lossless(value)
         return text.encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise DynamoError(f"the value cannot be stored: {error}", "invalid_argument") from error
+
+
+def _reject(value: object) -> None:
+    kind = type(value).__name__
+    raise TypeError(f"JSON has no {kind}. {_SUGGESTIONS.get(kind, 'Convert it to a dict, list, str or number.')}")
 
 
 def _check_lossless(value: object) -> None:
@@ -87,19 +93,10 @@ def _reject_constant(token: str) -> None:
     raise ValueError(f"JSON has no {token}")
 
 
-def kept_content_type(content_types: Collection[str], value: Value) -> str | None:
-    """Returns the content type of the replaced siblings, if they agree on it and it can describe `value`."""
-    if len(content_types) != 1:
-        return None
-    [kept] = content_types
-    if not isinstance(value, _BYTES) and _OTHER_CHARSET.search(kept):
-        return None
-    is_json_type = _JSON_TYPE.match(kept) is not None
-    if not isinstance(value, (str, _BYTES)):
-        return kept if is_json_type else None
-    if is_json_type:
-        try:
-            json.loads(encode_value(value, None)[0].decode(), parse_constant=_reject_constant)
-        except ValueError:
-            return None
-    return kept
+def is_json_type(content_type: str) -> bool:
+    return _JSON_TYPE.match(content_type) is not None
+
+
+def is_text_type(content_type: str) -> bool:
+    """Whether the content type is one for text in UTF-8."""
+    return content_type.lower().startswith("text/") and not _OTHER_CHARSET.search(content_type)

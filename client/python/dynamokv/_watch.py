@@ -1,107 +1,78 @@
-"""The iterator that a watch returns, and the means to stop it from another thread."""
+"""Long polling."""
 
 from __future__ import annotations
 
-import os
-import socket
-import threading
-from collections.abc import Iterator
-from concurrent.futures import Future
-from contextlib import contextmanager, suppress
-from typing import Generic, TypeVar
+import itertools
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Generic, NoReturn, TypeVar
 
+from ._caller import Call, Caller, Result, backoff
 from ._error import DynamoError
 
 T = TypeVar("T")
 
-
-class Stop:
-    """Interrupts the requests and pauses of one watch, which then raise `aborted`."""
-
-    def __init__(self) -> None:
-        self._event = threading.Event()
-        # Keeps `set` away from a connection that is back in the pool. It is reentrant for signal handlers.
-        self._lock = threading.RLock()
-        self._waiting: tuple[int, socket.socket] | None = None
-
-    def set(self) -> None:
-        with self._lock, suppress(OSError):
-            self._event.set()
-            # A forked child must not end its parent's request.
-            if self._waiting is not None and self._waiting[0] == os.getpid():
-                # The override in SSLSocket would discard the TLS state while the other thread is using it.
-                socket.socket.shutdown(self._waiting[1], socket.SHUT_RDWR)
-
-    def sleep(self, seconds: float) -> None:
-        if self._event.wait(seconds):
-            raise DynamoError("the watch was closed", "aborted")
-
-    def check(self) -> None:
-        self.sleep(0)
-
-    @contextmanager
-    def interrupting(self, connection: socket.socket) -> Iterator[None]:
-        self._waiting = (os.getpid(), connection)
-        try:
-            self.check()
-            yield
-        finally:
-            with self._lock:
-                self._waiting = None
-            self.check()
+_WAIT_S = 10  # bounds the time to notice a node that has vanished, and is below the timeouts of common proxies
 
 
-class Watch(Generic[T]):
-    """Yields a state and its changes to `for` or `async for`. Leaving a `with` block closes it."""
+class AsyncWatch(Generic[T]):
+    """Yields a state and its changes to `async for`. It holds a connection only while it waits for the next."""
 
-    def __init__(self, states: Iterator[T], stop: Stop) -> None:
-        self._states, self._stop = states, stop
+    def __init__(self, caller: Caller, read: Call, parse: Callable[[Result], T]) -> None:
+        self._caller, self._read, self._parse = caller, read, parse
+        self._stop = caller.create_stop()
+        self._last: Result | None = None
 
     def close(self) -> None:
-        """Ends the loop without an error, even while it waits for a change. Any thread may call this."""
+        """Ends the loop without an error, even while it waits for a change. Any thread or task may call this."""
         self._stop.set()
 
-    def __enter__(self) -> Watch[T]:
+    async def __aenter__(self) -> AsyncWatch[T]:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def __iter__(self) -> Watch[T]:
-        return self
+    def __iter__(self) -> NoReturn:
+        raise TypeError("the watch of an AsyncDynamoClient needs `async for`")
 
-    def __next__(self) -> T:
-        try:
-            self._stop.check()
-            return next(self._states)
-        except DynamoError as error:
-            if error.code == "aborted":
-                raise StopIteration from None
-            raise
-
-    def __aiter__(self) -> Watch[T]:
+    def __aiter__(self) -> AsyncWatch[T]:
         return self
 
     async def __anext__(self) -> T:
-        """Canceling the task closes the watch."""
-        import asyncio  # It takes longer to import than the rest of the client.
-
-        future: Future[T | None] = Future()
-        future.set_running_or_notify_cancel()
-
-        def wait() -> None:
-            try:
-                future.set_result(next(self, None))
-            except BaseException as error:
-                future.set_exception(error)
-
-        # An executor has few threads, and the interpreter would wait for them at exit until the key changes.
-        threading.Thread(target=wait, daemon=True).start()
+        last = self._last
         try:
-            state = await asyncio.wrap_future(future)
-        except asyncio.CancelledError:
-            self.close()
+            self._stop.check()
+            result = await (self._caller.call(self._read, self._stop) if last is None else self._next_change(last))
+        except DynamoError as error:
+            if error.code == "aborted":
+                raise StopAsyncIteration from None
             raise
-        if state is None:
-            raise StopAsyncIteration
-        return state
+        etag = result.headers.get("etag")
+        if etag is None or (last is not None and etag == last.headers["etag"]):
+            # Continuing would poll without ever waiting.
+            raise DynamoError("the response has no usable ETag; does a proxy alter it?", "invalid_response")
+        self._last = result
+        return self._parse(result)
+
+    async def _next_change(self, last: Result) -> Result:
+        read, runtime = self._read, self._caller.runtime
+        # One node keeps reading the same replicas. Another could miss a write that is still in flight, and the watch
+        # would go back to the previous value for a moment.
+        call = replace(read, query={**read.query, "wait_ms": 1000 * _WAIT_S}, wait=_WAIT_S, preferred=last.endpoint,
+                       headers={**read.headers, "If-None-Match": last.headers["etag"]}, expected=(200, 304))
+        failures = itertools.count()
+        while True:
+            try:
+                result = await self._caller.call(call, self._stop)
+            except DynamoError as error:
+                if not error.retriable:
+                    raise
+                if "on_error" in read.options:
+                    await runtime.resolve(read.options["on_error"](error))
+                call = replace(call, preferred=None)
+                await runtime.sleep(error.retry_after or backoff(next(failures)), self._stop)
+                continue
+            if result.status != 304:
+                return result
+            call, failures = replace(call, preferred=result.endpoint), itertools.count()

@@ -1,0 +1,119 @@
+"""The runtime for asyncio. Only AsyncDynamoClient imports it, because aiohttp is optional."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import io
+import time
+from collections.abc import Coroutine
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+import aiohttp
+import yarl
+
+from ._error import DynamoError
+from ._runtime import CaFile, Request, Response, Stop
+
+_MAX_CONCURRENT_CALLS = 64
+_MAX_UNCHUNKED_BYTES = 1024 * 1024  # aiohttp warns about a larger body that it cannot read piece by piece
+_MAX_HEADER_BYTES = 256 * 1024
+
+
+class AsyncioRuntime:
+    def __init__(self, ca: CaFile | None) -> None:
+        self._ca = ca
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._session: aiohttp.ClientSession | None = None
+        # Without a limit, a burst of thousands of calls would open as many connections.
+        self._slots = asyncio.Semaphore(_MAX_CONCURRENT_CALLS)
+        # The event loop does not keep its tasks alive.
+        self._tasks: set[asyncio.Task[object]] = set()
+        self._is_closed = False
+
+    async def send(self, request: Request) -> Response:
+        deadline, watchdog = time.monotonic() + request.timeout, request.watchdog
+        interval = request.timeout if watchdog is None else watchdog.interval
+        pending = asyncio.create_task(self._round_trip(self._open(), request))
+        try:
+            while not await _completes(pending, min(interval, deadline - time.monotonic()), request.stop):
+                if time.monotonic() >= deadline:
+                    raise request.unanswered(TimeoutError("timed out"))
+                if watchdog is not None and await watchdog.is_frozen() and not pending.done():
+                    raise request.unanswered(TimeoutError("it has stopped responding"))
+            return pending.result()
+        finally:
+            # Otherwise asyncio would log an error that has coincided with an interruption.
+            pending.add_done_callback(lambda task: task.cancelled() or task.exception())
+            pending.cancel()
+
+    async def sleep(self, seconds: float, stop: Stop) -> None:
+        await _completes(asyncio.get_running_loop().create_future(), seconds, stop)
+
+    async def resolve(self, result: Any) -> Any:
+        return await result if inspect.isawaitable(result) else result
+
+    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def slot(self) -> AbstractAsyncContextManager[object]:
+        return self._slots
+
+    async def close(self) -> None:
+        self._is_closed = True
+        if self._session is not None:
+            await self._session.close()
+        if others := self._tasks - {asyncio.current_task()}:
+            await asyncio.wait(others)
+
+    def _open(self) -> aiohttp.ClientSession:
+        if self._is_closed:
+            raise DynamoError("the client is closed", "aborted")
+        if self._session is None:
+            self._loop = asyncio.get_running_loop()
+            self._session = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(limit=0), timeout=aiohttp.ClientTimeout(), middlewares=[_without_retry],
+                cookie_jar=aiohttp.DummyCookieJar(), skip_auto_headers=["Accept-Encoding", "Content-Type"],
+                max_field_size=_MAX_HEADER_BYTES)
+        if self._loop is not asyncio.get_running_loop():
+            raise DynamoError("the client belongs to another event loop; create one for each", "invalid_argument")
+        return self._session
+
+    async def _round_trip(self, session: aiohttp.ClientSession, request: Request) -> Response:
+        # Without `encoded`, the names "." and ".." would be resolved.
+        url = yarl.URL(f"{request.url.scheme}://{request.url.netloc}{request.target}", encoded=True)
+        is_large = request.body is not None and len(request.body) > _MAX_UNCHUNKED_BYTES
+        body = io.BytesIO(request.body or b"") if is_large else request.body
+        try:
+            async with session.request(request.method, url, headers=request.headers, data=body,
+                                       allow_redirects=False,
+                                       ssl=True if self._ca is None else self._ca.context()) as response:
+                headers = {name.lower(): value for name, value in response.headers.items()}
+                return Response(response.status, headers, await response.read())
+        except (aiohttp.ClientError, OSError, RuntimeError) as error:
+            if self._is_closed:
+                raise DynamoError("the client was closed", "aborted", maybe_applied=True) from error
+            if isinstance(error, RuntimeError):
+                raise
+            is_unsent = isinstance(error, aiohttp.ClientConnectorError)
+            raise (request.unreachable if is_unsent else request.unanswered)(error) from error
+
+
+async def _without_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """After these errors, aiohttp would repeat a PUT or DELETE without marking it as a second attempt."""
+    try:
+        return await send(request)
+    except aiohttp.ClientConnectorError:
+        raise
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise aiohttp.ClientConnectionError(str(error)) from error
+
+
+async def _completes(future: asyncio.Future[Any], seconds: float, stop: Stop) -> bool:
+    loop = asyncio.get_running_loop()
+    with stop.interrupting(lambda: loop.call_soon_threadsafe(future.cancel)):
+        await asyncio.wait([future], timeout=max(0, seconds))
+    return future.done()

@@ -1,0 +1,262 @@
+"""Turns a call into a bounded series of attempts."""
+
+from __future__ import annotations
+
+import base64
+import json
+import random
+import threading
+import time
+import uuid
+import weakref
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from ._endpoints import Endpoint, EndpointPool
+from ._error import DynamoError
+from ._options import ClientOptions, check_options
+from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
+
+MIN_ATTEMPT_S = 0.05
+_MAX_RETRY_TOKENS = 200.0
+_QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
+_MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
+_CALL_CHECK_S = 0.15  # how often a pending attempt checks whether its endpoint is frozen
+_WATCH_CHECK_S = 1.0
+
+
+@dataclass(frozen=True)
+class Call:
+    method: str
+    path: str
+    query: Mapping[str, object]
+    """Parameters that are None are omitted. The others must not need escaping."""
+    options: Mapping[str, Any]
+    """Those of the application. `timeout`, `request_id`, `attempt` and `first_sent_ms` are taken from here."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    body: bytes | None = None
+    expected: tuple[int, ...] = (200,)
+    wait: float = 0
+    """For a watch, how long the node may wait for a change. Each attempt gets this much more time."""
+    preferred: Endpoint | None = None
+
+
+@dataclass(frozen=True)
+class Result(Response):
+    endpoint: Endpoint
+    request_id: str
+    first_sent_ms: int | None
+    maybe_applied_before: bool
+    """Whether an earlier attempt of the same call may have been applied."""
+
+
+class RetryBudget:
+    """A token bucket, which prevents a retry storm when the whole cluster is failing."""
+
+    def __init__(self) -> None:
+        self._tokens = _MAX_RETRY_TOKENS
+
+    def call_started(self) -> None:
+        self._tokens = min(_MAX_RETRY_TOKENS, self._tokens + 0.1)
+
+    def take(self) -> bool:
+        if self._tokens < 1:
+            return False
+        self._tokens -= 1
+        return True
+
+
+def backoff(retry: int) -> float:
+    return random.random() * min(1, 0.02 * 2.0 ** min(retry, 10))
+
+
+class Caller:
+    def __init__(self, endpoints: str | Iterable[str], create_runtime: Callable[[CaFile | None], Runtime],
+                 given: Mapping[str, Any]) -> None:
+        options = check_options("DynamoClient", ClientOptions, given)
+        self.runtime = create_runtime(CaFile(options["ca_file"]) if "ca_file" in options else None)
+        self.timeout: float = options.get("timeout", 5)
+        self.retries: int = options.get("retries", 4)
+        self._headers = dict(options.get("headers", {}))
+        self._user, self._password = options.get("user"), options.get("password", "")
+        # The Authorization headers with the current and the previous password.
+        self._credentials: list[dict[str, str]] = []
+        self._pool = EndpointPool([endpoints] if isinstance(endpoints, str) else endpoints, self.runtime,
+                                  lambda: self._auth_headers()[0] | self._headers)
+        # Cluster time minus this machine's time, as of the last response that had it.
+        self._clock_offset_ms = 0
+        # When a node fails, all its watches retry at once, which must not cost the writes their retries.
+        self.budget, self._background_budget = RetryBudget(), RetryBudget()
+        self._stops: weakref.WeakSet[Stop] = weakref.WeakSet()
+        self._stops_lock = threading.RLock()
+        self._is_closed = False
+
+    def create_stop(self) -> Stop:
+        """It is also set when the client is closed."""
+        stop = Stop()
+        with self._stops_lock:
+            self._stops.add(stop)
+        return stop
+
+    async def close(self) -> None:
+        self._is_closed = True
+        with self._stops_lock:
+            for stop in self._stops:
+                stop.set()
+        await self.runtime.close()
+
+    async def call(self, call: Call, stop: Stop | None = None) -> Result:
+        """Only watches and leases have a `stop`. They neither wait for other calls nor use up their retries."""
+        if stop is not None:
+            return await self._call(call, stop, self._background_budget)
+        async with self.runtime.slot():
+            return await self._call(call, Stop(), self.budget)
+
+    async def _call(self, call: Call, stop: Stop, budget: RetryBudget) -> Result:
+        """All attempts share one request ID, so a write is applied only once.
+
+        They also share a stamp, the cluster time at which the first was sent, by which a key knows whether its log
+        reaches back far enough. The stamp may be renewed only while no node can have executed an attempt.
+        """
+        attempt, first_sent_ms = call.options.get("attempt", 1), call.options.get("first_sent_ms")
+        request_id = call.options.get("request_id") or str(uuid.uuid4())
+        # The earlier attempts of a write that the application repeats may have been applied, however this call ends.
+        maybe_applied = attempt > 1
+        if self._is_closed:
+            raise DynamoError("the client is closed", "aborted", maybe_applied=maybe_applied, request_id=request_id,
+                              first_sent_ms=first_sent_ms)
+        timeout = call.options.get("timeout", self.timeout)
+        deadline = time.monotonic() + timeout
+        # An attempt with less time would only replace the last real error with a timeout.
+        last_start = deadline - min(MIN_ATTEMPT_S, timeout / 10)
+        headers = {**self._headers, **call.headers, "X-Dynamo-Request-Id": request_id}
+        is_write = call.method in ("PUT", "DELETE", "POST")
+        tried: list[Endpoint] = []
+        response_error: DynamoError | None = None
+        context: str | None = None
+        budget.call_started()
+        chooses_stamp = is_write and first_sent_ms is None
+        restamps = 0
+        while True:
+            if chooses_stamp and attempt == 1:
+                first_sent_ms = time.time_ns() // 1_000_000 + self._clock_offset_ms
+            if first_sent_ms is not None:
+                headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
+            if is_write and attempt > 1:
+                headers["X-Dynamo-Attempt"] = str(attempt)
+            endpoint = self._pool.pick(call.preferred, tried)
+            try:
+                response = await self._attempt(replace(call, headers=headers), endpoint, tried, deadline, stop)
+                return Result(response.status, response.headers, response.body, endpoint, request_id, first_sent_ms,
+                              maybe_applied)
+            except DynamoError as error:
+                is_refused = error.code == "stamp_refused"
+                if is_refused and chooses_stamp and restamps < _MAX_RESTAMPS and time.monotonic() < last_start:
+                    restamps += 1
+                    continue
+                # An attempt that was never sent leaves the next one the first.
+                if error.status is not None or error.maybe_applied:
+                    attempt += 1
+                # Every attempt has the same size, and a failed condition is final even for those still in flight.
+                # That does not hold for `if_new`, which each node checks on its own, and whose error has no ETag.
+                may_remain = error.etag is None and error.code not in ("value_too_large", "batch_too_large")
+                maybe_applied = may_remain and (maybe_applied or (error.maybe_applied and is_write))
+                context = error.context or context
+                error.maybe_applied, error.context = maybe_applied, context
+                error.request_id, error.first_sent_ms = request_id, first_sent_ms
+                tried.append(endpoint)
+                if error.status is not None:
+                    response_error = error
+                delay = None if is_refused else self._retry_delay(error, tried, budget)
+                if delay is None or time.monotonic() + delay >= last_start:
+                    if error.code != "unreachable" or response_error is None:
+                        if len(set(tried)) > 1:
+                            error.message += f" (after {len(tried)} attempts on {len(set(tried))} nodes)"
+                        raise
+                    # An error response from one node is more informative than another node being unreachable.
+                    response_error.maybe_applied, response_error.context = maybe_applied, context
+                    raise response_error from error
+            await self.runtime.sleep(delay, stop)
+
+    async def _attempt(self, call: Call, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float,
+                       stop: Stop) -> Response:
+        timeout = max(0.001, deadline - time.monotonic())
+        watchdog = None
+        if len(tried) < self.retries:
+            if not self._pool.is_last_responsive(endpoint):
+                # Leave time for a retry: a request can be stuck on a node that answers probes, or behind a proxy.
+                timeout = max(min(timeout, MIN_ATTEMPT_S), timeout / 2)
+            interval = _WATCH_CHECK_S if call.wait else _CALL_CHECK_S
+            watchdog = Watchdog(interval, partial(self._pool.is_frozen, endpoint, tried, interval))
+        # Give the node a slightly shorter timeout, so that its error response arrives in time.
+        parameters = {**call.query, "timeout_ms": max(1, int(950 * timeout))}
+        query = "&".join(f"{name}={'true' if value is True else value}" for name, value in parameters.items()
+                         if value is not None and value is not False)
+        end = time.monotonic() + timeout + call.wait
+        try:
+            for credentials in self._auth_headers():
+                response = await self.runtime.send(Request(
+                    endpoint.url, call.method, f"{endpoint.url.path}{call.path}?{query}", credentials | {**call.headers},
+                    call.body, max(0.001, end - time.monotonic()), stop, watchdog))
+                if response.status != 401:
+                    break
+        except DynamoError as failure:
+            if failure.retriable:
+                endpoint.mark_down(is_silent=failure.code == "timeout")
+            raise
+        if (cluster_ms := response.headers.get("x-dynamo-time-ms", "")).isdecimal():
+            self._clock_offset_ms = int(cluster_ms) - time.time_ns() // 1_000_000
+        error = None if response.status in call.expected else _parse_error(response, endpoint)
+        if error is not None and error.code == "no_ring":
+            endpoint.mark_down()
+        else:
+            endpoint.mark_up()
+        if error is not None:
+            raise error
+        return response
+
+    def _auth_headers(self) -> list[dict[str, str]]:
+        """Returns the headers with the current password, followed by those with the previous one, if any."""
+        if self._user is None:
+            return [{}]
+        password = self._password if isinstance(self._password, str) else self._password()
+        current = {"Authorization": "Basic " + base64.b64encode(f"{self._user}:{password}".encode()).decode()}
+        credentials = self._credentials
+        if credentials[:1] != [current]:
+            credentials = self._credentials = [current, *credentials[:1]]
+        return credentials
+
+    def _retry_delay(self, error: DynamoError, tried: Sequence[Endpoint], budget: RetryBudget) -> float | None:
+        """Returns the delay in seconds before the next attempt, or None if the call should not be retried."""
+        if not error.retriable or len(tried) > self.retries:
+            return None
+        has_untried = len(set(tried)) < len(self._pool.endpoints)
+        if error.code not in ("unreachable", "no_ring"):
+            if not budget.take():
+                return None
+        elif has_untried:
+            return 0
+        delay = backoff(len(tried) - 1)
+        may_reach_other_node = has_untried or (error.code == "no_ring" and len(tried) <= _QUICK_RETRIES)
+        return delay if may_reach_other_node else max(delay, error.retry_after)
+
+
+def _parse_error(response: Response, endpoint: Endpoint) -> DynamoError:
+    status, headers = response.status, response.headers
+    try:
+        fields = json.loads(response.body)["error"]
+        message, code = str(fields["message"]), str(fields["code"])
+        maybe_applied = bool(fields.get("maybeApplied", False))
+    except (ValueError, LookupError, TypeError):
+        message = f"{endpoint.url.geturl()} returned status {status} without an error body; is it a DynamoKV node?"
+        code = "server_error" if status >= 500 else "invalid_response"
+        # A proxy may have returned this error after the node applied the write.
+        maybe_applied = status >= 500
+    header = headers.get("retry-after", "")
+    retry_after = float(header) if header.isdecimal() else 0
+    retriable = status == 429 or status >= 500 or code == "stamp_refused"
+    context = headers.get("x-dynamo-context")
+    etag = headers.get("etag") if code == "precondition_failed" else None
+    return DynamoError(message, code, status, maybe_applied, retriable, retry_after, context=context, etag=etag)

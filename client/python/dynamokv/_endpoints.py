@@ -1,0 +1,121 @@
+"""Chooses the endpoint for each attempt, and tells a frozen endpoint from a slow one."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from urllib.parse import urlsplit
+
+from ._error import DynamoError
+from ._runtime import Request, Runtime, Stop
+
+_MIN_COOLDOWN_S = 0.2
+_MAX_COOLDOWN_S = 10
+_TRIAL_S = 0.5  # how long other calls stay away while one tries an endpoint after its cooldown
+_FIRST_PROBE_S = 0.1
+_SECOND_PROBE_S = 0.2
+_MAX_PROBE_S = 1.0
+
+
+class Endpoint:
+    def __init__(self, address: str) -> None:
+        try:
+            url = urlsplit(address if "://" in address else f"http://{address}")
+            if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username or url.port == 0:
+                raise ValueError(address)
+        except (TypeError, ValueError):
+            raise DynamoError(f"invalid endpoint {address!r}: expected http://host:port", "invalid_argument") from None
+        self.url = url._replace(path=url.path.rstrip("/"))
+        self.failures = 0
+        self.cooldown_until = 0.0
+        self.is_silent = False
+        """Whether a request has timed out since the last response. Calls then wait for a probe to succeed."""
+        self.is_frozen = False
+        self.responded_at = float("-inf")
+        self.checking_until = 0.0
+        """A time instead of a flag, which would stay set in the child of a fork."""
+
+    def is_available(self) -> bool:
+        return not self.is_silent and time.monotonic() >= self.cooldown_until
+
+    def mark_up(self) -> None:
+        self.failures, self.cooldown_until, self.responded_at = 0, 0.0, time.monotonic()
+        self.is_silent = self.is_frozen = False
+
+    def mark_down(self, is_silent: bool = False) -> None:
+        doublings = 0 if is_silent else min(self.failures, 10)
+        self.cooldown_until = time.monotonic() + min(_MAX_COOLDOWN_S, _MIN_COOLDOWN_S * 2 ** doublings)
+        self.failures += 1
+        self.is_silent = is_silent
+
+
+class EndpointPool:
+    def __init__(self, addresses: Iterable[str], runtime: Runtime, headers: Callable[[], Mapping[str, str]]) -> None:
+        self.endpoints = [Endpoint(address) for address in addresses]
+        if not self.endpoints:
+            raise DynamoError("endpoints is empty; specify one such as http://127.0.0.1:8081", "invalid_argument")
+        self._runtime, self._headers = runtime, headers
+        self._round_robin = itertools.count(random.randrange(len(self.endpoints)))
+
+    def pick(self, preferred: Endpoint | None, tried: Sequence[Endpoint]) -> Endpoint:
+        """Any endpoint is used if no better one is left, so a call never fails because of this bookkeeping."""
+        now = time.monotonic()
+        for endpoint in self.endpoints:
+            if endpoint.is_silent and now >= endpoint.cooldown_until and len(self.endpoints) > 1:
+                endpoint.cooldown_until = now + 2 * _MAX_PROBE_S
+                self._runtime.spawn(self._responds(endpoint, _MAX_PROBE_S))
+
+        def rank(endpoint: Endpoint) -> tuple[int, bool, bool]:
+            # Another attempt on a node that has responded is more promising than the first on a silent one.
+            attempts = tried.count(endpoint) + endpoint.is_silent
+            return attempts, not endpoint.is_available(), endpoint is not preferred
+
+        start = next(self._round_robin) % len(self.endpoints)
+        picked = min(self.endpoints[start:] + self.endpoints[:start], key=rank)
+        if picked.failures > 0:
+            picked.cooldown_until = max(picked.cooldown_until, now + _TRIAL_S)
+        return picked
+
+    def is_last_responsive(self, endpoint: Endpoint) -> bool:
+        return len(self.endpoints) > 1 and all(each.is_silent for each in self.endpoints if each is not endpoint)
+
+    async def is_frozen(self, suspect: Endpoint, tried: Sequence[Endpoint], quiet: float) -> bool:
+        """Whether `suspect` has been quiet for that long and does not answer a probe, although another endpoint does.
+
+        No fixed timeout could tell that from a slow request, a distant cluster or a stall of this process, where a
+        retry only adds load. All pending requests share one check.
+        """
+        others = [each for each in self.endpoints if each is not suspect and each not in tried and each.is_available()]
+        suspected_at = time.monotonic()
+        if not others or suspected_at - suspect.responded_at < quiet:
+            return False
+        if suspected_at >= suspect.checking_until and not suspect.is_frozen:
+            suspect.checking_until = suspected_at + 6 * _MAX_PROBE_S
+            try:
+                suspect.is_frozen = await self._lags_behind(suspect, others[0]) and suspect.responded_at < suspected_at
+            finally:
+                suspect.checking_until = 0
+        while time.monotonic() < min(suspect.checking_until, suspected_at + _MAX_PROBE_S):
+            await self._runtime.sleep(0.02, Stop())
+        return suspect.is_frozen
+
+    async def _lags_behind(self, suspect: Endpoint, other: Endpoint) -> bool:
+        if await self._responds(suspect, _FIRST_PROBE_S):
+            return False
+        started_at = time.monotonic()
+        if not await self._responds(other, _MAX_PROBE_S):
+            other.mark_down()
+            return False
+        return not await self._responds(suspect, max(_SECOND_PROBE_S, 4 * (time.monotonic() - started_at)))
+
+    async def _responds(self, endpoint: Endpoint, timeout: float) -> bool:
+        """Any response shows that the endpoint is running."""
+        target = f"{endpoint.url.path}/v1/time"
+        try:
+            await self._runtime.send(Request(endpoint.url, "HEAD", target, self._headers(), None, timeout, Stop()))
+        except DynamoError:
+            return False
+        endpoint.mark_up()
+        return True

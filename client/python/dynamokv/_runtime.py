@@ -1,0 +1,134 @@
+"""What the client's logic needs from its surroundings.
+
+That logic is written once, as coroutines. The runtime for asyncio (_aiohttp.py) suspends them. The one for threads
+(_sockets.py) blocks instead, so that `run` can drive them without an event loop.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, contextmanager
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeVar
+from urllib.parse import SplitResult
+
+from ._error import DynamoError
+
+T = TypeVar("T")
+
+
+def run(awaitable: Awaitable[T]) -> T:
+    steps = awaitable.__await__()
+    try:
+        next(steps)
+    except StopIteration as result:
+        value: T = result.value
+        return value
+    raise AssertionError("a blocking call has been suspended")
+
+
+class Stop:
+    """Interrupts the requests and pauses of one watch or lease, which then raise `aborted`. Any thread may set it."""
+
+    def __init__(self) -> None:
+        self.is_set = False
+        # Keeps `set` away from a connection that is back in the pool. It is reentrant for signal handlers.
+        self._lock = threading.RLock()
+        self._waiting: tuple[int, Callable[[], object]] | None = None
+
+    def set(self) -> None:
+        with self._lock:
+            self.is_set = True
+            # A forked child must not end its parent's request.
+            if self._waiting is not None and self._waiting[0] == os.getpid():
+                self._waiting[1]()
+
+    def check(self) -> None:
+        if self.is_set:
+            raise DynamoError("the watch, lease or client was closed", "aborted")
+
+    @contextmanager
+    def interrupting(self, interrupt: Callable[[], object]) -> Iterator[None]:
+        self._waiting = (os.getpid(), interrupt)
+        try:
+            self.check()
+            yield
+        finally:
+            with self._lock:
+                self._waiting = None
+        self.check()
+
+
+class CaFile:
+    """A private CA, which is reloaded when its file changes, because it can be rotated at runtime."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._modified = os.stat(path).st_mtime_ns
+        self._context = ssl.create_default_context(cafile=path)
+
+    def context(self) -> ssl.SSLContext:
+        try:
+            modified = os.stat(self._path).st_mtime_ns
+            if modified != self._modified:
+                self._context, self._modified = ssl.create_default_context(cafile=self._path), modified
+        except OSError:
+            pass  # The file may be missing or incomplete while it is being updated. The next connection checks again.
+        return self._context
+
+
+@dataclass(frozen=True)
+class Watchdog:
+    """Consulted at intervals while a request is pending. If it finds the endpoint frozen, that times out early."""
+
+    interval: float
+    is_frozen: Callable[[], Awaitable[bool]]
+
+
+@dataclass(frozen=True)
+class Request:
+    url: SplitResult
+    method: str
+    target: str
+    """The path and query, which are sent unchanged."""
+    headers: Mapping[str, str]
+    body: bytes | None
+    timeout: float
+    stop: Stop
+    watchdog: Watchdog | None = None
+
+    def unreachable(self, cause: BaseException) -> DynamoError:
+        code = "timeout" if isinstance(cause, TimeoutError) else "unreachable"
+        return DynamoError(f"cannot connect to {self.url.geturl()}: {cause}", code, retriable=True)
+
+    def unanswered(self, cause: BaseException) -> DynamoError:
+        code = "timeout" if isinstance(cause, TimeoutError) else "connection_lost"
+        return DynamoError(f"no response from {self.url.geturl()}: {cause!r}", code, maybe_applied=True, retriable=True)
+
+
+@dataclass(frozen=True)
+class Response:
+    status: int
+    headers: Mapping[str, str]
+    """By their names in lower case."""
+    body: bytes
+
+
+class Runtime(Protocol):
+    async def send(self, request: Request) -> Response:
+        """Sends the request at most once. Raises DynamoError if there is no response."""
+
+    async def sleep(self, seconds: float, stop: Stop) -> None: ...
+
+    async def resolve(self, result: Any) -> Any:
+        """Awaits the result of an application's function, if that is asynchronous."""
+
+    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None: ...
+
+    def slot(self) -> AbstractAsyncContextManager[object]:
+        """Is held during a call, and may limit their number."""
+
+    async def close(self) -> None: ...

@@ -1,0 +1,179 @@
+"""The runtime for threads: blocking sockets, and the HTTP parser of the standard library."""
+
+from __future__ import annotations
+
+import http.client
+import inspect
+import io
+import os
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import cache
+from typing import Any, TypeVar
+
+from ._error import DynamoError
+from ._runtime import CaFile, Request, Response, Stop, run
+
+T = TypeVar("T")
+
+
+class BlockingRuntime:
+    def __init__(self, ca: CaFile | None) -> None:
+        self._tls_context = cache(ssl.create_default_context) if ca is None else ca.context
+        # Pools are per process, because a forked child sharing a connection could read its parent's responses.
+        self._idle: dict[tuple[int, str], list[socket.socket]] = {}
+        self._is_closed = False
+
+    async def send(self, request: Request) -> Response:
+        """The request's `stop` interrupts everything but connecting."""
+        idle = self._idle.setdefault((os.getpid(), request.url.geturl()), [])
+        exchange = _Exchange(request)
+        try:
+            try:
+                connection = idle.pop()
+            except IndexError:
+                connection = exchange.connect(self._tls_context)
+            response, is_reusable = exchange.round_trip(connection)
+        except DynamoError as error:
+            if error.code != "aborted":
+                # The idle connections are probably dead too, for example after a restart or a firewall timeout.
+                _close_all(idle)
+            raise
+        if is_reusable and not self._is_closed:
+            idle.append(connection)
+        else:
+            connection.close()
+        return response
+
+    async def sleep(self, seconds: float, stop: Stop) -> None:
+        interrupted = threading.Event()
+        with stop.interrupting(interrupted.set):
+            interrupted.wait(seconds)
+
+    async def resolve(self, result: Any) -> Any:
+        if inspect.iscoroutine(result):
+            result.close()
+            raise DynamoError("DynamoClient cannot await an async function; use AsyncDynamoClient", "invalid_argument")
+        return result
+
+    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
+        threading.Thread(target=run, args=[coroutine], name="dynamokv", daemon=True).start()
+
+    def slot(self) -> AbstractAsyncContextManager[object]:
+        return nullcontext()
+
+    async def close(self) -> None:
+        self._is_closed = True
+        for idle in list(self._idle.values()):
+            _close_all(idle)
+
+
+def _close_all(idle: list[socket.socket]) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop().close()
+
+
+class _Exchange:
+    """One request and its response. It is the socket that http.client sees, so that each wait can be interrupted."""
+
+    def __init__(self, request: Request) -> None:
+        self._request = request
+        self._deadline = time.monotonic() + request.timeout
+        self._interval = request.timeout if request.watchdog is None else request.watchdog.interval
+
+    def connect(self, tls_context: Callable[[], ssl.SSLContext]) -> socket.socket:
+        url = self._request.url
+        address = (url.hostname, url.port or (443 if url.scheme == "https" else 80))
+        patience = self._interval
+        try:
+            while True:
+                try:
+                    self._socket = socket.create_connection(address, self._remaining(patience))
+                    break
+                except TimeoutError:
+                    self._check()
+                    # Connecting cannot be resumed, and a distant node needs more than one interval.
+                    patience *= 2
+            try:
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if url.scheme == "https":
+                    self._socket = secure = tls_context().wrap_socket(self._socket, server_hostname=url.hostname,
+                                                                      do_handshake_on_connect=False)
+                    self.wait_for(lambda _: secure.do_handshake())
+            except BaseException:
+                self._socket.close()
+                raise
+        except OSError as error:
+            raise self._request.unreachable(error) from error
+        return self._socket
+
+    def round_trip(self, connection: socket.socket) -> tuple[Response, bool]:
+        """Returns the response, and whether the connection can be used again. Closes that on failure."""
+        request, self._socket = self._request, connection
+        protocol = http.client.HTTPConnection(request.url.hostname or "", 80)
+        protocol.sock = self
+        try:
+            with request.stop.interrupting(self._interrupt):
+                # The node may have rejected the request before reading the body, so read its response.
+                with suppress(BrokenPipeError, ConnectionResetError):
+                    protocol.request(request.method, request.target, request.body,
+                                     {"Host": request.url.netloc, **request.headers})
+                with protocol.getresponse() as response:
+                    headers = {name.lower(): value for name, value in response.getheaders()}
+                    return Response(response.status, headers, response.read()), not response.will_close
+        except BaseException as error:
+            connection.close()
+            if not isinstance(error, (OSError, http.client.HTTPException)):
+                raise
+            request.stop.check()
+            raise request.unanswered(error) from error
+
+    def sendall(self, data: bytes) -> None:
+        rest = memoryview(data)
+        while rest:
+            rest = rest[self.wait_for(lambda connection: connection.send(rest)):]
+
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        return io.BufferedReader(_Reader(self))
+
+    def close(self) -> None:
+        """The runtime decides what becomes of the connection."""
+
+    def wait_for(self, operation: Callable[[socket.socket], T]) -> T:
+        while True:
+            self._socket.settimeout(self._remaining(self._interval))
+            try:
+                return operation(self._socket)
+            except TimeoutError:
+                self._check()
+
+    def _remaining(self, at_most: float) -> float:
+        remaining = self._deadline - time.monotonic()
+        return max(0.001, min(at_most, remaining))
+
+    def _check(self) -> None:
+        if time.monotonic() >= self._deadline:
+            raise TimeoutError("timed out")
+        if self._request.watchdog is not None and run(self._request.watchdog.is_frozen()):
+            raise TimeoutError("it has stopped responding")
+
+    def _interrupt(self) -> None:
+        with suppress(OSError):
+            # The override in SSLSocket would discard the TLS state while the other thread is using it.
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+
+
+class _Reader(io.RawIOBase):
+    def __init__(self, exchange: _Exchange) -> None:
+        self._exchange = exchange
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return self._exchange.wait_for(lambda connection: connection.recv_into(buffer))

@@ -1,0 +1,107 @@
+"""Read-modify-write of a value. `AsyncDynamoClient.update` describes the behavior."""
+
+from __future__ import annotations
+
+import enum
+import itertools
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final
+
+from ._caller import backoff
+from ._entry import Entry, Sibling
+from ._error import DynamoError, invalid
+from ._options import GetOptions, PutOptions, check_options
+from ._runtime import Runtime, Stop
+from ._value import BYTES, encode_json, encode_value, is_json_type
+
+
+class _NoChange(enum.Enum):
+    NO_CHANGE = enum.auto()
+
+
+NO_CHANGE: Final = _NoChange.NO_CHANGE
+"""Returned by the function of an update to write nothing. None is an error: it usually is a forgotten `return`."""
+
+_MAX_PLAIN_ATTEMPTS = 10
+_MAX_ATOMIC_ATTEMPTS = 30  # of the atomic updates that compete for a key, only one succeeds at a time
+_FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool"), ((int, float), "a number"),
+                                 ((list, tuple), "a list"), (dict, "a dict")]
+_NUMBER = re.compile(r"\s*-?\d+(\.\d+)?\s*")
+
+
+async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., Awaitable[Entry]], runtime: Runtime,
+                       change: Callable[[Any], object], options: Mapping[str, Any]) -> Entry:
+    is_atomic = options.get("atomic", True)
+    if not callable(change):
+        raise invalid("update takes a function from the current value to the new one; to overwrite, use put")
+    if is_atomic and options.keys() & {"r", "w", "pr", "pw"}:
+        raise invalid("an atomic update uses a majority of the owners: omit r, w, pr and pw, or pass atomic=False")
+    # A condition would catch a stale read, but not if the function decides on it to write nothing.
+    get_options = check_options("get", GetOptions, {"consistent": True} if is_atomic else {}, options)
+    conflicts = ("precondition_failed",) if is_atomic else ("too_many_siblings", "record_too_large")
+    attempts = itertools.count(1)
+    while True:
+        entry = await get(**get_options)
+        if entry.conflicted and "merge" in options:
+            current = await runtime.resolve(options["merge"]([sibling.value for sibling in entry.siblings]))
+            if current is None:
+                raise invalid("merge returned None; return the merged value")
+        else:
+            current = entry.value
+        value = await runtime.resolve(change(current))
+        if value is NO_CHANGE:
+            return entry
+        body, content_type = _encode_result(entry.siblings, current, value, options.get("content_type"))
+        chosen = {**_kept_expiry(entry.siblings, options), "content_type": content_type}
+        if is_atomic:
+            chosen["if_match"] = entry.etag
+        try:
+            return await put(entry, body, **check_options("put", PutOptions, chosen, options))
+        except DynamoError as error:
+            attempt = next(attempts)
+            is_last = attempt == (_MAX_ATOMIC_ATTEMPTS if is_atomic else _MAX_PLAIN_ATTEMPTS)
+            # If the write may have been applied, starting over could apply the change twice.
+            if error.code not in conflicts or error.maybe_applied or is_last:
+                raise
+        await runtime.sleep(backoff(attempt), Stop())
+
+
+def _encode_result(siblings: Sequence[Sibling], current: object, value: Any, given: str | None) -> tuple[bytes, str]:
+    """Encodes the function's result under the content type of the siblings, if they agree on one.
+
+    A result of another form is refused, because it comes from a function that has mistaken the value for something else.
+    """
+    if value is None:
+        raise invalid("the function returned None; return the new value, or NO_CHANGE")
+    if given is not None or current is None:
+        return encode_value(value, given)
+    kept, *others = {sibling.content_type for sibling in siblings}
+    before, after = _form_of(current), _form_of(value)
+    remedy = "Return the whole new value; to change its type, also pass content_type"
+    if before != after:
+        raise invalid(f"the value is {before} ({kept}), but the function returned {after}. {remedy}")
+    # `"41" * 2` happens to a number that the CLI has stored as text.
+    if isinstance(current, str) and value.startswith(current) and all(
+            _NUMBER.fullmatch(text) for text in (current, value[len(current):])):
+        raise invalid(f"the value is the text {current!r}, not a number, and the function returned {value!r}. {remedy}")
+    if others or _form_of(siblings[0].value) != after:
+        return encode_value(value, None)
+    return (encode_json(value), kept) if is_json_type(kept) else encode_value(value, kept)
+
+
+def _form_of(value: object) -> str:
+    return next((form for kind, form in _FORMS if isinstance(value, kind)), "another type")
+
+
+def _kept_expiry(siblings: Sequence[Sibling], options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options that give the new value the latest times of its siblings, where `options` has no new ones."""
+    if not siblings or options.get("ttl") == 0:
+        return {}
+    has_ttl, has_max_age = options.keys() & {"ttl", "expires"}, options.keys() & {"max_age", "renewable_until"}
+    times = [(sibling.expires, sibling.renewable_until or sibling.expires) for sibling in siblings if sibling.expires]
+    if len(times) < len(siblings):
+        # A sibling never expires, so the bucket's default TTL must not apply.
+        return {} if has_ttl or has_max_age else {"ttl": 0}
+    expires, until = map(max, zip(*times))
+    return {"expires": None if has_ttl else expires, "renewable_until": None if has_max_age else until}
