@@ -12,7 +12,7 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /** Pages, each with a pattern for the results that its text promises, in order. */
 const WALKTHROUGHS = {
   "docs/how-to/compare-and-set.md":
-    /^204\n412\ntaken by 17\n5 tickets sold\n204\n.*worker-1', token: \d.*\n.*worker-2', token: \d.*\nworker-1 has lost the lease$/m,
+    /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token 1\nworker-2 has token 2$/m,
   "docs/tutorials/cart-in-nodejs.md":
     /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in/m,
   "docs/tutorials/cart-in-python.md":
@@ -112,13 +112,19 @@ describe("the commands in the documentation run as written", function () {
       readShellBlocks("README.md"),
     );
     writeFileSync(path.join(checkout, "myapp/cart.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
-    const commands = `${blocks.join("")}node myapp/cart.mjs`
+    writeFileSync(path.join(checkout, "myapp/report.py"), readReadmeBlocks("Use it from code", "python")[0]!);
+    const commands = `${blocks.join("")}node myapp/cart.mjs\nPYTHONPATH=client/python python3 myapp/report.py`
       .replace("make up", "./dynamokv local up")
       .split("\n");
     // Values are printed without a newline.
     const output = await shell(commands.map((command) => `${command}\necho\n`.repeat(2)).join(""));
-    const results = [[`["apples"]`], [`["apples","pears"]`], ["{ bread: 1, tea: 2 }", "{ siblings: 2 }"]];
-    expect(output.split("\n").filter((line) => /^(\[|\{ )/.test(line))).to.deep.equal(
+    const results = [
+      [`["apples"]`],
+      [`["apples","pears"]`],
+      ["{ bread: 1, tea: 2 }", "[ 'bread', 'eggs' ]", "{ siblings: 2 }"],
+      ["{'orders': 3}"],
+    ];
+    expect(output.split("\n").filter((line) => /^(\[|\{[ '])/.test(line))).to.deep.equal(
       results.flatMap((lines) => [...lines, ...lines]),
     );
   });
