@@ -65,7 +65,7 @@ export interface WriteOptions extends CallOptions {
   readonly attempt?: number;
   /**
    * For such a retry, the `firstSentMs` of the error. Without it, the retry must come within a minute, and a busy
-   * key rejects it with outcome_unknown.
+   * key rejects it with outcome_unknown. So do most keys if the write is conditional, unless its `ifMatch` still holds.
    */
   readonly firstSentMs?: number | undefined;
 }

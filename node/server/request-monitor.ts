@@ -293,6 +293,6 @@ class HeavyHitters {
     return [...this.#counters]
       .sort(([, a], [, b]) => requestsOf(b) - requestsOf(a))
       .slice(0, REPORTED_NAMES)
-      .map(([name, { missed: _, ...counts }]) => [name, counts]);
+      .map(([name, { reads, writes, bytes, failures }]) => [name, { reads, writes, bytes, failures }]);
   }
 }
