@@ -40,6 +40,8 @@ export interface RequestContextDeps {
 const MAX_SINGLE_WRITE_BYTES = 16 * 1024;
 /** An estimate of the objects behind one request. Charged while it waits for earlier pipelined requests. */
 const WAITING_REQUEST_BYTES = 4 * 1024;
+/** Discarding a large body takes CPU time, so an overloaded node paces the clients that would send it again at once. */
+const DISCARD_DELAY_MS = 750;
 
 /**
  * One key-value request and its response, with the resources that they hold: a position in the connection's
@@ -195,7 +197,7 @@ export class RequestContext {
       this.end(error.status, headers, text);
     } else {
       this.#writeHead(error.status, headers, true);
-      endAndLinger(this.request, this.#response, text);
+      endAndLinger(this.request, this.#response, text, error.status === 503 ? DISCARD_DELAY_MS : 0);
     }
   }
 

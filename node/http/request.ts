@@ -426,13 +426,20 @@ export const LINGER_MS = 1_000;
  * 9.6). Many clients read nothing until they have sent the whole body, so the rest is discarded as it arrives.
  * The connection closes when the client finishes, pauses for LINGER_MS, exceeds MAX_DISCARDED_BYTES, or uses up
  * the time allowed for a request. The headers must include `Connection: close`.
+ *
+ * @param delayMs How long to wait before discarding anything. It must be less than LINGER_MS.
  */
 export function endAndLinger(
   request: IncomingMessage,
   response: { write(text: string): unknown; end(): unknown },
   text: string,
+  delayMs = 0,
 ): void {
   response.write(text);
+  if (delayMs > 0) {
+    request.pause();
+    setTimeout(() => request.resume(), delayMs).unref();
+  }
   let remainingBytes = MAX_DISCARDED_BYTES;
   const close = (): void => {
     clearTimeout(timer);

@@ -71,6 +71,8 @@ const MAX_WAIT_SHARE = 3 / 4;
  * for its execution, and for the waits that the node cannot see, in the accept queue and in socket buffers.
  */
 const OVERLOAD_WAIT_SHARE = 1 / 4;
+/** A request with a large body uses up more of a burst: as much as one more request for each of these. */
+const BURST_BYTES_PER_REQUEST = 16 * 1024;
 /** A request leaves the queue only if it has this multiple of the usual execution time left, or half of its timeout. */
 const EXECUTION_MARGIN = 1.5;
 /**
@@ -203,7 +205,12 @@ export class Admission {
       ]) {
         const permit = semaphore.tryAcquire(name);
         if (permit === undefined) (queued ??= this.openReservation(user)).growTo(QUEUED_REQUEST_BYTES);
-        const wait = { arrivedMs, timeoutMs, maxWaitMs: maxWaitMs ?? MAX_WAIT_SHARE * timeoutMs };
+        const wait = {
+          arrivedMs,
+          timeoutMs,
+          bytes: request.bytes,
+          maxWaitMs: maxWaitMs ?? MAX_WAIT_SHARE * timeoutMs,
+        };
         permits.push(permit ?? (await semaphore.enqueue(name, wait)));
       }
     } catch (error) {
@@ -397,6 +404,7 @@ interface Wait {
   readonly arrivedMs: number;
   readonly timeoutMs: number;
   readonly maxWaitMs: number;
+  readonly bytes: number;
 }
 
 interface QueueLimits {
@@ -450,7 +458,7 @@ class FairSemaphore {
   }
 
   /** Waits for a permit. Rejects when the wait is over, or if too little of the timeout is left by then. */
-  enqueue(name: string, { arrivedMs, timeoutMs, maxWaitMs }: Wait): Promise<Permit> {
+  enqueue(name: string, { arrivedMs, timeoutMs, maxWaitMs, bytes }: Wait): Promise<Permit> {
     const queue = this.#queues.get(name) ?? this.#createQueue(name);
     const waiters = (queue.waiters ??= new Set());
     return new Promise((resolve, reject) => {
@@ -472,7 +480,7 @@ class FairSemaphore {
       // Node.js keeps one timer list per distinct duration, hence the rounding.
       const timer = setTimeout(() => leave(true), Math.ceil(arrivedMs + maxWaitMs - performance.now()));
       this.queued += 1;
-      queue.arrivals += 1;
+      queue.arrivals += 1 + Math.floor(bytes / BURST_BYTES_PER_REQUEST);
       waiters.add(leave);
       this.#backlogged.add(queue);
     });
