@@ -80,9 +80,14 @@ export async function runImport(
   const note = (): string => `${source.progress.keys} keys, ${formatBytes(source.progress.bytes)}`;
   const changes = dryRun ? new ChangeList(io, output) : undefined;
   const printRejection = createRejectionPrinter(io, dryRun ? Infinity : MAX_REJECTIONS_PRINTED);
+  let uncertain = 0;
   const onOutcome: ImportOptions["onOutcome"] = (line, outcome) => {
     if (outcome instanceof DynamoError) printRejection(line, outcome);
-    else if (outcome !== "same") changes?.add(describeOutcome(line, outcome, mode), line);
+    else if (changes !== undefined && outcome !== "same") {
+      const action = describeOutcome(line, outcome, mode);
+      if (action === UNCERTAIN) uncertain += 1;
+      changes.add(action, line);
+    }
     // On a terminal, the bar would be drawn into the list.
     if (!dryRun || !io.stdoutIsTerminal) bar.show(source.progress.size === 0 ? undefined : fraction(), note);
   };
@@ -101,15 +106,20 @@ export async function runImport(
   const { counts } = source.progress;
   const [json, text] = [{ ...summary, ...counts }, formatCounts(counts, verb)];
   if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(json)}\n` : text);
-  else changes.end(json, text);
+  else {
+    const caveat = `But it skips any of the ${uncertain} missing documents that were deleted, unless you pass --missing.\n`;
+    changes.end(json, uncertain === 0 ? text : text + caveat);
+  }
   return counts.rejected + counts.corrupt === 0 ? EXIT.ok : EXIT.failed;
 }
+
+const UNCERTAIN = "create-unless-deleted";
 
 function describeOutcome({ bucket }: KeyLine, outcome: Outcome, mode: ImportMode): string {
   if (outcome === "changed" || outcome === "deleted" || outcome === "expired") return `skip-${outcome}`;
   // Only a write reveals the tombstone of a document.
   const isUncertain = mode === "new" && bucketKind(pathSegment(bucket, "bucket")) === "documents";
-  return isUncertain ? "create-unless-deleted" : outcome;
+  return isUncertain ? UNCERTAIN : outcome;
 }
 
 function formatCounts(

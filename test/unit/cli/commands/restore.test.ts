@@ -41,7 +41,7 @@ describe("dynamokv restore after a mistake", () => {
         create,
         { action: "overwrite", bucket, key: "b" },
       ]);
-      expect((await restore()).out).to.include("--missing");
+      for (const flags of [["--dry-run"], []]) expect((await restore(...flags)).out).to.include("--missing");
       expect(await read()).to.deep.equal([undefined, NEW, OLD]);
       expect((await restore("--missing")).out).to.match(/^restored 1 keys\n/);
       expect(await read()).to.deep.equal([OLD, NEW, OLD]);
