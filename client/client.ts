@@ -16,7 +16,7 @@ import {
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
 import { DocumentHandle, type DocumentOperation, type DocumentSnapshot, type Path } from "./document.ts";
-import { contextOf, parseDate, Entry, Sibling } from "./entry.ts";
+import { contextOf, nameOf, parseDate, Entry, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { ForeignNames } from "./foreign-names.ts";
 import {
@@ -259,6 +259,10 @@ export class DynamoClient extends ForeignNames {
   put(bucket: Name, key: Key, value: Value, options?: PutOptions): Promise<Entry>;
   async put(first: Target | Name, ...rest: unknown[]): Promise<Entry> {
     const isByName = isName(first);
+    if (rest.length < (isByName ? 2 : 1))
+      throw new DynamoError("put takes either a bucket, a key and a value, or an entry and a value", {
+        code: "invalid_argument",
+      });
     const { bucket, key, sort } = isByName ? toBucketKey(first, rest.shift() as Key) : first;
     const [value, options = {}] = rest as [Value, PutOptions?];
     assertOptions("put", options);
@@ -351,7 +355,15 @@ export class DynamoClient extends ForeignNames {
    * Acquires a lock that expires if its holder crashes, and extends it in the background until it is released or
    * lost. Rejects with DynamoError lease_held if another holder keeps it for longer than `waitMs`.
    */
-  async lease(bucket: Name, key: Name, options: LeaseOptions = {}): Promise<Lease> {
+  async lease(bucket: Name, key: Name, options: LeaseOptions = {}, ...excess: never[]): Promise<Lease> {
+    // Other libraries take the work as a function. It would never run, and the lease would never be released.
+    if ([options, ...excess].some((each) => typeof each === "function"))
+      throw new DynamoError(
+        "lease takes no function; await it, do the work, and call release() on the result",
+        {
+          code: "invalid_argument",
+        },
+      );
     assertOptions("lease", options);
     nameBytes(key, "key");
     if (this.#closed.signal.aborted) throw new DynamoError("the client is closed", { code: "aborted" });
@@ -364,9 +376,10 @@ export class DynamoClient extends ForeignNames {
       put: (claim, call) => client.put(bucket, key, claim, call),
       delete: (call) => client.delete(bucket, key, call),
       drawToken: async (call) => {
-        const counter = { key, sort: "token" };
-        return (await client.update<number>(bucket, counter, (n = 0) => n + 1, { ...call, ttlSeconds: 0 }))
-          .value!;
+        const nowMs = (await client.time(call)).getTime();
+        const next = (last = 0): number => Math.max(last + 1, nowMs);
+        const counter = { key, sort: "lease-token" };
+        return (await client.update<number>(bucket, counter, next, { ...call, ttlSeconds: 0 })).value!;
       },
       closed: this.#closed.signal,
     };
@@ -686,9 +699,9 @@ abstract class View extends ForeignNames {
     );
   }
 
-  put(target: Target | Name, value: Value, options?: PutOptions): Promise<Entry> {
+  async put(target: Target | Name, value: Value, options?: PutOptions): Promise<Entry> {
     const all = withDefaults("put", this.#options, options);
-    if (!isName(target)) return this.#client.put(target, value, all);
+    if (!isName(target)) return this.#client.put(this.#own(target), value, all);
     return this.#client.put(this.#bucket, this.resolveKey(target), value, all);
   }
 
@@ -709,9 +722,9 @@ abstract class View extends ForeignNames {
     );
   }
 
-  delete(target: Target | Name, options?: DeleteOptions): Promise<Entry> {
+  async delete(target: Target | Name, options?: DeleteOptions): Promise<Entry> {
     const all = withDefaults("delete", this.#options, options);
-    if (!isName(target)) return this.#client.delete(target, all);
+    if (!isName(target)) return this.#client.delete(this.#own(target), all);
     return this.#client.delete(this.#bucket, this.resolveKey(target), all);
   }
 
@@ -729,6 +742,18 @@ abstract class View extends ForeignNames {
       this.resolveKey(key),
       change,
       withDefaults("update", this.#options, options),
+    );
+  }
+
+  /** `archive.put(entry, entry.value)` looks like a copy, but would write to where the entry came from. */
+  #own(target: Target): Target {
+    const here = toBucketKey(this.#bucket, this.resolveKey(target.sort ?? target.key));
+    // A bucket also contains the items of its keys.
+    const compared = here.sort === undefined ? { ...target, bucket: here.bucket } : here;
+    if (keyPath(compared) === keyPath(target)) return target;
+    throw new DynamoError(
+      `the entry ${nameOf(target)} belongs to another bucket or key; to write here, pass a name instead`,
+      { code: "invalid_argument" },
     );
   }
 }
@@ -755,8 +780,8 @@ class Bucket extends View {
   }
 
   /** The bucket's default options do not apply. */
-  lease(key: Name, options?: LeaseOptions): Promise<Lease> {
-    return this.#client.lease(this.name, key, options);
+  lease(key: Name, options?: LeaseOptions, ...excess: never[]): Promise<Lease> {
+    return this.#client.lease(this.name, key, options, ...excess);
   }
 
   protected resolveKey(key: Name): Key {

@@ -6,10 +6,12 @@ import { DynamoError } from "./errors.ts";
 import { isObject, parseJson } from "./http.ts";
 import type { CallOptions, DeleteOptions, LeaseOptions, Name, PutOptions } from "./options.ts";
 import { pause } from "./retry.ts";
+import { LEASE_TYPE } from "./value.ts";
 
 /**
  * A lease is a value with a TTL that is written only with conditions. Its fencing token comes from a counter in the key's
- * item "token", which outlives it. The Python client uses the same layout, so the two can compete for a lease.
+ * item "lease-token", which outlives it. A token is at least the cluster time in milliseconds, so tokens keep rising after
+ * the counter was deleted or restored. The Python client uses the same layout, so the two can compete for a lease.
  */
 
 /** The requests for the key of one lease. */
@@ -34,8 +36,8 @@ interface Grant {
   readonly entry: Entry;
   readonly claim: Required<Claim>;
   readonly ttlSeconds: number;
-  /** When the write was started. Its TTL cannot have begun earlier. */
-  readonly sentMs: number;
+  /** The time since the write was started. Its TTL cannot have begun earlier. */
+  readonly sinceSentMs: () => number;
 }
 
 const DEFAULT_TTL_SECONDS = 10;
@@ -59,17 +61,31 @@ export async function acquireLease(
     });
   const deadlineMs = performance.now() + waitMs;
   const call = signal === undefined ? {} : { signal };
-  const write = { ...call, ttlSeconds, maxAgeSeconds: ttlSeconds };
-  for (;;) {
+  const write = { ...call, ...claimOptions(ttlSeconds) };
+  for (let isFirst = true; ; isFirst = false) {
     const id = randomUUID();
     const reserved = await unlessFailed(requests.put({ holder, id }, { ...write, ifAbsent: true }));
     if (reserved !== undefined) {
       const claim = { holder, id, token: await requests.drawToken(call) };
-      const sentMs = performance.now();
+      const sinceSentMs = startStopwatch();
       // This proves that the token was drawn during the lease, so every later holder gets a higher one.
       const entry = await unlessFailed(requests.put(claim, { ...write, ifMatch: reserved.etag }));
-      if (entry !== undefined) return new Lease(requests, { entry, claim, ttlSeconds, sentMs }, onLost);
-    }
+      // After a late response, the lease may have expired and have another holder.
+      if (entry !== undefined && sinceSentMs() < trustedMs(ttlSeconds))
+        return new Lease(requests, { entry, claim, ttlSeconds, sinceSentMs }, onLost);
+      if (performance.now() >= deadlineMs)
+        throw new DynamoError(
+          `the lease ${nameOf(name)} ended while it was acquired; try a longer ttlSeconds`,
+          {
+            code: "lease_lost",
+            retriable: true,
+          },
+        );
+    } else if (isFirst && (await requests.get(call)).siblings.some(({ expires }) => expires === undefined))
+      throw new DynamoError(
+        `${nameOf(name)} has a value that is no lease; a lease needs a key of its own, as in the bucket "locks"`,
+        { code: "invalid_argument" },
+      );
     const remainingMs = deadlineMs - performance.now();
     if (remainingMs <= 0) break;
     await pause(Math.min(remainingMs, POLL_MS * (0.5 + Math.random())), signal);
@@ -92,7 +108,7 @@ export class Lease {
   /** Aborted by the loss or the release. */
   readonly #end = new AbortController();
   #etag: string;
-  #extendedMs: number;
+  #sinceExtendedMs: () => number;
   #lastError: unknown;
 
   constructor(requests: LeaseRequests, grant: Grant, onLost: LeaseOptions["onLost"]) {
@@ -100,7 +116,7 @@ export class Lease {
     this.#requests = requests;
     this.#grant = grant;
     this.#etag = grant.entry.etag;
-    this.#extendedMs = grant.sentMs;
+    this.#sinceExtendedMs = grant.sinceSentMs;
     this.signal.addEventListener("abort", () => onLost?.(this.signal.reason as DynamoError));
     const onClose = (): void => this.#lose("the client was closed");
     requests.closed.addEventListener("abort", onClose, { signal: this.#end.signal });
@@ -144,19 +160,16 @@ export class Lease {
     const { claim, ttlSeconds } = this.#grant;
     const { signal } = this.#end;
     for (;;) {
-      await pause(
-        Math.max(RETRY_MS, this.#extendedMs + (1_000 * ttlSeconds) / 3 - performance.now()),
-        signal,
-      );
+      await pause(Math.max(RETRY_MS, (1_000 * ttlSeconds) / 3 - this.#sinceExtendedMs()), signal);
       if (!this.held) return;
-      const sentMs = performance.now();
+      const sinceSentMs = startStopwatch();
       const expiry = setTimeout(() => this.#lose("it could not be extended in time"), this.#remainingMs());
       const call = { signal, timeoutMs: Math.min(this.#remainingMs(), MAX_EXTENSION_MS) };
       try {
-        const write = { ...call, ttlSeconds, maxAgeSeconds: ttlSeconds, ifMatch: this.#etag };
+        const write = { ...call, ...claimOptions(ttlSeconds), ifMatch: this.#etag };
         const entry = await unlessFailed(this.#requests.put(claim, write));
         if (entry !== undefined)
-          [this.#etag, this.#extendedMs, this.#lastError] = [entry.etag, sentMs, undefined];
+          [this.#etag, this.#sinceExtendedMs, this.#lastError] = [entry.etag, sinceSentMs, undefined];
         else if (!(await this.#isStillOurs(call))) this.#lose("it was deleted or taken over");
       } catch (error) {
         if (!signal.aborted) this.#lastError = error;
@@ -175,7 +188,7 @@ export class Lease {
   }
 
   #remainingMs(): number {
-    return this.#extendedMs + TRUSTED_SHARE * 1_000 * this.#grant.ttlSeconds - performance.now();
+    return trustedMs(this.#grant.ttlSeconds) - this.#sinceExtendedMs();
   }
 
   #lose(reason: string): void {
@@ -194,6 +207,20 @@ export class Lease {
 
 /** With a long TTL, several short calls are more likely to get through than one long one. */
 const MAX_EXTENSION_MS = 5_000;
+
+function claimOptions(ttlSeconds: number): PutOptions {
+  return { ttlSeconds, maxAgeSeconds: ttlSeconds, contentType: LEASE_TYPE };
+}
+
+function trustedMs(ttlSeconds: number): number {
+  return TRUSTED_SHARE * 1_000 * ttlSeconds;
+}
+
+/** The monotonic clock stands still while the machine is suspended, and the wall clock can be set back. */
+function startStopwatch(): () => number {
+  const [monotonicMs, wallMs] = [performance.now(), Date.now()];
+  return () => Math.max(performance.now() - monotonicMs, Date.now() - wallMs);
+}
 
 /** Resolves with undefined if the write's condition is false. */
 function unlessFailed(write: Promise<Entry>): Promise<Entry | undefined> {

@@ -1,4 +1,11 @@
-import { assertNotDocument, type Entry, latestExpiry, type Sibling, withKeyInErrors } from "./entry.ts";
+import {
+  assertNotDocument,
+  type Entry,
+  latestExpiry,
+  nameOf,
+  type Sibling,
+  withKeyInErrors,
+} from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type GetOptions,
@@ -9,7 +16,7 @@ import {
   withDefaults,
 } from "./options.ts";
 import { backoffMs, defaultRetryLimits, pause } from "./retry.ts";
-import { encodeJson, encodeValue, isJsonType, type Value } from "./value.ts";
+import { encodeJson, encodeValue, isJsonType, LEASE_TYPE, type Value } from "./value.ts";
 
 /** Read-modify-write of a value. `DynamoClient.update` describes the behavior. */
 
@@ -49,6 +56,9 @@ export async function updateValue<T>(
   const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : {});
   for (let attempts = 1; ; attempts++) {
     const entry = await requests.get(getOptions);
+    // The result would expire with the lease, or be deleted by its release.
+    if (entry.siblings.some(({ contentType }) => contentType === LEASE_TYPE))
+      throw invalid(`${nameOf(entry)} holds a lease; keep the data that it protects under another key`);
     const current = await withKeyInErrors(entry, () => currentValue(entry, options));
     const value = await change(current as T | undefined);
     if (value === NO_CHANGE) return entry;

@@ -46,6 +46,7 @@ export function encodeJson(value: unknown, contentType = JSON_TYPE): EncodedValu
 }
 
 const JSON_TYPE = "application/json";
+export const LEASE_TYPE = "application/vnd.dynamokv.lease+json";
 
 /**
  * Like JSON.stringify, which however writes NaN as null, -0 as 0 and an Error as {}. A property whose value is

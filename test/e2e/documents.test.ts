@@ -12,7 +12,7 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /** Pages, each with a pattern for the results that its text promises, in order. */
 const WALKTHROUGHS = {
   "docs/how-to/compare-and-set.md":
-    /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token 1\nworker-2 has token 2$/m,
+    /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
   "docs/tutorials/cart-in-nodejs.md":
     /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in/m,
   "docs/tutorials/cart-in-python.md":

@@ -127,8 +127,11 @@ describe("clients while nodes are frozen", function () {
     const client = new DynamoClient({ endpoints, timeoutMs: 30_000 });
     try {
       const keys = Object.keys(HOLDERS).flatMap((kind) => [0, 1, 2, 3].map((i) => `stalled-${kind}-${i}`));
+      const earlier = await Promise.all(
+        keys.map((key) => client.get("leases", { key, sort: "lease-token" })),
+      );
       const leases = await Promise.all(keys.map((key) => client.lease("leases", key, { waitMs: Infinity })));
-      expect(leases.map(({ token }) => token)).to.deep.equal(keys.map(() => 2));
+      for (const [i, { token }] of leases.entries()) expect(token).to.be.above(earlier[i]!.value);
       holders.signal("SIGCONT");
       for (let i = 0; i < 4; i++) await holders.expectLine("lease_lost");
       holders.release();

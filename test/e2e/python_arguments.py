@@ -109,3 +109,18 @@ def lose_lease():
 
 
 expect_rejected(lose_lease, code="lease_lost")
+
+with view.lease("once") as lease:
+    expect_rejected(lease.__enter__)
+expect_rejected(lease.__enter__)
+
+lease = view.lease("suspended")
+with mock.patch("time.time", return_value=time.time() + 3600):
+    assert lease.lost
+expect_rejected(lease.__enter__, code="lease_lost")
+
+inbox = client.items("arguments", "inbox")
+item = view.put(inbox.put(inbox.put("1", "a"), "b"), "c")
+for other, foreign in [(client.bucket("archive"), entry), (client.items("arguments", "archive"), item), (inbox, entry)]:
+    expect_rejected(other.put, foreign, "v")
+    expect_rejected(other.delete, foreign)

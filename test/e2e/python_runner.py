@@ -116,7 +116,8 @@ def run_step(step, client, bucket, target):
     if step["do"] == "lease":
         losses = queue.SimpleQueue()
         lease = client.lease(bucket, key, ttl=step.get("ttl", 600), wait=0, on_lost=losses.put)
-        assert (lease.token, lease.held, lease.lost) == (step.get("token"), True, False), lease.token
+        assert lease.held and not lease.lost
+        assert lease.token > (leases[step["from"]][0].token if "from" in step else 0), lease.token
         leases[step["as"]] = lease, losses
         return target
     if step["do"] == "release":
@@ -131,6 +132,8 @@ def run_step(step, client, bucket, target):
         return time.sleep(step["ttl"])
     if step["do"] == "change":
         return client.update(bucket, name, FUNCTIONS[step["function"]], **options)
+    if step["do"] == "rewrite":
+        return client.put(bucket, key, client.get(bucket, key, consistent=True).value, if_match="*", ttl=600)
     if step["do"] == "entries":
         return {entry.key: entry for entry in client.bucket(bucket).entries()}[key]
     if step["do"] == "range":

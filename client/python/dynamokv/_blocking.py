@@ -101,6 +101,7 @@ class Lease:
     release = _blocking(AsyncLease.release)
 
     def __enter__(self) -> Lease:
+        run(self._inner.__aenter__())
         return self
 
     def __exit__(self, *failure: object) -> None:

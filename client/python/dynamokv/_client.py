@@ -15,7 +15,7 @@ from ._binding import find_binding
 from ._caller import Call, Caller, Result
 from ._document import AsyncDocument
 from ._entry import (EMPTY_CONTEXT, SIBLINGS_FORMAT, BucketKey, Entry, Page, Sibling, checked_context, holds_documents,
-                     key_of, parse_entry, parse_read, parse_time, reject_document, split_key)
+                     key_of, name_of, parse_entry, parse_read, parse_time, reject_document, split_key)
 from ._error import DynamoError, ForeignNames, invalid, parsing_response
 from ._lease import Acquisition, AsyncLease, LeaseRequests
 from ._names import Key, Name, decode_name, encode_segment, key_path, range_path
@@ -136,9 +136,13 @@ class AsyncDynamoClient(ForeignNames):
         def bind(stop: Stop) -> LeaseRequests:
             client = copy.copy(self)
             client._stop = stop
+
+            async def draw_token() -> Entry:
+                now_ms = round((await client.time()).timestamp() * 1000)
+                return await client.update(bucket, (key, "lease-token"), lambda last: max((last or 0) + 1, now_ms), ttl=0)
+
             return LeaseRequests(partial(client.get, bucket, key, consistent=True), partial(client.put, bucket, key),
-                                 partial(client.delete, bucket, key),
-                                 lambda: client.update(bucket, (key, "token"), lambda n: (n or 0) + 1, ttl=0))
+                                 partial(client.delete, bucket, key), draw_token)
 
         range_path(bucket, key)
         checked = check_options("lease", LeaseOptions, options)
@@ -273,7 +277,7 @@ class AsyncView(ForeignNames):
     async def put(self, key: Name | Entry, value: Value, **options: Unpack[PutOptions]) -> Entry:
         checked = self._options("put", PutOptions, options)
         if isinstance(key, Entry):
-            return await self._client.put(key, value, **checked)
+            return await self._client.put(self._own(key), value, **checked)
         return await self._client.put(*self._name(key), value, **checked)
 
     async def put_blind(self, key: Name, value: Value, **options: Unpack[PutOptions]) -> Entry:
@@ -282,7 +286,7 @@ class AsyncView(ForeignNames):
     async def delete(self, key: Name | Entry, **options: Unpack[DeleteOptions]) -> Entry:
         checked = self._options("delete", DeleteOptions, options)
         if isinstance(key, Entry):
-            return await self._client.delete(key, **checked)
+            return await self._client.delete(self._own(key), **checked)
         return await self._client.delete(*self._name(key), **checked)
 
     async def renew(self, key: Name, **options: Unpack[RenewOptions]) -> datetime | None:
@@ -296,6 +300,14 @@ class AsyncView(ForeignNames):
 
     def _name(self, key: Name) -> tuple[Name, Key]:
         return self._bucket, key
+
+    def _own(self, entry: Entry) -> Entry:
+        """`archive.put(entry, entry.value)` looks like a copy, but would write to where the entry came from."""
+        bucket, key = self._name(entry.sort or entry.key)
+        # A bucket also contains the items of its keys.
+        if key_path(bucket, key if isinstance(key, tuple) else key_of(entry)) != key_path(entry.bucket, key_of(entry)):
+            raise invalid(f"the entry {name_of(entry)} belongs to another bucket or key; to write here, pass a name instead")
+        return entry
 
     def _options(self, call: str, kind: object, options: Mapping[str, Any]) -> dict[str, Any]:
         return check_options(call, kind, options, self._defaults)

@@ -1,6 +1,7 @@
 """A lease is a value with a TTL that is written only with conditions.
 
-Its fencing token comes from a counter in the key's item "token", which outlives it. The Node.js client uses the same
+Its fencing token comes from a counter in the key's item "lease-token", which outlives it. A token is at least the cluster
+time in milliseconds, so tokens keep rising after the counter was deleted or restored. The Node.js client uses the same
 layout, so the two can compete for a lease.
 """
 
@@ -22,6 +23,7 @@ from ._entry import BucketKey, Entry, name_of
 from ._error import DynamoError, invalid
 from ._options import to_seconds
 from ._runtime import Stop
+from ._value import LEASE_TYPE
 
 _DEFAULT_TTL_S = 10
 _TRUSTED_SHARE = 0.9  # of the TTL; the rest allows for differences between the nodes' clocks
@@ -59,7 +61,7 @@ class AsyncLease:
         # A TTL of 0 would never expire, and a wait of True would pass for one second.
         if self._ttl < 1 or type(self._wait) not in (int, float) or not self._wait >= 0:
             raise invalid("a lease needs a ttl of at least 1, and a wait of at least 0 seconds, which may be math.inf")
-        self._is_released = False
+        self._is_entered = self._is_released = False
         self._loss: DynamoError | None = None
         self._last_error: DynamoError | None = None
 
@@ -92,6 +94,9 @@ class AsyncLease:
         return not self.lost
 
     async def __aenter__(self) -> AsyncLease:
+        self._enter()
+        if self.lost and self._loss is not None:
+            raise self._loss
         return self
 
     async def __aexit__(self, failure: object, *_: object) -> None:
@@ -102,29 +107,45 @@ class AsyncLease:
         elif not await self.release() and self._loss is not None:
             raise self._loss
 
+    def _enter(self) -> None:
+        """Unlike a threading.Lock, a lease is not acquired by the block, so a second block would be unprotected."""
+        if self._is_entered or self._is_released:
+            raise invalid("a lease serves one block; call lease() for each, as in `with client.lease(bucket, key):`")
+        self._is_entered = True
+
     async def _acquire(self) -> AsyncLease:
         deadline = time.monotonic() + self._wait
         holder = self._options.get("holder", f"{socket.gethostname()}:{os.getpid()}")
+        is_first = True
         while True:
             self._claim = {"holder": holder, "id": str(uuid.uuid4())}
             reserved = await self._write(self._requests, if_absent=True)
             if reserved:
                 self.token = self._claim["token"] = (await self._requests.draw_token()).value
                 # This proves that the token was drawn during the lease, so every later holder gets a higher one.
-                if await self._write(self._requests, if_match=self._etag):
+                is_confirmed = await self._write(self._requests, if_match=self._etag)
+                # After a late response, the lease may have expired and have another holder.
+                if is_confirmed and self._remaining() > 0:
                     self._runtime.spawn(self._keep_alive())
                     return self
+                if time.monotonic() >= deadline:
+                    raise DynamoError(f"the lease {self._name} ended while it was acquired; try a longer ttl",
+                                      "lease_lost", retriable=True)
+            elif is_first and any(sibling.expires is None for sibling in (await self._requests.get()).siblings):
+                raise invalid(f"{self._name} has a value that is no lease; a lease needs a key of its own, as in the "
+                              'bucket "locks"')
             if time.monotonic() >= deadline:
                 other = _read_claim(await self._requests.get()).get("holder", "someone else")
                 raise DynamoError(f"{self._name} is held by {other}, and was not released within {self._wait} s; to wait "
                                   "longer, pass wait, which may be math.inf", "lease_held", retriable=True)
             await self._runtime.sleep(min(deadline - time.monotonic(), _POLL_S * (0.5 + random.random())), self._stop)
+            is_first = False
 
     async def _keep_alive(self) -> None:
         try:
             while self.held:
                 try:
-                    due_in = self._extended_at + self._ttl / 3 - time.monotonic()
+                    due_in = self._ttl / 3 - self._since_extended()
                     await self._runtime.sleep(max(_RETRY_S, due_in), self._stop)
                     if self.held and not await self._write(self._extensions, if_match=self._etag, **self._in_time()):
                         if not self._is_still_ours(await self._extensions.get(**self._in_time())):
@@ -139,10 +160,11 @@ class AsyncLease:
     async def _write(self, requests: LeaseRequests, **options: Any) -> bool:
         """Returns False if the condition is."""
         # The TTL cannot begin earlier than this.
-        sent_at = time.monotonic()
-        entry = await _unless_failed(requests.put(self._claim, ttl=self._ttl, max_age=self._ttl, **options))
+        since_sent = _start_stopwatch()
+        entry = await _unless_failed(
+            requests.put(self._claim, ttl=self._ttl, max_age=self._ttl, content_type=LEASE_TYPE, **options))
         if entry is not None:
-            self._etag, self._extended_at, self._last_error = entry.etag, sent_at, None
+            self._etag, self._since_extended, self._last_error = entry.etag, since_sent, None
         return entry is not None
 
     def _is_still_ours(self, entry: Entry) -> bool:
@@ -153,7 +175,7 @@ class AsyncLease:
         return True
 
     def _remaining(self) -> float:
-        return self._extended_at + _TRUSTED_SHARE * self._ttl - time.monotonic()
+        return _TRUSTED_SHARE * self._ttl - self._since_extended()
 
     def _in_time(self) -> dict[str, float]:
         return {"timeout": max(0.001, min(self._remaining(), _MAX_EXTENSION_S))}
@@ -191,10 +213,17 @@ class Acquisition(Coroutine[Any, Any, AsyncLease]):
         self._acquire.close()
 
     async def __aenter__(self) -> AsyncLease:
+        self._lease._enter()
         return await self
 
     async def __aexit__(self, *failure: object) -> None:
         await self._lease.__aexit__(*failure)
+
+
+def _start_stopwatch() -> Callable[[], float]:
+    """The monotonic clock stands still while the machine is suspended, and the wall clock can be set back."""
+    monotonic, wall = time.monotonic(), time.time()
+    return lambda: max(time.monotonic() - monotonic, time.time() - wall)
 
 
 async def _unless_failed(write: Awaitable[Entry]) -> Entry | None:

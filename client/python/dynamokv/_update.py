@@ -9,11 +9,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
 from ._caller import backoff
-from ._entry import Entry, Sibling
+from ._entry import Entry, Sibling, name_of
 from ._error import DynamoError, invalid
 from ._options import GetOptions, PutOptions, check_options
 from ._runtime import Runtime, Stop
-from ._value import BYTES, encode_json, encode_value, is_json_type
+from ._value import BYTES, LEASE_TYPE, encode_json, encode_value, is_json_type
 
 
 class _NoChange(enum.Enum):
@@ -43,6 +43,9 @@ async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., 
     attempts = itertools.count(1)
     while True:
         entry = await get(**get_options)
+        # The result would expire with the lease, or be deleted by its release.
+        if any(sibling.content_type == LEASE_TYPE for sibling in entry.siblings):
+            raise invalid(f"{name_of(entry)} holds a lease; keep the data that it protects under another key")
         if entry.conflicted and "merge" in options:
             current = await runtime.resolve(options["merge"]([sibling.value for sibling in entry.siblings]))
             if current is None:

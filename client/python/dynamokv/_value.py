@@ -13,6 +13,7 @@ from ._error import DynamoError
 Value: TypeAlias = str | bytes | int | float | Sequence[Any] | Mapping[str, Any]
 """Bytes are stored unchanged, text as UTF-8, and anything else as JSON, in which a tuple is a list."""
 
+LEASE_TYPE = "application/vnd.dynamokv.lease+json"
 BYTES = (bytes, bytearray, memoryview)
 _SUGGESTIONS = {"Entry": "Use its value.", "Sibling": "Use its value.", "coroutine": "Is an await missing?"}
 _JSON_TYPE = re.compile(r"[^;]*[/+]json\s*(;|$)", re.IGNORECASE)

@@ -26,7 +26,8 @@ export interface Step {
   /**
    * "put", "delete" and "batchPut" write an entry, and "putKey" and "deleteKey" write by name. "update" adds items
    * to a list, "replace" is an update that returns `value`, and "change" one that applies `function`. "lease"
-   * acquires the lease of the key without waiting, and "release" and "awaitLoss" act on the one saved as `from`.
+   * acquires the lease of the key without waiting, and expects a higher token than that of the lease saved as `from`, on
+   * which "release" and "awaitLoss" act. "rewrite" gives a value a new ETag, like an extension whose response was lost.
    */
   readonly do:
     | "get"
@@ -41,6 +42,7 @@ export interface Step {
     | "update"
     | "replace"
     | "change"
+    | "rewrite"
     | "lease"
     | "release"
     | "awaitLoss"
@@ -73,8 +75,6 @@ export interface Step {
   readonly hasValue?: Content;
   /** The saved entry whose ETag the returned one is expected to have. */
   readonly hasEtagOf?: string;
-  /** The expected fencing token of a lease. */
-  readonly token?: number;
   /**
    * A method of a document with its arguments, and the expected result. For `read` and `watch` that is the first
    * value.

@@ -134,6 +134,20 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(stamp).to.be.a("string").and.equal(sameStamp);
     });
 
+    it("a lease is not handed out if its grant arrives after its TTL", async () => {
+      const proxy = await ScriptedServer.start(async ({ method, target, headers, body }) => {
+        const init = { method, headers: headers as Record<string, string>, ...(body.length > 0 && { body }) };
+        const response = await fetch(addresses.cluster[0]! + target, init);
+        if (target.startsWith("/v1/kv/") && "if-match" in headers) await pause(3_000);
+        const { status } = response;
+        return { status, headers: Object.fromEntries(response.headers), body: await response.text() };
+      });
+      const steps = [{ do: "lease", key: "late", ttl: 3, fails: "lease_lost" }] as const;
+      await runner
+        .run({ bucket: runner.language, endpoints: [proxy.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void proxy.stop());
+    });
+
     const gets = (count: number) =>
       Array.from({ length: count }, () => ({ do: "get", key: "unset" }) as const);
     /** So long that the test would time out before an attempt does. */

@@ -88,7 +88,8 @@ async function runStep(
   switch (step.do) {
     case "lease": {
       const lease = await client.lease(bucket, key, { ttlSeconds: step.ttl ?? 600, waitMs: 0 });
-      expect([lease.token, lease.held, lease.lost]).to.deep.equal([step.token, true, false]);
+      expect([lease.held, lease.lost]).to.deep.equal([true, false]);
+      expect(lease.token).to.be.above(step.from === undefined ? 0 : leases.get(step.from)!.token);
       leases.set(step.as!, lease);
       return nothing;
     }
@@ -105,6 +106,10 @@ async function runStep(
       return sleep(1_000 * step.ttl!, nothing);
     case "change":
       return client.update(bucket, name, FUNCTIONS[step.function!], options);
+    case "rewrite": {
+      const { value: current } = await client.get(bucket, key, { consistent: true });
+      return client.put(bucket, key, current, { ifMatch: "*", ttlSeconds: 600 });
+    }
     case "entries":
       for await (const entry of client.bucket(bucket).entries()) if (entry.key === key) return entry;
       return nothing;

@@ -49,6 +49,47 @@ describe("DynamoClient", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
+  it("a view writes only the entries that belong to it", async () => {
+    const client = connect({}, await serve(() => written));
+    const plain = { bucket: "b", key: "k", context: "c" };
+    const item = { ...plain, sort: "1" };
+    await client.bucket(Buffer.from("b")).put(plain, "v");
+    await client.bucket("b").put(item, "v");
+    await client.items("b", "k").delete(item);
+    for (const [view, target] of [
+      [client.bucket("archive"), plain],
+      [client.items("b", "archive"), item],
+      [client.items("b", "k"), plain],
+    ] as const)
+      for (const call of [view.put(target, "v"), view.delete(target)].map(expectError))
+        expect((await call).message).to.include("belongs to another");
+  });
+
+  it("names the right form of a put without a bucket, and of a lease with a function", async () => {
+    const client: Untyped = connect({}, await serve(() => written));
+    expect((await expectError(client.put("k", "v"))).message).to.include("a bucket, a key and a value");
+    for (const call of [
+      client.lease("b", "k", {}, () => {}),
+      client.bucket("b").lease("k", {}, () => {}),
+    ].map(expectError))
+      expect((await call).message).to.include("release()");
+  });
+
+  it("a lease is lost after a suspend of the machine, during which only the wall clock advances", async () => {
+    const server = await serve(({ method, target }) => {
+      if (target.startsWith("/v1/time")) return { status: 200, body: JSON.stringify({ time: new Date() }) };
+      const response = method === "GET" ? noValue() : written;
+      return { ...response, headers: { ...response.headers, ETag: '"1"' } };
+    });
+    const lease = await connect({}, server).lease("b", "k", { ttlSeconds: 600 });
+    expect(lease.held).to.equal(true);
+    const { now } = Date;
+    Date.now = () => now() + 600_000;
+    const { lost } = lease;
+    Date.now = now;
+    expect(lost).to.equal(true);
+  });
+
   describe("values with a TTL", () => {
     const expires = "2026-01-02T04:00:00.000Z";
 
