@@ -509,12 +509,15 @@ export class DynamoClient extends ForeignNames {
    * page's `next` until it is undefined. A key that exists throughout the scan is returned exactly once.
    */
   scan(options: ScanOptions = {}): Promise<Page<Entry>> {
+    const page = this.#scanner.records(options);
     const notIterable = (): never => {
+      // Nothing will await the page, and an unhandled rejection would end the process.
+      page.catch(() => {});
       const message =
         "scan returns one page, with items and next; to iterate over a bucket, use entries(bucket)";
       throw new DynamoError(message, { code: "invalid_argument" });
     };
-    return Object.assign(this.#scanner.records(options), { [Symbol.asyncIterator]: notIterable });
+    return Object.assign(page, { [Symbol.asyncIterator]: notIterable });
   }
 
   /** Like `scan`, but cheaper because it omits the values. */

@@ -1,5 +1,6 @@
 import type { Entry } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
+import { defineRemedies } from "./foreign-names.ts";
 import {
   type ApplyOptions,
   type DocumentOptions,
@@ -55,6 +56,13 @@ interface DocumentRequests {
 export class DocumentHandle<T = Untyped> {
   readonly #requests: DocumentRequests;
   readonly #options: DocumentOptions;
+
+  static {
+    defineRemedies(this.prototype, {
+      "increment, whose amount may be negative, or take": ["incr", "decr", "decrement"],
+      "set, or apply for several fields": ["update", "merge", "patch"],
+    });
+  }
 
   constructor(requests: DocumentRequests, options: DocumentOptions) {
     this.#requests = requests;

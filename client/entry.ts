@@ -177,6 +177,7 @@ export class Sibling<T = Untyped> {
   readonly expires: Date | undefined;
   /** The latest time to which a renewal can extend `expires`. Not reported by writes. */
   readonly renewableUntil: Date | undefined;
+  #value: T | undefined;
 
   constructor({ bytes, contentType, modified, expires, renewableUntil }: SiblingFields) {
     this.bytes = bytes;
@@ -186,9 +187,12 @@ export class Sibling<T = Untyped> {
     this.renewableUntil = renewableUntil;
   }
 
-  /** What was put, by its content type: parsed JSON, a string for text, or else the bytes. Throws like `json`. */
+  /**
+   * What was put, by its content type: parsed JSON, a string for text, or else the bytes. Throws like `json`.
+   * It is always the same object, or `entry.value.n = 2; put(entry, entry.value)` would store the old value.
+   */
   get value(): T {
-    if (isJsonType(this.contentType)) return this.json() as T;
+    if (isJsonType(this.contentType)) return (this.#value ??= this.json() as T);
     return (isTextType(this.contentType) ? this.text() : this.bytes) as T;
   }
 

@@ -20,17 +20,22 @@ const REMEDIES = {
   close: ["quit", "disconnect"],
 };
 
-/** A base class on which those methods fail with the remedy. They are not declared, so TypeScript still rejects them. */
+/** Makes those methods fail with the remedy. They are not declared, so TypeScript still rejects them. */
+export function defineRemedies(prototype: object, remedies: Record<string, readonly string[]>): void {
+  for (const [remedy, names] of Object.entries(remedies))
+    for (const name of names)
+      Object.defineProperty(prototype, name, {
+        writable: true,
+        value: () => {
+          throw new DynamoError(`there is no method ${name}; use ${remedy}`, { code: "invalid_argument" });
+        },
+      });
+}
+
+/** The base class of the client and its views. */
 // oxlint-disable-next-line typescript/no-extraneous-class
 export class ForeignNames {
   static {
-    for (const [remedy, names] of Object.entries(REMEDIES))
-      for (const name of names)
-        Object.defineProperty(this.prototype, name, {
-          writable: true,
-          value: () => {
-            throw new DynamoError(`there is no method ${name}; use ${remedy}`, { code: "invalid_argument" });
-          },
-        });
+    defineRemedies(this.prototype, REMEDIES);
   }
 }

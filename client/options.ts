@@ -311,7 +311,14 @@ export function assertOptions(call: CallKind, options: object): void {
       throw invalid(`needs a function for ${name}`);
   }
   const { ifMatch = "*" } = options as Condition;
-  if (typeof ifMatch !== "string" || ifMatch === "") throw invalid("needs the etag of an entry for ifMatch");
+  if (ifMatch === "")
+    throw new DynamoError(
+      "ifMatch needs the etag of an entry, and got an empty one; does a proxy remove the ETag header?",
+      {
+        code: "invalid_argument",
+      },
+    );
+  if (typeof ifMatch !== "string") throw invalid("needs the etag of an entry for ifMatch");
   // Under a new request ID, the retry would be applied again. The puts of a batch can have their own IDs.
   const { attempt = 1, requestId } = options as WriteOptions;
   if (attempt > 1 && !requestId && call !== "batch")

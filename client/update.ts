@@ -1,11 +1,4 @@
-import {
-  assertNotDocument,
-  type Entry,
-  latestExpiry,
-  nameOf,
-  type Sibling,
-  withKeyInErrors,
-} from "./entry.ts";
+import { assertNotDocument, Entry, latestExpiry, nameOf, Sibling, withKeyInErrors } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type GetOptions,
@@ -61,7 +54,9 @@ export async function updateValue<T>(
       throw invalid(`${nameOf(entry)} holds a lease; keep the data that it protects under another key`);
     const current = await withKeyInErrors(entry, () => currentValue(entry, options));
     const value = await change(current as T | undefined);
-    if (value === NO_CHANGE) return entry;
+    // The function may have modified the value that the entry has parsed.
+    if (value === NO_CHANGE)
+      return new Entry({ ...entry, siblings: entry.siblings.map((each) => new Sibling(each)) });
     const { bytes, contentType } = encodeResult(entry.siblings, current, value, options.contentType);
     try {
       return await requests.put(entry, bytes, {

@@ -72,6 +72,7 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
   if (isRawJSON?.(value)) return JSON.stringify(value);
   if (ancestors.has(value)) throw reject("a circular reference", "Remove it.");
   if (
+    (Array.isArray(value) || isPlain(value)) &&
     Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))
   )
     throw reject("a symbol key", "Use string keys.");
@@ -118,6 +119,7 @@ const USE_VALUE = "Use its value.";
 const SUGGESTIONS: Readonly<Record<string, string>> = {
   Set: "Use an array.",
   Map: "Use Object.fromEntries(map).",
+  Blob: "Use await blob.bytes().",
   Promise: "Is an await missing?",
   ArrayBuffer: "Wrap it: new Uint8Array(buffer).",
   Uint8Array: "Store bytes as a separate value, or encode them as text.",

@@ -124,3 +124,14 @@ item = view.put(inbox.put(inbox.put("1", "a"), "b"), "c")
 for other, foreign in [(client.bucket("archive"), entry), (client.items("arguments", "archive"), item), (inbox, entry)]:
     expect_rejected(other.put, foreign, "v")
     expect_rejected(other.delete, foreign)
+
+entry = client.put("arguments", "modified", {"n": 1})
+entry.value["n"] = 2
+client.put(entry, value=entry.value)
+assert client.update("arguments", "modified", lambda value: value.clear() or NO_CHANGE).value == {"n": 2}
+expect_rejected(client.put, entry)
+expect_rejected(client.scan, "arguments")
+try:
+    client.document("arguments.doc", "k").decrement("n")
+except AttributeError as error:
+    assert "use increment" in str(error), error

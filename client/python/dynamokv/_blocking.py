@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, NoReturn, ParamSpec
 from ._binding import find_binding
 from ._client import AsyncBucket, AsyncDynamoClient, AsyncItems, AsyncView
 from ._document import AsyncDocument, DocumentSnapshot
-from ._error import ForeignNames
+from ._error import ForeignDocumentNames, ForeignNames
 from ._lease import AsyncLease
 from ._options import ApplyOptions, ClientOptions, PutDocumentOptions, ReadOptions, WatchOptions, WriteOptions
 from ._runtime import run
@@ -109,7 +109,7 @@ class Lease:
         run(self._inner.__aexit__(*failure))
 
 
-class Document(Generic[T]):
+class Document(ForeignDocumentNames, Generic[T]):
     """A JSON value whose counters, sets and maps merge automatically. See AsyncDocument.
 
     The methods are spelled out, because derived ones would lose `T`.

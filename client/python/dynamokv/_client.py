@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ._batch import BatchResult, Operation, run_batch
 from ._binding import find_binding
@@ -74,14 +74,14 @@ class AsyncDynamoClient(ForeignNames):
         call = _read_call(bucket, key, check_options("watch", WatchOptions, options))
         return AsyncWatch(self._caller, call, partial(parse_read, bucket, key))
 
-    async def put(self, bucket: Name | Entry, key: Key | Value, value: Value = _OMITTED,
+    async def put(self, bucket: Name | Entry, key: Key | Value = _OMITTED, value: Value = _OMITTED,
                   **options: Unpack[PutOptions]) -> Entry:
         """`put(bucket, key, value)` overwrites the current values. `put(entry, value)` replaces only its siblings.
 
         Values written since the entry was read remain as siblings of the new one. With a condition, the put replaces
         all values or none. Returns the new entry, which can be used for another put unless it is a document.
         """
-        if isinstance(bucket, Entry) != (value is _OMITTED):
+        if (key is _OMITTED) + (value is _OMITTED) != int(isinstance(bucket, Entry)):
             raise invalid("put takes either a bucket, a key and a value, or an entry and a value")
         checked = check_options("put", PutOptions, options)
         return await self._write("PUT", bucket, key, checked,
@@ -205,8 +205,11 @@ class AsyncDynamoClient(ForeignNames):
                 return
             checked["after"] = page.next
 
-    async def scan(self, **options: Unpack[ScanOptions]) -> Page[Entry]:
+    async def scan(self, *excess: NoReturn, **options: Unpack[ScanOptions]) -> Page[Entry]:
         """Returns one page of keys and items. Pass its `next` as `after` until that is None."""
+        if excess:
+            raise invalid("scan takes only keywords, and returns one page; to iterate over a bucket, use entries(bucket)")
+
         def parse(record: Mapping[str, Any]) -> Entry:
             name = _parse_name(record)
             return parse_entry(name.bucket, key_of(name), record)

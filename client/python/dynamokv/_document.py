@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from ._caller import Call, Caller, Result
 from ._entry import SIBLINGS_FORMAT, parse_read
-from ._error import DynamoError, invalid
+from ._error import DynamoError, ForeignDocumentNames, invalid
 from ._names import Key, Name, key_path
 from ._options import ApplyOptions, PutDocumentOptions, ReadOptions, WatchOptions, WriteOptions, check_options, to_query
 from ._value import encode_json
@@ -32,7 +32,7 @@ class DocumentSnapshot(Generic[T]):
     """Changes exactly when the value does."""
 
 
-class AsyncDocument(Generic[T]):
+class AsyncDocument(ForeignDocumentNames, Generic[T]):
     """A JSON value whose counters, sets and maps merge automatically.
 
     A retried write is applied once, or raises `outcome_unknown`.

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from functools import cached_property
 from typing import Any, Generic, NoReturn, TypeVar
 
 from ._error import DynamoError, invalid, parsing_response
@@ -35,9 +36,12 @@ class Sibling:
     renewable_until: datetime | None = None
     """The latest time to which a renewal can extend `expires`. None in an entry returned by a write."""
 
-    @property
+    @cached_property
     def value(self) -> Any:
-        """What was put, by its content type: parsed JSON, a str for text, or else the bytes. Raises like `json`."""
+        """What was put, by its content type: parsed JSON, a str for text, or else the bytes. Raises like `json`.
+
+        It is always the same object, or `entry.value["n"] = 2; put(entry, entry.value)` would store the old value.
+        """
         if is_json_type(self.content_type):
             return self.json()
         return self.text() if is_text_type(self.content_type) else self.bytes

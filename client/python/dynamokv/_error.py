@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -63,8 +63,15 @@ _REMEDIES = {
 class ForeignNames:
     """A base class on which the methods of other stores' clients fail with the remedy."""
 
+    _remedies: Mapping[str, tuple[str, ...]] = _REMEDIES
+
     # A type checker would accept any attribute.
     if not TYPE_CHECKING:
         def __getattr__(self, name):
-            hint = "".join(f"; use {remedy}" for remedy, names in _REMEDIES.items() if name in names)
+            hint = "".join(f"; use {remedy}" for remedy, names in self._remedies.items() if name in names)
             raise AttributeError(f"{type(self).__name__} has no attribute {name!r}{hint}")
+
+
+class ForeignDocumentNames(ForeignNames):
+    _remedies = {"increment, whose amount may be negative, or take": ("incr", "decr", "decrement"),
+                 "set, or apply for several fields": ("update", "merge", "patch")}

@@ -157,7 +157,8 @@ def check_options(call: str, kind: Any, options: Mapping[str, Any],
             raise invalid(f"{name} must be True or False, got {value!r}")
         # These limit what a call destroys, so a missing value must not lift the limit.
         if name == "if_match" and not (isinstance(value, str) and value):
-            raise invalid(f"if_match needs the etag of an entry, got {value!r}")
+            hint = "; does a proxy remove the ETag header?" if value == "" else ""
+            raise invalid(f"if_match needs the etag of an entry, got {value!r}{hint}")
         if kind is DeleteRangeOptions and name in ("start", "stop", "prefix") and value is None:
             raise invalid(f"{name} is None; pass a value, or omit it")
         if name in ("merge", "on_error", "on_lost") and not (value is None or callable(value)):

@@ -6,6 +6,7 @@ import enum
 import itertools
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from ._caller import backoff
@@ -54,7 +55,8 @@ async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., 
             current = entry.value
         value = await runtime.resolve(change(current))
         if value is NO_CHANGE:
-            return entry
+            # The function may have modified the value that the entry has parsed.
+            return replace(entry, siblings=tuple(replace(sibling) for sibling in entry.siblings))
         body, content_type = _encode_result(entry.siblings, current, value, options.get("content_type"))
         chosen = {**_kept_expiry(entry.siblings, options), "content_type": content_type}
         if is_atomic:

@@ -49,6 +49,28 @@ describe("DynamoClient", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
+  it("stores the value of an entry as it was modified, and returns the stored one after NO_CHANGE", async () => {
+    const server = await serve(({ method }) => (method === "GET" ? oneValue('{"n":1}') : written));
+    const client = connect({}, server);
+    const entry = await client.get("b", "k");
+    entry.value.n = 2;
+    await client.put(entry, entry.value);
+    expect(server.requests[1]!.body.toString()).to.equal('{"n":2}');
+    const unchanged = await client.update("b", "k", (value) => {
+      value.n = 3;
+      return NO_CHANGE;
+    });
+    expect(unchanged.value).to.deep.equal({ n: 1 });
+  });
+
+  it("names the remedy for a loop over a scan, a decrement, a Blob, and a proxy that removes ETags", async () => {
+    const client: Untyped = connect({}, await serve(() => oneValue("1")));
+    expect(() => client.scan("b")[Symbol.asyncIterator]()).to.throw("entries(bucket)");
+    expect(() => client.document("b.doc", "k").decrement("n")).to.throw("use increment");
+    expect((await expectError(client.put("b", "k", new Blob([])))).message).to.include("blob.bytes()");
+    expect((await expectError(client.update("b", "k", () => 2))).message).to.include("proxy");
+  });
+
   it("a view writes only the entries that belong to it", async () => {
     const client = connect({}, await serve(() => written));
     const plain = { bucket: "b", key: "k", context: "c" };
@@ -65,9 +87,8 @@ describe("DynamoClient", () => {
         expect((await call).message).to.include("belongs to another");
   });
 
-  it("names the right form of a put without a bucket, and of a lease with a function", async () => {
+  it("names the right form of a lease with a function", async () => {
     const client: Untyped = connect({}, await serve(() => written));
-    expect((await expectError(client.put("k", "v"))).message).to.include("a bucket, a key and a value");
     for (const call of [
       client.lease("b", "k", {}, () => {}),
       client.bucket("b").lease("k", {}, () => {}),
@@ -137,7 +158,8 @@ describe("DynamoClient", () => {
         (...args: unknown[]) => Promise<unknown>
       >;
       for (const [method, args, expected] of [
-        ["put", ["sessions", "v"], "undefined cannot be stored"],
+        ["put", ["sessions", "v"], "a bucket, a key and a value"],
+        ["put", ["sessions", "s1", undefined], "undefined cannot be stored"],
         ["putBlind", ["sessions", "s1", "v", { ttl: 60 }], "ttlSeconds"],
         ["renew", ["sessions", "s1", { ttl: 60 }], "ttlSeconds"],
         ["putBlind", ["sessions", "s1", "v", 60], "as an object"],
