@@ -18,7 +18,10 @@ const AccessPassword = Type.Object(
 
 const BucketPermissions = Type.Object(
   {
-    name: Type.String({ description: "A bucket name, or a name prefix followed by `*`." }),
+    name: Type.String({
+      description:
+        "A bucket name, or a name prefix followed by `*`. A prefix is compared with names without `.doc` or `.lww`.",
+    }),
     permissions: Type.Array(Type.Enum(["read", "write"]), { minItems: 1, maxItems: 2 }),
   },
   { title: "BucketPermissions", ...closed },

@@ -12,6 +12,7 @@ import {
   type Anonymous,
   anonymousSchema,
   type BucketPermissions,
+  containsPattern,
   expiryMs,
   MAX_BUCKET_PATTERNS,
   MAX_PASSWORDS,
@@ -220,10 +221,6 @@ function intersectBuckets(
     ),
   }));
   return buckets.filter(({ permissions }) => permissions.length > 0).slice(0, MAX_BUCKET_PATTERNS);
-}
-
-function containsPattern(outer: string, inner: string): boolean {
-  return outer.endsWith("*") ? inner.replace(/\*$/, "").startsWith(outer.slice(0, -1)) : outer === inner;
 }
 
 /** "constructor" is a valid user name. */

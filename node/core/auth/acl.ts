@@ -2,6 +2,7 @@ import * as Type from "typebox/type";
 import { dictionary, InvalidField, quote, stringWhere, validator } from "../codec/schema.ts";
 import { isBucketName } from "../ring/document.ts";
 import { MAX_BUCKET_BYTES } from "../ring/ring.ts";
+import { stemLength } from "../version/kind.ts";
 
 const utf8 = new TextEncoder();
 
@@ -33,7 +34,10 @@ export interface AccessPassword {
 }
 
 export interface BucketPermissions {
-  /** A bucket name, or a prefix followed by `*`. */
+  /**
+   * A bucket name, or a prefix followed by `*`. A prefix is compared with a name without its kind suffix, because
+   * `carts.doc` is the bucket `carts`, and is not among `carts.*`.
+   */
   readonly name: string;
   readonly permissions: readonly Permission[];
 }
@@ -118,7 +122,14 @@ function matchesBucket({ bytes, isPrefix }: Grant, bucket: Uint8Array | undefine
   if (bucket === undefined) return isPrefix && bytes.length === 0;
   if (isPrefix ? bucket.length < bytes.length : bucket.length !== bytes.length) return false;
   for (let i = 0; i < bytes.length; i++) if (bucket[i] !== bytes[i]) return false;
-  return true;
+  return !isPrefix || bytes.length === 0 || bytes.length <= stemLength(bucket);
+}
+
+/** Whether `outer` matches every bucket that `inner` does. Both are names as in BucketPermissions. */
+export function containsPattern(outer: string, inner: string): boolean {
+  if (!outer.endsWith("*")) return outer === inner;
+  if (inner.endsWith("*")) return inner.slice(0, -1).startsWith(outer.slice(0, -1));
+  return matchesBucket(toGrant({ name: outer, permissions: [] }), utf8.encode(inner));
 }
 
 /** In milliseconds since the Unix epoch, or Infinity. */

@@ -37,6 +37,13 @@ export function kindOf(name: Name): BucketKind {
 
 const DOT = 0x2e;
 
+/** The length of a bucket's name without the suffix that gives its kind. */
+export function stemLength(bucket: Uint8Array): number {
+  const start = bucket.length - ".doc".length;
+  const hasSuffix = bucket[start] === DOT && [".doc", ".lww"].includes(toLatin1(bucket.subarray(start)));
+  return hasSuffix ? start : bucket.length;
+}
+
 /** The name must not be that of a document. */
 export function policyOf(name: Name): ConflictPolicy {
   return kindOf(name) === "last-write-wins" ? lastWriteWins : keepSiblings;

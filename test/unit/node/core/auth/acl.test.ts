@@ -34,6 +34,20 @@ describe("ACL", () => {
     );
   });
 
+  it("compares a prefix with a name without its kind suffix", () => {
+    const matches = (name: string): string[] => {
+      const principal = new Principal("", [{ name, permissions: ["read"] }]);
+      const buckets = ["carts", "carts.doc", "carts.lww", "carts.docs", "carts.open.doc", ".doc"];
+      return buckets.filter((bucket) => principal.hasPermission("read", bytes(bucket)));
+    };
+    expect(matches("carts.*")).to.deep.equal(["carts.docs", "carts.open.doc"]);
+    expect(matches("carts.d*")).to.deep.equal(["carts.docs"]);
+    expect(matches("carts*")).to.have.length(5);
+    expect(matches("*")).to.have.length(6);
+    expect(matches("carts.doc")).to.deep.equal(["carts.doc"]);
+    expect(matches("carts")).to.deep.equal(["carts"]);
+  });
+
   it("matches a bucket name that is not valid UTF-8 only by prefix", () => {
     const bucket = Uint8Array.of(0x61, 0xff);
     expect(new Principal("", [{ name: "a*", permissions: ["read"] }]).hasPermission("read", bucket)).to.equal(
