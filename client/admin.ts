@@ -278,7 +278,7 @@ const RESERVE_BYTES = 128 * 2 ** 20;
  * enough
  */
 export function findCapacityShortfalls(
-  { nodes }: Pick<RingPlan, "nodes">,
+  { nodes }: { readonly nodes: readonly Pick<RingPlan["nodes"][number], "id" | "incomingBytes">[] },
   freeBytesByNode: ReadonlyMap<string, number>,
 ): CapacityShortfall[] {
   return nodes.flatMap(({ id, incomingBytes: estimate }) => {

@@ -59,10 +59,11 @@ export function createRingAdmin({
 }
 
 function storageStatus(storage: Storage): AdminStatus["storage"] {
-  const { dataRows, dataBytes, dataWalBytes, freeBytes, quarantined } = storage.stats();
+  const { dataRows, dataBytes, dataWalBytes, reusableBytes, freeBytes, quarantined } = storage.stats();
   return {
     keys: dataRows,
     bytes: dataBytes + dataWalBytes,
+    reusableBytes,
     volumeFreeBytes: freeBytes,
     memoryBytes: memoryLimitBytes(),
     error: storage.recentFailure(),

@@ -385,6 +385,9 @@ export const AdminStatus = Type.Object(
           description: "Number of keys in data.db, including tombstones and misplaced keys but not hints.",
         }),
         bytes: Type.Number({ description: "Size of data.db and its write-ahead log." }),
+        reusableBytes: Type.Number({
+          description: "The part of `bytes` that is free pages, which writes reuse.",
+        }),
         volumeFreeBytes: Type.Number({ description: "Bytes available to unprivileged users." }),
         memoryBytes: Type.Number({
           description: "The node's memory limit, or else the machine's memory. It includes the page cache.",

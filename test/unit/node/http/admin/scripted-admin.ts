@@ -95,6 +95,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       storage: {
         keys: 12,
         bytes: 81_920,
+        reusableBytes: 0,
         volumeFreeBytes: 1_073_741_824,
         memoryBytes: 2 ** 30,
         error: "",
