@@ -29,4 +29,5 @@ data:
     end
     return { status = "Progressing", message = ready.message }
   resource.customizations.health.dynamokv.io_DynamoUser: *script
+  resource.customizations.health.dynamokv.io_DynamoBucket: *script
   resource.customizations.health.dynamokv.io_DynamoRestore: *script

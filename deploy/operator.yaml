@@ -170,9 +170,9 @@ spec:
                 zones:
                   type: array
                   description: >-
-                    Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone label.
-                    Immutable. In the names of pods, a zone appears in lower case, with hyphens for dots and
-                    underscores.
+                    Zones to spread nodes and replicas across, as values of the hosts' label topologyKey. After a
+                    change, the new nodes join before the old ones leave. In the names of pods, a zone appears in lower
+                    case, with hyphens for dots and underscores.
                   minItems: 1
                   maxItems: 9
                   items:
@@ -188,6 +188,11 @@ spec:
                       message: >-
                         zones must differ in more than case and punctuation, or their pods would have the same names.
                         List only one of them
+                topologyKey:
+                  type: string
+                  description: The label that gives the zone of a host, or its rack. Defaults to topology.kubernetes.io/zone.
+                  maxLength: 317
+                  pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                 storage:
                   type: object
                   description: The persistent volume of each node.
@@ -203,8 +208,8 @@ spec:
                         - rule: isQuantity(string(self))
                           message: 'invalid quantity: use a number with a unit, such as 10Gi'
                       description: >-
-                        Size of each node's volume. It can be increased, and decreased again as long as it stays above
-                        the size of the largest volume.
+                        Size of each node's volume. Raising it expands the volumes. Lowering it replaces them one at a
+                        time if the data fits, which requires a writeQuorum of at least 2.
                       default: 10Gi
                     className:
                       type: string
@@ -232,6 +237,15 @@ spec:
                         - Retain
                         - Delete
                       default: Delete
+                    whenUnschedulable:
+                      type: string
+                      description: >-
+                        What happens if pod.nodeSelector or pod.affinity excludes the host of a local volume. Wait, the
+                        default, leaves the pod running and reports Stalled. Replace gives one node at a time an empty
+                        volume on another host, which requires a writeQuorum of at least 2.
+                      enum:
+                        - Wait
+                        - Replace
                     labels:
                       type: object
                       description: Labels of the PVCs that are created from now on.
@@ -450,7 +464,8 @@ spec:
                   type: array
                   description: >-
                     Per-bucket quotas, and defaults for writes that do not override them. A bucket does not have to be
-                    listed. The operator removes the settings of buckets that are not in this list.
+                    listed. The operator removes the settings of buckets that are neither in this list nor declared by a
+                    DynamoBucket.
                   maxItems: 256
                   items:
                     type: object
@@ -630,12 +645,12 @@ spec:
                     grants:
                       type: array
                       description: >-
-                        What DynamoUsers in other namespaces may access. Those in the cluster's own namespace need no
-                        grant.
+                        What DynamoUsers and DynamoBuckets in other namespaces may access. Those in the cluster's own
+                        namespace need no grant.
                       maxItems: 64
                       items:
                         type: object
-                        description: Permissions for the users of some namespaces. Several grants add up.
+                        description: Permissions for some namespaces. Several grants add up.
                         required:
                           - namespaces
                           - buckets
@@ -652,7 +667,7 @@ spec:
                             x-kubernetes-list-type: set
                           buckets:
                             type: array
-                            description: The most that such a user can ask for.
+                            description: The most that a DynamoUser can ask for. A DynamoBucket needs Write.
                             minItems: 1
                             maxItems: 64
                             items:
@@ -664,10 +679,13 @@ spec:
                               properties:
                                 name:
                                   type: string
-                                  description: A bucket name, or a prefix followed by `*`.
+                                  description: >-
+                                    A bucket name, or a prefix followed by `*`. A prefix is compared with names without
+                                    `.doc` or `.lww`. `$(NAMESPACE)` stands for the name of the namespace. It must be
+                                    followed by a dot, and come first or after a dot.
+                                  pattern: ^(([^*$]*[.])?[$][(]NAMESPACE[)][.])?[^*$]*[*]?$
                                   minLength: 1
                                   maxLength: 255
-                                  pattern: ^[^*]*[*]?$
                                   x-kubernetes-validations:
                                     - rule: size(bytes(self)) <= 255
                                       message: a bucket name must be at most 255 bytes
@@ -685,6 +703,23 @@ spec:
                             x-kubernetes-list-type: map
                             x-kubernetes-list-map-keys:
                               - name
+                          quota:
+                            x-kubernetes-int-or-string: true
+                            maxLength: 32
+                            x-kubernetes-validations:
+                              - rule: >-
+                                  isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
+                                  !quantity(string(self)).isGreaterThan(quantity('1Pi'))
+                                message: quota must be a quantity from 1 to 1Pi
+                            description: >-
+                              For each namespace, the most that the quotas of its DynamoBuckets may add up to. Write
+                              then applies only to buckets that are declared with a quota.
+                        x-kubernetes-validations:
+                          - rule: '!(''*'' in self.namespaces) || !self.buckets.exists(b, b.name.startsWith(''$(NAMESPACE)''))'
+                            message: >-
+                              a grant for all namespaces needs a prefix before $(NAMESPACE), or anyone could name a
+                              namespace after existing buckets. Use a name such as teams.$(NAMESPACE).*, or list the
+                              namespaces
                       x-kubernetes-list-type: atomic
                     passwordGraceSeconds:
                       type: integer
@@ -1538,10 +1573,15 @@ spec:
                     {factor: 1, readQuorum: 1, writeQuorum: 1}
                 - rule: '!has(self.zones) || self.size >= self.zones.size()'
                   message: >-
-                    size is less than the number of zones, but each zone needs a node. Increase size, or create the
-                    cluster with fewer zones
-                - rule: has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)
-                  message: zones is immutable because nodes cannot move between zones. Create a new cluster
+                    size is less than the number of zones, but each zone needs a node. Increase size, or list fewer
+                    zones
+                - rule: >-
+                    !has(self.zones) || !has(oldSelf.zones) || self.zones.all(a, oldSelf.zones.all(b, a == b ||
+                    a.lowerAscii().replace('_', '-').replace('.', '-') != b.lowerAscii().replace('_', '-').replace('.',
+                    '-')))
+                  message: >-
+                    a new zone must differ from the old ones in more than case and punctuation, or their pods would have
+                    the same names. Remove the old zone first, and wait until its StatefulSet is gone
                 - rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom)'
                   message: >-
                     restoreFrom can only be set when the cluster is created. To restore into an existing cluster, create
@@ -1832,14 +1872,14 @@ spec:
                 storage.className cannot be changed with replication.factor 1, because no other replica could refill a
                 new volume. Restore a backup into a new cluster
             - rule: >-
-                !has(self.status) || !has(self.status.volumeSize) || !isQuantity(string(self.spec.storage.size)) ||
-                !isQuantity(string(oldSelf.spec.storage.size)) ||
+                !has(self.status) || !has(self.status.volumeSize) || self.spec.replication.factor > 1 ||
+                !isQuantity(string(self.spec.storage.size)) || !isQuantity(string(oldSelf.spec.storage.size)) ||
                 quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 ||
                 (isQuantity(self.status.volumeSize) &&
                 quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.volumeSize)) > 0)
               message: >-
-                storage.size cannot be reduced because volumes can only be expanded. Use a size above status.volumeSize,
-                the current volume size
+                storage.size cannot be reduced with replication.factor 1, because no other replica could refill a new
+                volume. Use a size above status.volumeSize, the current volume size
 ---
 # Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
@@ -1912,7 +1952,7 @@ spec:
               properties:
                 cluster:
                   type: object
-                  description: 'The DynamoCluster that the user belongs to. Immutable: create a new DynamoUser instead.'
+                  description: 'The DynamoCluster. Immutable: create a new DynamoUser instead.'
                   required:
                     - name
                   properties:
@@ -1945,10 +1985,12 @@ spec:
                     properties:
                       name:
                         type: string
-                        description: A bucket name, or a prefix followed by `*`.
+                        description: >-
+                          A bucket name, or a prefix followed by `*`. A prefix is compared with names without `.doc` or
+                          `.lww`.
+                        pattern: ^[^*]*[*]?$
                         minLength: 1
                         maxLength: 255
-                        pattern: ^[^*]*[*]?$
                         x-kubernetes-validations:
                           - rule: size(bytes(self)) <= 255
                             message: a bucket name must be at most 255 bytes
@@ -2029,6 +2071,227 @@ spec:
                 conditions:
                   type: array
                   description: Whether applications can use the Secret.
+                  items:
+                    type: object
+                    description: One aspect of the resource's current state.
+                    required:
+                      - type
+                      - status
+                      - reason
+                      - message
+                      - lastTransitionTime
+                    properties:
+                      type:
+                        type: string
+                        description: Type of the condition.
+                        maxLength: 316
+                      status:
+                        type: string
+                        description: Status of the condition.
+                        enum:
+                          - 'True'
+                          - 'False'
+                          - Unknown
+                      observedGeneration:
+                        type: integer
+                        description: The spec generation that the condition is based on.
+                        minimum: 0
+                      lastTransitionTime:
+                        type: string
+                        description: Time of the last status change.
+                        format: date-time
+                      reason:
+                        type: string
+                        description: Machine-readable reason, in CamelCase.
+                        maxLength: 1024
+                        minLength: 1
+                      message:
+                        type: string
+                        description: Human-readable details and any required action.
+                        maxLength: 32768
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - type
+---
+# Generated from operator/api by `npm run crds`; do not edit.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: dynamobuckets.dynamokv.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: dynamokv.io
+  scope: Namespaced
+  names:
+    kind: DynamoBucket
+    listKind: DynamoBucketList
+    plural: dynamobuckets
+    singular: dynamobucket
+    categories:
+      - dynamo
+  versions:
+    - name: v1beta1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - name: Bucket
+          type: string
+          jsonPath: .spec.name
+          description: Name of the bucket
+        - name: Kind
+          type: string
+          jsonPath: .status.kind
+          description: Kind of bucket
+        - name: Used
+          type: string
+          jsonPath: .status.used
+          description: Approximate size
+        - name: Quota
+          type: string
+          jsonPath: .spec.quota
+          description: Limit on the size
+        - name: Ready
+          type: string
+          jsonPath: .status.conditions[?(@.type=='Ready')].status
+          description: Whether the nodes have the settings
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+          description: Time since creation
+        - name: Message
+          type: string
+          jsonPath: .status.conditions[?(@.type=='Ready')].message
+          description: Current state and any required action
+        - name: Cluster
+          type: string
+          jsonPath: .spec.cluster.name
+          description: Target DynamoCluster
+          priority: 1
+        - name: Keys
+          type: integer
+          jsonPath: .status.keys
+          description: Approximate number of keys and items
+          priority: 1
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: The settings of a bucket in a DynamoCluster. Deleting it removes the settings, but no keys.
+          required:
+            - spec
+          properties:
+            apiVersion:
+              type: string
+            kind:
+              type: string
+            metadata:
+              type: object
+              properties:
+                name:
+                  type: string
+                  maxLength: 253
+            spec:
+              type: object
+              description: The bucket, its quotas, and its defaults for writes that do not override them.
+              required:
+                - cluster
+                - name
+              properties:
+                cluster:
+                  type: object
+                  description: 'The DynamoCluster. Immutable: create a new DynamoBucket instead.'
+                  required:
+                    - name
+                  properties:
+                    name:
+                      type: string
+                      description: Name of the cluster.
+                      minLength: 1
+                      maxLength: 40
+                    namespace:
+                      type: string
+                      description: Namespace of the cluster. Defaults to the namespace of the DynamoBucket.
+                      minLength: 1
+                      maxLength: 63
+                  x-kubernetes-validations:
+                    - rule: self == oldSelf
+                      message: >-
+                        spec.cluster is immutable because the oldest DynamoBucket for a bucket takes precedence. Create
+                        a new DynamoBucket
+                name:
+                  type: string
+                  description: Name of the bucket, in printable ASCII.
+                  minLength: 1
+                  maxLength: 255
+                  pattern: ^[ -~]+$
+                  x-kubernetes-validations:
+                    - rule: '!self.endsWith(''*'')'
+                      message: settings apply to one bucket; patterns are not supported. List each bucket
+                ttlSeconds:
+                  type: integer
+                  description: TTL of values, in seconds. If unset, values never expire.
+                  minimum: 1
+                  maximum: 315360000
+                maxAgeSeconds:
+                  type: integer
+                  description: Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.
+                  minimum: 1
+                  maximum: 315360000
+                quota:
+                  x-kubernetes-int-or-string: true
+                  maxLength: 32
+                  x-kubernetes-validations:
+                    - rule: >-
+                        isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
+                        !quantity(string(self)).isGreaterThan(quantity('1Pi'))
+                      message: quota must be a quantity from 1 to 1Pi
+                  description: Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.
+                quotaKeys:
+                  type: integer
+                  description: Approximate limit on the number of keys and items in the bucket.
+                  minimum: 1
+                  maximum: 9007199254740991
+              x-kubernetes-validations:
+                - rule: '!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)'
+                  message: maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds. Increase or remove it
+                - rule: self.name == oldSelf.name
+                  message: >-
+                    spec.name is immutable because the oldest DynamoBucket for a bucket takes precedence. Create a new
+                    DynamoBucket
+            status:
+              type: object
+              description: Observed state of the bucket.
+              default:
+                conditions:
+                  - type: Ready
+                    status: Unknown
+                    reason: WaitingForOperator
+                    message: >-
+                      no operator has reconciled this bucket yet. Check that it is running: kubectl get pods
+                      --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                    lastTransitionTime: '1970-01-01T00:00:00Z'
+              properties:
+                observedGeneration:
+                  type: integer
+                  description: The spec generation that this status is based on.
+                  minimum: 0
+                kind:
+                  type: string
+                  description: 'The kind of bucket, which follows from its name: values, last-write-wins or documents.'
+                used:
+                  type: string
+                  description: Approximate size, counting one replica of each key. Absent until it has been measured.
+                keys:
+                  type: integer
+                  description: Approximate number of keys and items. Absent until it has been measured.
+                  minimum: 0
+                conditions:
+                  type: array
+                  description: Whether the nodes have the settings.
                   items:
                     type: object
                     description: One aspect of the resource's current state.
@@ -2385,10 +2648,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters, dynamousers, dynamorestores]
+    resources: [dynamoclusters, dynamousers, dynamobuckets, dynamorestores]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters/scale, dynamoclusters/status, dynamousers/status, dynamorestores/status]
+    resources: [dynamoclusters/scale, dynamoclusters/status, dynamousers/status, dynamobuckets/status, dynamorestores/status]
     verbs: [get]
 ---
 # Creating these resources is equivalent to creating pods, which the roles edit and admin already allow.
@@ -2406,7 +2669,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters, dynamousers, dynamorestores]
+    resources: [dynamoclusters, dynamousers, dynamobuckets, dynamorestores]
     verbs: [create, update, patch, delete, deletecollection]
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters/scale]
@@ -2425,14 +2688,14 @@ metadata:
     app.kubernetes.io/version: "0.9.0"
 rules:
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters, dynamousers]
+    resources: [dynamoclusters, dynamousers, dynamobuckets]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
     # The operator creates one for a new cluster with `restoreFrom`, and recreates it if that field is corrected.
     resources: [dynamorestores]
     verbs: [get, list, watch, create, delete]
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters/status, dynamousers/status, dynamorestores/status]
+    resources: [dynamoclusters/status, dynamousers/status, dynamobuckets/status, dynamorestores/status]
     verbs: [patch]
   - apiGroups: [dynamokv.io]
     # Required to set blockOwnerDeletion if the OwnerReferencesPermissionEnforcement admission plugin is enabled.

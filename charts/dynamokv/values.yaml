@@ -9,8 +9,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The namespaces in which the operator manages DynamoClusters, DynamoUsers and DynamoRestores. They must exist. It
-# gets a Role in each and no cluster-wide permissions. If empty, it manages all namespaces except its own.
+# The namespaces in which the operator manages its resources, including those with only users and buckets. They must
+# exist. It gets a Role in each and no cluster-wide permissions. If empty, it manages all namespaces except its own.
 watchNamespaces: []
 
 # Number of operator replicas. One is elected leader and the others are on standby.

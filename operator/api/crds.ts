@@ -1,6 +1,7 @@
 import { writeFileSync } from "node:fs";
 import { dump } from "js-yaml";
 import { restoreSpecSchema, restoreStatusSchema } from "./v1beta1/backup.ts";
+import { BUCKET_KIND, BUCKET_PLURAL, bucketSpecSchema, bucketStatusSchema } from "./v1beta1/bucket.ts";
 import { API_GROUP, API_VERSION, clusterRules, KIND, PLURAL, specSchema } from "./v1beta1/cluster.ts";
 import { RESTORE_KIND, RESTORE_PLURAL } from "./v1beta1/restore.ts";
 import { statusSchema } from "./v1beta1/status-schema.ts";
@@ -145,6 +146,26 @@ const userDefinition = buildCrd({
   status: userStatusSchema,
 });
 
+const bucketDefinition = buildCrd({
+  kind: BUCKET_KIND,
+  plural: BUCKET_PLURAL,
+  columns: [
+    column("Bucket", "string", ".spec.name", "Name of the bucket"),
+    column("Kind", "string", ".status.kind", "Kind of bucket"),
+    column("Used", "string", ".status.used", "Approximate size"),
+    column("Quota", "string", ".spec.quota", "Limit on the size"),
+    column("Ready", "string", `${READY}.status`, "Whether the nodes have the settings"),
+    column("Age", "date", ".metadata.creationTimestamp", "Time since creation"),
+    column("Message", "string", `${READY}.message`, "Current state and any required action"),
+    wideColumn("Cluster", "string", ".spec.cluster.name", "Target DynamoCluster"),
+    wideColumn("Keys", "integer", ".status.keys", "Approximate number of keys and items"),
+  ],
+  description: "The settings of a bucket in a DynamoCluster. Deleting it removes the settings, but no keys.",
+  name: { maxLength: 253 },
+  spec: bucketSpecSchema,
+  status: bucketStatusSchema,
+});
+
 /** A separate kind, so that RBAC can grant restores independently of changes to clusters. */
 const restoreDefinition = buildCrd({
   kind: RESTORE_KIND,
@@ -165,7 +186,7 @@ const restoreDefinition = buildCrd({
 
 const HEADER = "# Generated from operator/api by `npm run crds`; do not edit.\n";
 
-export const CRDS = [clusterDefinition, userDefinition, restoreDefinition] as const;
+export const CRDS = [clusterDefinition, userDefinition, bucketDefinition, restoreDefinition] as const;
 type Definition = (typeof CRDS)[number];
 
 /** The chart needs its own copy because it cannot read files outside its directory. */

@@ -36,3 +36,9 @@ export function parseQuantity(quantity: string, decimals = 0): number {
   const divisor = 10n ** BigInt(-exponent);
   return Number((amount + divisor - 1n) / divisor);
 }
+
+/** Formats bytes for people, with at most one decimal. It rounds down, so that a stated limit can be used. */
+export function formatQuantity(bytes: number): string {
+  const index = BINARY_SUFFIXES.findLastIndex((_, i) => bytes >= 1024 ** (i + 1));
+  return `${Math.floor((10 * bytes) / 1024 ** (index + 1)) / 10}${BINARY_SUFFIXES[index] ?? ""}`;
+}

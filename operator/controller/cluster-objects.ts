@@ -1,5 +1,6 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
-import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
+import { parseQuantity } from "../api/quantity.ts";
+import { LAYOUT_ANNOTATION, SPEC_SIZE } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
@@ -18,7 +19,7 @@ import { desiredObjects, type OperatorInfo } from "../resources/resources.ts";
 import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import type { BackupJobs } from "./backup-jobs.ts";
 import { ReconcileError } from "./errors.ts";
-import { nameConflictError } from "./name-check.ts";
+import { isNameTaken, nameConflictError } from "./name-check.ts";
 import type { ClusterSecrets } from "./secrets.ts";
 import { findAccountProblem } from "./service-account.ts";
 
@@ -60,8 +61,6 @@ export class ClusterObjects {
   ): Promise<{ error: Error | undefined; areStatefulSetsApplied: boolean }> {
     const { cluster, nameConflicts = [] } = observed;
     const errors: Error[] = nameConflicts.map((object) => nameConflictError(object, cluster));
-    // The cluster has only one object of each kind whose name can be taken here.
-    const takenKinds = nameConflicts.map(({ kind }) => kind);
     const attempt: Attempt = (write) =>
       write().then(
         () => true,
@@ -77,7 +76,7 @@ export class ClusterObjects {
       );
     // First, because drains do not wait. It also counts new nodes before the next step lets them join.
     if (
-      !takenKinds.includes("PodDisruptionBudget") &&
+      !nameConflicts.some(({ kind }) => kind === "PodDisruptionBudget") &&
       !(await attempt(() => this.budgets.reconcile(observed)))
     )
       await attempt(() => this.budgets.adjust(observed));
@@ -85,7 +84,7 @@ export class ClusterObjects {
     const trialState = trial && { isHeldBack: holdsBackTemplate(observed, trial) };
     let areStatefulSetsApplied = true;
     for (const object of desiredObjects(observed, this.#deps.operator, trialState)) {
-      if (takenKinds.includes(object.kind)) continue;
+      if (isNameTaken(object, observed)) continue;
       if (object.kind === "CronJob") await attempt(() => this.#backups.apply(cluster, object, this.#applier));
       else if (object.kind !== "StatefulSet") await attempt(() => this.#applier.apply(object));
       // The pods of a new cluster must not start without their NetworkPolicy, for example.
@@ -104,8 +103,9 @@ export class ClusterObjects {
       // A patch would conflict with the scheduler's, which then tries again and may put two pods on one host.
       const isBeingBound =
         isUnbound(claim) && !isPastSettling(claim.metadata?.creationTimestamp, observed.now);
-      if (isNodeClaim(claim.metadata!.name!, observed) && !isBeingBound)
-        await attempt(() => this.#reconcileClaim(claim, cluster));
+      if (!isNodeClaim(claim.metadata!.name!, observed) || isBeingBound) continue;
+      await attempt(() => this.#reconcileClaim(claim, cluster));
+      await attempt(() => this.#recordSize(claim, cluster));
     }
     await attempt(() => this.#recordLayout(observed));
     return { error: errors[0], areStatefulSetsApplied };
@@ -171,6 +171,15 @@ export class ClusterObjects {
     // The owner goes first and alone, or a rejected label would keep a volume from being retained.
     const patch = { metadata: isOwned === mustBeOwned ? inherited : { ownerReferences } };
     const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
+    await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
+  }
+
+  /** Tells a smaller `storage.size` from a volume that was expanded by hand (`isOversized`). */
+  async #recordSize({ metadata }: V1PersistentVolumeClaim, { spec }: DynamoCluster): Promise<void> {
+    const size = String(spec.storage.size);
+    if (parseQuantity(metadata?.annotations?.[SPEC_SIZE] ?? "0") >= parseQuantity(size)) return;
+    const name = { namespace: metadata!.namespace!, name: metadata!.name! };
+    const patch = { metadata: { uid: metadata!.uid, annotations: { [SPEC_SIZE]: size } } };
     await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
   }
 

@@ -2,39 +2,47 @@ import type {
   EventsV1Event,
   KubernetesObject,
   V1Pod,
+  V1PodSpec,
   V1Node,
   V1PersistentVolume,
   V1PersistentVolumeClaim,
 } from "@kubernetes/client-node";
-import { TOPOLOGY_ZONE_LABEL } from "../api/v1beta1/annotations.ts";
-import { ApiError, isNotFound } from "../kube/api-connection.ts";
+import { ApiError, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import { acceptsNewPod, hostRequirements, matchesHost } from "../observe/hosts.ts";
 import { isPastSettling, type Warnings } from "../observe/pod-problems.ts";
-import { isPodReady, isUnbound, type ObservedState } from "../observe/state.ts";
+import {
+  buildNodeViews,
+  isPodReady,
+  isUnbound,
+  type ObservedState,
+  type Stranding,
+} from "../observe/state.ts";
 import { isHibernating } from "../plan/hibernation.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { expandingClaims, isNodeClaim } from "../plan/volumes.ts";
-import { claimName } from "../resources/metadata.ts";
+import { claimName, computeDigest } from "../resources/metadata.ts";
+import { topologyKey } from "../resources/pod.ts";
 
 /** Diagnoses pods that are missing or not ready: lost volumes, and the errors that only events report. */
 
 /**
- * Finds PVCs whose volumes were lost with their hosts. A volume is lost if it is pinned to hosts that have no
- * Node object. A deleted Node means that the host is permanently gone, whereas a host that is only
- * unreachable keeps its Node.
- *
- * Only the PVCs of pods that are not ready are checked. With watchNamespaces the operator cannot read Nodes
- * or PersistentVolumes, so it never finds a lost volume.
+ * Examines the hosts that local volumes are pinned to. With watchNamespaces the operator cannot read Nodes or
+ * PersistentVolumes, so it finds nothing.
  */
-export class LostVolumeDetector {
+export class VolumeHosts {
   readonly #client: KubeClient;
 
   constructor(client: KubeClient) {
     this.#client = client;
   }
 
-  /** Returns the names of the PVCs. Rejects with ApiError. */
-  async find({ claims, pods, statefulSets }: ObservedState): Promise<readonly string[]> {
+  /**
+   * Returns the names of the PVCs whose volumes are pinned to hosts that have no Node object. A deleted Node means
+   * that the host is permanently gone, whereas a host that is only unreachable keeps its Node. Only the PVCs of pods
+   * that are not ready are checked. Rejects with ApiError.
+   */
+  async findLost({ claims, pods, statefulSets }: ObservedState): Promise<readonly string[]> {
     if (isHibernating({ statefulSets })) return [];
     const ready = new Set(pods.filter(isPodReady).map(({ metadata }) => claimName(metadata!.name!)));
     const suspects = claims.filter(
@@ -44,24 +52,57 @@ export class LostVolumeDetector {
         isNodeClaim(metadata!.name!, { statefulSets }),
     );
     const lost: string[] = [];
-    for (const claim of suspects) if (await this.#isLost(claim)) lost.push(claim.metadata!.name!);
+    for (const claim of suspects)
+      if ((await this.#hostsOf(claim))?.length === 0) lost.push(claim.metadata!.name!);
     return lost;
   }
 
-  async #isLost({ spec }: V1PersistentVolumeClaim): Promise<boolean> {
+  /** Finds the volumes whose hosts the desired pod template excludes, by PVC. Rejects with ApiError. */
+  async findStranded(observed: ObservedState): Promise<ReadonlyMap<string, Stranding>> {
+    const stranded = new Map<string, Stranding>();
+    const hasTargetBySet = new Map<string, boolean>();
+    for (const { pod, object, claim } of buildNodeViews(observed, expectedPods(observed))) {
+      const set = pod.slice(0, pod.lastIndexOf("-"));
+      const desired = observed.templates.get(set)?.template.spec;
+      if (desired === undefined || claim === undefined || isUnbound(claim)) continue;
+      const required = computeDigest(hostRequirements(desired));
+      const isPlaced =
+        object?.spec?.nodeName !== undefined && computeDigest(hostRequirements(object.spec)) === required;
+      if (isPlaced || required === computeDigest({})) continue;
+      const hosts = (await this.#hostsOf(claim)) ?? [];
+      if (hosts.length === 0 || hosts.some((host) => matchesHost(desired, host))) continue;
+      const hasTarget = hasTargetBySet.get(set) ?? (await this.#hasHostFor(desired));
+      hasTargetBySet.set(set, hasTarget);
+      stranded.set(claim.metadata!.name!, { host: hosts[0]!.metadata!.name!, hasTarget });
+    }
+    return stranded;
+  }
+
+  async #hasHostFor(pod: V1PodSpec): Promise<boolean> {
+    const labels = Object.entries(pod.nodeSelector ?? {}).map(([key, value]) => `${key}=${value}`);
+    try {
+      const hosts = await this.#client.list<V1Node>(RESOURCES.hosts, { labels: labels.join() });
+      return hosts.some((host) => acceptsNewPod(pod, host));
+    } catch (error) {
+      if (isRejected(error)) return false;
+      throw error;
+    }
+  }
+
+  /** The existing hosts that the volume is pinned to. Undefined if it is not pinned, or cannot be read. */
+  async #hostsOf({ spec }: V1PersistentVolumeClaim): Promise<readonly V1Node[] | undefined> {
     try {
       const name = { namespace: "", name: spec!.volumeName! };
-      const hosts = getPinnedHosts(await this.#client.get<V1PersistentVolume>(RESOURCES.volumes, name));
-      for (const host of hosts) {
-        // Volumes are pinned by this label, which can differ from the Node's name.
-        const nodes = await this.#client.list<V1Node>(RESOURCES.hosts, {
-          labels: `${HOST_NAME_LABEL}=${host}`,
-        });
-        if (nodes.length > 0) return false;
-      }
-      return hosts.length > 0;
+      const pinned = getPinnedHosts(await this.#client.get<V1PersistentVolume>(RESOURCES.volumes, name));
+      const hosts: V1Node[] = [];
+      // Volumes are pinned by this label, which can differ from the Node's name.
+      for (const host of pinned)
+        hosts.push(
+          ...(await this.#client.list<V1Node>(RESOURCES.hosts, { labels: `${HOST_NAME_LABEL}=${host}` })),
+        );
+      return pinned.length === 0 ? undefined : hosts;
     } catch (error) {
-      if (isNotFound(error) || (error instanceof ApiError && error.status === 403)) return false;
+      if (isNotFound(error) || (error instanceof ApiError && error.status === 403)) return undefined;
       throw error;
     }
   }
@@ -85,17 +126,18 @@ export class HostZones {
     if (cluster.spec.zones !== undefined) return found;
     if (this.#zones.size >= MAX_CACHED_HOSTS) this.#zones.clear();
     for (const host of pods.flatMap(({ spec }) => spec?.nodeName ?? [])) {
-      if (!this.#zones.has(host)) this.#zones.set(host, await this.#fetch(host));
-      const zone = this.#zones.get(host);
+      const key = `${host} ${topologyKey(cluster)}`;
+      if (!this.#zones.has(key)) this.#zones.set(key, await this.#fetch(host, topologyKey(cluster)));
+      const zone = this.#zones.get(key);
       if (zone !== undefined) found.set(host, zone);
     }
     return found;
   }
 
-  async #fetch(host: string): Promise<string | undefined> {
+  async #fetch(host: string, label: string): Promise<string | undefined> {
     try {
       const hosts = await this.#client.list<V1Node>(RESOURCES.hosts, { fields: `metadata.name=${host}` });
-      return hosts.find(({ metadata }) => metadata?.name === host)?.metadata?.labels?.[TOPOLOGY_ZONE_LABEL];
+      return hosts.find(({ metadata }) => metadata?.name === host)?.metadata?.labels?.[label];
     } catch (error) {
       if (error instanceof ApiError && error.status === 403) return undefined;
       throw error;
@@ -133,7 +175,7 @@ export class EventReader {
 
   /** Returns the errors by pod name, or none if the operator may not read events. Rejects with ApiError. */
   async findCreationErrors(
-    observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
+    observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods" | "claims">,
   ): Promise<ReadonlyMap<string, string>> {
     const present = new Set(observed.pods.map(({ metadata }) => metadata?.name));
     const missing = expectedPods(observed).filter((pod) => !present.has(pod));

@@ -5,9 +5,8 @@ import { type KubeClient, findResourceKind, RESOURCES } from "../kube/client.ts"
 import type { ClusterCaches } from "../kube/informer.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import type { ObservedState } from "../observe/state.ts";
-import { missingStatefulSets } from "../plan/pods.ts";
 import type { Step } from "../plan/step.ts";
-import { claimName, objectLabels, zoneShares } from "../resources/metadata.ts";
+import { claimName, objectLabels, ordinalIn, zoneShares } from "../resources/metadata.ts";
 import { desiredObjects, disruptionBudget, type OperatorInfo } from "../resources/resources.ts";
 import { ReconcileError } from "./errors.ts";
 
@@ -43,11 +42,8 @@ export class NameCheck {
     const conflicts = live
       .filter((object) => object !== undefined)
       .filter((object) => !belongsToCluster(object, cluster));
-    // A StatefulSet that is recreated would attach the PVCs at once.
     const isOptional = ({ kind }: KubernetesObject): boolean =>
-      kind === RESOURCES.claims.kind
-        ? missingStatefulSets(observed).length === 0
-        : ["CronJob", "NetworkPolicy", "PodDisruptionBudget"].includes(kind!);
+      !["Service", "ConfigMap", "ServiceAccount"].includes(kind!);
     const blocking = conflicts.find((object) => !wasBootstrapped(observed) || !isOptional(object));
     if (blocking !== undefined) throw nameConflictError(blocking, cluster);
     return conflicts;
@@ -69,6 +65,18 @@ export class NameCheck {
       throw error;
     }
   }
+}
+
+/** Whether the object must not be applied. A StatefulSet that is created would attach the PVCs at once. */
+export function isNameTaken({ kind, metadata }: KubernetesObject, observed: ObservedState): boolean {
+  const name = metadata!.name!;
+  const isNewSet =
+    kind === "StatefulSet" && !observed.statefulSets.some((set) => set.metadata?.name === name);
+  return (observed.nameConflicts ?? []).some((conflict) =>
+    conflict.kind === RESOURCES.claims.kind
+      ? isNewSet && ordinalIn(claimName(name), conflict.metadata!.name!) !== undefined
+      : conflict.kind === kind && conflict.metadata!.name === name,
+  );
 }
 
 /** The foreign PVC, if any, that a pod would get as a result of this step. */

@@ -27,11 +27,11 @@ import type { Step } from "../plan/step.ts";
 import { hasOtherClass } from "../plan/volumes.ts";
 import { initialRestore } from "../resources/jobs.ts";
 import {
+  allShares,
   clientServiceName,
   computeDigest,
   configMapName,
   initialRestoreName,
-  zoneShares,
 } from "../resources/metadata.ts";
 import { shouldBlockClients } from "../resources/network.ts";
 import { hasDisruptionBudget, type OperatorInfo } from "../resources/resources.ts";
@@ -45,9 +45,10 @@ import {
   type PersistentFailure,
 } from "../status/cluster-summary.ts";
 import { BackupJobs } from "./backup-jobs.ts";
+import { BucketReconciler } from "./buckets.ts";
 import { CaReconciler } from "./ca.ts";
 import { ClusterObjects } from "./cluster-objects.ts";
-import { EventReader, HostZones, LostVolumeDetector } from "./diagnose.ts";
+import { EventReader, HostZones, VolumeHosts } from "./diagnose.ts";
 import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
 import { findAccountProblem } from "./service-account.ts";
 import { NameCheck } from "./name-check.ts";
@@ -99,11 +100,12 @@ export class Reconciler {
   readonly #steps: StepExecutor;
   readonly #secrets: ClusterSecrets;
   readonly #ca: CaReconciler;
-  readonly #lostVolumes: LostVolumeDetector;
+  readonly #volumeHosts: VolumeHosts;
   readonly #hostZones: HostZones;
   readonly #eventReader: EventReader;
   readonly #backups: BackupJobs;
   readonly #users: UserReconciler;
+  readonly #buckets: BucketReconciler;
   /** When each cluster's current run of failures began. */
   readonly #failingSinceMs = new Map<string, number>();
 
@@ -111,10 +113,11 @@ export class Reconciler {
     this.#deps = deps;
     this.#names = new NameCheck(deps.client, deps.caches, deps.operator);
     this.#hostZones = new HostZones(deps.client);
-    this.#lostVolumes = new LostVolumeDetector(deps.client);
+    this.#volumeHosts = new VolumeHosts(deps.client);
     this.#eventReader = new EventReader(deps.client);
     this.#backups = new BackupJobs(deps.client, deps.caches);
     this.#users = new UserReconciler(deps);
+    this.#buckets = new BucketReconciler(deps);
     this.#ca = new CaReconciler(deps.polled, deps.nodes);
     this.#steps = new StepExecutor(deps.client, deps.nodes, deps.events);
     this.#secrets = new ClusterSecrets({
@@ -140,6 +143,7 @@ export class Reconciler {
       this.#backups.forget(key);
       this.#deps.nodes.forget(key);
       await this.#users.forget(key);
+      await this.#buckets.forget(key);
       return { requeueAfterMs: undefined };
     }
     const blocker = this.#findBlocker(cluster);
@@ -252,15 +256,18 @@ export class Reconciler {
     }: { readonly credentials: NodeCredentials | undefined; readonly hasSecrets: boolean },
   ): Promise<ObservedState> {
     const { cluster } = state;
-    const lostClaims = await this.#lostVolumes.find(state);
+    const lostClaims = await this.#volumeHosts.findLost(state);
+    const strandedClaims = await this.#volumeHosts.findStranded(state);
     const podCreationErrors = await this.#eventReader.findCreationErrors(state);
     const warnings = await this.#eventReader.findNodeWarnings(state);
     const isClassMissing = await this.#isClassMissing(state);
     const hostZones = await this.#hostZones.find(state);
     const backups = await this.#backups.observe(state);
+    const declaredBuckets = this.#buckets.plan(state);
     // Neither a rejected object nor a damaged Secret may delay a new password or a revocation.
     const canSyncUsers = credentials !== undefined && !isPaused(state);
-    const users = canSyncUsers ? await this.#users.reconcile(state, credentials) : undefined;
+    const users = canSyncUsers ? await this.#users.reconcile(state, credentials, declaredBuckets) : undefined;
+    await this.#buckets.report(state, declaredBuckets, credentials);
     const certificates =
       users === undefined || !hasSecrets
         ? undefined
@@ -269,7 +276,9 @@ export class Reconciler {
       {
         ...state,
         users,
+        declaredBuckets,
         lostClaims,
+        strandedClaims,
         podCreationErrors,
         certificates,
         warnings,
@@ -425,16 +434,20 @@ export class Reconciler {
     const ownConfigMap =
       configMap === undefined || isBeingDeleted(configMap, cluster) ? undefined : configMap;
     const ownSets = statefulSets.filter((set) => !isBeingDeleted(set, cluster));
-    const provenTemplates = readProvenTemplates(ownConfigMap, ownSets, clusterPods.filter(isPodReady));
+    const zoneSources = { cluster, statefulSets, claims: filterByCluster(claims.list(), cluster) };
+    const saved = readProvenTemplates(ownConfigMap, ownSets, clusterPods.filter(isPodReady));
+    const names = allShares(zoneSources).map(({ statefulSet }) => statefulSet);
+    const provenTemplates = Object.fromEntries(
+      Object.entries(saved).filter(([name]) => names.includes(name)),
+    );
+    const hasSameZones = earlier !== undefined && [...earlier.templates.keys()].join() === names.join();
     return {
-      cluster,
-      statefulSets,
-      templates:
-        earlier?.templates ??
-        resolveTemplates({ cluster, statefulSets, provenTemplates }, this.#deps.operator.image),
+      ...zoneSources,
+      templates: hasSameZones
+        ? earlier.templates
+        : resolveTemplates({ ...zoneSources, provenTemplates }, this.#deps.operator.image),
       provenTemplates,
       pods: clusterPods,
-      claims: filterByCluster(claims.list(), cluster),
       reports: reports ?? [],
       lacksCredentials: reports === undefined,
       isInOperatorNamespace: this.#isInOperatorNamespace(cluster),
@@ -519,9 +532,9 @@ function resultForError(failure: Error | undefined, observed: ObservedState): Re
  * Only these pods are queried. Another application could run pods with the same labels, and they must not
  * receive the nodes' admin token.
  */
-function ownedPods({ pods, cluster }: ObservedState): readonly V1Pod[] {
-  const names = zoneShares(cluster).map(({ statefulSet }) => statefulSet);
-  return pods.filter((pod) => names.includes(statefulSetOf(pod) ?? ""));
+function ownedPods(observed: ObservedState): readonly V1Pod[] {
+  const names = allShares(observed).map(({ statefulSet }) => statefulSet);
+  return observed.pods.filter((pod) => names.includes(statefulSetOf(pod) ?? ""));
 }
 
 function withStatus({ apiVersion, kind, metadata }: DynamoCluster, status: DynamoClusterStatus) {
@@ -534,7 +547,7 @@ function requeueAfterMs(step: Step, observed: ObservedState): number {
   if (step.kind === "wait") return step.afterMs;
   if (step.kind !== "none") return AFTER_STEP_MS;
   if (step.reason === "Hibernated") return IDLE_MS;
-  if (users?.kind === "pending") return USERS_PENDING_MS;
+  if (users?.kind === "pending" || users?.isPropagating === true) return USERS_PENDING_MS;
   if (hasDisruptionBudget(cluster) && findEvictionBlocker(observed)?.reason === "NodesNotInSync")
     return EVICTIONS_BLOCKED_MS;
   if (users?.kind === "failed" || certificates?.reason === "SwitchingNodes") return PERSISTENT_ERROR_MS;

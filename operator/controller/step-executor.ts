@@ -9,7 +9,7 @@ import type { ObservedState } from "../observe/state.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import type { Step } from "../plan/step.ts";
 import { backupRetryJob, initialRestore } from "../resources/jobs.ts";
-import { backupJobName, computeDigest, formatSelector, zoneShares } from "../resources/metadata.ts";
+import { allShares, backupJobName, computeDigest, formatSelector } from "../resources/metadata.ts";
 import { clientService } from "../resources/network.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
 import { statefulSet } from "../resources/statefulset.ts";
@@ -88,6 +88,10 @@ export class StepExecutor {
         return this.#restartPods(step, observed);
       case "replace_stateful_set":
         return this.#replaceStatefulSet(step, observed);
+      case "delete_stateful_set": {
+        const preconditions = { uid: step.uid, resourceVersion: step.resourceVersion };
+        return this.#client.delete(RESOURCES.statefulSets, objectName(cluster, step.name), { preconditions });
+      }
       case "scale_stateful_set":
         return this.#scale(step, cluster);
       case "expand_claim": {
@@ -137,7 +141,7 @@ export class StepExecutor {
     observed: ObservedState,
   ): Promise<void> {
     const { cluster, templates, provenTemplates } = observed;
-    const share = zoneShares(cluster).find((each) => each.statefulSet === name)!;
+    const share = allShares(observed).find((each) => each.statefulSet === name)!;
     const template = provenTemplates[name] ?? templates.get(name)!;
     await this.#create(statefulSet(cluster, { share, template, live: undefined }), { dryRun: true });
     await this.#client.delete(RESOURCES.statefulSets, objectName(cluster, name), {

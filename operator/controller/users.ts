@@ -1,5 +1,5 @@
 import { createHash, randomBytes } from "node:crypto";
-import type { KubernetesObject, V1Secret } from "@kubernetes/client-node";
+import type { V1Secret } from "@kubernetes/client-node";
 import type { AccessVersion } from "../../common/api/auth.ts";
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
@@ -10,10 +10,11 @@ import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoUser } from "../api/v1beta1/user.ts";
 import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
-import { type ClusterCaches, userClusterKey } from "../kube/informer.ts";
+import { type ClusterCaches, filterByReference } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
 import type { SuccessfulReport, ObservedState, UsersState } from "../observe/state.ts";
+import type { BucketPlan } from "../resources/buckets.ts";
 import { computeDigest, inheritedPatch } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import {
@@ -25,9 +26,10 @@ import {
   type AclUser,
   findRejectedUsers,
 } from "../resources/users.ts";
-import { type UserResult, buildUserStatus } from "../status/user-status.ts";
+import { type UserResult, buildUserStatus } from "../status/resource-status.ts";
 import { clusterKey } from "./errors.ts";
 import { ownerPatch } from "./secrets.ts";
+import { writeStatuses } from "./status-writer.ts";
 
 /**
  * Reconciles the users of each cluster and their Secrets.
@@ -45,7 +47,6 @@ export interface UserReconcilerDeps {
   readonly log: Log;
 }
 
-const APPLIED: UserResult = { reason: "Applied", message: "the Secret is ready to use" };
 const PENDING: UserResult = {
   reason: "Pending",
   message:
@@ -70,23 +71,26 @@ export class UserReconciler {
    * Never rejects, because a problem with users must not block the rest of the reconcile. Errors are
    * returned.
    */
-  async reconcile(observed: ObservedState, credentials: NodeCredentials): Promise<UsersState> {
+  async reconcile(
+    observed: ObservedState,
+    credentials: NodeCredentials,
+    buckets: BucketPlan,
+  ): Promise<UsersState> {
     try {
-      return await this.#reconcile(observed, credentials);
+      return await this.#reconcile(observed, credentials, buckets);
     } catch (error) {
       return { kind: "failed", message: error instanceof Error ? error.message : String(error) };
     }
   }
 
   /**
-   * Discards the state of a cluster that does not exist and updates its users' status. Rejects with ApiError.
+   * Discards the state of a cluster that does not exist and updates its users' status. Never rejects.
    */
   async forget(key: string): Promise<void> {
     this.#previous.delete(key);
     this.#acls.forget(key);
     const message = `DynamoCluster ${key} not found. Create it, or create a DynamoUser for another cluster`;
-    for (const user of this.#listUsers(key))
-      await this.#updateStatus(user, { reason: "ClusterNotFound", message });
+    await this.#report(this.#listUsers(key).map((user) => [user, { reason: "ClusterNotFound", message }]));
   }
 
   /** Reports that the operator is not checking this cluster's users, whose Secrets may change. Never rejects. */
@@ -95,77 +99,69 @@ export class UserReconciler {
     const message =
       "changes to this user and its Secret are not applied while the operator is paused or blocked. See the " +
       `condition Reconciled of DynamoCluster ${key}`;
-    for (const user of this.#listUsers(key).filter((each) => each.status?.binding !== undefined))
-      await this.#updateStatus(user, { reason: "WaitingForOperator", message }).catch((error: unknown) =>
-        this.#logStatusError(user, error),
-      );
+    const bound = this.#listUsers(key).filter(({ status }) => status?.binding !== undefined);
+    await this.#report(bound.map((user) => [user, { reason: "WaitingForOperator", message }]));
   }
 
-  async #reconcile(observed: ObservedState, credentials: NodeCredentials): Promise<UsersState> {
+  async #reconcile(
+    observed: ObservedState,
+    credentials: NodeCredentials,
+    { declared }: BucketPlan,
+  ): Promise<UsersState> {
     const { cluster } = observed;
     const key = clusterKey(cluster);
     const resources = this.#listUsers(key);
-    const users = clusterUsers(cluster, resources);
+    const users = clusterUsers(cluster, resources, declared);
     const previous = this.#previous.get(key);
     const rejections = findRejectedUsers(users);
     const secrets = new Map<string, SecretState>();
-    const aclUsers: AclUser[] = [];
+    const aclUsers = new Map<ClusterUser, AclUser>();
     for (const user of users.filter((each) => !rejections.has(each))) {
       const { name, buckets, admin, graceSeconds } = user;
       const secret = await this.#readSecret(cluster, user, previous?.get(name));
       secrets.set(name, secret);
-      aclUsers.push({ name, buckets, admin, graceSeconds, sha256: hashOf(secret) });
+      aclUsers.set(user, { name, buckets, admin, graceSeconds, sha256: hashOf(secret) });
     }
     this.#previous.set(key, secrets);
-    let state: UsersState = await this.#acls.reconcile(observed, credentials, aclUsers).then(
-      (isSynced) => ({ kind: isSynced ? "synced" : "pending" }),
-      (error: unknown) => ({
-        kind: "failed",
-        message: error instanceof Error ? error.message : String(error),
-      }),
-    );
-    const isSynced = state.kind === "synced";
+    const isLocal = ({ secret }: ClusterUser): boolean => secret.namespace === cluster.metadata.namespace;
+    // A team that keeps changing its users must not keep the cluster, or the other users, from becoming Ready.
+    const own = {
+      access: cluster.spec.access,
+      users: users.filter(isLocal).map((user) => aclUsers.get(user)),
+    };
+    let state: UsersState = { kind: "synced" };
+    let acl = NOT_SYNCED;
+    try {
+      acl = await this.#acls.reconcile(observed, credentials, { users: [...aclUsers.values()], own });
+      if (!acl.isOnAllNodes(own)) state = { kind: "pending" };
+    } catch (error) {
+      state = { kind: "failed", message: error instanceof Error ? error.message : String(error) };
+    }
     const secretsWithoutCa: string[] = [];
+    const results: [DynamoUser, UserResult][] = [];
     for (const user of users) {
       const secret = secrets.get(user.name) ?? invalid("Failed", rejections.get(user)!);
       const isApplied =
-        (isSynced && secret.kind !== "unknown") || wasApplied(user, secret, previous?.get(user.name));
+        (acl.isOnAllNodes(aclUsers.get(user)) && secret.kind !== "unknown") ||
+        wasApplied(user, secret, previous?.get(user.name));
       const result = await this.#bind(cluster, user, { secret, ca: credentials.ca, isApplied });
       if (lacksCa(secret, credentials.ca))
         secretsWithoutCa.push(`${user.secret.namespace}/${user.secret.name}`);
-      if (result === PENDING && state.kind === "synced") state = { kind: "pending" };
-      if (user.resource !== undefined) await this.#updateStatus(user.resource, result);
+      if (result === PENDING && isLocal(user) && state.kind === "synced") state = { kind: "pending" };
+      if (user.resource !== undefined) results.push([user.resource, result]);
       else if (result.reason !== "Applied" && result !== PENDING)
         state = { kind: "failed", message: result.message };
     }
-    // Anyone can create such a user, including one whose status cannot be written, so errors here must not
-    // affect the cluster.
     for (const user of resources) {
       const excess = explainNotGranted(cluster, user);
-      if (excess !== undefined)
-        await this.#updateStatus(user, notGranted(key, excess)).catch((error: unknown) =>
-          this.#logStatusError(user, error),
-        );
+      if (excess !== undefined) results.push([user, notGranted(key, excess)]);
     }
-    return { ...state, secretsWithoutCa };
-  }
-
-  #logStatusError({ metadata }: DynamoUser, error: unknown): void {
-    const reason = error instanceof Error ? error.message : String(error);
-    this.#deps.log({
-      level: "warn",
-      event: "user_status_update_failed",
-      message:
-        `failed to update the status of DynamoUser ${metadata?.namespace}/${metadata?.name}: ` + reason,
-      throttleBy: "",
-    });
+    await this.#report(results);
+    return { ...state, secretsWithoutCa, isPropagating: acl.isPropagating };
   }
 
   #listUsers(key: string): readonly DynamoUser[] {
-    const users = this.#deps.caches.users.list();
-    return users.filter(
-      (user) => userClusterKey(user) === key && user.metadata.deletionTimestamp === undefined,
-    );
+    return filterByReference(this.#deps.caches.users.list(), key);
   }
 
   async #readSecret(
@@ -226,16 +222,15 @@ export class UserReconciler {
     }
     if (isRedisDisabled) return redisDisabled(clusterKey(cluster));
     if (secret.kind === "invalid") return secret;
-    return isApplied ? APPLIED : PENDING;
+    return isApplied ? applied(user) : PENDING;
   }
 
-  async #updateStatus(user: DynamoUser, result: UserResult): Promise<void> {
-    const status = buildUserStatus(user, result, `${new Date().toISOString().slice(0, 19)}Z`);
-    if (computeDigest(status) === computeDigest(user.status)) return;
-    const { apiVersion, kind, metadata } = user;
-    const { namespace, name } = metadata;
-    const object = { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
-    await this.#deps.client.applyStatus(object);
+  #report(results: readonly (readonly [DynamoUser, UserResult])[]): Promise<void> {
+    const now = `${new Date().toISOString().slice(0, 19)}Z`;
+    return writeStatuses(
+      this.#deps,
+      results.map(([user, result]) => [user, buildUserStatus(user, result, now)]),
+    );
   }
 }
 
@@ -252,6 +247,11 @@ function wasApplied(
   return wasReady && secret.kind !== "generated" && isUnchanged;
 }
 
+function applied({ undeclared: [pattern] = [] }: ClusterUser): UserResult {
+  const caveat = pattern === undefined ? "" : `, but writes to ${pattern} need a DynamoBucket with a quota`;
+  return { reason: "Applied", message: `the Secret is ready to use${caveat}` };
+}
+
 function redisDisabled(key: string): UserResult {
   const message = `Redis is disabled in cluster ${key}. The cluster's owner can set spec.redis.enabled`;
   return { reason: "RedisDisabled", message };
@@ -264,14 +264,33 @@ function notGranted(key: string, excess: string): UserResult {
   return { reason: "NotGranted", message };
 }
 
+/** How far the desired ACL has spread. */
+interface AclProgress {
+  readonly isPropagating: boolean;
+  /** Whether every responding node has this user, or the `own` part of the ACL, as it is desired now. */
+  readonly isOnAllNodes: (part: object | undefined) => boolean;
+}
+
+const NOT_SYNCED: AclProgress = { isPropagating: false, isOnAllNodes: () => false };
+
+/** An ACL that the operator has written or found: its version on the nodes, and the digests of it and its parts. */
+interface AclSync {
+  readonly aclVersion: AccessVersion;
+  readonly desired: string;
+  readonly parts: ReadonlySet<string>;
+}
+
+/** A node that is further behind counts as having no user. */
+const MAX_SYNCS = 16;
+
 /**
  * Reconciles each cluster's ACL. The operator generates the entire ACL, which reverts any manual changes, and
  * sends it to one node, which replicates it to the others.
  */
 class AclReconciler {
   readonly #nodes: NodeClients;
-  /** Per cluster, the digest of the desired ACL at the last sync and the version that it has on the nodes. */
-  readonly #lastSync = new Map<string, { readonly desired: string; readonly aclVersion: AccessVersion }>();
+  /** Per cluster, newest first. */
+  readonly #syncs = new Map<string, readonly AclSync[]>();
   /**
    * Failures per cluster. Each one moves on to the next node, so one full disk cannot block revoking a user.
    */
@@ -281,24 +300,25 @@ class AclReconciler {
     this.#nodes = nodes;
   }
 
-  /** Returns true if every responding node has the desired ACL. Rejects with DynamoError. */
+  /** `own` stands for what the cluster's owner has asked for. Rejects with DynamoError. */
   async reconcile(
     { cluster, reports, pods }: ObservedState,
     credentials: NodeCredentials,
-    users: readonly AclUser[],
-  ): Promise<boolean> {
+    { users, own }: { readonly users: readonly AclUser[]; readonly own: object },
+  ): Promise<AclProgress> {
     const responses = reports.filter((report) => report.responded);
     const [latest] = responses.toSorted(compareNewestFirst);
-    if (latest === undefined) return false;
+    if (latest === undefined) return NOT_SYNCED;
     const key = clusterKey(cluster);
     const current = latest.status.access;
     const candidates = responses.filter(({ status }) => isSameVersion(status.access, current));
     const failures = this.#failures.get(key) ?? 0;
     const target = candidates.toSorted((a, b) => (a.pod < b.pod ? -1 : 1))[failures % candidates.length];
     const pod = pods.find(({ metadata }) => metadata?.name === target?.pod);
-    if (pod === undefined) return false;
-    const desired = computeDigest({ anonymous: cluster.spec.access.anonymous, users });
-    let lastSync = this.#lastSync.get(key);
+    if (pod === undefined) return NOT_SYNCED;
+    const desired = computeDigest({ own, users });
+    let syncs = this.#syncs.get(key) ?? [];
+    const [lastSync] = syncs;
     if (lastSync?.desired !== desired || !isSameVersion(lastSync.aclVersion, current)) {
       const node = this.#nodes.getClient(key, pod, credentials);
       const { rules, etag } = await node.access();
@@ -312,15 +332,21 @@ class AclReconciler {
             this.#failures.set(key, failures + 1);
             throw error;
           });
-      lastSync = { desired, aclVersion };
-      this.#lastSync.set(key, lastSync);
+      const parts = new Set([own, ...users].map(computeDigest));
+      syncs = [{ aclVersion, desired, parts }, ...syncs].slice(0, MAX_SYNCS);
+      this.#syncs.set(key, syncs);
     }
-    const { aclVersion } = lastSync;
-    return responses.every(({ status }) => isSameVersion(aclVersion, status.access));
+    const onNodes = new Set(
+      responses.map(({ status }) => syncs.find(({ aclVersion }) => isSameVersion(aclVersion, status.access))),
+    );
+    return {
+      isPropagating: [...onNodes].some((sync) => sync !== syncs[0]),
+      isOnAllNodes: (part) => [...onNodes].every((sync) => sync?.parts.has(computeDigest(part)) === true),
+    };
   }
 
   forget(key: string): void {
-    this.#lastSync.delete(key);
+    this.#syncs.delete(key);
     this.#failures.delete(key);
   }
 }

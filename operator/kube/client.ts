@@ -146,6 +146,7 @@ export interface ResourceKind {
 export const RESOURCES = {
   dynamoClusters: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoCluster", plural: "dynamoclusters" },
   dynamoUsers: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", plural: "dynamousers" },
+  dynamoBuckets: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoBucket", plural: "dynamobuckets" },
   dynamoRestores: { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoRestore", plural: "dynamorestores" },
   statefulSets: { apiVersion: "apps/v1", kind: "StatefulSet", plural: "statefulsets" },
   pods: { apiVersion: "v1", kind: "Pod", plural: "pods" },

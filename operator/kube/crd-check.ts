@@ -1,5 +1,6 @@
 import { API_GROUP, API_VERSION, KIND, specSchema } from "../api/v1beta1/cluster.ts";
 import { restoreSpecSchema, restoreStatusSchema } from "../api/v1beta1/backup.ts";
+import { BUCKET_KIND, bucketSpecSchema, bucketStatusSchema } from "../api/v1beta1/bucket.ts";
 import { RESTORE_KIND } from "../api/v1beta1/restore.ts";
 import type { Schema } from "../api/v1beta1/schema-type.ts";
 import { statusSchema } from "../api/v1beta1/status-schema.ts";
@@ -33,6 +34,7 @@ const MAX_LISTED_FIELDS = 3;
 const EXPECTED: Readonly<Record<string, Schema>> = {
   [KIND]: { properties: { spec: specSchema, status: statusSchema } },
   [USER_KIND]: { properties: { spec: userSpecSchema, status: userStatusSchema } },
+  [BUCKET_KIND]: { properties: { spec: bucketSpecSchema, status: bucketStatusSchema } },
   [RESTORE_KIND]: { properties: { spec: restoreSpecSchema, status: restoreStatusSchema } },
 };
 

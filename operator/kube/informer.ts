@@ -13,6 +13,7 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import { CLUSTER_LABEL } from "../api/v1beta1/annotations.ts";
+import type { DynamoBucket } from "../api/v1beta1/bucket.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoUser } from "../api/v1beta1/user.ts";
 import type { Clock } from "../clock.ts";
@@ -331,6 +332,7 @@ export class ClusterCaches {
   readonly backupJobs: Informer<V1Job>;
   readonly networkPolicies: Informer<V1NetworkPolicy>;
   readonly users: Informer<DynamoUser & KubernetesObject>;
+  readonly buckets: Informer<DynamoBucket & KubernetesObject>;
   readonly #byKind = new Map<string, Informer<KubernetesObject>>();
 
   constructor(options: CachesOptions) {
@@ -362,6 +364,7 @@ export class ClusterCaches {
     this.backupJobs = createInformer(RESOURCES.jobs, BACKUP_SELECTOR);
     this.networkPolicies = createInformer(RESOURCES.networkPolicies, NODE_SELECTOR);
     this.users = createInformer(RESOURCES.dynamoUsers);
+    this.buckets = createInformer(RESOURCES.dynamoBuckets);
   }
 
   /** Resolves when all caches have synced. */
@@ -402,13 +405,23 @@ export function filterByCluster<T extends KubernetesObject>(
   );
 }
 
-/** The key of the cluster that a user refers to. */
-export function userClusterKey({ metadata, spec: { cluster } }: DynamoUser): string {
+/** Selects the resources that refer to the cluster with this key, and are not being deleted. */
+export function filterByReference<T extends DynamoUser | DynamoBucket>(
+  resources: readonly T[],
+  key: string,
+): T[] {
+  return resources.filter(
+    (each) => referencedKey(each) === key && each.metadata.deletionTimestamp === undefined,
+  );
+}
+
+function referencedKey({ metadata, spec: { cluster } }: DynamoUser | DynamoBucket): string {
   return `${cluster.namespace ?? metadata.namespace}/${cluster.name}`;
 }
 
 function findClusterKey(object: KubernetesObject, resource: ResourceKind): string | undefined {
-  if (resource === RESOURCES.dynamoUsers) return userClusterKey(object as unknown as DynamoUser);
+  if (resource === RESOURCES.dynamoUsers || resource === RESOURCES.dynamoBuckets)
+    return referencedKey(object as unknown as DynamoUser | DynamoBucket);
   const { metadata } = object;
   const name = resource === RESOURCES.dynamoClusters ? metadata?.name : metadata?.labels?.[CLUSTER_LABEL];
   return name === undefined ? undefined : `${metadata?.namespace}/${name}`;

@@ -16,7 +16,7 @@ const DEFAULTS = {
   hints: { handoffAgeMs: {} },
   access: { version: 0, hash: "", error: "" },
   antiEntropy: { lastExchange: {} },
-  storage: { error: "" },
+  storage: { error: "", reusableBytes: 0 },
   misplaced: { keys: null },
   recovery: { peersAhead: [], partitionsRemaining: 0 },
   uptimeSeconds: 0,

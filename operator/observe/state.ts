@@ -4,7 +4,13 @@ import type {
   V1Pod,
   V1StatefulSet,
 } from "@kubernetes/client-node";
-import type { AdminMember, AdminRing, AdminStatus, NodeState } from "../../common/api/admin.ts";
+import type {
+  AdminMember,
+  AdminRing,
+  AdminStatus,
+  BucketSettings,
+  NodeState,
+} from "../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../common/api/ring.ts";
 import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS, TEMPLATE_HASH } from "../api/v1beta1/annotations.ts";
 import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
@@ -51,6 +57,7 @@ export interface ObservedState {
   readonly lacksCredentials?: boolean;
   /** Whether the nodes have the desired users. Undefined if users were not reconciled. */
   readonly users?: UsersState | undefined;
+  readonly declaredBuckets?: DeclaredBuckets;
   /** Undefined if the operator is paused or blocked, and so has not checked the certificates. */
   readonly certificates?: CertificatesState | undefined;
   /** The cluster is in the namespace of an operator that watches all namespaces. */
@@ -66,6 +73,8 @@ export interface ObservedState {
   readonly nameConflicts?: readonly KubernetesObject[] | undefined;
   /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
+  /** PVCs whose volumes are pinned to hosts that the desired pod template excludes. */
+  readonly strandedClaims?: ReadonlyMap<string, Stranding>;
   /** Finished backups, newest first. Undefined if backups are disabled. */
   readonly backups?: readonly BackupRun[] | undefined;
   /** Undefined if it does not exist. */
@@ -96,11 +105,27 @@ export interface ObservedState {
   readonly yesterday: string;
 }
 
+export interface Stranding {
+  readonly host: string;
+  /** Some other host would accept the pod. */
+  readonly hasTarget: boolean;
+}
+
+/** What the DynamoBuckets add to `spec.buckets` (operator/controller/buckets.ts). */
+export interface DeclaredBuckets {
+  readonly settings: readonly BucketSettings[];
+  /** All pending changes come from namespaces that have made too many. */
+  readonly isDeferred: boolean;
+}
+
+/** `kind` concerns the spec and the cluster's own namespace, so that no other can keep it from being Ready. */
 export type UsersState = (
   { readonly kind: "synced" | "pending" } | { readonly kind: "failed"; readonly message: string }
 ) & {
   /** The users' Secrets that may lack a root of the cluster's CA, as "namespace/name". Undefined if unknown. */
   readonly secretsWithoutCa?: readonly string[];
+  /** Some nodes do not have the latest ACL yet. */
+  readonly isPropagating?: boolean;
 };
 
 /** The state of the CA and of `tls.secretName` (operator/controller/ca.ts). */

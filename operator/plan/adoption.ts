@@ -1,6 +1,6 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
+import { LAYOUT_ANNOTATION, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import { decommissionedNodeId, isBeingDeleted, isUnbound, type ObservedState } from "../observe/state.ts";
@@ -18,13 +18,12 @@ import { formatClass, hasOtherClass } from "./volumes.ts";
  */
 
 /** The immutable fields by their path in the spec, formatted as in a manifest. */
-type Layout = Readonly<Record<"replication.factor" | "partitions" | "zones", string>>;
+type Layout = Readonly<Record<"replication.factor" | "partitions", string>>;
 
 function layoutOf({ spec }: DynamoCluster): Layout {
   return {
     "replication.factor": String(spec.replication.factor),
     partitions: String(spec.partitions),
-    zones: spec.zones === undefined ? "unset" : `[${spec.zones.toSorted().join(", ")}]`,
   };
 }
 
@@ -118,10 +117,16 @@ function compareClaim(claim: V1PersistentVolumeClaim, cluster: DynamoCluster): D
   const { zones = [""], replication } = cluster.spec;
   const storage = desiredStorage(cluster);
   const zone = zoneOfClaim(claim, cluster)!;
-  const differences = compareLayout(cluster, {
-    ...(zones.map(zoneInName).includes(zone) ? {} : { zones: zone === "" ? "unset" : `a list with ${zone}` }),
-    ...recordedLayout(claim),
-  });
+  const differences = compareLayout(cluster, recordedLayout(claim));
+  // The nodes move out of a zone that the spec lacks, if its exact name is known and no other zone needs their pods' names.
+  const labeled = claim.metadata?.labels?.[ZONE_LABEL] ?? (zone === "" ? "" : undefined);
+  const listed = zones.find((each) => zoneInName(each) === zone);
+  if (listed === undefined ? labeled === undefined : (labeled ?? listed) !== listed)
+    differences.push([
+      "zones",
+      zones[0] === "" ? "unset" : `[${zones.join(", ")}]`,
+      `a list with ${labeled ?? zone}`,
+    ]);
   if (replication.factor === 1 && hasOtherClass(claim, cluster))
     differences.push([
       "storage.className",

@@ -1,5 +1,4 @@
-import type { BucketSettings } from "../../common/api/admin.ts";
-import { parseQuantity } from "../api/quantity.ts";
+import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { latestRing, wasBootstrapped } from "../observe/members.ts";
 import {
@@ -9,7 +8,8 @@ import {
   type ObservedState,
   unreadySince,
 } from "../observe/state.ts";
-import { claimName, zoneShares } from "../resources/metadata.ts";
+import { findChangedBuckets, specBuckets } from "../resources/buckets.ts";
+import { allShares, claimName, zoneShares } from "../resources/metadata.ts";
 import { decisionRequired, discardVolumesCommand, isKnownEmpty } from "./data-safety.ts";
 import { markClaimStep, scaleStatefulSetStep } from "./pods.ts";
 import type { Step } from "./step.ts";
@@ -149,18 +149,19 @@ export function preBootstrapScaleStep(observed: ObservedState, nodes: readonly N
     Array.from({ length: count }, (_, ordinal) => viewsByPod.get(`${statefulSet}-${ordinal}`)),
   );
   const areDesiredResponding = desired.every((node) => node?.report !== undefined);
-  for (const { statefulSet, nodes: size } of zoneShares(cluster)) {
+  for (const { statefulSet, nodes: size } of allShares(observed)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
+    // After a change of zones, the desired pods may all be new, and the ring only on the volumes of retired ones.
+    const mayHaveRing = ({ claim }: NodeView): boolean =>
+      size === 0 && claim?.metadata?.annotations?.[LAYOUT_ANNOTATION] !== undefined;
+    const mayRemove = (node: NodeView): boolean =>
+      mayRemovePod(node, areDesiredResponding && !mayHaveRing(node));
     let to = replicas;
     // A new node must not reuse the volume of a decommissioned one.
     while (to < size && !hasDecommissionedClaim(`${statefulSet}-${to}`, claims)) to++;
-    while (
-      to > size &&
-      !wasBootstrapped(observed) &&
-      mayRemovePod(viewsByPod.get(`${statefulSet}-${to - 1}`)!, areDesiredResponding)
-    )
+    while (to > size && !wasBootstrapped(observed) && mayRemove(viewsByPod.get(`${statefulSet}-${to - 1}`)!))
       to--;
     const removedNodes = Array.from({ length: replicas - to }, (_, i) =>
       viewsByPod.get(`${statefulSet}-${to + i}`)!,
@@ -224,22 +225,23 @@ export function findRingConflict(nodes: readonly NodeView[]): string | undefined
 }
 
 /**
- * Applies the spec's bucket settings to the ring. Returns undefined if they already match or cannot be
+ * Applies the spec's bucket settings, and those of the DynamoBuckets, to the ring. Returns undefined if they already match or cannot be
  * applied now, either because a membership change is in progress or because too few members serve this ring
  * to reach consensus. No other step depends on this one, so it is simply retried in a later reconcile.
  *
  * Quotas wait for the initial restore, because a bucket that was full holds more than its quota.
  */
 export function bucketStep(
-  { cluster, areClientsBlocked }: ObservedState,
+  { cluster, areClientsBlocked, declaredBuckets }: ObservedState,
   nodes: readonly NodeView[],
 ): Step | undefined {
   const ring = latestRing(nodes);
-  const specified = desiredBuckets(cluster);
+  const specified = [...specBuckets(cluster), ...(declaredBuckets?.settings ?? [])];
   const buckets = areClientsBlocked
     ? specified.map(({ quotaBytes: _bytes, quotaKeys: _keys, ...settings }) => settings)
     : specified;
-  if (ring === undefined || ring.change !== null || areSettingsEqual(ring.buckets, buckets)) return undefined;
+  if (ring === undefined || ring.change !== null || declaredBuckets?.isDeferred === true) return undefined;
+  if (findChangedBuckets(ring.buckets, buckets).length === 0) return undefined;
   const members = new Set(ring.members.map(({ id }) => id));
   const eligible = nodes.filter(
     ({ report }) =>
@@ -254,33 +256,7 @@ export function bucketStep(
     epoch: ring.epoch,
     buckets,
     reason: "ConfiguringBuckets",
-    message: "applying the bucket settings from the spec",
+    message: "applying the bucket settings",
     event: { type: "Normal", reason: "BucketsConfigured" },
   };
-}
-
-/** `spec.buckets` as the nodes take it. */
-export function desiredBuckets({ spec: { buckets = [] } }: DynamoCluster): readonly BucketSettings[] {
-  return buckets.map(({ quota, ...settings }) =>
-    quota === undefined ? settings : { ...settings, quotaBytes: parseQuantity(String(quota)) },
-  );
-}
-
-const SETTINGS = [
-  "name",
-  "ttlSeconds",
-  "maxAgeSeconds",
-  "quotaBytes",
-  "quotaKeys",
-] as const satisfies readonly (keyof BucketSettings)[];
-
-/** Order matters, because the ring preserves the order of the spec. */
-export function areSettingsEqual(
-  actual: readonly BucketSettings[],
-  desired: readonly BucketSettings[],
-): boolean {
-  return (
-    actual.length === desired.length &&
-    actual.every((bucket, i) => SETTINGS.every((setting) => bucket[setting] === desired[i]![setting]))
-  );
 }

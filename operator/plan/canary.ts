@@ -7,7 +7,7 @@ import {
 } from "../observe/state.ts";
 import { secondsBetween } from "../observe/pod-problems.ts";
 import { templateHash } from "../resources/statefulset.ts";
-import { isLost } from "./volumes.ts";
+import { explainHeldInPlace, isLost } from "./volumes.ts";
 
 /**
  * The trial of a new pod template, which costs at most one pod until that pod, the canary, has proved it.
@@ -39,7 +39,10 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
   const present = nodes.filter(
     (node) => node.object !== undefined && !node.isTerminating && !isLost(observed, node),
   );
-  const canaries = present.filter((node) => hasDesiredTemplate(node, observed));
+  // The template of a retired zone may not have changed.
+  const canaries = present.filter(
+    (node) => hasDesiredTemplate(node, observed) && !hasProvenTemplate(node, observed),
+  );
   const others = present.filter((node) => !canaries.includes(node));
   if (canaries.some((canary) => hasPassed(canary, others, observed))) return undefined;
   // A pod on a dead host never finishes terminating, so nothing is about to replace it.
@@ -61,7 +64,8 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
     vacant.length === 0 ||
     (exposed === 1 && (isInstalled || !isNeeded(vacant[0]!, nodes))) ||
     (isStuck && vacant.every(({ problem }) => problem !== undefined));
-  const mayCreateCanary = canaries.length === 0 && exposesOnePod;
+  const wouldStrand = vacant.some((node) => explainHeldInPlace(observed, node, nodes) !== undefined);
+  const mayCreateCanary = canaries.length === 0 && exposesOnePod && !wouldStrand;
   const spared = others
     .filter((node) => !node.isReady && unreadySince(node.object!) > recentCutoff && isNeeded(node, nodes))
     .map(({ pod }) => pod);
@@ -143,6 +147,10 @@ export function findTemplateBlocker(
 
 function hasDesiredTemplate({ object }: NodeView, observed: ObservedState): boolean {
   return templateHash(object) === desiredHash(statefulSetOf(object!) ?? "", observed);
+}
+
+export function hasProvenTemplate({ object }: NodeView, observed: ObservedState): boolean {
+  return templateHash(object) === provenHash(statefulSetOf(object!) ?? "", observed);
 }
 
 /** Whether the pod has neither the desired nor the proven template, and has not shown that its own works. */

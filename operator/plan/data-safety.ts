@@ -1,3 +1,4 @@
+import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { respondingIds, resolveMemberships } from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
@@ -46,6 +47,18 @@ export function explainReplicationRisk(
   if (ring.departed.filter(isMissing).length > (ownId === undefined ? 1 : 0))
     return "the nodes that have left the ring must respond, because they may still hold writes";
   return undefined;
+}
+
+/** What a new volume would need for the node's data. Zero if it does not respond. */
+export function usedBytes({ report }: NodeView): number {
+  return report === undefined ? 0 : report.status.storage.bytes - report.status.storage.reusableBytes;
+}
+
+/** Why a pod cannot receive this much data, as a clause. Undefined if it can. */
+export function explainShortage(pod: string, incomingBytes: number, freeBytes: number): string | undefined {
+  const plan = { nodes: [{ id: pod, incomingBytes }] };
+  const [shortfall] = findCapacityShortfalls(plan, new Map([[pod, freeBytes]]));
+  return shortfall && formatCapacityShortfall(shortfall, pod);
 }
 
 /** A step that waits for an administrator. `message` describes the options and the command to run. */

@@ -38,6 +38,8 @@ export function findHibernationBlocker(
   if (doomed !== undefined)
     return `the volume of ${doomed.pod} must be replaced, because its PVC was deleted and stopping would destroy it`;
   if (isHibernating(observed)) return undefined;
+  // The pods would all resume with the same template, which fits only some of their volumes.
+  if ((observed.strandedClaims?.size ?? 0) > 0) return "the move to other hosts must finish or be reverted";
   if (observed.isRestoring) return "the running restore must finish";
   // A node that has left discards its data if it stays down for long, even if it has not handed all of it off.
   const ring = latestRing(nodes);

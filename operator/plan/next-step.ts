@@ -1,7 +1,7 @@
 import { PAUSED_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import { latestRing } from "../observe/members.ts";
 import { type NodeView, buildNodeViews, type ObservedState, describeUnhealthy } from "../observe/state.ts";
-import { backupJobName, computeDigest } from "../resources/metadata.ts";
+import { backupJobName, claimsOf, computeDigest } from "../resources/metadata.ts";
 import { findRingMismatch } from "./adoption.ts";
 import {
   bucketStep,
@@ -14,11 +14,11 @@ import type { Trial } from "./canary.ts";
 import { countConfirmingMembers, decisionRequired } from "./data-safety.ts";
 import { hibernationStep } from "./hibernation.ts";
 import { identityStep } from "./identity.ts";
+import { migrationStep, placementRefusalStep } from "./migration.ts";
 import { expectedPods, missingStatefulSets } from "./pods.ts";
 import { brokenPodStep, remountStep, rolloutStep } from "./rollout.ts";
-import { unblockStep, scaleStep } from "./scale.ts";
+import { retireZoneStep, unblockStep, scaleStep } from "./scale.ts";
 import type { Step } from "./step.ts";
-import { storageClassStep } from "./storage-class.ts";
 import { lostVolumeStep, volumeStep } from "./volumes.ts";
 
 /** The planner: a pure function from the observed state of a cluster to the next step. */
@@ -45,8 +45,10 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
   }
   const nodes = buildNodeViews(observed, expectedPods(observed));
   // Nothing recreates a pod while its StatefulSet is missing. Every reconcile applies the StatefulSet before
-  // planning.
-  const missing = missingStatefulSets(observed);
+  // planning. That of a new zone has no pods yet, so only the move to that zone depends on it.
+  const missing = missingStatefulSets(observed).filter(
+    (name) => latestRing(nodes) === undefined || claimsOf(name, observed).length > 0,
+  );
   if (nodes.length > 0 && missing.length > 0) {
     const message =
       `waiting for StatefulSet ${missing.join(", ")} to be created; its existing pods keep running. If ` +
@@ -69,12 +71,14 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
     preBootstrapScaleStep(observed, nodes) ??
     identityStep(observed, nodes) ??
     lostVolumeStep(observed, nodes) ??
+    (latestRing(nodes) === undefined ? placementRefusalStep(observed, nodes) : undefined) ??
     bootstrapStep(observed, nodes) ??
     unlessFailed(bucketStep(observed, nodes)) ??
     (restore?.kind === "wait" ? undefined : restore) ??
     scaleOrRolloutStep(observed, nodes) ??
-    storageClassStep(observed, nodes) ??
+    migrationStep(observed, nodes) ??
     healthStep(nodes) ??
+    unlessFailed(retireZoneStep(observed)) ??
     unlessFailed(backupRetryStep(observed)) ??
     restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" }
   );
@@ -104,6 +108,7 @@ export function holdsBackTemplate(observed: ObservedState, { mayCreateCanary, ha
 export const INDEPENDENT_STEPS: readonly Step["kind"][] = [
   "expand_claim",
   "replace_stateful_set",
+  "delete_stateful_set",
   "set_buckets",
   "begin_restore",
   "drop_restore",
@@ -148,7 +153,7 @@ function mismatchStep({ cluster }: ObservedState, nodes: readonly NodeView[]): S
 function scaleOrRolloutStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const scaling = scaleStep(observed, nodes);
   if (scaling !== undefined && scaling.reason !== "Decommissioning") return scaling;
-  const rollout = rolloutStep(observed, nodes);
+  const rollout = placementRefusalStep(observed, nodes) ?? rolloutStep(observed, nodes);
   return rollout?.kind === "restart_pod" ? rollout : (scaling ?? rollout);
 }
 

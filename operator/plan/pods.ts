@@ -9,7 +9,14 @@ import {
   type ObservedState,
   statefulSetOf,
 } from "../observe/state.ts";
-import { claimName, impliedReplicas, type ZoneShare, zoneShares } from "../resources/metadata.ts";
+import {
+  allShares,
+  claimName,
+  impliedReplicas,
+  ordinalIn,
+  type ZoneShare,
+  type ZoneSources,
+} from "../resources/metadata.ts";
 import { templateHash } from "../resources/statefulset.ts";
 import type { Step } from "./step.ts";
 
@@ -31,7 +38,7 @@ export function scaleUpStep(
   { toSize }: { readonly toSize: boolean },
 ): Step | undefined {
   const needed = neededPods(claims, { ring, nodes });
-  for (const share of zoneShares(cluster)) {
+  for (const share of allShares({ cluster, statefulSets, claims })) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
@@ -93,11 +100,7 @@ function unresponsiveRingIds(
 
 /** Returns -1 if the StatefulSet has none of these pods. */
 function highestOrdinal({ statefulSet }: ZoneShare, pods: readonly string[]): number {
-  const ordinals = pods.flatMap((pod) => {
-    const ordinal = pod.startsWith(`${statefulSet}-`) ? pod.slice(statefulSet.length + 1) : "";
-    return /^\d+$/.test(ordinal) ? [Number(ordinal)] : [];
-  });
-  return Math.max(-1, ...ordinals);
+  return Math.max(-1, ...pods.map((pod) => ordinalIn(statefulSet, pod) ?? -1));
 }
 
 export function findDecommissionedClaim(
@@ -149,7 +152,7 @@ export function markClaimStep({ metadata }: V1PersistentVolumeClaim, node: strin
  * adopted.
  */
 export function expectedPods(
-  observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
+  observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods" | "claims">,
 ): readonly string[] {
   const present = observed.statefulSets.map(({ metadata, spec }) => ({
     name: metadata!.name!,
@@ -165,12 +168,9 @@ export function expectedPods(
 }
 
 /** Names of the desired StatefulSets that do not exist. */
-export function missingStatefulSets({
-  cluster,
-  statefulSets,
-}: Pick<ObservedState, "cluster" | "statefulSets">): readonly string[] {
-  const names = statefulSets.map(({ metadata }) => metadata?.name);
-  return zoneShares(cluster)
+export function missingStatefulSets(observed: ZoneSources): readonly string[] {
+  const names = observed.statefulSets.map(({ metadata }) => metadata?.name);
+  return allShares(observed)
     .map(({ statefulSet }) => statefulSet)
     .filter((name) => !names.includes(name));
 }

@@ -13,11 +13,11 @@ import {
   unreadySince,
   describeUnhealthy,
 } from "../observe/state.ts";
-import { findTemplateBlocker, findTrial } from "./canary.ts";
+import { findTemplateBlocker, findTrial, hasProvenTemplate } from "./canary.ts";
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { isOutdated, outdatedNodes } from "./pods.ts";
 import type { ObservedPod, Step } from "./step.ts";
-import { isVolumeTerminating, needsRemount } from "./volumes.ts";
+import { explainHeldInPlace, findStranding, isVolumeTerminating, needsRemount } from "./volumes.ts";
 
 /**
  * Rolling updates: replaces outdated pods a zone at a time if the ring allows it, and otherwise one at a time.
@@ -32,7 +32,7 @@ import { isVolumeTerminating, needsRemount } from "./volumes.ts";
  */
 
 export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
-  const outdated = outdatedNodes(observed, nodes);
+  const outdated = restartableNodes(observed, nodes);
   const [first] = outdated;
   const ring = latestRing(nodes);
   if (first === undefined || ring === undefined) return undefined;
@@ -67,6 +67,11 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
   return waitStep(`waiting to restart ${first.pod}. ${blocker(first)}`, 1_000);
 }
 
+/** A stranded pod gets the new template together with a new volume (migration.ts). */
+function restartableNodes(observed: ObservedState, nodes: readonly NodeView[]): readonly NodeView[] {
+  return outdatedNodes(observed, nodes).filter((node) => findStranding(observed, node) === undefined);
+}
+
 /**
  * For each zone, the outdated members that may be down together, if any. Every partition must keep
  * all its owners but one, and these must be enough for its quorums and for a majority.
@@ -81,7 +86,7 @@ function findZoneGroups(observed: ObservedState, nodes: readonly NodeView[], rin
   const zoneOf = ({ report }: NodeView) => members.find(({ id }) => id === report?.status.node.id)?.zone;
   const upToDate = nodes.filter((node) => zoneOf(node) !== undefined && !isOutdated(node, observed));
   // A bad template must cost only one working pod, so the first one goes alone.
-  const candidates = outdatedNodes(observed, nodes).filter(
+  const candidates = restartableNodes(observed, nodes).filter(
     (node) =>
       !isVolumeTerminating(node) &&
       (describeFault(node) !== undefined || upToDate.some((other) => hasTriedUpdate(other, node, observed))),
@@ -136,10 +141,16 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
   const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || !isKnownEmpty(node);
   const outdated = outdatedNodes(observed, nodes);
   const trial = findTrial(observed, nodes);
+  // Such a pod would not come back. One that has left still has data to hand off, and is given no new volume.
+  const wouldStrand = (node: NodeView): boolean =>
+    node.report?.status.state === "left"
+      ? findStranding(observed, node) !== undefined
+      : hasProvenTemplate(node, observed) && explainHeldInPlace(observed, node, nodes) !== undefined;
   const broken = outdated.find(
     (node) =>
       isBroken(node, observed.recentCutoff) &&
       !(isVolumeTerminating(node) && mayHaveData(node)) &&
+      !wouldStrand(node) &&
       findTemplateBlocker(node, trial, observed) === undefined,
   );
   return broken === undefined ? undefined : restartStep([broken], "delete", outdated);

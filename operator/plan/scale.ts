@@ -12,9 +12,9 @@ import {
   decommissionedNodeId,
   type ObservedState,
 } from "../observe/state.ts";
-import { claimName, zoneShares } from "../resources/metadata.ts";
+import { allShares, claimName, claimsOf, impliedReplicas, zoneShares } from "../resources/metadata.ts";
 import { findTrial } from "./canary.ts";
-import { countConfirmingMembers } from "./data-safety.ts";
+import { countConfirmingMembers, explainShortage, usedBytes } from "./data-safety.ts";
 import {
   findDecommissionedClaim,
   expectedPods,
@@ -33,6 +33,8 @@ import { isChangeStuck, isNodeClaim, explainLoss } from "./volumes.ts";
  *
  *     up:    create the pods, wait for their nodes, join the ring
  *     down:  leave the ring, hand off all data, annotate the PVC, remove the pods, apply the PVC policy
+ *
+ * A move to other zones is both, in this order (`allShares`).
  *
  * A leave is never partially undone. A ring change that is still transferring data is canceled, but a node
  * that has already left is removed completely and a new node takes over its name.
@@ -102,7 +104,9 @@ function pendingChange(observed: ObservedState, nodes: readonly NodeView[]): Siz
   if (ring === undefined || ring.change !== null) return undefined;
   const scalingNodes = toScalingNodes(observed, nodes, ring);
   const { replication } = observed.cluster.spec;
-  return canBeginChange(scalingNodes, ring, replication) ? planSizeChange(scalingNodes, ring) : undefined;
+  return canBeginChange(scalingNodes, ring, replication)
+    ? planSizeChange(observed, scalingNodes, ring)
+    : undefined;
 }
 
 /** The pending leave, if any. It cannot start until a node has estimated how much data it would move. */
@@ -212,7 +216,7 @@ function findCancelReason(
   });
   if (undesired.length > 0)
     return (
-      `size has changed, so ${undesired.map(({ node }) => node.pod).join(", ")} should no longer ` +
+      `the spec has changed, so ${undesired.map(({ node }) => node.pod).join(", ")} should no longer ` +
       ring.change!.type
     );
   const isStuck = isChangeStuck(observed, scalingNodes, ring);
@@ -261,7 +265,7 @@ function waitForHandoffStep(message: string): Step {
 
 /** Removes pods from the highest ordinal down, as long as each has handed off all its data. */
 function scaleDownStep(
-  { statefulSets, cluster }: ObservedState,
+  observed: ObservedState,
   scalingNodes: readonly ScalingNode[],
   { members }: AdminRing,
 ): Step | undefined {
@@ -271,8 +275,8 @@ function scaleDownStep(
     ({ membership, mayHoldData }) => membership === "member" || (membership === "unknown" && mayHoldData),
   );
   if (located.length < members.length) return undefined;
-  for (const { statefulSet } of zoneShares(cluster)) {
-    const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
+  for (const { statefulSet } of allShares(observed)) {
+    const set = observed.statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
     const setNodes = scalingNodes.filter((each) => each.statefulSet === statefulSet);
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
@@ -282,6 +286,26 @@ function scaleDownStep(
     const firstSurplus = setNodes.find(({ isDesired }) => !isDesired)?.ordinal ?? replicas;
     to = Math.max(to, Math.min(firstLeft, firstSurplus));
     if (to < replicas) return scaleStatefulSetStep(set, replicas, to);
+  }
+  return undefined;
+}
+
+/** Deletes the StatefulSet of a retired zone once nothing else of that zone is left. */
+export function retireZoneStep(observed: ObservedState): Step | undefined {
+  for (const { statefulSet: name, nodes } of allShares(observed)) {
+    const set = observed.statefulSets.find(({ metadata }) => metadata?.name === name);
+    if (nodes > 0 || set?.spec?.replicas !== 0) continue;
+    if (impliedReplicas(name, observed) > 0 || claimsOf(name, observed).length > 0) continue;
+    const { uid, resourceVersion = "" } = set.metadata!;
+    const message = `deleting StatefulSet ${name}, because its nodes have moved to other zones`;
+    return {
+      kind: "delete_stateful_set",
+      name,
+      uid: uid!,
+      resourceVersion,
+      reason: "ScalingInProgress",
+      message,
+    };
   }
   return undefined;
 }
@@ -335,7 +359,7 @@ function beginChangeStep(
   scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
 ): Step | undefined {
-  const change = planSizeChange(scalingNodes, ring);
+  const change = planSizeChange(observed, scalingNodes, ring);
   const { replication } = observed.cluster.spec;
   if (change === undefined || !canBeginChange(scalingNodes, ring, replication)) return undefined;
   // A template that crashes after a while must not get members this way.
@@ -345,10 +369,8 @@ function beginChangeStep(
       scalingNodes.map(({ node }) => node),
     )?.canaries ?? [];
   if (change.type === "join" && canaries.some(({ pod }) => change.pods.includes(pod))) return undefined;
-  if (change.type === "leave") {
-    const { preview } = observed;
-    if (preview === undefined || checkCapacity(scalingNodes, preview) !== undefined) return undefined;
-  }
+  if (change.type === "leave" && observed.preview === undefined) return undefined;
+  if (findCapacityBlocker(observed, scalingNodes, ring) !== undefined) return undefined;
   const { type, pods } = change;
   const changeId = deriveChangeId(change);
   return {
@@ -409,12 +431,16 @@ function findRetainedClaim(
 }
 
 function findCapacityBlocker(
-  { preview }: ObservedState,
+  observed: ObservedState,
   scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
 ): ScaleBlocker | undefined {
-  if (preview === undefined || planSizeChange(scalingNodes, ring)?.type !== "leave") return undefined;
-  const message = checkCapacity(scalingNodes, preview);
+  const { preview, cluster } = observed;
+  const type = planSizeChange(observed, scalingNodes, ring)?.type;
+  const message =
+    type === "join"
+      ? checkMoveCapacity(scalingNodes, cluster.spec)
+      : type && preview && checkCapacity(scalingNodes, preview);
   return message === undefined ? undefined : { reason: "InsufficientCapacity", message };
 }
 
@@ -442,16 +468,23 @@ export interface ScalingNode extends NodeMembership {
 
 /**
  * The next ring change: first all desired unjoined nodes join together, then all surplus members leave
- * together. Undefined if the ring has the desired size or no member can take the request.
+ * together, but only once every desired node is a member. Undefined if there is none, or no member can take the
+ * request.
  */
-function planSizeChange(scalingNodes: readonly ScalingNode[], ring: AdminRing): SizeChange | undefined {
+function planSizeChange(
+  { cluster }: ObservedState,
+  scalingNodes: readonly ScalingNode[],
+  ring: AdminRing,
+): SizeChange | undefined {
   const joining = scalingNodes.filter(({ membership, isDesired }) => membership === "unjoined" && isDesired);
   const leaving = scalingNodes.filter(({ membership, isDesired }) => membership === "member" && !isDesired);
   const type = joining.length > 0 ? "join" : "leave";
   const changing = type === "join" ? joining : leaving;
-  const via = scalingNodes.find(
-    ({ node, membership, isDesired }) =>
-      membership === "member" && isDesired && node.report?.ring?.hash === ring.hash && node.isReady,
+  const staying = scalingNodes.filter(({ membership, isDesired }) => membership === "member" && isDesired);
+  if (type === "leave" && staying.length < cluster.spec.size) return undefined;
+  // In a move to other zones, no member may be staying yet.
+  const via = [...staying, ...(type === "join" ? leaving : [])].find(
+    ({ node }) => node.report?.ring?.hash === ring.hash && node.isReady,
   );
   if (changing.length === 0 || via === undefined) return undefined;
   const ids = changing.map(({ id }) => id!);
@@ -505,6 +538,24 @@ function findUnresponsiveLeaver(
 ): ScalingNode | undefined {
   if (Math.min(readQuorum, writeQuorum) < 2) return undefined;
   return members.find(({ node, isDesired }) => !isDesired && node.report === undefined);
+}
+
+/**
+ * Why the nodes that join in place of others cannot store their share of the data, as when the volumes shrink in the
+ * same edit. They would fill up while the writes already depend on them.
+ */
+function checkMoveCapacity(
+  scalingNodes: readonly ScalingNode[],
+  { size }: DynamoClusterSpec,
+): string | undefined {
+  const members = scalingNodes.filter(({ membership }) => membership === "member");
+  if (members.every(({ isDesired }) => isDesired)) return undefined;
+  const bytes = members.reduce((sum, { node }) => sum + usedBytes(node), 0) / size;
+  const shortage = scalingNodes
+    .filter(({ membership, isDesired }) => membership === "unjoined" && isDesired)
+    .map(({ node }) => explainShortage(node.pod, bytes, node.report!.status.storage.volumeFreeBytes))
+    .find(Boolean);
+  return shortage && `${shortage}. Increase storage.size`;
 }
 
 /** Why the remaining nodes cannot store the data of the leaving ones. Undefined if they can. */

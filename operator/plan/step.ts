@@ -99,6 +99,13 @@ export type StepAction =
   | { readonly kind: "expand_claim"; readonly claim: string; readonly size: string }
   /** Deletes a StatefulSet and orphans its pods, because its PVC template is immutable. */
   | { readonly kind: "replace_stateful_set"; readonly name: string; readonly uid: string }
+  /** Deletes the StatefulSet of a retired zone, provided that it is unchanged since it was observed. */
+  | {
+      readonly kind: "delete_stateful_set";
+      readonly name: string;
+      readonly uid: string;
+      readonly resourceVersion: string;
+    }
   /** Requests a ring change from a member, conditional on the observed ring. */
   | ({ readonly kind: "begin_change"; readonly changeId: string } & SizeChange)
   /** Cancels a ring change that is no longer desired. */
@@ -132,7 +139,7 @@ export type StepAction =
     }
   /**
    * Deletes a node's PVC and pod so that Kubernetes recreates them, because the volume is permanently lost,
-   * was never provisioned or has the wrong StorageClass.
+   * was never provisioned or must move (migration.ts).
    */
   | {
       readonly kind: "replace_volume";

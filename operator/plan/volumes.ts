@@ -1,7 +1,7 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { LOST_ANNOTATION, STORAGE_HASH } from "../api/v1beta1/annotations.ts";
+import { LOST_ANNOTATION, SPEC_SIZE, STORAGE_HASH } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   latestRing,
@@ -10,7 +10,14 @@ import {
   type NodeMembership,
   resolveMemberships,
 } from "../observe/members.ts";
-import { isUnbound, type NodeView, type ObservedState, describeUnhealthy } from "../observe/state.ts";
+import {
+  isUnbound,
+  type NodeView,
+  type ObservedState,
+  describeUnhealthy,
+  quorumsInUse,
+  type Stranding,
+} from "../observe/state.ts";
 import { claimName, inheritedPatch } from "../resources/metadata.ts";
 import { type Storage, storageHash, storageOf, desiredStorage } from "../resources/statefulset.ts";
 import {
@@ -19,6 +26,7 @@ import {
   hasSingleReplica,
   explainReplicationRisk,
 } from "./data-safety.ts";
+import { isOutdated } from "./pods.ts";
 import type { Step } from "./step.ts";
 
 /** Steps that expand volumes and replace lost ones. */
@@ -108,6 +116,73 @@ function unboundClaimStep(observed: ObservedState): Step | undefined {
 export function hasOtherClass(claim: V1PersistentVolumeClaim, { spec }: DynamoCluster): boolean {
   const { className } = spec.storage;
   return className !== undefined && !isUnbound(claim) && (claim.spec?.storageClassName ?? "") !== className;
+}
+
+/** Whether `storage.size` was lowered below the volume's size. One that was expanded by hand does not count. */
+export function isOversized(
+  { metadata, spec, status }: V1PersistentVolumeClaim,
+  cluster: DynamoCluster,
+): boolean {
+  const sizes = [
+    metadata?.annotations?.[SPEC_SIZE],
+    spec?.resources?.requests?.["storage"],
+    status?.capacity?.["storage"],
+  ];
+  return sizes.every((size = "") => parseQuantity(size) > parseQuantity(desiredStorage(cluster).size));
+}
+
+/** Undefined if the node's pod could run with the desired template where its volume is. */
+export function findStranding({ strandedClaims }: ObservedState, { claim }: NodeView): Stranding | undefined {
+  return strandedClaims?.get(claim?.metadata?.name ?? "");
+}
+
+/** Why no intact volume may be replaced, as a clause and a remedy. Undefined if other replicas can refill one. */
+export function explainIrreplaceable(
+  observed: ObservedState,
+  nodes: readonly NodeView[],
+): string | undefined {
+  const ring = latestRing(nodes);
+  if (ring !== undefined && hasSingleReplica(ring))
+    return "no other replica could refill a new volume. Revert the change, or restore a backup into a new cluster";
+  if (quorumsInUse(observed, nodes).every(({ writeQuorum }) => writeQuorum > 1)) return undefined;
+  return "writeQuorum is 1, so a volume may hold the only replica of a write. Raise it before the move";
+}
+
+/** Why a stranded node must keep its volume, as a clause and a remedy. Undefined if it may get a new one. */
+export function explainHeldInPlace(
+  observed: ObservedState,
+  node: NodeView,
+  nodes: readonly NodeView[],
+): string | undefined {
+  const stranding = findStranding(observed, node);
+  if (stranding === undefined) return undefined;
+  if (latestRing(nodes) === undefined)
+    return "no member is running that could refill a new one. Revert pod.nodeSelector and pod.affinity for now";
+  if (!stranding.hasTarget)
+    return "no other host accepts the pod. Correct pod.nodeSelector, pod.affinity or pod.tolerations, or add a host";
+  const { metadata, spec } = observed.cluster;
+  const patch = JSON.stringify({ spec: { storage: { whenUnschedulable: "Replace" } } });
+  const command = `kubectl -n ${metadata.namespace} patch dyn ${metadata.name} --type=merge -p '${patch}'`;
+  return (
+    explainIrreplaceable(observed, nodes) ??
+    (spec.storage.whenUnschedulable === "Replace"
+      ? undefined
+      : `storage.whenUnschedulable is Wait. Revert the change, or replace the volumes one at a time with \`${command}\``)
+  );
+}
+
+/**
+ * Whether a stranded pod has got the new template before its turn, as after an eviction, and cannot be scheduled.
+ * Its volume then counts as lost, unless no node has the ring, and so none could refill another.
+ */
+function isDisplaced(observed: ObservedState, node: NodeView): boolean {
+  return (
+    observed.cluster.spec.storage.whenUnschedulable === "Replace" &&
+    findStranding(observed, node)?.hasTarget === true &&
+    node.problem?.reason === "Unschedulable" &&
+    !isOutdated(node, observed) &&
+    observed.reports.some((report) => report.responded && report.ring !== undefined)
+  );
 }
 
 /** The name of a StorageClass, for a message. */
@@ -216,6 +291,12 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
   const isClaimTerminating = lost.claim.metadata?.deletionTimestamp !== undefined;
   if (isClaimTerminating && (lost.object === undefined || lost.isTerminating)) return undefined;
   const decision = describeRequiredDecision(lost, { observed, nodes, ring });
+  const displaced = nodes.find((node) => isDisplaced(observed, node) && !isMarkedLost(node));
+  if (decision !== undefined && displaced !== undefined)
+    return decisionRequired(
+      `${displaced.pod} cannot run where its volume is, and replacing that volume now could lose data. Revert ` +
+        "pod.nodeSelector and pod.affinity, and change them again once all nodes are serving",
+    );
   if (decision !== undefined) return decisionRequired(`${lost.pod}: ${reason}. You must decide: ${decision}`);
   const blocker = findReplacementBlocker(lost, nodes, ring);
   if (blocker !== undefined) {
@@ -243,11 +324,14 @@ export function isLost(observed: ObservedState, node: NodeView): boolean {
 }
 
 /** Returns undefined if the volume is not lost. */
-export function explainLoss({ lostClaims = [] }: ObservedState, node: NodeView): string | undefined {
+export function explainLoss(observed: ObservedState, node: NodeView): string | undefined {
   const name = node.claim?.metadata?.name;
   if (name === undefined) return undefined;
   if (isMarkedLost(node)) return `PVC ${name} is marked as lost`;
-  return lostClaims.includes(name) ? `the volume of PVC ${name} was lost with its host` : undefined;
+  if (isDisplaced(observed, node)) return `its pod cannot run where the volume of PVC ${name} is`;
+  return observed.lostClaims?.includes(name) === true
+    ? `the volume of PVC ${name} was lost with its host`
+    : undefined;
 }
 
 /**

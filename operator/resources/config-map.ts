@@ -39,9 +39,17 @@ export function configMap(cluster: DynamoCluster, annotations: Labels = {}): V1C
   };
 }
 
+/** The pods of the members that the spec no longer has. In a move to other zones, these can be all members. */
+function surplusMembers(cluster: DynamoCluster): readonly string[] {
+  const desired = podNames(cluster);
+  return (cluster.status?.nodes ?? []).flatMap(({ pod, member }) =>
+    member && !desired.includes(pod) ? [pod] : [],
+  );
+}
+
 /** The URLs of all nodes on this port, as the comma-separated list that the dynamokv CLI expects. */
 export function nodeUrls(cluster: DynamoCluster, port: number): string {
-  return podNames(cluster)
+  return [...surplusMembers(cluster), ...podNames(cluster)]
     .map((pod) => `https://${pod}.${nodesDomain(cluster)}:${port}`)
     .join(",");
 }
@@ -74,11 +82,11 @@ export function nodeSettings(cluster: DynamoCluster): Readonly<Record<string, st
 const SEEDS_PER_ZONE = 3;
 
 function seeds(cluster: DynamoCluster): string[] {
-  return zoneShares(cluster).flatMap(({ statefulSet, nodes }) =>
-    Array.from(
-      { length: Math.min(nodes, SEEDS_PER_ZONE) },
-      (_, ordinal) => `${statefulSet}-${ordinal}.${nodesDomain(cluster)}:${PEER_PORT}`,
-    ),
+  const desired = zoneShares(cluster).flatMap(({ statefulSet, nodes }) =>
+    Array.from({ length: Math.min(nodes, SEEDS_PER_ZONE) }, (_, ordinal) => `${statefulSet}-${ordinal}`),
+  );
+  return [...desired, ...surplusMembers(cluster).slice(0, SEEDS_PER_ZONE)].map(
+    (pod) => `${pod}.${nodesDomain(cluster)}:${PEER_PORT}`,
   );
 }
 

@@ -1,7 +1,13 @@
 import { createHash } from "node:crypto";
-import type { V1ObjectMeta, V1OwnerReference, V1Pod } from "@kubernetes/client-node";
+import type {
+  V1ObjectMeta,
+  V1OwnerReference,
+  V1PersistentVolumeClaim,
+  V1Pod,
+  V1StatefulSet,
+} from "@kubernetes/client-node";
 import { TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
-import { CLUSTER_LABEL, INHERITED_KEYS } from "../api/v1beta1/annotations.ts";
+import { CLUSTER_LABEL, INHERITED_KEYS, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
 import { API_GROUP, API_VERSION, type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { DATA_VOLUME } from "../api/v1beta1/pod.ts";
 
@@ -111,12 +117,7 @@ export function claimName(pod: string): string {
  * the StatefulSet itself does not exist.
  */
 export function impliedReplicas(name: string, { pods }: { readonly pods: readonly V1Pod[] }): number {
-  const ordinals = pods.flatMap(({ metadata }) => {
-    const pod = metadata?.name ?? "";
-    const ordinal = pod.startsWith(`${name}-`) ? pod.slice(name.length + 1) : "";
-    return /^\d+$/.test(ordinal) ? [Number(ordinal) + 1] : [];
-  });
-  return Math.max(0, ...ordinals);
+  return Math.max(0, ...pods.map(({ metadata }) => (ordinalIn(name, metadata?.name ?? "") ?? -1) + 1));
 }
 
 // Labels that identify a cluster's objects.
@@ -274,6 +275,45 @@ export function zoneShares(cluster: DynamoCluster): readonly ZoneShare[] {
     statefulSet: statefulSetName(cluster, zone),
     nodes: Math.floor(size / names.length) + (index < size % names.length ? 1 : 0),
   }));
+}
+
+/** The objects that show in which zones a cluster has nodes. */
+export interface ZoneSources {
+  readonly cluster: DynamoCluster;
+  readonly statefulSets: readonly V1StatefulSet[];
+  readonly claims: readonly V1PersistentVolumeClaim[];
+}
+
+/**
+ * The shares of the spec, followed by a share of no nodes for each retired zone: one that the spec no longer lists,
+ * but that still has a StatefulSet or a PVC. Leaving a zone is thus a scale-down, and it continues even if the
+ * StatefulSet or the DynamoCluster is deleted and created again.
+ */
+export function allShares({ cluster, statefulSets, claims }: ZoneSources): readonly ZoneShare[] {
+  const shares = new Map(zoneShares(cluster).map((share) => [share.statefulSet, share]));
+  // A PVC has the labels of its StatefulSet's selector.
+  for (const { metadata } of [...statefulSets, ...claims]) {
+    const zone = metadata?.labels?.[ZONE_LABEL] ?? "";
+    const statefulSet = statefulSetName(cluster, zone);
+    const name = metadata?.name ?? "";
+    const isOwn = name === statefulSet || ordinalIn(claimName(statefulSet), name) !== undefined;
+    if (isOwn && !shares.has(statefulSet)) shares.set(statefulSet, { zone, statefulSet, nodes: 0 });
+  }
+  return [...shares.values()];
+}
+
+/** The PVCs of one StatefulSet, whether or not it exists. */
+export function claimsOf(
+  statefulSet: string,
+  { claims }: Pick<ZoneSources, "claims">,
+): ZoneSources["claims"] {
+  return claims.filter(({ metadata }) => ordinalIn(claimName(statefulSet), metadata!.name!) !== undefined);
+}
+
+/** Undefined unless `name` consists of `prefix`, a hyphen and an ordinal. */
+export function ordinalIn(prefix: string, name: string): number | undefined {
+  const ordinal = name.startsWith(`${prefix}-`) ? name.slice(prefix.length + 1) : "";
+  return /^\d+$/.test(ordinal) ? Number(ordinal) : undefined;
 }
 
 /** Names of all desired pods, zone by zone. */

@@ -3,6 +3,7 @@ import type {
   V1Container,
   V1EnvVar,
   V1PodSecurityContext,
+  V1PodSpec,
   V1PodTemplateSpec,
   V1Probe,
   V1ResourceRequirements,
@@ -66,7 +67,11 @@ import {
 export interface PodTemplateInput {
   readonly zone: string;
   readonly image: string;
+  /** A pod whose fields for choosing a host replace those of the spec. */
+  readonly placedLike?: V1PodSpec | undefined;
 }
+
+const PLACEMENT_FIELDS = ["nodeSelector", "affinity", "tolerations", "topologySpreadConstraints"] as const;
 
 /** Fields that are passed through from `spec.pod`. The API server validates them as part of the pod. */
 interface PodOverrides {
@@ -133,6 +138,11 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       ...pickFields(pod, { ...sharedPodFields, ...nodePodFields }),
     },
   };
+  if (input.placedLike !== undefined)
+    for (const field of PLACEMENT_FIELDS) {
+      delete template.spec![field];
+      if (field in input.placedLike) Object.assign(template.spec!, { [field]: input.placedLike[field] });
+    }
   const hash = computeDigest(template);
   return {
     ...template,
@@ -283,10 +293,15 @@ function spreadConstraints(cluster: DynamoCluster): V1TopologySpreadConstraint[]
   return constraints.map((constraint) => ({ labelSelector, ...constraint }));
 }
 
+export function topologyKey({ spec }: DynamoCluster): string {
+  return spec.topologyKey ?? TOPOLOGY_ZONE_LABEL;
+}
+
 function placement(cluster: DynamoCluster, zone: string) {
   const { pod, imagePullSecrets = [] } = cluster.spec;
   const own = pod.affinity as V1Affinity | undefined;
-  const affinity = zone === "" ? addZonePreference(own, cluster) : addZoneAffinity(own, zone);
+  const affinity =
+    zone === "" ? addZonePreference(own, cluster) : addZoneAffinity(own, topologyKey(cluster), zone);
   return {
     ...(affinity === undefined ? {} : { affinity }),
     ...(imagePullSecrets.length === 0 ? {} : { imagePullSecrets: [...imagePullSecrets] }),
@@ -300,7 +315,7 @@ function placement(cluster: DynamoCluster, zone: string) {
 function addZonePreference(affinity: V1Affinity | undefined, cluster: DynamoCluster): V1Affinity | undefined {
   if (cluster.spec.pod.topologySpreadConstraints !== undefined) return affinity;
   const podAffinityTerm = {
-    topologyKey: TOPOLOGY_ZONE_LABEL,
+    topologyKey: topologyKey(cluster),
     labelSelector: { matchLabels: { ...selectorLabels(cluster) } },
   };
   return {
@@ -310,8 +325,8 @@ function addZonePreference(affinity: V1Affinity | undefined, cluster: DynamoClus
 }
 
 /** Node selector terms are ORed, so the zone requirement is added to each of them. */
-function addZoneAffinity(affinity: V1Affinity | undefined, zone: string): V1Affinity {
-  const requirement = { key: TOPOLOGY_ZONE_LABEL, operator: "In", values: [zone] };
+function addZoneAffinity(affinity: V1Affinity | undefined, key: string, zone: string): V1Affinity {
+  const requirement = { key, operator: "In", values: [zone] };
   const required = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
   const terms = required?.nodeSelectorTerms ?? [{}];
   return {

@@ -9,10 +9,13 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
-import { type ObservedState, wasHibernated } from "../observe/state.ts";
+import { decommissionedNodeId, isUnbound, type ObservedState, wasHibernated } from "../observe/state.ts";
 import { configMap } from "./config-map.ts";
 import { backupJob } from "./jobs.ts";
 import {
+  allShares,
+  claimName,
+  claimsOf,
   disruptionBudgetName,
   objectLabels,
   objectMetadata,
@@ -21,7 +24,8 @@ import {
   selectorLabels,
   serviceAccountName,
   withTrackedInherited,
-  zoneShares,
+  ordinalIn,
+  type ZoneShare,
 } from "./metadata.ts";
 import { clientService, networkPolicy, nodesService } from "./network.ts";
 import { saveTemplates, statefulSet } from "./statefulset.ts";
@@ -67,6 +71,7 @@ export function desiredObjects(
     | "templates"
     | "provenTemplates"
     | "pods"
+    | "claims"
     | "areClientsBlocked"
     | "isRestoring"
     | "backupBlocker"
@@ -77,7 +82,7 @@ export function desiredObjects(
   const { cluster, statefulSets, templates, provenTemplates, areClientsBlocked, isRestoring } = observed;
   const isAccountAllowed = observed.backupBlocker?.reason !== "ServiceAccountNotAllowed";
   const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed || wasHibernated(cluster);
-  const sets = zoneShares(cluster).map((share) => {
+  const sets = allShares(observed).map((share) => {
     const live = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
     const proven = trial?.isHeldBack === true ? provenTemplates[share.statefulSet] : undefined;
     const template = proven ?? templates.get(share.statefulSet)!;
@@ -85,12 +90,17 @@ export function desiredObjects(
       share,
       template,
       live,
-      orphanedPods: impliedReplicas(share.statefulSet, observed),
+      orphanedPods: countFormerPods(share, observed),
     });
   });
-  const saved = Object.entries(provenTemplates).map(([name, proven]) => {
-    const { template, specHash } = trial === undefined ? (templates.get(name) ?? proven) : proven;
-    return [name, { template, specHash }] as const;
+  // The template of a new zone is as proven as the others.
+  const areAllProven = trial === undefined && Object.keys(provenTemplates).length > 0;
+  const saved = allShares(observed).flatMap(({ statefulSet: name, nodes }) => {
+    const isProven = areAllProven && (nodes > 0 || name in provenTemplates);
+    const source = isProven ? templates.get(name) : provenTemplates[name];
+    return source === undefined
+      ? []
+      : [[name, { template: source.template, specHash: source.specHash }] as const];
   });
   // An image that the nodes do not run yet may not work, or its `dynamokv backup` may need endpoints that they lack.
   const nodeImage = (saved[0]?.[1] ?? sets[0]!.spec!).template.spec!.containers[0]!.image!;
@@ -105,6 +115,18 @@ export function desiredObjects(
     ...sets,
     ...(backups === undefined ? [] : [backups]),
   ];
+}
+
+/** The spec has no count for a retired zone, whose volumes may hold the only copies of the ring. */
+function countFormerPods(
+  { statefulSet: name, nodes }: ZoneShare,
+  observed: Pick<ObservedState, "pods" | "claims">,
+): number {
+  const counts = (nodes > 0 ? [] : claimsOf(name, observed))
+    .filter((claim) => !isUnbound(claim) && claim.metadata!.deletionTimestamp === undefined)
+    .filter((claim) => decommissionedNodeId(claim) === undefined)
+    .map(({ metadata }) => ordinalIn(claimName(name), metadata!.name!)! + 1);
+  return Math.max(impliedReplicas(name, observed), ...counts);
 }
 
 /** A ServiceAccount without permissions, because nodes never call the API server. */

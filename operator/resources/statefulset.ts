@@ -9,6 +9,7 @@ import { parseQuantity } from "../api/quantity.ts";
 import {
   PROVEN_TEMPLATES,
   SPEC_HASH,
+  SPEC_SIZE,
   STORAGE_HASH,
   TEMPLATE_HASH,
   ZONE_LABEL,
@@ -16,6 +17,7 @@ import {
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { DATA_VOLUME } from "../api/v1beta1/pod.ts";
 import {
+  allShares,
   computeDigest,
   type Labels,
   nodesServiceName,
@@ -24,7 +26,7 @@ import {
   selectorLabels,
   withTrackedInherited,
   type ZoneShare,
-  zoneShares,
+  type ZoneSources,
 } from "./metadata.ts";
 import { podTemplate, type PodTemplateInput } from "./pod.ts";
 
@@ -42,9 +44,7 @@ export interface StatefulSetInput {
   readonly template: SpecTemplate;
   /** The existing StatefulSet. */
   readonly live: V1StatefulSet | undefined;
-  /**
-   * Number of pods orphaned by a deleted StatefulSet. They may include members, whatever the current size is.
-   */
+  /** Number of pods that a deleted StatefulSet had. They may include members, whatever the current size is. */
   readonly orphanedPods?: number;
 }
 
@@ -95,16 +95,23 @@ export type ProvenTemplates = Readonly<Record<string, SpecTemplate>>;
 
 export type ResolvedTemplate = SpecTemplate & { readonly isDeferred: boolean };
 
-/** The desired template of each StatefulSet, by name. `defaultImage` is the operator's. */
+/**
+ * The desired template of each StatefulSet, by name. `defaultImage` is the operator's.
+ *
+ * The pods of a retired zone stay where they are. They must run until they have handed off their data, and a node
+ * pool or `topologyKey` that comes with the new zones may match no host in theirs.
+ */
 export function resolveTemplates(
-  { cluster, statefulSets, provenTemplates }: TemplateSources,
+  { cluster, statefulSets, claims = [], provenTemplates }: TemplateSources,
   defaultImage: string,
 ): ReadonlyMap<string, ResolvedTemplate> {
   const image = cluster.spec.image ?? defaultImage;
   return new Map(
-    zoneShares(cluster).map(({ zone, statefulSet: name }) => {
+    allShares({ cluster, statefulSets, claims }).map(({ zone, statefulSet: name, nodes }) => {
       const live = statefulSets.find(({ metadata }) => metadata?.name === name);
-      return [name, resolveTemplate(cluster, { zone, image, live, proven: provenTemplates[name] })];
+      const proven = provenTemplates[name];
+      const placedLike = nodes === 0 ? proven?.template.spec : undefined;
+      return [name, resolveTemplate(cluster, { zone, image, placedLike, live, proven })];
     }),
   );
 }
@@ -112,6 +119,7 @@ export function resolveTemplates(
 interface TemplateSources {
   readonly cluster: DynamoCluster;
   readonly statefulSets: readonly V1StatefulSet[];
+  readonly claims?: ZoneSources["claims"];
   readonly provenTemplates: ProvenTemplates;
 }
 
@@ -144,16 +152,20 @@ function liveTemplate({ metadata, spec }: V1StatefulSet): SpecTemplate {
 export function resolveTemplate(
   cluster: DynamoCluster,
   {
-    zone,
-    image,
     live,
     proven,
+    ...input
   }: PodTemplateInput & {
     readonly live: V1StatefulSet | undefined;
     readonly proven?: SpecTemplate | undefined;
   },
 ): ResolvedTemplate {
-  const built = { template: podTemplate(cluster, { zone, image }), specHash: computeSpecHash(cluster) };
+  const template = podTemplate(cluster, input);
+  // If a retired zone returns to the spec, its old placement must not pass for the work of an earlier operator.
+  const followsSpec =
+    input.placedLike === undefined ||
+    templateHash(template) === templateHash(podTemplate(cluster, { ...input, placedLike: undefined }));
+  const built = { template, specHash: `${computeSpecHash(cluster)}${followsSpec ? "" : "-retired"}` };
   const existing = [proven, live && liveTemplate(live)].find((each) => each?.specHash === built.specHash);
   const isDeferred =
     existing !== undefined &&
@@ -175,6 +187,7 @@ function computeSpecHash({ spec }: DynamoCluster): string {
     imagePullSecrets,
     pod,
     redis,
+    topologyKey: spec.topologyKey,
     metadata: spec.inheritedMetadata,
   });
 }
@@ -197,7 +210,13 @@ export function desiredStorage({ spec: { storage } }: DynamoCluster): Storage {
  * Digest of what the spec asks of a new PVC. The size counts in bytes, because the same quantity has several forms.
  */
 export function storageHash({ spec }: DynamoCluster): string {
-  const { size, reclaimPolicy: _reclaim, whenScaled: _whenScaled, ...rest } = spec.storage;
+  const {
+    size,
+    reclaimPolicy: _reclaim,
+    whenScaled: _whenScaled,
+    whenUnschedulable: _when,
+    ...rest
+  } = spec.storage;
   return computeDigest({ ...rest, bytes: parseQuantity(String(size)) });
 }
 
@@ -221,7 +240,7 @@ export function claimTemplate(
     current?.metadata ??
     withTrackedInherited(cluster, {
       labels: { ...labels, ...objectLabels(cluster) },
-      annotations: { ...annotations, [STORAGE_HASH]: storageHash(cluster) },
+      annotations: { ...annotations, [STORAGE_HASH]: storageHash(cluster), [SPEC_SIZE]: String(size) },
     });
   return {
     apiVersion: "v1",

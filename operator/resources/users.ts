@@ -5,6 +5,8 @@ import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
 import { CLUSTER_LABEL, USER_LABEL } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoUser } from "../api/v1beta1/user.ts";
+import { type BucketPlan, specBuckets } from "./buckets.ts";
+import { containsPattern, covers, grantOf } from "./grants.ts";
 import {
   appSecretName,
   clientEndpoint,
@@ -20,6 +22,8 @@ export interface ClusterUser {
   /** The username that clients authenticate with. */
   readonly name: string;
   readonly buckets: readonly BucketPermissions[];
+  /** The patterns for which the user asks for Write, but that match no bucket that a quota lets it write to. */
+  readonly undeclared?: readonly string[];
   readonly admin?: AccessUser["admin"] | undefined;
   readonly secret: { readonly namespace: string; readonly name: string };
   /**
@@ -36,10 +40,11 @@ export interface ClusterUser {
 const APP = "app";
 const DEFAULT_GRACE_SECONDS = 86_400;
 
-/** `resources` are the DynamoUsers that refer to this cluster. */
+/** `resources` are the DynamoUsers that refer to this cluster. `declared` comes from its BucketPlan. */
 export function clusterUsers(
   cluster: DynamoCluster,
   resources: readonly DynamoUser[],
+  declared: BucketPlan["declared"] = new Map(),
 ): readonly ClusterUser[] {
   const { passwordGraceSeconds: graceSeconds = DEFAULT_GRACE_SECONDS } = cluster.spec.access;
   const app: ClusterUser = {
@@ -55,26 +60,53 @@ export function clusterUsers(
     ...(cluster.spec.access.app ? [app] : []),
     ...resources
       .filter((user) => explainNotGranted(cluster, user) === undefined)
-      .map((user) => toClusterUser(user, graceSeconds)),
+      .map((user) => ({ ...toClusterUser(user, graceSeconds), ...permissionsOf(cluster, user, declared) })),
   ];
 }
 
 /** What the user asks for beyond the grants for its namespace, as a noun phrase. Undefined if it is within them. */
-export function explainNotGranted({ metadata, spec }: DynamoCluster, user: DynamoUser): string | undefined {
-  const { namespace } = user.metadata;
-  if (namespace === metadata.namespace) return undefined;
-  const granted = (spec.access.grants ?? [])
-    .filter(({ namespaces }) => namespaces.includes("*") || namespaces.includes(namespace))
-    .flatMap(({ buckets }) => buckets);
-  if (granted.length === 0) return "any access";
-  const covers = (pattern: string, name: string): boolean =>
-    pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
+export function explainNotGranted(cluster: DynamoCluster, user: DynamoUser): string | undefined {
+  const { readable, writable } = grantOf(cluster, user.metadata.namespace);
+  if (readable.length + writable.length === 0) return "any access";
   for (const { name, permissions } of requestedBuckets(user)) {
-    const allowed = granted.filter((grant) => covers(grant.name, name)).flatMap((grant) => grant.permissions);
-    const missing = permissions.find((permission) => !allowed.includes(permission));
+    const missing = permissions.find(
+      (permission) => !covers(permission === "Read" ? readable : writable, name),
+    );
     if (missing !== undefined) return `${missing} on ${name}`;
   }
   return undefined;
+}
+
+/**
+ * Under a quota, Write on a pattern becomes Write on the buckets in it that have a quota. Other namespaces'
+ * DynamoBuckets do not count, because they could otherwise use up this one's share of the ACL.
+ */
+function permissionsOf(
+  cluster: DynamoCluster,
+  user: DynamoUser,
+  declared: BucketPlan["declared"],
+): Pick<ClusterUser, "buckets" | "undeclared"> {
+  const { namespace } = user.metadata;
+  const { unlimited } = grantOf(cluster, namespace);
+  const candidates = [
+    ...unlimited,
+    ...specBuckets(cluster).flatMap(({ name, quotaBytes }) => (quotaBytes === undefined ? [] : [name])),
+    ...(declared.get(namespace) ?? []),
+  ];
+  const writableIn = (pattern: string): string[] =>
+    covers(unlimited, pattern) ? [pattern] : candidates.filter((name) => containsPattern(pattern, name));
+  const asking = (permission: "Read" | "Write"): string[] =>
+    requestedBuckets(user).flatMap(({ name, permissions }) =>
+      permissions.includes(permission) ? [name] : [],
+    );
+  const names = { read: new Set(asking("Read")), write: new Set(asking("Write").flatMap(writableIn)) };
+  return {
+    buckets: [...new Set([...names.read, ...names.write])].map((name) => ({
+      name,
+      permissions: (["read", "write"] as const).filter((permission) => names[permission].has(name)),
+    })),
+    undeclared: asking("Write").filter((pattern) => writableIn(pattern).length === 0),
+  };
 }
 
 function requestedBuckets({ spec: { redis, buckets = [] } }: DynamoUser): typeof buckets {
@@ -88,16 +120,12 @@ function lowerCase<Value extends string>(value: Value): Lowercase<Value> {
   return value.toLowerCase() as Lowercase<Value>;
 }
 
-function toClusterUser(user: DynamoUser, maxGraceSeconds: number): ClusterUser {
+function toClusterUser(user: DynamoUser, maxGraceSeconds: number): Omit<ClusterUser, "buckets"> {
   const { metadata, spec, apiVersion, kind } = user;
   const { namespace, name, uid } = metadata;
   return {
     // Namespace names cannot contain dots, so usernames are unique.
     name: `${name}.${namespace}`,
-    buckets: requestedBuckets(user).map((bucket) => ({
-      name: bucket.name,
-      permissions: bucket.permissions.map(lowerCase),
-    })),
     admin: spec.admin === "None" ? undefined : lowerCase(spec.admin),
     secret: { namespace, name },
     label: name,
@@ -221,6 +249,10 @@ export function buildAcl(
 
 /** Nodes accept 1 MiB. The remainder is for users with more than two passwords. */
 const MAX_USERS_BYTES = 960 * 1024;
+/** The most that a node accepts for one user. */
+const MAX_BUCKET_PATTERNS = 256;
+/** Keeps one team from taking all of the ACL. The cluster's own namespace is exempt. */
+const MAX_NAMESPACE_BYTES = 32 * 1024;
 /** Space for the current and the previous password. */
 const PASSWORDS_BYTES = 210;
 
@@ -232,6 +264,7 @@ const PASSWORDS_BYTES = 210;
 export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
   const rejections = new Map<ClusterUser, string>();
   let bytes = 0;
+  const bytesByNamespace = new Map<string, number>();
   for (const user of users.toSorted((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))) {
     // The API server counts characters, whereas nodes count bytes.
     const tooLongIndex = user.buckets.findIndex(
@@ -240,14 +273,21 @@ export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<Cl
     const userBytes =
       byteLength(JSON.stringify({ [user.name]: { buckets: user.buckets, admin: user.admin } })) +
       PASSWORDS_BYTES;
+    const namespaceBytes = (bytesByNamespace.get(user.secret.namespace) ?? 0) + userBytes;
     if (user.admin !== undefined && !isInClusterNamespace(user)) rejections.set(user, FOREIGN_ADMIN);
     else if (tooLongIndex >= 0)
       rejections.set(
         user,
         `spec.buckets[${tooLongIndex}].name exceeds ${MAX_BUCKET_BYTES} bytes. Shorten it`,
       );
+    else if (user.buckets.length > MAX_BUCKET_PATTERNS) rejections.set(user, TOO_MANY_PATTERNS);
+    else if (namespaceBytes > MAX_NAMESPACE_BYTES && !isInClusterNamespace(user))
+      rejections.set(user, SHARE_FULL);
     else if (bytes + userBytes > MAX_USERS_BYTES) rejections.set(user, ACL_FULL);
-    else bytes += userBytes;
+    else {
+      bytes += userBytes;
+      bytesByNamespace.set(user.secret.namespace, namespaceBytes);
+    }
   }
   return rejections;
 }
@@ -257,6 +297,10 @@ function isInClusterNamespace({ resource, secret }: ClusterUser): boolean {
 }
 
 const FOREIGN_ADMIN = "spec.admin is allowed only in the namespace of the cluster. Remove it";
+const TOO_MANY_PATTERNS = `spec.buckets and the declared buckets that it matches exceed ${MAX_BUCKET_PATTERNS} names. List fewer`;
+const SHARE_FULL =
+  `the users of this namespace have used up its ${MAX_NAMESPACE_BYTES / 1024} KiB of the cluster's ACL. Delete ` +
+  "some users or permissions";
 const ACL_FULL =
   "the cluster's ACL has reached its size limit. Delete some users or permissions, or cover several " +
   "buckets with one `*` pattern";

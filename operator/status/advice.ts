@@ -64,9 +64,7 @@ function checkHostZones({
     const zone = zones.find((each) => zones.filter((other) => other === each).length > spare);
     if (zone === undefined) continue;
     const pods = nodes.filter((node) => zoneOf(node) === zone).map(({ pod }) => pod);
-    const message =
-      `${pods.join(", ")} run in zone ${zone}, so its failure costs some keys their quorum. To survive that, ` +
-      "restore a backup into a cluster that sets zones";
+    const message = `${pods.join(", ")} run in zone ${zone}, so its failure costs some keys their quorum. To survive that, set zones`;
     return { reason: "SharedZone", message };
   }
   return undefined;

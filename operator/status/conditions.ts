@@ -7,15 +7,15 @@ import {
   hibernatedPods,
   isIsolated,
 } from "../observe/state.ts";
-import { areSettingsEqual, desiredBuckets } from "../plan/bootstrap.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
+import { describeTarget, nodesToMove } from "../plan/migration.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
 import type { StepReason } from "../plan/step.ts";
-import { nodesToMove } from "../plan/storage-class.ts";
-import { formatClass, needsRemount } from "../plan/volumes.ts";
-import { caSecretName, claimName } from "../resources/metadata.ts";
+import { needsRemount } from "../plan/volumes.ts";
+import { findChangedBuckets, specBuckets } from "../resources/buckets.ts";
+import { allShares, caSecretName, claimName, ordinalIn, podNames } from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
 import {
   type ClusterSummary,
@@ -204,14 +204,24 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
     const message = `${outdated.length} of ${nodes.length} pods must be restarted${qualifier}`;
     return no("Ready", summary.paused ? "Paused" : "RollingUpdate", message);
   }
-  const buckets = desiredBuckets(summary.observed.cluster);
-  if (summary.ring !== undefined && !areSettingsEqual(summary.ring.buckets, buckets))
+  if (hasUnappliedBuckets(summary))
     return summary.paused
       ? no("Ready", "Paused", "spec.buckets must be applied, but the operator is paused")
       : no("Ready", "ConfiguringBuckets", "spec.buckets has not been applied yet");
   return (
     findPausedChange(summary) ??
     yes("Ready", "AllNodesReady", `all ${summary.nodes.length} nodes are serving`)
+  );
+}
+
+/** DynamoBuckets have their own condition. With grants, any bucket outside the spec may be that of a deleted one. */
+function hasUnappliedBuckets({ ring, observed: { cluster, declaredBuckets } }: ClusterSummary): boolean {
+  const specified = specBuckets(cluster);
+  return findChangedBuckets(ring?.buckets ?? specified, specified).some(
+    (name) =>
+      specified.some((bucket) => bucket.name === name) ||
+      (cluster.spec.access.grants === undefined &&
+        declaredBuckets?.settings.some((bucket) => bucket.name === name) !== true),
   );
 }
 
@@ -421,14 +431,14 @@ function findVolumeChange({
   nodes,
   step,
 }: ClusterSummary): ConditionResult | undefined {
-  const { size, className } = observed.cluster.spec.storage;
+  const { size } = observed.cluster.spec.storage;
   if (step.reason === "MigrationRefused") return no("VolumesReady", step.reason, step.message);
-  const moving = nodesToMove(observed, nodes).map(({ pod }) => pod);
+  const moving = nodesToMove(observed, nodes);
   if (moving.length > 0)
     return no(
       "VolumesReady",
       "Migrating",
-      `not yet moved to StorageClass ${formatClass(className)}: ${moving.join(", ")}`,
+      `not yet moved to ${describeTarget(observed, moving)}: ${moving.map(({ pod }) => pod).join(", ")}`,
     );
   const remounting = nodes.filter((node) => needsRemount(node, observed)).map(({ pod }) => pod);
   if (remounting.length > 0) {
@@ -447,10 +457,19 @@ function findVolumeChange({
   return undefined;
 }
 
-function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): ConditionResult {
+function scaled({ observed, ring, nodes, memberPods, scaleBlocker, step }: ClusterSummary): ConditionResult {
   const { size } = observed.cluster.spec;
   if (scaleBlocker !== undefined) return no("Scaled", scaleBlocker.reason, scaleBlocker.message);
   if (ring === undefined) return unknown("Scaled", "NoRing", "no node reports a ring");
+  const desired = podNames(observed.cluster);
+  const joining = desired.filter((pod) => !memberPods.has(pod));
+  const leaving = nodes.map(({ pod }) => pod).filter((pod) => !desired.includes(pod));
+  const isRetired = (pod: string): boolean =>
+    allShares(observed).some((share) => share.nodes === 0 && ordinalIn(share.statefulSet, pod) !== undefined);
+  if (leaving.some(isRetired) || (joining.length > 0 && leaving.some((pod) => memberPods.has(pod)))) {
+    const toJoin = joining.length === 0 ? "" : `${joining.join(", ")} must join, and then `;
+    return no("Scaled", "MovingZones", `${toJoin}${leaving.join(", ")} must leave: ${step.message}`);
+  }
   const members = ring.members.length;
   if (members === size && ring.change === null && nodes.length === size)
     return yes("Scaled", "AsExpected", `${size} nodes`);

@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { expect } from "chai";
 import { load } from "js-yaml";
 import { HIBERNATED_PODS } from "../../operator/api/v1beta1/annotations.ts";
+import type { DynamoBucket } from "../../operator/api/v1beta1/bucket.ts";
 import { statusSchema } from "../../operator/api/v1beta1/status-schema.ts";
 import type { DynamoUser } from "../../operator/api/v1beta1/user.ts";
 import type { ObservedState } from "../../operator/observe/state.ts";
@@ -11,7 +12,12 @@ import { nextStep } from "../../operator/plan/next-step.ts";
 import { planRestore } from "../../operator/plan/restore.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../../operator/status/cluster-status.ts";
 import { type Failure, summarizeCluster } from "../../operator/status/cluster-summary.ts";
-import { buildUserStatus, type UserResult } from "../../operator/status/user-status.ts";
+import {
+  type BucketResult,
+  buildBucketStatus,
+  buildUserStatus,
+  type UserResult,
+} from "../../operator/status/resource-status.ts";
 import {
   makeCluster,
   makeObservedState,
@@ -51,6 +57,15 @@ function withDeletedClaim(nodes: readonly NodeOverrides[]) {
 function user(reason: UserResult["reason"]) {
   const object = { ...makeCluster(), kind: "DynamoUser" } as unknown as DynamoUser;
   return { ...object, status: buildUserStatus(object, { reason, message: `it is ${reason}` }, NOW) };
+}
+
+function bucket(reason: BucketResult["reason"]) {
+  const object = {
+    ...makeCluster(),
+    kind: "DynamoBucket",
+    spec: { name: "carts" },
+  } as unknown as DynamoBucket;
+  return { ...object, status: buildBucketStatus(object, { reason, message: `it is ${reason}` }, NOW) };
 }
 
 function restore(outcome?: "Complete" | "Failed") {
@@ -117,7 +132,10 @@ const CASES: readonly [
   ["a blocked cluster", { ...makeCluster(), status: blocked } as never, "Failed", "Degraded", "other zones"],
   ["a user", user("Applied"), "Current", "Healthy"],
   ["a user that is applied before its cluster", user("ClusterNotFound"), "InProgress", "Progressing"],
-  ["a rejected user", user("NotGranted"), "Failed", "Degraded", "it is NamespaceNotAllowed"],
+  ["a rejected user", user("NotGranted"), "Failed", "Degraded", "it is NotGranted"],
+  ["a bucket", bucket("Applied"), "Current", "Healthy"],
+  ["a bucket that waits for a ring change", bucket("Pending"), "InProgress", "Progressing"],
+  ["a rejected bucket", bucket("NotGranted"), "Failed", "Degraded", "it is NotGranted"],
   ["a running restore", restore(), "InProgress", "Progressing"],
   ["a finished restore", restore("Complete"), "Current", "Healthy"],
   ["a failed restore", restore("Failed"), "Failed", "Degraded", "too slow"],

@@ -149,9 +149,9 @@ spec:
                 zones:
                   type: array
                   description: >-
-                    Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone label.
-                    Immutable. In the names of pods, a zone appears in lower case, with hyphens for dots and
-                    underscores.
+                    Zones to spread nodes and replicas across, as values of the hosts' label topologyKey. After a
+                    change, the new nodes join before the old ones leave. In the names of pods, a zone appears in lower
+                    case, with hyphens for dots and underscores.
                   minItems: 1
                   maxItems: 9
                   items:
@@ -167,6 +167,11 @@ spec:
                       message: >-
                         zones must differ in more than case and punctuation, or their pods would have the same names.
                         List only one of them
+                topologyKey:
+                  type: string
+                  description: The label that gives the zone of a host, or its rack. Defaults to topology.kubernetes.io/zone.
+                  maxLength: 317
+                  pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                 storage:
                   type: object
                   description: The persistent volume of each node.
@@ -182,8 +187,8 @@ spec:
                         - rule: isQuantity(string(self))
                           message: 'invalid quantity: use a number with a unit, such as 10Gi'
                       description: >-
-                        Size of each node's volume. It can be increased, and decreased again as long as it stays above
-                        the size of the largest volume.
+                        Size of each node's volume. Raising it expands the volumes. Lowering it replaces them one at a
+                        time if the data fits, which requires a writeQuorum of at least 2.
                       default: 10Gi
                     className:
                       type: string
@@ -211,6 +216,15 @@ spec:
                         - Retain
                         - Delete
                       default: Delete
+                    whenUnschedulable:
+                      type: string
+                      description: >-
+                        What happens if pod.nodeSelector or pod.affinity excludes the host of a local volume. Wait, the
+                        default, leaves the pod running and reports Stalled. Replace gives one node at a time an empty
+                        volume on another host, which requires a writeQuorum of at least 2.
+                      enum:
+                        - Wait
+                        - Replace
                     labels:
                       type: object
                       description: Labels of the PVCs that are created from now on.
@@ -429,7 +443,8 @@ spec:
                   type: array
                   description: >-
                     Per-bucket quotas, and defaults for writes that do not override them. A bucket does not have to be
-                    listed. The operator removes the settings of buckets that are not in this list.
+                    listed. The operator removes the settings of buckets that are neither in this list nor declared by a
+                    DynamoBucket.
                   maxItems: 256
                   items:
                     type: object
@@ -609,12 +624,12 @@ spec:
                     grants:
                       type: array
                       description: >-
-                        What DynamoUsers in other namespaces may access. Those in the cluster's own namespace need no
-                        grant.
+                        What DynamoUsers and DynamoBuckets in other namespaces may access. Those in the cluster's own
+                        namespace need no grant.
                       maxItems: 64
                       items:
                         type: object
-                        description: Permissions for the users of some namespaces. Several grants add up.
+                        description: Permissions for some namespaces. Several grants add up.
                         required:
                           - namespaces
                           - buckets
@@ -631,7 +646,7 @@ spec:
                             x-kubernetes-list-type: set
                           buckets:
                             type: array
-                            description: The most that such a user can ask for.
+                            description: The most that a DynamoUser can ask for. A DynamoBucket needs Write.
                             minItems: 1
                             maxItems: 64
                             items:
@@ -643,10 +658,13 @@ spec:
                               properties:
                                 name:
                                   type: string
-                                  description: A bucket name, or a prefix followed by `*`.
+                                  description: >-
+                                    A bucket name, or a prefix followed by `*`. A prefix is compared with names without
+                                    `.doc` or `.lww`. `$(NAMESPACE)` stands for the name of the namespace. It must be
+                                    followed by a dot, and come first or after a dot.
+                                  pattern: ^(([^*$]*[.])?[$][(]NAMESPACE[)][.])?[^*$]*[*]?$
                                   minLength: 1
                                   maxLength: 255
-                                  pattern: ^[^*]*[*]?$
                                   x-kubernetes-validations:
                                     - rule: size(bytes(self)) <= 255
                                       message: a bucket name must be at most 255 bytes
@@ -664,6 +682,23 @@ spec:
                             x-kubernetes-list-type: map
                             x-kubernetes-list-map-keys:
                               - name
+                          quota:
+                            x-kubernetes-int-or-string: true
+                            maxLength: 32
+                            x-kubernetes-validations:
+                              - rule: >-
+                                  isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
+                                  !quantity(string(self)).isGreaterThan(quantity('1Pi'))
+                                message: quota must be a quantity from 1 to 1Pi
+                            description: >-
+                              For each namespace, the most that the quotas of its DynamoBuckets may add up to. Write
+                              then applies only to buckets that are declared with a quota.
+                        x-kubernetes-validations:
+                          - rule: '!(''*'' in self.namespaces) || !self.buckets.exists(b, b.name.startsWith(''$(NAMESPACE)''))'
+                            message: >-
+                              a grant for all namespaces needs a prefix before $(NAMESPACE), or anyone could name a
+                              namespace after existing buckets. Use a name such as teams.$(NAMESPACE).*, or list the
+                              namespaces
                       x-kubernetes-list-type: atomic
                     passwordGraceSeconds:
                       type: integer
@@ -1517,10 +1552,15 @@ spec:
                     {factor: 1, readQuorum: 1, writeQuorum: 1}
                 - rule: '!has(self.zones) || self.size >= self.zones.size()'
                   message: >-
-                    size is less than the number of zones, but each zone needs a node. Increase size, or create the
-                    cluster with fewer zones
-                - rule: has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)
-                  message: zones is immutable because nodes cannot move between zones. Create a new cluster
+                    size is less than the number of zones, but each zone needs a node. Increase size, or list fewer
+                    zones
+                - rule: >-
+                    !has(self.zones) || !has(oldSelf.zones) || self.zones.all(a, oldSelf.zones.all(b, a == b ||
+                    a.lowerAscii().replace('_', '-').replace('.', '-') != b.lowerAscii().replace('_', '-').replace('.',
+                    '-')))
+                  message: >-
+                    a new zone must differ from the old ones in more than case and punctuation, or their pods would have
+                    the same names. Remove the old zone first, and wait until its StatefulSet is gone
                 - rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom)'
                   message: >-
                     restoreFrom can only be set when the cluster is created. To restore into an existing cluster, create
@@ -1811,11 +1851,11 @@ spec:
                 storage.className cannot be changed with replication.factor 1, because no other replica could refill a
                 new volume. Restore a backup into a new cluster
             - rule: >-
-                !has(self.status) || !has(self.status.volumeSize) || !isQuantity(string(self.spec.storage.size)) ||
-                !isQuantity(string(oldSelf.spec.storage.size)) ||
+                !has(self.status) || !has(self.status.volumeSize) || self.spec.replication.factor > 1 ||
+                !isQuantity(string(self.spec.storage.size)) || !isQuantity(string(oldSelf.spec.storage.size)) ||
                 quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 ||
                 (isQuantity(self.status.volumeSize) &&
                 quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.volumeSize)) > 0)
               message: >-
-                storage.size cannot be reduced because volumes can only be expanded. Use a size above status.volumeSize,
-                the current volume size
+                storage.size cannot be reduced with replication.factor 1, because no other replica could refill a new
+                volume. Use a size above status.volumeSize, the current volume size

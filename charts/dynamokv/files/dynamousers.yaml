@@ -69,7 +69,7 @@ spec:
               properties:
                 cluster:
                   type: object
-                  description: 'The DynamoCluster that the user belongs to. Immutable: create a new DynamoUser instead.'
+                  description: 'The DynamoCluster. Immutable: create a new DynamoUser instead.'
                   required:
                     - name
                   properties:
@@ -102,10 +102,12 @@ spec:
                     properties:
                       name:
                         type: string
-                        description: A bucket name, or a prefix followed by `*`.
+                        description: >-
+                          A bucket name, or a prefix followed by `*`. A prefix is compared with names without `.doc` or
+                          `.lww`.
+                        pattern: ^[^*]*[*]?$
                         minLength: 1
                         maxLength: 255
-                        pattern: ^[^*]*[*]?$
                         x-kubernetes-validations:
                           - rule: size(bytes(self)) <= 255
                             message: a bucket name must be at most 255 bytes

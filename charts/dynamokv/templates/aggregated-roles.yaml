@@ -10,10 +10,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters, dynamousers, dynamorestores]
+    resources: [dynamoclusters, dynamousers, dynamobuckets, dynamorestores]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters/scale, dynamoclusters/status, dynamousers/status, dynamorestores/status]
+    resources: [dynamoclusters/scale, dynamoclusters/status, dynamousers/status, dynamobuckets/status, dynamorestores/status]
     verbs: [get]
 ---
 # Creating these resources is equivalent to creating pods, which the roles edit and admin already allow.
@@ -26,7 +26,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters, dynamousers, dynamorestores]
+    resources: [dynamoclusters, dynamousers, dynamobuckets, dynamorestores]
     verbs: [create, update, patch, delete, deletecollection]
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters/scale]

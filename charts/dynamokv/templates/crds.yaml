@@ -3,5 +3,7 @@
 ---
 {{ .Files.Get "files/dynamousers.yaml" }}
 ---
+{{ .Files.Get "files/dynamobuckets.yaml" }}
+---
 {{ .Files.Get "files/dynamorestores.yaml" }}
 {{- end }}

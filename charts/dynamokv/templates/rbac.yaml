@@ -14,14 +14,14 @@ metadata:
   labels: {{- include "dynamokv.labels" $ | nindent 4 }}
 rules:
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters, dynamousers]
+    resources: [dynamoclusters, dynamousers, dynamobuckets]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
     # The operator creates one for a new cluster with `restoreFrom`, and recreates it if that field is corrected.
     resources: [dynamorestores]
     verbs: [get, list, watch, create, delete]
   - apiGroups: [dynamokv.io]
-    resources: [dynamoclusters/status, dynamousers/status, dynamorestores/status]
+    resources: [dynamoclusters/status, dynamousers/status, dynamobuckets/status, dynamorestores/status]
     verbs: [patch]
   - apiGroups: [dynamokv.io]
     # Required to set blockOwnerDeletion if the OwnerReferencesPermissionEnforcement admission plugin is enabled.

@@ -1,4 +1,6 @@
 import { name } from "./backup.ts";
+import { MAX_QUOTA } from "./bucket-settings.ts";
+import { quantityBetween } from "./quantity-schema.ts";
 import type { Schema } from "./schema-type.ts";
 
 /** Schemas for the access control, Redis, TLS and network policy sections of a DynamoCluster. */
@@ -13,7 +15,26 @@ export const passwordGraceSchema = (byDefault: string) =>
     maximum: 2_592_000,
   }) as const satisfies Schema;
 
-export const bucketPermissionsSchema = (description: string) =>
+const BUCKET_PATTERN = {
+  description:
+    "A bucket name, or a prefix followed by `*`. A prefix is compared with names without `.doc` or `.lww`.",
+  pattern: "^[^*]*[*]?$",
+};
+
+export const NAMESPACE_VARIABLE = "$(NAMESPACE)";
+
+/**
+ * The variable must be a whole segment between dots, which namespace names cannot contain. With `$(NAMESPACE)-*`,
+ * the namespace shop would get the buckets of shop-eu, and with `carts.$(NAMESPACE)`, doc would get carts.doc.
+ */
+const GRANTED_PATTERN = {
+  description:
+    `${BUCKET_PATTERN.description} \`${NAMESPACE_VARIABLE}\` stands for the name of the namespace. It must be ` +
+    "followed by a dot, and come first or after a dot.",
+  pattern: "^(([^*$]*[.])?[$][(]NAMESPACE[)][.])?[^*$]*[*]?$",
+};
+
+export const bucketPermissionsSchema = (description: string, names = BUCKET_PATTERN) =>
   ({
     type: "array",
     description,
@@ -26,10 +47,9 @@ export const bucketPermissionsSchema = (description: string) =>
       properties: {
         name: {
           type: "string",
-          description: "A bucket name, or a prefix followed by `*`.",
+          ...names,
           minLength: 1,
           maxLength: 255,
-          pattern: "^[^*]*[*]?$",
           // Otherwise the nodes would reject the entire ACL, including the changes of all other users.
           "x-kubernetes-validations": [
             {
@@ -82,11 +102,12 @@ export const accessSchema = {
     grants: {
       type: "array",
       description:
-        "What DynamoUsers in other namespaces may access. Those in the cluster's own namespace need no grant.",
+        "What DynamoUsers and DynamoBuckets in other namespaces may access. Those in the cluster's own namespace " +
+        "need no grant.",
       maxItems: 64,
       items: {
         type: "object",
-        description: "Permissions for the users of some namespaces. Several grants add up.",
+        description: "Permissions for some namespaces. Several grants add up.",
         required: ["namespaces", "buckets"],
         properties: {
           namespaces: {
@@ -97,8 +118,28 @@ export const accessSchema = {
             items: { type: "string", maxLength: 63, pattern: "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$" },
             "x-kubernetes-list-type": "set",
           },
-          buckets: { ...bucketPermissionsSchema("The most that such a user can ask for."), maxItems: 64 },
+          buckets: {
+            ...bucketPermissionsSchema(
+              "The most that a DynamoUser can ask for. A DynamoBucket needs Write.",
+              GRANTED_PATTERN,
+            ),
+            maxItems: 64,
+          },
+          quota: {
+            ...quantityBetween("quota", "1", MAX_QUOTA),
+            description:
+              "For each namespace, the most that the quotas of its DynamoBuckets may add up to. Write then applies " +
+              "only to buckets that are declared with a quota.",
+          },
         },
+        "x-kubernetes-validations": [
+          {
+            rule: `!('*' in self.namespaces) || !self.buckets.exists(b, b.name.startsWith('${NAMESPACE_VARIABLE}'))`,
+            message:
+              "a grant for all namespaces needs a prefix before $(NAMESPACE), or anyone could name a namespace " +
+              "after existing buckets. Use a name such as teams.$(NAMESPACE).*, or list the namespaces",
+          },
+        ],
       },
       "x-kubernetes-list-type": "atomic",
     },

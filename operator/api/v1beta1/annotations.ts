@@ -8,6 +8,8 @@ export const TEMPLATE_HASH = "dynamokv.io/template-hash";
 export const SPEC_HASH = "dynamokv.io/spec-hash";
 /** Digest of the requested storage class and size. Set on the PVC template and its PVCs. */
 export const STORAGE_HASH = "dynamokv.io/storage-hash";
+/** Set on the PVC template and its PVCs. The value is the largest `storage.size` that the PVC was meant to have. */
+export const SPEC_SIZE = "dynamokv.io/spec-size";
 /** Set by a user on a DynamoCluster. "true" is equivalent to spec.paused. */
 export const PAUSED_ANNOTATION = "dynamokv.io/paused";
 /** Set on the pods and StatefulSets of a cluster with zones. */
@@ -32,5 +34,5 @@ export const INHERITED_KEYS = "dynamokv.io/inherited-keys";
 export const PROVEN_TEMPLATES = "dynamokv.io/proven-templates";
 /** Set on a PVC once its node has a ring. The value lists the immutable fields of the spec. */
 export const LAYOUT_ANNOTATION = "dynamokv.io/layout";
-/** The zone of a host, as Kubernetes labels it. */
+/** The zone of a host, as Kubernetes labels it, and the default of `topologyKey`. */
 export const TOPOLOGY_ZONE_LABEL = "topology.kubernetes.io/zone";

@@ -1,6 +1,7 @@
 import { CLIENT_PORT, REDIS_PORT, TLS_CLIENT_PORT } from "../../../common/api/deployment.ts";
 import { accessSchema, networkSchema, redisSchema, tlsSchema } from "./access-schema.ts";
 import { backupSchema, name, restoreFromSchema } from "./backup.ts";
+import { bucketSettingsSchema } from "./bucket-settings.ts";
 import {
   inheritedMetadataSchema,
   jobPodSchema,
@@ -12,7 +13,7 @@ import {
   stringMap,
 } from "./pod.ts";
 import { passedThrough } from "./passthrough.ts";
-import { quantity, quantityBetween } from "./quantity-schema.ts";
+import { quantity } from "./quantity-schema.ts";
 import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
 import type { statusSchema } from "./status-schema.ts";
 
@@ -20,7 +21,7 @@ import type { statusSchema } from "./status-schema.ts";
  * The DynamoCluster resource. The types describe it as the API server returns it, with defaults applied.
  *
  * Every spec field is optional, and every validation message says how to fix the problem. The
- * API server rejects changes to N, Q and the zones.
+ * API server rejects changes to N and Q.
  */
 
 export const API_GROUP = "dynamokv.io";
@@ -51,61 +52,13 @@ export interface DynamoCluster {
   readonly status?: DynamoClusterStatus;
 }
 
-/** Bucket settings, with the same bounds as the admin API (common/api/admin.ts). */
 const bucketsSchema = {
   type: "array",
   description:
     "Per-bucket quotas, and defaults for writes that do not override them. A bucket does not have to be listed. " +
-    "The operator removes the settings of buckets that are not in this list.",
+    "The operator removes the settings of buckets that are neither in this list nor declared by a DynamoBucket.",
   maxItems: 256,
-  items: {
-    type: "object",
-    required: ["name"],
-    properties: {
-      name: {
-        type: "string",
-        description: "Name of the bucket, in printable ASCII.",
-        minLength: 1,
-        maxLength: 255,
-        pattern: "^[ -~]+$",
-        "x-kubernetes-validations": [
-          {
-            rule: "!self.endsWith('*')",
-            message: "settings apply to one bucket; patterns are not supported. List each bucket",
-          },
-        ],
-      },
-      ttlSeconds: {
-        type: "integer",
-        description: "TTL of values, in seconds. If unset, values never expire.",
-        minimum: 1,
-        maximum: 315_360_000,
-      },
-      maxAgeSeconds: {
-        type: "integer",
-        description: "Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.",
-        minimum: 1,
-        maximum: 315_360_000,
-      },
-      quota: {
-        ...quantityBetween("quota", "1", "1Pi"),
-        description:
-          "Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.",
-      },
-      quotaKeys: {
-        type: "integer",
-        description: "Approximate limit on the number of keys and items in the bucket.",
-        minimum: 1,
-        maximum: Number.MAX_SAFE_INTEGER,
-      },
-    },
-    "x-kubernetes-validations": [
-      {
-        rule: "!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)",
-        message: "maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds. Increase or remove it",
-      },
-    ],
-  },
+  items: bucketSettingsSchema,
   "x-kubernetes-list-type": "map",
   "x-kubernetes-list-map-keys": ["name"],
 } as const satisfies Schema;
@@ -166,8 +119,8 @@ const storage = {
     size: {
       ...quantity("10Gi"),
       description:
-        "Size of each node's volume. It can be increased, and decreased again as long as it stays " +
-        "above the size of the largest volume.",
+        "Size of each node's volume. Raising it expands the volumes. Lowering it replaces them one at a time if " +
+        "the data fits, which requires a writeQuorum of at least 2.",
       default: "10Gi",
     },
     className: {
@@ -194,6 +147,14 @@ const storage = {
         "data. A retained volume must be deleted manually before scaling up again.",
       enum: ["Retain", "Delete"],
       default: "Delete",
+    },
+    whenUnschedulable: {
+      type: "string",
+      description:
+        "What happens if pod.nodeSelector or pod.affinity excludes the host of a local volume. Wait, the default, " +
+        "leaves the pod running and reports Stalled. Replace gives one node at a time an empty volume on " +
+        "another host, which requires a writeQuorum of at least 2.",
+      enum: ["Wait", "Replace"],
     },
     labels: labelMap("Labels of the PVCs that are created from now on."),
     annotations: stringMap("Annotations of the PVCs that are created from now on."),
@@ -332,6 +293,9 @@ const MEMORY_FOR_VALUES = `quantity(${VALUE_SIZE}).asApproximateFloat() * 12.0 +
 const MEMORY = "string(self.resources.limits['memory'])";
 const IS_MEMORY_LIMITED = `has(self.resources.limits) && 'memory' in self.resources.limits && isQuantity(${MEMORY})`;
 
+/** `zoneInName` (operator/resources/metadata.ts) in CEL. */
+const zoneInName = (zone: string): string => `${zone}.lowerAscii().replace('_', '-').replace('.', '-')`;
+
 const rules: readonly ValidationRule[] = [
   {
     rule: "!has(self.service.ports) || self.service.ports.all(p, (p.name != 'plain' || self.access.plaintext) && (p.name != 'redis' || self.redis.enabled))",
@@ -353,12 +317,13 @@ const rules: readonly ValidationRule[] = [
   {
     rule: "!has(self.zones) || self.size >= self.zones.size()",
     message:
-      "size is less than the number of zones, but each zone needs a node. Increase size, or create the " +
-      "cluster with fewer zones",
+      "size is less than the number of zones, but each zone needs a node. Increase size, or list fewer zones",
   },
   {
-    rule: "has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)",
-    message: "zones is immutable because nodes cannot move between zones. Create a new cluster",
+    rule: `!has(self.zones) || !has(oldSelf.zones) || self.zones.all(a, oldSelf.zones.all(b, a == b || ${zoneInName("a")} != ${zoneInName("b")}))`,
+    message:
+      "a new zone must differ from the old ones in more than case and punctuation, or their pods would have " +
+      "the same names. Remove the old zone first, and wait until its StatefulSet is gone",
   },
   {
     rule: "!has(self.restoreFrom) || has(oldSelf.restoreFrom)",
@@ -382,8 +347,8 @@ const EXCEEDS_VOLUME_SIZE = `isQuantity(self.status.volumeSize) && quantity(${SI
 
 /**
  * Rules that need fields outside the spec. The storage class and size can be changed freely until a volume
- * exists. After that, a size that no volume has reached can still be lowered, because Kubernetes allows
- * reducing a PVC's request as long as it stays above the volume's capacity.
+ * exists. After that, volumes can be replaced only if there is another replica. A size that no volume has reached
+ * can always be lowered, because Kubernetes allows reducing a PVC's request as long as it stays above the capacity.
  */
 export const clusterRules: readonly ValidationRule[] = [
   {
@@ -407,15 +372,12 @@ export const clusterRules: readonly ValidationRule[] = [
       "a new volume. Restore a backup into a new cluster",
   },
   {
-    rule: `${HAS_NO_VOLUME} || !isQuantity(${SIZE}) || !isQuantity(${OLD_SIZE}) || ${IS_NOT_REDUCED} || (${EXCEEDS_VOLUME_SIZE})`,
+    rule: `${HAS_NO_VOLUME} || self.spec.replication.factor > 1 || !isQuantity(${SIZE}) || !isQuantity(${OLD_SIZE}) || ${IS_NOT_REDUCED} || (${EXCEEDS_VOLUME_SIZE})`,
     message:
-      "storage.size cannot be reduced because volumes can only be expanded. Use a size above " +
-      "status.volumeSize, the current volume size",
+      "storage.size cannot be reduced with replication.factor 1, because no other replica could refill a new " +
+      "volume. Use a size above status.volumeSize, the current volume size",
   },
 ];
-
-/** `zoneInName` (operator/resources/metadata.ts) in CEL. */
-const zoneInName = (zone: string): string => `${zone}.lowerAscii().replace('_', '-').replace('.', '-')`;
 
 export const specSchema = {
   type: "object",
@@ -448,8 +410,9 @@ export const specSchema = {
     zones: {
       type: "array",
       description:
-        "Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone " +
-        "label. Immutable. In the names of pods, a zone appears in lower case, with hyphens for dots and underscores.",
+        "Zones to spread nodes and replicas across, as values of the hosts' label topologyKey. After a change, the " +
+        "new nodes join before the old ones leave. In the names of pods, a zone appears in lower case, with " +
+        "hyphens for dots and underscores.",
       minItems: 1,
       maxItems: 9,
       items: {
@@ -467,6 +430,13 @@ export const specSchema = {
             "List only one of them",
         },
       ],
+    },
+    topologyKey: {
+      type: "string",
+      description:
+        "The label that gives the zone of a host, or its rack. Defaults to topology.kubernetes.io/zone.",
+      maxLength: 317,
+      pattern: "^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$",
     },
     storage,
     resources,

@@ -27,33 +27,35 @@ export interface DynamoUser {
   readonly status?: DynamoUserStatus;
 }
 
+/** The field `cluster` of a kind that teams create in their own namespaces. It is immutable for `reason`. */
+export const clusterReferenceSchema = (kind: string, reason: string) =>
+  ({
+    type: "object",
+    description: `The DynamoCluster. Immutable: create a new ${kind} instead.`,
+    required: ["name"],
+    properties: {
+      name: { type: "string", description: "Name of the cluster.", minLength: 1, maxLength: 40 },
+      namespace: {
+        type: "string",
+        description: `Namespace of the cluster. Defaults to the namespace of the ${kind}.`,
+        minLength: 1,
+        maxLength: 63,
+      },
+    },
+    "x-kubernetes-validations": [
+      {
+        rule: "self == oldSelf",
+        message: `spec.cluster is immutable because ${reason}. Create a new ${kind}`,
+      },
+    ],
+  }) as const satisfies Schema;
+
 export const userSpecSchema = {
   type: "object",
   description: "The user's cluster and permissions.",
   required: ["cluster"],
   properties: {
-    cluster: {
-      type: "object",
-      description: "The DynamoCluster that the user belongs to. Immutable: create a new DynamoUser instead.",
-      required: ["name"],
-      properties: {
-        name: { type: "string", description: "Name of the cluster.", minLength: 1, maxLength: 40 },
-        namespace: {
-          type: "string",
-          description: "Namespace of the cluster. Defaults to the namespace of the DynamoUser.",
-          minLength: 1,
-          maxLength: 63,
-        },
-      },
-      "x-kubernetes-validations": [
-        {
-          rule: "self == oldSelf",
-          message:
-            "spec.cluster is immutable because the Secret contains the cluster's address. Create a new " +
-            "DynamoUser",
-        },
-      ],
-    },
+    cluster: clusterReferenceSchema(USER_KIND, "the Secret contains the cluster's address"),
     buckets: bucketPermissionsSchema("Buckets that the user can access."),
     admin: {
       type: "string",

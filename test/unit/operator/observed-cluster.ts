@@ -249,6 +249,7 @@ function makeReport({
     storage: {
       keys: hasRing ? 100 : 0,
       bytes: 1_000_000,
+      reusableBytes: 0,
       volumeFreeBytes: 10 * 2 ** 30,
       error: "",
       quarantined: [],

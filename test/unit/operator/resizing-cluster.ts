@@ -109,6 +109,7 @@ function adjustReport(
         memoryBytes: 2 ** 30,
         keys: ownRing === undefined ? 0 : 100,
         bytes: 1_000_000,
+        reusableBytes: 0,
         volumeFreeBytes: freeBytes,
         error: "",
         quarantined: [],

@@ -97,6 +97,7 @@ describe("operator: name conflicts", () => {
     ["CronJob", "demo-backup", { backup: { schedule: "0 3 * * *", destination: { volumeClaim: "nas" } } }],
     ["PodDisruptionBudget", "demo", { disruptionBudget: { enabled: true } }],
     ["NetworkPolicy", "demo", { network: { policy: true } }],
+    ["StatefulSet", "demo-a", { zones: ["a"] }],
     ["PersistentVolumeClaim", "data-demo-3", { size: 4, storage: { size: "20Gi" } }],
   ] as const) {
     it(`repairs a running cluster whose new spec needs the name of another application's ${kind}`, async () => {

@@ -175,6 +175,59 @@ describe("operator: users", () => {
     expect(harness.condition("Secured")).to.include({ status: "True" });
   });
 
+  it("serves the other users while one team's user cannot be applied and its status cannot be written", async () => {
+    const ownerReferences = [{ kind: "DynamoUser", name: "stuck", uid: "former" }];
+    harness.writeSecret("till", "stuck", {}, { labels: { "dynamokv.io/user": "stuck" }, ownerReferences });
+    harness.api.beforeWrite = (request) => {
+      if (request.includes("/stuck/status")) throw new StatusError(413, "RequestEntityTooLarge", "too large");
+    };
+    createUser("till", "stuck");
+    createUser("shop", "checkout");
+    harness.change({ access: { passwordGraceSeconds: 1 } });
+    await harness.until("the other user is applied", () => reasonOf("shop", "checkout") === "Applied");
+    await harness.untilReady();
+  });
+
+  it("serves the other users while one team changes the ACL in every reconcile", async () => {
+    createUser("till", "restless");
+    let changes = 0;
+    harness.pods.canStoreAcl = () => {
+      const spec = { buckets: bucketsOf([`b${(changes += 1)}`]) };
+      harness.api.objects.mergePatch("DynamoUser", "till", "restless", { spec });
+      return true;
+    };
+    createUser("shop", "checkout");
+    await harness.until("the other user is applied", () => reasonOf("shop", "checkout") === "Applied");
+  });
+
+  it("defers the settings of a team that keeps changing its bucket, but not those of others", async () => {
+    const { objects } = harness.api;
+    const declare = (namespace: string): unknown =>
+      objects.create({
+        apiVersion: "dynamokv.io/v1beta1",
+        kind: "DynamoBucket",
+        metadata: { name: "b", namespace },
+        spec: { cluster: { name: "demo", namespace: "shop" }, name: namespace },
+      });
+    const readyOf = (namespace: string) => {
+      const { metadata, status } = objects.get("DynamoBucket", namespace, "b");
+      const conditions = status?.["conditions"] as { message: string }[];
+      return status?.["observedGeneration"] === metadata.generation ? conditions[0]!.message : "";
+    };
+    declare("till");
+    let ttlSeconds = 0;
+    while (!readyOf("till").includes("too often") && ttlSeconds < 100) {
+      objects.mergePatch("DynamoBucket", "till", "b", { spec: { ttlSeconds: (ttlSeconds += 1) } });
+      await harness.until("the change is applied or deferred", () =>
+        /settings apply|too often/.test(readyOf("till")),
+      );
+    }
+    expect(ttlSeconds).to.equal(41);
+    await harness.untilReady();
+    declare("shop");
+    await harness.until("the other bucket is applied", () => readyOf("shop") === "the settings apply");
+  });
+
   it("omits only the users that would make the nodes reject the entire ACL", async () => {
     createUserWithBuckets("umlauts", ["ä".repeat(200)]);
     for (let i = 10; i <= 25; i++) createUserWithBuckets(`wide-${i}`, manyBuckets);

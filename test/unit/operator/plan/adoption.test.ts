@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import { LAYOUT_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
+import { LAYOUT_ANNOTATION, ZONE_LABEL } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { findClaimMismatch, layoutRecord } from "../../../../operator/plan/adoption.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState, zoneOf } from "../observed-cluster.ts";
 
 type Spec = Partial<DynamoClusterSpec>;
 
@@ -15,9 +15,10 @@ const storage = (fields: object): Spec => ({ storage: { ...makeCluster().spec.st
 function recreate(before: Spec, after: Spec, metadata?: object): string | undefined {
   const earlier = makeCluster(before);
   const annotations = { [LAYOUT_ANNOTATION]: layoutRecord(earlier) };
+  const labelsOf = (claim: string) => ({ [ZONE_LABEL]: zoneOf(claim.slice("data-".length), earlier) });
   const claims = makeObservedState(earlier).claims.map((claim) => ({
     ...claim,
-    metadata: { ...claim.metadata, annotations, ...metadata },
+    metadata: { ...claim.metadata, annotations, labels: labelsOf(claim.metadata!.name!), ...metadata },
   }));
   return findClaimMismatch({ cluster: makeCluster(after), statefulSets: [], claims, pods: [] });
 }
@@ -26,10 +27,7 @@ describe("operator: a new cluster over retained volumes", () => {
   for (const [before, after, message] of [
     [SINGLE, {}, "replication.factor is 3 in the spec, but 1 on the volumes"],
     [{}, { partitions: 1_024 }, "partitions is 1024 in the spec, but 8 on"],
-    [{}, { zones: ["a"] }, "zones is [a] in the spec, but unset on"],
-    [{ zones: ["eu-1", "eu-2"] }, {}, "zones is unset in the spec, but [eu-1, eu-2] on"],
-    [{ zones: ["a", "b"] }, { zones: ["a", "b", "c"] }, "zones is [a, b, c] in the spec, but [a, b] on"],
-    [{ zones: ["a"] }, { zones: ["A"] }, "zones is [A] in the spec, but [a] on"],
+    [{ zones: ["a"] }, { zones: ["A"] }, "zones is [A] in the spec, but a list with a on"],
     [SINGLE, { ...SINGLE, ...storage({ className: "fast" }) }, "storage.className is fast in the spec"],
   ] satisfies [Spec, Spec, string][])
     it(`is refused if ${message}`, () => expect(recreate(before, after)).to.include(message));
@@ -44,8 +42,8 @@ describe("operator: a new cluster over retained volumes", () => {
 
   it("may differ in whatever a running cluster can change", () => {
     const replication = { factor: 3, readQuorum: 1, writeQuorum: 3 };
-    const after = { size: 6, zones: ["b", "a"], replication, ...storage({ size: "1Ti", className: "fast" }) };
-    expect(recreate({ zones: ["a", "b"] }, after)).to.equal(undefined);
+    const after = { size: 6, zones: ["b", "d"], replication, ...storage({ size: "1Ti", className: "fast" }) };
+    for (const before of [{}, { zones: ["a", "b"] }]) expect(recreate(before, after)).to.equal(undefined);
   });
 
   it("adopts volumes that are larger than its spec, such as one that was expanded by hand", () => {
@@ -56,9 +54,9 @@ describe("operator: a new cluster over retained volumes", () => {
     expect(recreate(SINGLE, {}, { deletionTimestamp: "2026-01-01T00:00:00Z" })).to.equal(undefined);
   });
 
-  it("finds other zones in the names of PVCs that have no record", () => {
-    expect(recreate({ zones: ["eu-1"] }, {}, { annotations: {} })).to.include("but a list with eu-1");
-    expect(recreate({ zones: ["EU_1"] }, { zones: ["EU_1"] }, { annotations: {} })).to.equal(undefined);
+  it("finds other zones in the names of PVCs that have no zone label", () => {
+    expect(recreate({ zones: ["eu-1"] }, {}, { labels: {} })).to.include("but a list with eu-1");
+    expect(recreate({ zones: ["EU_1"] }, { zones: ["EU_1"] }, { labels: {} })).to.equal(undefined);
   });
 
   it("counts an unbound PVC only if it is being restored", () => {

@@ -1,3 +1,4 @@
+import { TOPOLOGY_ZONE_LABEL } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { SeededRandom } from "../../../simulator/world/seeded-random.ts";
 import { makeCluster } from "../observed-cluster.ts";
@@ -22,7 +23,13 @@ const BAD_EDITS: Readonly<Record<string, { readonly costsPod: boolean; readonly 
   },
   "invalid label": { costsPod: false, spec: { inheritedMetadata: { labels: { [MISTAKES.invalid]: "" } } } },
   "missing StorageClass": { costsPod: true, spec: { storage: { className: MISTAKES.absent } } },
+  "missing node pool": { costsPod: true, spec: { pod: { nodeSelector: { pool: MISTAKES.absent } } } },
+  "missing zone": { costsPod: true, spec: { zones: ["a", "b", MISTAKES.absent] } },
+  "volumes too small for the data": { costsPod: false, spec: { storage: { size: "1Gi" } } },
 };
+
+const POOLS = ["blue", "green"];
+const ZONE_LISTS = [undefined, ["a", "b", "c"], ["a", "b", "d"], ["d", "e", "f"], ["a", "b"]];
 
 export class Administrator {
   readonly #model: KubernetesModel;
@@ -41,6 +48,11 @@ export class Administrator {
     this.#valid = { ...makeCluster({ ...layout, ...restoreFrom, image: "dynamokv:0" }).spec };
     for (const name of ["standard", "fast"])
       model.create("StorageClass", { metadata: { namespace: "", name } });
+    for (const pool of POOLS)
+      for (const zone of "abcdef") {
+        const labels = { pool, [TOPOLOGY_ZONE_LABEL]: zone };
+        model.create("Node", { metadata: { namespace: "", name: `spare-${pool}-${zone}`, labels } });
+      }
   }
 
   get cluster(): DynamoCluster | undefined {
@@ -84,10 +96,27 @@ export class Administrator {
     return this.edit(edit);
   }
 
+  /** Begins a move, which may be in the middle of another one, or revert it. */
+  move(): string {
+    const zones = { zones: this.#random.pick(ZONE_LISTS) };
+    const pod = { nodeSelector: { pool: this.#random.pick(POOLS) } };
+    const size = `${3 + this.#random.below(7)}Gi`;
+    return this.edit(
+      this.#random.pick<Spec>([
+        zones,
+        zones,
+        { ...zones, pod, storage: { size } },
+        { pod },
+        { pod, storage: { whenUnschedulable: "Replace" } },
+        { storage: { size } },
+      ]),
+    );
+  }
+
   edit(edit: Spec): string {
     this.#valid = merge(this.#valid, edit);
     this.apply();
-    return `edit ${JSON.stringify(edit)}`;
+    return `edit ${JSON.stringify(edit, (_, value: unknown) => value ?? null)}`;
   }
 
   editBadly(): string {
@@ -129,11 +158,21 @@ export class Administrator {
       this.#model.delete(kind, metadata.name);
   }
 
-  /** Runs the command in the message of `Stalled`, if it is one that discards a volume. */
+  /** Runs the command in the message of `Stalled`, if it is one that discards a volume or allows a move. */
   followAdvice(): string | undefined {
     const { message = "" } =
       this.cluster?.status?.conditions?.find(({ type, status }) => type === "Stalled" && status === "True") ??
       {};
+    // With a mistake elsewhere in the spec, Stalled reports that one.
+    const step = this.cluster?.status?.conditions?.find(({ type }) => type === "Progressing")?.message ?? "";
+    const {
+      storage,
+      pod: { nodeSelector },
+    } = this.#valid as unknown as DynamoCluster["spec"];
+    if (step.includes('"whenUnschedulable":"Replace"') && storage.whenUnschedulable === undefined)
+      return this.edit({ storage: { whenUnschedulable: "Replace" } });
+    if (nodeSelector !== undefined && step.includes("Revert pod.nodeSelector"))
+      return this.edit({ pod: { nodeSelector: undefined } });
     const [command, pod] =
       new RegExp(`kubectl (?:-n ${NAMESPACE} )?delete pvc/\\S+ pod/(\\S+)`).exec(message) ?? [];
     if (pod === undefined || !this.#model.pods.has(pod)) return undefined;
@@ -148,5 +187,6 @@ function merge(spec: Spec, edit: Spec): Spec {
     name,
     typeof value === "object" && !Array.isArray(value) ? { ...(spec[name] as Spec), ...value } : value,
   ]);
-  return { ...spec, ...(Object.fromEntries(fields) as Spec) };
+  // As in a manifest, there are no undefined fields.
+  return JSON.parse(JSON.stringify({ ...spec, ...(Object.fromEntries(fields) as Spec) })) as Spec;
 }

@@ -1,8 +1,10 @@
-import type { V1PodTemplateSpec } from "@kubernetes/client-node";
+import type { V1PodTemplateSpec, V1StatefulSetSpec } from "@kubernetes/client-node";
+import { parseQuantity } from "../../../../operator/api/quantity.ts";
 import { TEMPLATE_HASH } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
 import { type KubernetesModel, MISTAKES } from "./kubernetes-model.ts";
-import { latestRing, listedIn } from "./ring-model.ts";
+import { DATA_BYTES, latestRing, listedIn } from "./ring-model.ts";
+import type { Teams } from "./teams.ts";
 
 /** Judges the operator by the state of the model, without using any of the operator's own reasoning. */
 
@@ -10,6 +12,8 @@ export type ViolationKind =
   | "quorum_lost"
   | "second_pod_lost"
   | "data_destroyed"
+  | "replica_wasted"
+  | "grant_violated"
   | "restore_repeated"
   | "clients_misrouted"
   | "repair_blocked"
@@ -38,6 +42,7 @@ export class Checker {
   /** Since when the operator has been running with current caches. Infinity while it is not. */
   undisturbedSinceMs = Infinity;
   readonly #model: KubernetesModel;
+  readonly #teams: Teams;
   readonly #wrongSinceMs = new Map<string, number>();
   /** The pods that have worked, and whose latest incarnation has a sound template. */
   readonly #sound = new Set<string>();
@@ -51,7 +56,12 @@ export class Checker {
   /** What `dynamokv restore --once` has recorded with the data, as "clusterId ID". */
   readonly #restoreRecords = new Set<string>();
 
-  constructor(model: KubernetesModel) {
+  constructor(model: KubernetesModel, teams: Teams) {
+    this.#teams = teams;
+    model.ring.onLeave = (remaining) => {
+      if (this.undisturbedSinceMs < Infinity && remaining < (this.#cluster?.spec.size ?? 0))
+        this.fail("replica_wasted", `only ${remaining} members remain after a leave`);
+    };
     this.#model = model;
     model.onCreatePod = (name, template) => this.#checkNewPod(name, template);
     model.onRestore = (job, args) => this.#checkRestore(job, args);
@@ -74,6 +84,7 @@ export class Checker {
     write();
     const [, kind, name = ""] = description.split(" ");
     if (kind === "Pod") this.#deletedByOperator.add(name);
+    if (kind === "PersistentVolumeClaim") this.#checkReplacement(name.slice("data-".length));
     if (ring.availablePartitions().length < available.length)
       this.fail("quorum_lost", `${description} cost a quorum`);
     if (this.#countMissingWrites() > missing)
@@ -133,7 +144,19 @@ export class Checker {
       spec.hibernated === true
         ? pods.size === 0
         : serving.length === spec.size &&
-          [...pods.values()].every((pod) => pod.spec.containers[0]!.image === spec.image);
+          [...pods.values()].every(
+            (pod) => pod.spec.containers[0]!.image === spec.image && this.#hasMoved(pod.name),
+          );
+    const wrongAccess = ring.isAvailable ? this.#teams.findWrongAccess(this.#cluster) : undefined;
+    this.#expect("grant_violated", "the ACL differs from the grants", wrongAccess === undefined, wrongAccess);
+    const isSettled = this.condition("Ready") === "True" && ring.isAvailable;
+    const wrongSettings = isSettled ? this.#teams.findWrongSettings(this.#cluster) : undefined;
+    this.#expect(
+      "grant_violated",
+      "the bucket settings are wrong",
+      wrongSettings === undefined,
+      wrongSettings,
+    );
     const available = this.condition("Available");
     this.#expect("false_condition", "Available is True", available !== "True" || ring.isAvailable);
     this.#expect("false_condition", "Available is False", available !== "False" || !ring.isAvailable);
@@ -159,6 +182,37 @@ export class Checker {
     return this.#model.find("DynamoCluster", "demo") as DynamoCluster | undefined;
   }
 
+  /** Whether the pod's volume is where the spec wants it, and as large. */
+  #hasMoved(pod: string): boolean {
+    const {
+      zones = [""],
+      pod: { nodeSelector },
+      storage,
+    } = this.#cluster!.spec;
+    const disk = this.#model.disks.get(pod);
+    const capacity = this.#model.find("PersistentVolumeClaim", `data-${pod}`)?.status?.["capacity"];
+    return (
+      disk !== undefined &&
+      zones.includes(disk.volume.zone) &&
+      (nodeSelector?.["pool"] ?? disk.pool) === disk.pool &&
+      (capacity as { storage: string } | undefined)?.storage === storage.size
+    );
+  }
+
+  /** A member's intact volume must not make way for one that cannot be provisioned, or cannot hold the data. */
+  #checkReplacement(pod: string): void {
+    const disk = this.#model.disks.get(pod);
+    const ring = latestRing([...this.#model.disks.values()]);
+    const set = this.#model.find("StatefulSet", pod.replace(/-\d+$/, ""))?.spec as
+      V1StatefulSetSpec | undefined;
+    if (disk?.hostState !== "up" || ring?.members.includes(disk.volume.id) !== true || set === undefined)
+      return;
+    const { storageClassName, resources } = set.volumeClaimTemplates![0]!.spec!;
+    const isMissing = [storageClassName, set.template.spec!.nodeSelector?.["pool"]].includes(MISTAKES.absent);
+    if (isMissing || parseQuantity(resources!.requests!["storage"]!) <= DATA_BYTES)
+      this.fail("replica_wasted", `the volume of ${pod} was deleted for a move that cannot succeed`);
+  }
+
   /** False while the pods of a deleted DynamoCluster remain. */
   #ownsAllPods(): boolean {
     const { objects } = this.#model;
@@ -175,12 +229,12 @@ export class Checker {
     return Number(pod.slice(dash + 1)) < Number(replicas);
   }
 
-  #expect(kind: ViolationKind, problem: string, holds: boolean): void {
+  #expect(kind: ViolationKind, problem: string, holds: boolean, details = problem): void {
     const { nowMs } = this.#model;
     if (holds) return void this.#wrongSinceMs.delete(problem);
     const sinceMs = this.#wrongSinceMs.get(problem) ?? nowMs;
     this.#wrongSinceMs.set(problem, sinceMs);
-    if (nowMs - Math.max(sinceMs, this.undisturbedSinceMs) > REACTION_MS) this.fail(kind, problem);
+    if (nowMs - Math.max(sinceMs, this.undisturbedSinceMs) > REACTION_MS) this.fail(kind, details);
   }
 
   /** The number of partitions with an acknowledged write that is on no volume, or only on doomed ones. */

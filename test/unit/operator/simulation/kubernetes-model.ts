@@ -5,7 +5,11 @@ import type {
   V1PodTemplateSpec,
   V1StatefulSetSpec,
 } from "@kubernetes/client-node";
-import { TEMPLATE_HASH, ZONE_LABEL } from "../../../../operator/api/v1beta1/annotations.ts";
+import {
+  TEMPLATE_HASH,
+  TOPOLOGY_ZONE_LABEL,
+  ZONE_LABEL,
+} from "../../../../operator/api/v1beta1/annotations.ts";
 import { ObjectStore, StatusError, type StoredObject } from "../double/object-store.ts";
 import { RingModel, type Volume } from "./ring-model.ts";
 
@@ -20,7 +24,7 @@ export const NAMESPACE = "shop";
 export const MISTAKES = {
   /** The API server rejects any object that contains this. */
   invalid: "invalid!",
-  /** As an image, a PriorityClass or a StorageClass, it does not exist. */
+  /** As an image, a PriorityClass, a StorageClass, a zone or a node pool, it does not exist. */
   absent: "absent",
   /** As the name of a variable, it makes the process exit after CRASH_AFTER_MS. */
   crashing: "CRASH",
@@ -139,7 +143,7 @@ export class KubernetesModel {
   isDoomed(spec: V1PodSpec, disk: Disk | undefined): boolean {
     const container = spec.containers[0]!;
     return (
-      [spec.priorityClassName, container.image].includes(MISTAKES.absent) ||
+      [spec.priorityClassName, container.image, spec.nodeSelector?.["pool"]].includes(MISTAKES.absent) ||
       (disk !== undefined && !fitsPool(spec, disk)) ||
       hasVariable(container, MISTAKES.crashing) ||
       this.#exitsAtOnce(container)
@@ -192,11 +196,12 @@ export class KubernetesModel {
       template,
       volumeClaimTemplates,
       serviceName,
+      selector,
     } = set.spec as unknown as V1StatefulSetSpec;
     const { name: setName, uid } = set.metadata;
     const ownerReferences = [{ kind: "StatefulSet", name: setName, uid, controller: true }];
     for (const { metadata } of this.objects.list("Pod")) {
-      if (!metadata.name.startsWith(`${setName}-`)) continue;
+      if (metadata.name.replace(/-\d+$/, "") !== setName) continue;
       if (metadata.ownerReferences === undefined)
         this.patch("Pod", metadata.name, { metadata: { ownerReferences } });
       if (Number(metadata.name.slice(setName.length + 1)) >= replicas) this.delete("Pod", metadata.name);
@@ -207,7 +212,11 @@ export class KubernetesModel {
       const [claim] = volumeClaimTemplates!;
       if (this.find("PersistentVolumeClaim", `data-${name}`) === undefined)
         this.create("PersistentVolumeClaim", {
-          metadata: { ...claim!.metadata, name: `data-${name}` },
+          metadata: {
+            ...claim!.metadata,
+            name: `data-${name}`,
+            labels: { ...claim!.metadata!.labels, ...selector.matchLabels },
+          },
           spec: claim!.spec,
         });
       if (this.pods.has(name)) continue;
@@ -216,9 +225,10 @@ export class KubernetesModel {
       this.#recordCreation(set, name, isRejected);
       if (isRejected) continue;
       const metadata = { ...template.metadata, name, ownerReferences };
+      const { containers, nodeSelector, affinity } = template.spec!;
       this.create("Pod", {
         metadata,
-        spec: { containers: template.spec!.containers, subdomain: serviceName },
+        spec: { containers, nodeSelector, affinity, subdomain: serviceName },
       });
       this.pods.set(name, {
         name,
@@ -254,16 +264,19 @@ export class KubernetesModel {
       return;
     const capacity = (spec!["resources"] as { requests: object }).requests;
     if (!this.disks.has(name)) {
-      const volume = this.ring.createVolume(this.find("Pod", name)!.metadata.labels![ZONE_LABEL] ?? "");
+      const zone = this.find("Pod", name)!.metadata.labels![ZONE_LABEL] ?? "";
+      const pool = pod.spec.nodeSelector?.["pool"];
+      if ([zone, pool].includes(MISTAKES.absent)) return;
+      const volume = this.ring.createVolume(zone);
       const host = `host-${volume.id}`;
       this.disks.set(name, {
         volume,
         host,
-        pool: pod.spec.nodeSelector?.["pool"],
+        pool,
         hostState: "up",
         isIsolated: false,
       });
-      const labels = { "kubernetes.io/hostname": host };
+      const labels = { "kubernetes.io/hostname": host, [TOPOLOGY_ZONE_LABEL]: zone, pool };
       const matchExpressions = [{ key: "kubernetes.io/hostname", operator: "In", values: [host] }];
       const nodeAffinity = { required: { nodeSelectorTerms: [{ matchExpressions }] } };
       this.create("Node", { metadata: { namespace: "", name: host, labels } });

@@ -11,6 +11,8 @@ import { fakeRingHash, type RingDouble, toAdminRing } from "../double/ring-doubl
  */
 
 export const QUORUM = 2;
+/** What each node claims to store. */
+export const DATA_BYTES = 2 ** 30;
 const PARTITIONS = [0, 1, 2, 3, 4, 5, 6, 7];
 
 export interface Volume {
@@ -43,6 +45,8 @@ export class RingModel {
   readonly processes = new Map<string, NodeProcess>();
   /** For each partition, the writes that were acknowledged since the last bootstrap. */
   acknowledged = PARTITIONS.map(() => 0n);
+  /** Called when nodes begin to leave, with the number of members that will remain. */
+  onLeave: (remaining: number) => void = () => undefined;
   readonly #nowMs: () => number;
   readonly #zones = new Map<string, string>();
   readonly #views = new WeakMap<RingDouble, { admin: AdminRing; owners: (readonly string[])[] }>();
@@ -136,6 +140,7 @@ export class RingModel {
       ringChangeProgress: () => undefined,
       partitions: () => ({ partitions: [{ keys: countKeys(volume) }] }),
       planRingChange: () => ({ nodes: [], transfers: [], bytesMoved: 0 }),
+      quotas: () => ({ buckets: [] }),
       dialPeers: () => undefined,
       reportQuorum: ({ validMs }: { validMs: number }) =>
         void (node.quorumElsewhereUntilMs = this.#nowMs() + validMs),
@@ -161,6 +166,7 @@ export class RingModel {
         this.#decide(node, epoch, (ring) => {
           const reachable = idsOf(this.groupOf(node));
           if (ring.change !== undefined) fail("change_in_progress");
+          if (change.leaving.length > 0) this.onLeave(ring.members.length - change.leaving.length);
           return change.joining.every((id) => reachable.includes(id))
             ? { ...ring, change }
             : fail("unknown_node");
@@ -173,6 +179,10 @@ export class RingModel {
       setBuckets: ({ epoch, buckets }: BucketList) =>
         this.#decide(node, epoch, (ring) => ({ ...ring, buckets })),
     };
+  }
+
+  get rules(): AccessRules {
+    return this.#access.rules;
   }
 
   get #accessVersion() {
@@ -259,7 +269,7 @@ export class RingModel {
       ring: { generation: 0, epoch: ring?.epoch ?? 0, hash: ring === undefined ? "" : fakeRingHash(ring) },
       quorums: { readQuorum: QUORUM, writeQuorum: QUORUM },
       hints: { pending: {}, handoffAgeMs: {}, count: 0 },
-      storage: { keys: countKeys(volume), volumeFreeBytes: 2 ** 33, error: "" },
+      storage: { keys: countKeys(volume), bytes: DATA_BYTES, volumeFreeBytes: 2 ** 33, error: "" },
       access: { ...this.#accessVersion, error: "" },
       antiEntropy: {
         lastExchange: Object.fromEntries([...synced].map((peer) => [peer, { ageMs: 0, status: "in_sync" }])),

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { simulate } from "./simulation.ts";
 
 /** The first few seeds, and those that have found a bug. A change to the simulation gives them other meanings. */
-const SEEDS = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 49, 54, 83, 108, 201, 292, 1213, 1383, 2049];
+const SEEDS = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 21, 24, 39];
 
 describe("operator: simulation", () => {
   for (const seed of SEEDS)

@@ -9,9 +9,10 @@ import { Checker, REACTION_MS, type Violation } from "./checker.ts";
 import { type Disk, KubernetesModel } from "./kubernetes-model.ts";
 import { latestRing, listedIn } from "./ring-model.ts";
 import { SimulatedOperator } from "./simulated-operator.ts";
+import { Teams } from "./teams.ts";
 
 /**
- * Runs the real operator through one seed's mix of edits, mistakes and faults, in virtual time:
+ * Runs the real operator through one seed's mix of edits, moves, mistakes, faults and hostile teams, in virtual time:
  *
  * 1. A cluster becomes Ready, and then random actions happen at random intervals.
  * 2. The faults end. Whatever does not depend on a remaining mistake must be repaired, and the cluster must become
@@ -51,7 +52,8 @@ export async function simulate(seed: number): Promise<SimulationResult> {
 class Simulation {
   readonly #random: SeededRandom;
   readonly #model = new KubernetesModel();
-  readonly #checker = new Checker(this.#model);
+  readonly #teams: Teams;
+  readonly #checker: Checker;
   readonly #administrator: Administrator;
   readonly #trace: string[] = [];
   readonly #startMs = this.#model.nowMs;
@@ -63,6 +65,8 @@ class Simulation {
 
   constructor(random: SeededRandom) {
     this.#random = random;
+    this.#teams = new Teams(this.#model, random.fork("teams"));
+    this.#checker = new Checker(this.#model, this.#teams);
     this.#administrator = new Administrator(this.#model, random);
     for (const [name, texts] of Object.entries(SECRETS))
       this.#model.create("Secret", {
@@ -72,7 +76,7 @@ class Simulation {
   }
 
   async run(): Promise<SimulationResult> {
-    this.#administrator.apply();
+    this.#administrator.edit(this.#teams.grants());
     await this.#expectReady();
     for (
       let actions = 3 + this.#random.below(8);
@@ -105,6 +109,9 @@ class Simulation {
     return [
       ...repeat(5, () => administrator.editWell()),
       ...repeat(6, () => administrator.editBadly()),
+      ...repeat(7, () => administrator.move()),
+      ...repeat(3, () => this.#teams.attack()),
+      () => administrator.edit(this.#teams.grants()),
       () => administrator.revert(),
       () => administrator.addRestore(),
       () => this.#hibernate(),
@@ -237,6 +244,7 @@ class Simulation {
       "DynamoCluster",
       "ConfigMap",
       "DynamoRestore",
+      "DynamoBucket",
     ]);
     const seconds = 10 + this.#random.below(80);
     this.#operator?.staleUntilMs.set(kind, this.#model.nowMs + seconds * 1_000);
@@ -273,7 +281,8 @@ class Simulation {
     const sets = this.#model.objects
       .list("StatefulSet")
       .filter(({ metadata }) => metadata.ownerReferences?.[0]?.uid === uid);
-    return sets.length === (this.#administrator.cluster!.spec.zones?.length ?? 1);
+    const names = this.#administrator.cluster!.spec.zones?.map((zone) => `demo-${zone}`) ?? ["demo"];
+    return names.every((name) => sets.some(({ metadata }) => metadata.name === name));
   }
 
   async #expectReady(): Promise<void> {

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { SPEC_SIZE } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
@@ -61,6 +62,58 @@ describe("operator: moving to another StorageClass", () => {
     ["it does not exist", { ...moving(), isClassMissing: true }],
   ] as const)
     it(`is refused with the message "${cause}"`, () => {
+      expect(nextStep(observed)).to.include({ kind: "wait", reason: "MigrationRefused" });
+      expect(nextStep(observed).message).to.include(cause);
+    });
+});
+
+describe("operator: moving to smaller volumes", () => {
+  /** The spec says 10Gi, and the volumes have 20Gi. */
+  function oversized(specSize: string, storage: object = {}): ObservedState {
+    const observed = makeObservedState(
+      makeCluster(),
+      [0, 1, 2].map(() => ({ volume: "20Gi" })),
+    );
+    for (const { metadata } of observed.claims) metadata!.annotations = { [SPEC_SIZE]: specSize };
+    return withNodeStatus(observed, "demo-2", {
+      storage: { error: "", bytes: 0, reusableBytes: 0, ...storage },
+    });
+  }
+
+  it("replaces the volumes that the spec once asked for, but not those that were expanded by hand", () => {
+    expect(nextStep(oversized("20Gi"))).to.include({ kind: "replace_volume", pod: "demo-0" });
+    expect(nextStep(oversized("10Gi")).reason).to.equal("Idle");
+  });
+
+  it("does not begin unless the data of the last node fits too, not counting its free pages", () => {
+    const bytes = 15 * 2 ** 30;
+    const step = nextStep(oversized("20Gi", { bytes }));
+    expect(step.reason).to.equal("MigrationRefused");
+    expect(step.message).to.include("demo-2 would receive about 15360 MiB");
+    expect(nextStep(oversized("20Gi", { bytes, reusableBytes: 10 * 2 ** 30 })).kind).to.equal(
+      "replace_volume",
+    );
+  });
+});
+
+describe("operator: moving to other hosts", () => {
+  /** All pods are outdated, and the new template excludes the host of demo-1. */
+  function stranded(hasTarget: boolean, storage: object, node: NodeOverrides = {}): ObservedState {
+    const cluster = makeCluster({ storage: { ...makeCluster().spec.storage, ...storage } });
+    const observed = makeObservedState(
+      cluster,
+      [0, 1, 2].map(() => ({ upToDate: false, ...node })),
+    );
+    return { ...observed, strandedClaims: new Map([["data-demo-1", { host: "old", hasTarget }]]) };
+  }
+  const REPLACE = { whenUnschedulable: "Replace" };
+
+  for (const [cause, observed] of [
+    ["no other host accepts the pod", stranded(false, REPLACE)],
+    ["storage.whenUnschedulable is Wait", stranded(true, {})],
+    ["writeQuorum is 1", stranded(true, REPLACE, { quorums: { writeQuorum: 1 } })],
+  ] as const)
+    it(`restarts no pod if ${cause}`, () => {
       expect(nextStep(observed)).to.include({ kind: "wait", reason: "MigrationRefused" });
       expect(nextStep(observed).message).to.include(cause);
     });

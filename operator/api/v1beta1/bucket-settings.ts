@@ -1,0 +1,54 @@
+import { quantityBetween } from "./quantity-schema.ts";
+import type { Schema } from "./schema-type.ts";
+
+export const MAX_QUOTA = "1Pi";
+
+/** The settings of one bucket, with the same bounds as the admin API (common/api/admin.ts). */
+export const bucketSettingsSchema = {
+  type: "object",
+  required: ["name"],
+  properties: {
+    name: {
+      type: "string",
+      description: "Name of the bucket, in printable ASCII.",
+      minLength: 1,
+      maxLength: 255,
+      pattern: "^[ -~]+$",
+      "x-kubernetes-validations": [
+        {
+          rule: "!self.endsWith('*')",
+          message: "settings apply to one bucket; patterns are not supported. List each bucket",
+        },
+      ],
+    },
+    ttlSeconds: {
+      type: "integer",
+      description: "TTL of values, in seconds. If unset, values never expire.",
+      minimum: 1,
+      maximum: 315_360_000,
+    },
+    maxAgeSeconds: {
+      type: "integer",
+      description: "Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.",
+      minimum: 1,
+      maximum: 315_360_000,
+    },
+    quota: {
+      ...quantityBetween("quota", "1", MAX_QUOTA),
+      description:
+        "Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.",
+    },
+    quotaKeys: {
+      type: "integer",
+      description: "Approximate limit on the number of keys and items in the bucket.",
+      minimum: 1,
+      maximum: Number.MAX_SAFE_INTEGER,
+    },
+  },
+  "x-kubernetes-validations": [
+    {
+      rule: "!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)",
+      message: "maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds. Increase or remove it",
+    },
+  ],
+} as const satisfies Schema;

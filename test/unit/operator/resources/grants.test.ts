@@ -1,0 +1,164 @@
+import { expect } from "chai";
+import fc from "fast-check";
+import { Principal } from "../../../../node/core/auth/acl.ts";
+import { checkBuckets } from "../../../../node/core/ring/document.ts";
+import type { DynamoBucket } from "../../../../operator/api/v1beta1/bucket.ts";
+import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
+import type { DynamoUser } from "../../../../operator/api/v1beta1/user.ts";
+import { planBuckets } from "../../../../operator/resources/buckets.ts";
+import { containsPattern, grantOf } from "../../../../operator/resources/grants.ts";
+import { clusterUsers, findRejectedUsers } from "../../../../operator/resources/users.ts";
+import { makeCluster } from "../observed-cluster.ts";
+
+const GIB = 2 ** 30;
+const permissions = ["Read", "Write"] as const;
+const grant = (namespaces: string[], name: string, quota?: string) => ({
+  namespaces,
+  buckets: [{ name, permissions }],
+  ...(quota && { quota }),
+});
+const clusterWith = (grants: ReturnType<typeof grant>[], spec: object = {}): DynamoCluster =>
+  makeCluster({ access: { ...makeCluster().spec.access, app: false, grants }, ...spec });
+
+let created = 1_000;
+/** Each resource is newer than the last. */
+function resource<T>(namespace: string, spec: object): T {
+  const metadata = { namespace, name: `r${(created += 1)}`, creationTimestamp: String(created) };
+  return { metadata, spec: { cluster: { name: "demo", namespace: "shop" }, ...spec } } as T;
+}
+const bucket = (namespace: string, name: string, quota?: string) =>
+  resource<DynamoBucket>(namespace, { name, ...(quota && { quota }) });
+const user = (namespace: string, ...names: string[]) =>
+  resource<DynamoUser>(namespace, { admin: "None", buckets: names.map((name) => ({ name, permissions })) });
+
+function reasons(cluster: DynamoCluster, buckets: DynamoBucket[], applied: object[] = []): string[] {
+  const { rejected } = planBuckets(cluster, buckets.toReversed(), applied as never);
+  return buckets.map((each) => rejected.get(each)?.reason ?? "Applied");
+}
+
+describe("operator: a grant", () => {
+  it("contains a pattern only if the nodes allow nothing through it that the grant does not", () => {
+    const name = fc.string({ unit: fc.constantFrom("a", ".", ".doc", ".lww", ".d"), maxLength: 3 });
+    const pattern = fc.tuple(name, fc.constantFrom("", "*")).map((parts) => parts.join(""));
+    const allows = (granted: string, text: string): boolean =>
+      new Principal("", [{ name: granted, permissions: ["read"] }]).hasPermission("read", Buffer.from(text));
+    const property = fc.property(pattern, pattern, name, (outer, inner, text) => {
+      expect(containsPattern(outer, text)).to.equal(allows(outer, text));
+      if (containsPattern(outer, inner) && allows(inner, text)) expect(allows(outer, text)).to.equal(true);
+    });
+    fc.assert(property, { numRuns: 2_000, examples: [["a.*", "a.doc*", "a.doc"]] });
+  });
+
+  it("gives no namespace the Redis databases, or the prefix under which others have their buckets", () => {
+    const cluster = clusterWith([
+      grant(["redis", "teams", "till"], "$(NAMESPACE).*"),
+      grant(["*"], "teams.$(NAMESPACE).*"),
+    ]);
+    expect(
+      ["redis", "teams", "till", "doc"].map((namespace) => grantOf(cluster, namespace).writable),
+    ).to.deep.equal([["teams.redis.*"], ["teams.teams.*"], ["till.*", "teams.till.*"], ["teams.doc.*"]]);
+  });
+
+  it("with a quota lets users write only to buckets that their namespace or the cluster declares with one", () => {
+    const grants = [grant(["till", "web"], "x.*", "5Gi"), grant(["till"], "x.tmp.*")];
+    const cluster = clusterWith(grants, {
+      buckets: [
+        { name: "x.fixed", quota: 1 },
+        { name: "x.ttl", ttlSeconds: 1 },
+      ],
+    });
+    const buckets = [
+      ...["x.own", "x.ttl"].map((name) => bucket("till", name, "1Gi")),
+      bucket("till", "x.large", "9Gi"),
+      bucket("web", "x.other", "1Gi"),
+    ];
+    const { declared } = planBuckets(cluster, buckets, []);
+    const [wide, narrow] = clusterUsers(cluster, [user("till", "x.*"), user("till", "x.large")], declared);
+    expect(wide!.buckets.map(({ name, permissions: list }) => `${name} ${list.join()}`)).to.deep.equal([
+      "x.* read",
+      "x.tmp.* write",
+      "x.fixed write",
+      "x.own write",
+    ]);
+    expect(narrow).to.deep.include({
+      buckets: [{ name: "x.large", permissions: ["read"] }],
+      undeclared: ["x.large"],
+    });
+  });
+
+  it("leaves room in the ACL for others, however many users a namespace creates", () => {
+    const cluster = clusterWith([grant(["till", "web"], "$(NAMESPACE).*")]);
+    const flood = Array.from({ length: 4_000 }, () => user("till", "till.*"));
+    const users = clusterUsers(cluster, [...flood, user("web", "web.*")]);
+    const rejected = findRejectedUsers(users);
+    expect(rejected.size).to.be.within(3_850, 3_900);
+    expect(rejected.has(users.at(-1)!)).to.equal(false);
+  });
+
+  it("omits a user whose declared buckets would make the nodes reject the ACL", () => {
+    const names = Array.from({ length: 255 }, (_, i) => `a.${i}`);
+    const users = clusterUsers(
+      clusterWith([grant(["a"], "a.*", "1Gi")]),
+      [user("a", "a.*", ...names)],
+      new Map([["a", ["a.x"]]]),
+    );
+    expect([...findRejectedUsers(users).values()].join()).to.include("exceed 256 names");
+  });
+});
+
+describe("operator: DynamoBuckets", () => {
+  const cluster = clusterWith(
+    [grant(["till", "web"], "$(NAMESPACE).*", "5Gi"), grant(["till", "web"], "jobs")],
+    {
+      buckets: [{ name: "till.fixed" }],
+    },
+  );
+
+  it("need Write, so that an older one cannot take another team's name", () => {
+    const buckets = [
+      bucket("web", "till.a", "1Gi"),
+      bucket("till", "till.doc", "1Gi"),
+      bucket("till", "till.a", "1Gi"),
+    ];
+    expect(reasons(cluster, buckets)).to.deep.equal(["NotGranted", "NotGranted", "Applied"]);
+  });
+
+  it("give way to spec.buckets and to older ones", () => {
+    const buckets = [bucket("till", "till.fixed", "1Gi"), bucket("web", "jobs"), bucket("till", "jobs")];
+    expect(reasons(cluster, buckets)).to.deep.equal(["NameConflict", "Applied", "NameConflict"]);
+  });
+
+  it("must fit their namespace's quota together, and the one that grows beyond it is rejected", () => {
+    const buckets = [
+      bucket("till", "till.a", "4Gi"),
+      bucket("till", "till.b", "2Gi"),
+      bucket("till", "till.c"),
+      bucket("web", "web.a", "5Gi"),
+    ];
+    expect(reasons(cluster, buckets)).to.deep.equal(["Applied", "NotGranted", "NotGranted", "Applied"]);
+    const applied = [
+      { name: "till.a", quotaBytes: 3 * GIB },
+      { name: "till.b", quotaBytes: 2 * GIB },
+    ];
+    expect(reasons(cluster, buckets, applied)).to.deep.equal([
+      "NotGranted",
+      "Applied",
+      "NotGranted",
+      "Applied",
+    ]);
+  });
+
+  it("never add up to settings that the nodes would reject, and one namespace cannot take all of them", () => {
+    const many = (namespace: string) =>
+      Array.from({ length: 300 }, (_, i) => bucket(namespace, `${namespace}.${i}`, "1"));
+    const buckets = [
+      bucket("shop", "unreadable", "1e-99"),
+      ...many("till"),
+      bucket("web", "web.a", "1"),
+      ...many("shop"),
+    ];
+    const settings = [...planBuckets(cluster, buckets, []).accepted.values()];
+    expect(checkBuckets([{ name: "till.fixed" }, ...settings])).to.have.length(256);
+    expect(settings.filter(({ name }) => !name.startsWith("shop."))).to.have.length(32 + 1);
+  });
+});
