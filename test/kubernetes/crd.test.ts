@@ -236,6 +236,19 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
     { size: 3, pod: { terminationGracePeriodSeconds: 1 } },
     "spec.pod.terminationGracePeriodSeconds in body should be greater than or equal to 10",
   ],
+  ...["$(NAMESPACE)-*", "$(NAMESPACE)*", "carts.$(NAMESPACE)", "t-$(NAMESPACE).*", "$(NAMESPAC).*"].map(
+    (name) =>
+      [
+        `a grant on ${name}`,
+        granting("shop", name),
+        "spec.access.grants[0].buckets[0].name in body should match",
+      ] as const,
+  ),
+  [
+    "a grant that lets anyone choose a prefix",
+    granting("*", "$(NAMESPACE).*"),
+    "needs a prefix before $(NAMESPACE)",
+  ],
   ["an unknown field", { size: 3, replicas: 3 }, 'unknown field "spec.replicas"'],
 ];
 
@@ -268,9 +281,9 @@ const IMMUTABLE_CHANGES: readonly (readonly [string, object, string])[] = [
     "partitions is immutable. Create a new cluster and copy the data",
   ],
   [
-    "the zones",
-    { zones: ["a", "b"] },
-    "zones is immutable because nodes cannot move between zones. Create a new cluster",
+    "only the case of a zone",
+    { zones: ["a", "b", "C"] },
+    "a new zone must differ from the old ones in more than case and punctuation",
   ],
   [
     "restoreFrom on an existing cluster",
@@ -283,14 +296,14 @@ const IMMUTABLE_CHANGES: readonly (readonly [string, object, string])[] = [
     "storage.className cannot be changed with replication.factor 1",
   ],
   [
-    "the storage size to a smaller one",
-    { storage: { size: "1Gi" } },
-    "storage.size cannot be reduced because volumes can only be expanded",
+    "the storage size to a smaller one with a single replica",
+    { replication: FACTOR_1, storage: { size: "1Gi" } },
+    "storage.size cannot be reduced with replication.factor 1",
   ],
   [
-    "the storage size to a smaller integer",
-    { storage: { size: 2 ** 30 } },
-    "storage.size cannot be reduced because volumes can only be expanded",
+    "the storage size to a smaller integer with a single replica",
+    { replication: FACTOR_1, storage: { size: 2 ** 30 } },
+    "storage.size cannot be reduced with replication.factor 1",
   ],
 ];
 
@@ -316,11 +329,16 @@ const VALID_SPECS: readonly (readonly [string, object])[] = [
       },
     },
   ],
+  ["a grant that lets anyone choose a name under a prefix", granting("*", "teams.$(NAMESPACE).*")],
   ["fractions of a CPU", { resources: { requests: { cpu: "0.5" }, limits: { cpu: "500m" } } }],
   ["what a PVC accepts", { storage: { size: 10_000_000_000, className: "" } }],
   ["zones that are label values but not host names", { zones: ["PHX-AD-1", "az_2", "dc.3"] }],
   ["requests that equal the limits", { resources: { requests: { cpu: 1 }, limits: { cpu: "1000m" } } }],
 ];
+
+function granting(namespace: string, name: string) {
+  return { access: { grants: [{ namespaces: [namespace], buckets: [{ name, permissions: ["Read"] }] }] } };
+}
 
 function mountAt(mountPath: string) {
   return { name: "x", mountPath };

@@ -96,8 +96,10 @@ describe("kubernetes: changes to the spec", function () {
     const passwordBefore = await password();
     for (const [spec, message] of [
       [{ size: 3 }, "replication.factor is 3 in the spec, but 1 on the volumes"],
-      [{ ...SINGLE, partitions: 1_024 }, "partitions is 1024 in the spec, but 256"],
-      [{ ...SINGLE, zones: ["zone-a"], storage: { reclaimPolicy: "Delete" } }, "zones is [zone-a]"],
+      [
+        { ...SINGLE, partitions: 1_024, storage: { reclaimPolicy: "Delete" } },
+        "partitions is 1024 in the spec, but 256",
+      ],
     ] as const) {
       await namespace.kubectl(["delete", "dyn", "single", "--cascade=foreground"]);
       await namespace.applyCluster("single", spec);
