@@ -12,7 +12,7 @@ import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { type ClusterCaches, filterByReference } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
-import type { PolledCache } from "../kube/polled-cache.ts";
+import { MAX_FOREIGN_SECRET_BYTES, OversizedSecret, type PolledCache } from "../kube/polled-cache.ts";
 import type { SuccessfulReport, ObservedState, UsersState } from "../observe/state.ts";
 import type { BucketPlan } from "../resources/buckets.ts";
 import { computeDigest, inheritedPatch } from "../resources/metadata.ts";
@@ -123,6 +123,10 @@ export class UserReconciler {
       aclUsers.set(user, { name, buckets, admin, graceSeconds, sha256: hashOf(secret) });
     }
     this.#previous.set(key, secrets);
+    this.#deps.polled.retainForeignSecrets(
+      cluster,
+      [...aclUsers.keys()].map(({ secret }) => secret),
+    );
     const isLocal = ({ secret }: ClusterUser): boolean => secret.namespace === cluster.metadata.namespace;
     // A team that keeps changing its users must not keep the cluster, or the other users, from becoming Ready.
     const own = {
@@ -248,7 +252,8 @@ function wasApplied(
 }
 
 function applied({ undeclared: [pattern] = [] }: ClusterUser): UserResult {
-  const caveat = pattern === undefined ? "" : `, but writes to ${pattern} need a DynamoBucket with a quota`;
+  const caveat =
+    pattern === undefined ? "" : `, but writes to ${pattern} need a Ready DynamoBucket with a quota`;
   return { reason: "Applied", message: `the Secret is ready to use${caveat}` };
 }
 
@@ -378,6 +383,11 @@ function invalid(reason: "NameConflict" | "Failed", message: string, object?: V1
 /** Returns undefined if the Secret is about to be deleted. */
 function parseSecret(user: ClusterUser, object: V1Secret): SecretState | undefined {
   const { namespace, name } = user.secret;
+  if (object instanceof OversizedSecret)
+    return invalid(
+      "Failed",
+      `Secret ${name} exceeds ${MAX_FOREIGN_SECRET_BYTES / 1024} KiB, including its metadata. Shrink or delete it`,
+    );
   const { labels, ownerReferences = [] } = object.metadata ?? {};
   if (labels?.[USER_LABEL] !== user.label) {
     const labelCommand = `kubectl -n ${namespace} label secret ${name} ${USER_LABEL}=${user.label}`;

@@ -2,7 +2,13 @@ import type { KubernetesObject } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { Clock } from "../clock.ts";
 import { isNotFound } from "./api-connection.ts";
-import { findResourceKind, type KubeClient, type ObjectName, type ResourceKind } from "./client.ts";
+import {
+  findResourceKind,
+  type KubeClient,
+  type ObjectName,
+  type ResourceKind,
+  RESOURCES,
+} from "./client.ts";
 
 export interface PolledCacheOptions {
   readonly client: KubeClient;
@@ -14,6 +20,8 @@ export interface PolledCacheOptions {
 
 interface Entry {
   readonly clusterKey: string;
+  /** A Secret outside the cluster's namespace. A team controls its size, and how many there are over time. */
+  readonly isForeign: boolean;
   readonly resource: ResourceKind;
   readonly name: ObjectName;
   /** Undefined if it does not exist. */
@@ -26,6 +34,18 @@ const POLL_INTERVAL_MS = 5_000;
 const INTERVAL_PER_OBJECT_MS = 20;
 /** Longer than the resync period, within which every cluster reads the objects that it still needs. */
 const UNUSED_MS = 600_000;
+export const MAX_FOREIGN_SECRET_BYTES = 32 * 1024;
+/** Each poll of an oversized Secret can transfer a megabyte, so only every so many polls include them. */
+const OVERSIZED_POLL_PERIOD = 12;
+
+/** Stands in for a Secret of another namespace that is too large to keep. */
+export class OversizedSecret {
+  readonly metadata: { readonly resourceVersion: string };
+
+  constructor({ metadata }: KubernetesObject) {
+    this.metadata = { resourceVersion: metadata!.resourceVersion! };
+  }
+}
 
 /**
  * A read-through cache of the objects that clusters refer to by name, kept current by polling. These are
@@ -36,6 +56,7 @@ export class PolledCache {
   readonly #entries = new Map<string, Entry>();
   #cancelPoll: (() => void) | undefined;
   #isStopped = false;
+  #polls = 0;
 
   constructor(options: PolledCacheOptions) {
     this.#options = options;
@@ -58,10 +79,9 @@ export class PolledCache {
     name: ObjectName,
   ): Promise<T | undefined> {
     const cached = this.#entries.get(entryKey(cluster, resource, name));
-    const object = cached === undefined ? await this.#fetch(resource, name) : cached.object;
-    if (cached === undefined) this.#store(cluster, resource, name, object);
-    else cached.usedMs = this.#options.clock.nowMs();
-    return object as T | undefined;
+    const entry = cached ?? this.#store(cluster, resource, name, await this.#fetch(resource, name));
+    entry.usedMs = this.#options.clock.nowMs();
+    return entry.object as T | undefined;
   }
 
   /** Rejects with ApiError, after which the next `get` reads the object again. */
@@ -85,6 +105,13 @@ export class PolledCache {
     for (const [key, entry] of this.#entries) if (entry.clusterKey === clusterKey) this.#entries.delete(key);
   }
 
+  /** Evicts the cluster's Secrets in other namespaces, except for these. */
+  retainForeignSecrets(cluster: DynamoCluster, names: readonly ObjectName[]): void {
+    const retained = new Set(names.map((name) => entryKey(cluster, RESOURCES.secrets, name)));
+    for (const [key, { isForeign, clusterKey }] of this.#entries)
+      if (isForeign && clusterKey === keyOf(cluster) && !retained.has(key)) this.#entries.delete(key);
+  }
+
   async #write<T extends KubernetesObject>(
     cluster: DynamoCluster,
     object: T,
@@ -102,15 +129,18 @@ export class PolledCache {
   }
 
   #store(cluster: DynamoCluster, resource: ResourceKind, name: ObjectName, object: Entry["object"]): Entry {
-    const clusterKey = `${cluster.metadata.namespace}/${cluster.metadata.name}`;
-    const entry = { clusterKey, resource, name, object, usedMs: this.#options.clock.nowMs() };
+    const isForeign = resource.kind === "Secret" && name.namespace !== cluster.metadata.namespace;
+    const usedMs = this.#options.clock.nowMs();
+    const entry = withObject({ clusterKey: keyOf(cluster), isForeign, resource, name, usedMs }, object);
     this.#entries.set(entryKey(cluster, resource, name), entry);
     return entry;
   }
 
   async #poll(): Promise<void> {
+    this.#polls += 1;
     for (const [key, entry] of Array.from(this.#entries)) {
       if (this.#isStopped) return;
+      if (entry.object instanceof OversizedSecret && this.#polls % OVERSIZED_POLL_PERIOD !== 0) continue;
       try {
         await this.#refresh(key, entry);
       } catch (error) {
@@ -126,7 +156,7 @@ export class PolledCache {
     // A write that finished in the meantime may be newer than this response.
     if (this.#entries.get(key) !== entry) return;
     if (object?.metadata?.resourceVersion === entry.object?.metadata?.resourceVersion) return;
-    this.#entries.set(key, { ...entry, object });
+    this.#entries.set(key, withObject(entry, object));
     this.#options.onChange(entry.clusterKey);
   }
 
@@ -136,6 +166,16 @@ export class PolledCache {
       throw error;
     });
   }
+}
+
+function withObject(entry: Omit<Entry, "object">, object: Entry["object"]): Entry {
+  const isOversized =
+    entry.isForeign && object !== undefined && JSON.stringify(object).length > MAX_FOREIGN_SECRET_BYTES;
+  return { ...entry, object: isOversized ? new OversizedSecret(object) : object };
+}
+
+function keyOf({ metadata }: DynamoCluster): string {
+  return `${metadata.namespace}/${metadata.name}`;
 }
 
 /** Includes the UID, so that a recreated cluster does not see what its predecessor read. */

@@ -228,6 +228,16 @@ describe("operator: users", () => {
     await harness.until("the other bucket is applied", () => readyOf("shop") === "the settings apply");
   });
 
+  it("rejects a team's oversized Secret until it shrinks", async () => {
+    const labels = { "dynamokv.io/user": "checkout" };
+    harness.writeSecret("till", "checkout", { password: "p".repeat(100_000) }, { labels });
+    createUser("till", "checkout");
+    await harness.until("the user has failed", () => reasonOf("till", "checkout") === "Failed");
+    expect(rules().users).to.have.keys("app");
+    harness.writeSecret("till", "checkout", { password: "p".repeat(32) });
+    await harness.until("the user is applied", () => reasonOf("till", "checkout") === "Applied");
+  });
+
   it("omits only the users that would make the nodes reject the entire ACL", async () => {
     createUserWithBuckets("umlauts", ["ä".repeat(200)]);
     for (let i = 10; i <= 25; i++) createUserWithBuckets(`wide-${i}`, manyBuckets);
