@@ -24,7 +24,8 @@ import { ReconcileError } from "./errors.ts";
  *
  * A rotation never presents a certificate that clients cannot verify:
  *
- * 1. Add the new root to `ca.crt`, and wait until the Secrets of all users have it.
+ * 1. Add the new root to `ca.crt`, and wait until the Secrets of all users have it. Those in other namespaces are
+ *    awaited for at most `tls.ca.overlapSeconds`, or a team could keep a leaked CA in use.
  * 2. Wait for `tls.ca.overlapSeconds`, during which applications load it.
  * 3. Replace `issuer.pem`, and wait until every node presents a certificate from it.
  * 4. Remove the old root from `ca.crt`.
@@ -52,8 +53,8 @@ interface CaState {
   /** The roots that clients trust, as PEM. */
   readonly bundle: string;
   readonly current: Issuer;
-  /** `distributedAtMs` is the Unix time at which all users' Secrets had its root. */
-  readonly next?: (Issuer & { readonly distributedAtMs?: number }) | undefined;
+  /** With the Unix times at which its root was added to the bundle, and at which the users' Secrets had it. */
+  readonly next?: (Issuer & { readonly addedAtMs: number; readonly distributedAtMs?: number }) | undefined;
   /** The bundle has roots that are to be removed once no node depends on them. */
   readonly hasOldRoots: boolean;
 }
@@ -158,16 +159,28 @@ export class CaReconciler {
     if (next === undefined || !isDesired(next)) {
       const issuer = provided ?? (await generateIssuer(cluster));
       const roots = new Set([...splitCertificates(bundle), rootOf(issuer)]);
-      const changed = { bundle: [...roots].join(""), current, next: issuer, hasOldRoots: true };
+      const changed = {
+        bundle: [...roots].join(""),
+        current,
+        next: { ...issuer, addedAtMs: Date.now() },
+        hasOldRoots: true,
+      };
       return { changed, progress: distributing("") };
     }
     // Clients already trust an intermediate CA that was renewed under the same root.
     const deadlineMs = rootOf(next) === rootOf(current) ? 0 : expiresAtMs(current) - SWITCH_MARGIN_MS;
     const { overlapSeconds = DEFAULT_OVERLAP_SECONDS } = cluster.spec.tls.ca ?? {};
-    const outdated = users?.secretsWithoutCa;
+    const lacking = users?.secretsWithoutCa;
+    const awaitsTeams = Date.now() < next.addedAtMs + overlapSeconds * 1_000;
+    const outdated = lacking?.filter(
+      (name) => awaitsTeams || name.startsWith(`${cluster.metadata.namespace}/`),
+    );
     // A Secret can lose the new CA again, or be created without it. The overlap then starts over.
     if (next.distributedAtMs !== undefined && outdated !== undefined && outdated.length > 0) {
-      const changed = { ...state, next: { pem: next.pem, generation: next.generation } };
+      const changed = {
+        ...state,
+        next: { pem: next.pem, generation: next.generation, addedAtMs: next.addedAtMs },
+      };
       return { changed, progress: distributing("") };
     }
     const switchAtMs = Math.min(deadlineMs, (next.distributedAtMs ?? Infinity) + overlapSeconds * 1_000);
@@ -177,8 +190,9 @@ export class CaReconciler {
         progress: { reason: "SwitchingNodes", message: "switching the nodes to the new CA" },
       };
     if (next.distributedAtMs !== undefined) {
+      const exceptions = lacking?.length ? ` except ${formatList(lacking)}` : "";
       const message =
-        `all Secrets have the new CA, and the nodes switch to it at ${new Date(switchAtMs).toISOString()}. ` +
+        `all Secrets${exceptions} have the new CA, and the nodes switch to it at ${new Date(switchAtMs).toISOString()}. ` +
         "Until then, restart the applications that read ca.crt only at startup. To switch earlier, lower " +
         "tls.ca.overlapSeconds";
       return { progress: { reason: "WaitingForApplications", message } };

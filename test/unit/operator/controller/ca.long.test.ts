@@ -26,15 +26,15 @@ describe("operator: the CA", () => {
   const issuer = (): string => harness.readSecret("shop", "demo-ca")!["issuer.pem"]!;
 
   /** Adds a user whose Secret is provided along with the cluster's current CA. */
-  function createUser(name: string, ownerReferences: readonly object[]): void {
+  function createUser(name: string, ownerReferences: readonly object[], namespace = "shop"): void {
     const texts = { password: "p".repeat(32), "ca.crt": roots().join("") };
-    harness.writeSecret("shop", name, texts, { labels: { "dynamokv.io/user": name }, ownerReferences });
+    harness.writeSecret(namespace, name, texts, { labels: { "dynamokv.io/user": name }, ownerReferences });
     const spec = {
-      cluster: { name: "demo" },
+      cluster: { name: "demo", namespace: "shop" },
       admin: "None",
       buckets: [{ name: "*", permissions: ["Read"] }],
     };
-    const metadata = { name, namespace: "shop" };
+    const metadata = { name, namespace };
     harness.api.objects.create({ apiVersion: "dynamokv.io/v1beta1", kind: "DynamoUser", metadata, spec });
   }
 
@@ -91,6 +91,18 @@ describe("operator: the CA", () => {
     expect(harness.readSecret("shop", "demo-app")).to.include({ password });
     expect(harness.api.objects.list("Pod").map(({ metadata }) => metadata.uid)).to.deep.equal(pods);
     expect(harness.events).to.not.include("QuorumLost").and.to.not.include("CertificateProblem");
+  });
+
+  it("waits for a Secret in another namespace no longer than the overlap", async () => {
+    await start();
+    createUser("synced", [{ kind: "ExternalSecret", name: "vault", uid: "1", controller: true }], "till");
+    const grants = [{ namespaces: ["till"], buckets: [{ name: "*", permissions: ["Read"] }] }];
+    harness.change({ access: { grants }, tls: { ca: { generation: 1 } } });
+    await harness.until("it waits for the team", () =>
+      harness.condition("CertificatesReady")!.message.includes("Waiting for till/synced."),
+    );
+    harness.change({ tls: { ca: { overlapSeconds: 0 } } });
+    await untilReason("SwitchingNodes");
   });
 
   it("stays the same if a rotation is canceled", async () => {
