@@ -9,6 +9,7 @@ import { latestRing } from "../observe/members.ts";
 import { buildNodeViews, type DeclaredBuckets, type ObservedState } from "../observe/state.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { type BucketPlan, findChangedBuckets, planBuckets, specBuckets } from "../resources/buckets.ts";
+import { covers, grantOf } from "../resources/grants.ts";
 import { type BucketResult, buildBucketStatus } from "../status/resource-status.ts";
 import { clusterKey } from "./errors.ts";
 import { writeStatuses } from "./status-writer.ts";
@@ -65,7 +66,7 @@ export class BucketReconciler {
     }
     for (const [namespace, atMs] of recoveredAtMs) if (atMs <= nowMs) recoveredAtMs.delete(namespace);
     if (applied !== undefined) history.applied = applied;
-    const plan = planBuckets(cluster, this.#list(key), applied ?? []);
+    const plan = planBuckets(cluster, this.#list(key), applied);
     for (const name of owners.keys()) if (!applied?.some((each) => each.name === name)) owners.delete(name);
     for (const { name } of specBuckets(cluster)) owners.delete(name);
     for (const { metadata, spec } of plan.accepted.keys())
@@ -73,8 +74,14 @@ export class BucketReconciler {
       else owners.set(spec.name, metadata.namespace);
     const settings = [...plan.accepted.values()];
     const pending = findChangedBuckets(applied ?? [], [...specBuckets(cluster), ...settings]);
-    const isThrottled = (name: string): boolean =>
-      (recoveredAtMs.get(owners.get(name) ?? "") ?? 0) - nowMs > (BURST_CHANGES - 1) * CHANGE_INTERVAL_MS;
+    const isThrottled = (name: string): boolean => {
+      const owner = owners.get(name) ?? "";
+      const debtMs = (recoveredAtMs.get(owner) ?? 0) - nowMs;
+      // Taking a grant away is not the team's change, and must not wait.
+      return (
+        debtMs > (BURST_CHANGES - 1) * CHANGE_INTERVAL_MS && covers(grantOf(cluster, owner).writable, name)
+      );
+    };
     return { ...plan, settings, isDeferred: pending.length > 0 && pending.every(isThrottled) };
   }
 

@@ -19,18 +19,23 @@ export interface BucketRejection {
 export interface BucketPlan {
   readonly accepted: ReadonlyMap<DynamoBucket, BucketSettings>;
   readonly rejected: ReadonlyMap<DynamoBucket, BucketRejection>;
-  /** By namespace, the names of its DynamoBuckets that have a quota, even if it is another declaration's. */
+  /**
+   * By namespace, the names of its DynamoBuckets for which the nodes enforce a quota, even if it is another
+   * declaration's. Those of `spec.buckets` are under ALL_NAMESPACES.
+   */
   readonly declared: ReadonlyMap<string, readonly string[]>;
 }
+
+export const ALL_NAMESPACES = "*";
 
 /** Keeps one team from taking all MAX_BUCKETS. The cluster's own namespace is exempt. */
 const MAX_BUCKETS_PER_NAMESPACE = 32;
 
-/** `applied` is what the nodes have now. */
+/** `applied` is what the nodes have now. If that is unknown, no user may lose Write because of it. */
 export function planBuckets(
   cluster: DynamoCluster,
   resources: readonly DynamoBucket[],
-  applied: readonly BucketSettings[],
+  applied: readonly BucketSettings[] | undefined,
 ): BucketPlan {
   const accepted = new Map<DynamoBucket, BucketSettings>();
   const rejected = new Map<DynamoBucket, BucketRejection>();
@@ -42,16 +47,22 @@ export function planBuckets(
     ...buckets.filter(isSettled),
     ...buckets.filter((bucket) => !isSettled(bucket)),
   ];
-  const appliedQuotas = new Map(applied.map(({ name, quotaBytes = Infinity }) => [name, quotaBytes]));
+  const appliedQuotas = new Map(applied?.map(({ name, quotaBytes = Infinity }) => [name, quotaBytes]));
   for (const [namespace, buckets] of byNamespace) {
     const isSettled = (bucket: DynamoBucket) => quotaOf(bucket) <= (appliedQuotas.get(bucket.spec.name) ?? 0);
     for (const [bucket, rejection] of checkGrant(cluster, namespace, settledFirst(buckets, isSettled)))
       rejected.set(bucket, rejection);
   }
   const granted = byAge.filter((bucket) => !rejected.has(bucket));
-  const withQuota = new Set(
-    specBuckets(cluster).flatMap(({ name, quotaBytes }) => (quotaBytes ? [name] : [])),
+  // A quota that is being changed still counts, unlike the one that a bucket has only to be measured.
+  const isEnforced = (name: string, quotaBytes: number): boolean => {
+    const current = appliedQuotas.get(name) ?? Infinity;
+    return applied === undefined || current === quotaBytes || current < parseQuantity(MAX_QUOTA);
+  };
+  const shared = specBuckets(cluster).flatMap(({ name, quotaBytes }) =>
+    quotaBytes !== undefined && isEnforced(name, quotaBytes) ? [name] : [],
   );
+  const withQuota = new Set(shared);
   const winners = new Map(specBuckets(cluster).map(({ name }) => [name, "spec.buckets of the cluster"]));
   let free = MAX_BUCKETS - winners.size;
   for (const bucket of settledFirst(granted, ({ spec }) => appliedQuotas.has(spec.name))) {
@@ -68,11 +79,11 @@ export function planBuckets(
       // Nodes measure only the buckets that have a quota.
       accepted.set(bucket, { ...settings, quotaBytes: quotaOf(bucket) });
       winners.set(spec.name, `DynamoBucket ${metadata.namespace}/${metadata.name}`);
-      if (quota !== undefined) withQuota.add(spec.name);
+      if (quota !== undefined && isEnforced(spec.name, quotaOf(bucket))) withQuota.add(spec.name);
       free -= 1;
     }
   }
-  const declared = new Map<string, string[]>();
+  const declared = new Map([[ALL_NAMESPACES, shared]]);
   for (const { metadata, spec } of granted.filter((bucket) => withQuota.has(bucket.spec.name)))
     declared.set(metadata.namespace, [...(declared.get(metadata.namespace) ?? []), spec.name]);
   return { accepted, rejected, declared };

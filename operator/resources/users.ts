@@ -5,7 +5,7 @@ import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
 import { CLUSTER_LABEL, USER_LABEL } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoUser } from "../api/v1beta1/user.ts";
-import { type BucketPlan, specBuckets } from "./buckets.ts";
+import { ALL_NAMESPACES, type BucketPlan } from "./buckets.ts";
 import { containsPattern, covers, grantOf } from "./grants.ts";
 import {
   appSecretName,
@@ -90,7 +90,7 @@ function permissionsOf(
   const { unlimited } = grantOf(cluster, namespace);
   const candidates = [
     ...unlimited,
-    ...specBuckets(cluster).flatMap(({ name, quotaBytes }) => (quotaBytes === undefined ? [] : [name])),
+    ...(declared.get(ALL_NAMESPACES) ?? []),
     ...(declared.get(namespace) ?? []),
   ];
   const writableIn = (pattern: string): string[] =>
@@ -259,7 +259,8 @@ const PASSWORDS_BYTES = 210;
 /**
  * Finds the users that must be omitted from the ACL, with a reason for each: administrators from other
  * namespaces, and users that would make the nodes reject the entire ACL and so block the changes of all others.
- * Users that are already in the ACL take precedence, unless they outgrow the remaining space.
+ * The cluster's own namespace takes precedence, so that its owner can always add an administrator. After that, users
+ * that are already in the ACL do, unless they outgrow the remaining space.
  */
 export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
   const rejections = new Map<ClusterUser, string>();
@@ -305,12 +306,13 @@ const ACL_FULL =
   "the cluster's ACL has reached its size limit. Delete some users or permissions, or cover several " +
   "buckets with one `*` pattern";
 
-/** Sort key: users with a Secret and unchanged permissions, then those with changed ones, then the rest. */
-function sortKey({ resource, name }: ClusterUser): string {
+/** The groups are users with a Secret and unchanged permissions, then those with changed ones, then the rest. */
+function sortKey(user: ClusterUser): string {
+  const { resource, name } = user;
   if (resource === undefined) return "";
   const { metadata, status } = resource;
   const group = status?.binding === undefined ? 2 : status.observedGeneration === metadata.generation ? 0 : 1;
-  return `${group} ${metadata.creationTimestamp} ${name}`;
+  return `${isInClusterNamespace(user) ? 0 : 1} ${group} ${metadata.creationTimestamp} ${name}`;
 }
 
 function byteLength(text: string): number {

@@ -92,10 +92,10 @@ describe("kubernetes: two teams on one cluster", function () {
         ttlSeconds: 1_800,
         quota: "1Gi",
       });
+      await team.untilReason("dynamobucket/sessions", "Applied");
       await team.declare("DynamoUser", "web", {
         buckets: [{ name: `${team.name}.*`, permissions: READ_WRITE }],
       });
-      await team.untilReason("dynamobucket/sessions", "Applied");
       await team.application.start({ binding: "web" });
       const key = `${sessions(team)}/ada`;
       expect(await team.send(`PUT ${key}`, `GET ${key}`, `PUT ${team.name}.undeclared/a`)).to.deep.equal([

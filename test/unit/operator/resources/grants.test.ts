@@ -72,7 +72,7 @@ describe("operator: a grant", () => {
       bucket("till", "x.large", "9Gi"),
       bucket("web", "x.other", "1Gi"),
     ];
-    const { declared } = planBuckets(cluster, buckets, []);
+    const { declared } = planBuckets(cluster, buckets, undefined);
     const [wide, narrow] = clusterUsers(cluster, [user("till", "x.*"), user("till", "x.large")], declared);
     expect(wide!.buckets.map(({ name, permissions: list }) => `${name} ${list.join()}`)).to.deep.equal([
       "x.* read",
@@ -84,6 +84,32 @@ describe("operator: a grant", () => {
       buckets: [{ name: "x.large", permissions: ["read"] }],
       undeclared: ["x.large"],
     });
+  });
+
+  it("with a quota gives Write only once the nodes enforce one, and keeps it while that changes", () => {
+    const cluster = clusterWith([grant(["till"], "x.*", "5Gi")], {
+      buckets: [{ name: "x.fixed", quota: 1 }],
+    });
+    const writable = (quotaBytes?: number): string[] => {
+      const applied =
+        quotaBytes === undefined ? [] : ["x.fixed", "x.own"].map((name) => ({ name, quotaBytes }));
+      const { declared } = planBuckets(cluster, [bucket("till", "x.own", "1Gi")], applied);
+      return clusterUsers(cluster, [user("till", "x.*")], declared)[0]!
+        .buckets.slice(1)
+        .map(({ name }) => name);
+    };
+    expect(writable()).to.deep.equal([]);
+    expect(writable(2 ** 50), "only measured").to.deep.equal([]);
+    expect(writable(2 * GIB)).to.deep.equal(["x.fixed", "x.own"]);
+  });
+
+  it("leaves room in the ACL for the cluster's owner, however many namespaces fill it", () => {
+    const cluster = clusterWith([grant(["*"], "teams.$(NAMESPACE).*")]);
+    const flood = Array.from({ length: 4_000 }, (_, i) => user(`t${i % 50}`, `teams.t${i % 50}.*`));
+    const users = clusterUsers(cluster, [...flood, user("shop", "x".repeat(200))]);
+    const rejected = findRejectedUsers(users);
+    expect([...rejected.values()].join()).to.include("reached its size limit");
+    expect(rejected.has(users.at(-1)!)).to.equal(false);
   });
 
   it("leaves room in the ACL for others, however many users a namespace creates", () => {

@@ -63,8 +63,10 @@ export class Teams {
     const rules = checkAccessRules(this.#model.ring.rules);
     const access = new Access(rules);
     const hasQuota = cluster.spec.access.grants![0]!.quota !== undefined;
+    const { buckets = [] } = latestRing([...this.#model.ring.processes.values()]) ?? {};
     const declared = this.#model.objects
       .list("DynamoBucket")
+      .filter(({ spec }) => buckets.some(({ name, quotaBytes }) => name === spec!["name"] && quotaBytes))
       .map(({ metadata, spec }) => `${metadata.namespace} ${String(spec!["name"])}`);
     for (const { metadata } of this.#model.objects.list("DynamoUser")) {
       const user = `${metadata.name}.${metadata.namespace}`;
