@@ -59,8 +59,7 @@ export class VolumeHosts {
 
   /** Finds the volumes whose hosts the desired pod template excludes, by PVC. Rejects with ApiError. */
   async findStranded(observed: ObservedState): Promise<ReadonlyMap<string, Stranding>> {
-    const stranded = new Map<string, Stranding>();
-    const hasTargetBySet = new Map<string, boolean>();
+    const pinned: { claim: string; set: string; host: string; isStranded: boolean }[] = [];
     for (const { pod, object, claim } of buildNodeViews(observed, expectedPods(observed))) {
       const set = pod.slice(0, pod.lastIndexOf("-"));
       const desired = observed.templates.get(set)?.template.spec;
@@ -70,21 +69,29 @@ export class VolumeHosts {
         object?.spec?.nodeName !== undefined && computeDigest(hostRequirements(object.spec)) === required;
       if (isPlaced || required === computeDigest({})) continue;
       const hosts = (await this.#hostsOf(claim)) ?? [];
-      if (hosts.length === 0 || hosts.some((host) => matchesHost(desired, host))) continue;
-      const hasTarget = hasTargetBySet.get(set) ?? (await this.#hasHostFor(desired));
-      hasTargetBySet.set(set, hasTarget);
-      stranded.set(claim.metadata!.name!, { host: hosts[0]!.metadata!.name!, hasTarget });
+      if (hosts.length === 0) continue;
+      const isStranded = !hosts.some((host) => matchesHost(desired, host));
+      pinned.push({ claim: claim.metadata!.name!, set, host: hosts[0]!.metadata!.name!, isStranded });
+    }
+    const stranded = new Map<string, Stranding>();
+    for (const [set, { template }] of observed.templates) {
+      const volumes = pinned.filter((volume) => volume.set === set);
+      if (!volumes.some(({ isStranded }) => isStranded)) continue;
+      const acceptingHosts = await this.#countHostsFor(template.spec!);
+      const currentHosts = new Set(volumes.map(({ host }) => host)).size;
+      for (const { claim, host, isStranded } of volumes)
+        if (isStranded) stranded.set(claim, { host, acceptingHosts, currentHosts });
     }
     return stranded;
   }
 
-  async #hasHostFor(pod: V1PodSpec): Promise<boolean> {
+  async #countHostsFor(pod: V1PodSpec): Promise<number> {
     const labels = Object.entries(pod.nodeSelector ?? {}).map(([key, value]) => `${key}=${value}`);
     try {
       const hosts = await this.#client.list<V1Node>(RESOURCES.hosts, { labels: labels.join() });
-      return hosts.some((host) => acceptsNewPod(pod, host));
+      return hosts.filter((host) => acceptsNewPod(pod, host)).length;
     } catch (error) {
-      if (isRejected(error)) return false;
+      if (isRejected(error)) return 0;
       throw error;
     }
   }

@@ -1,4 +1,4 @@
-import type { KubernetesObject, V1Pod, V1Secret } from "@kubernetes/client-node";
+import type { KubernetesObject, V1Pod, V1Secret, V1StorageClass } from "@kubernetes/client-node";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
@@ -24,7 +24,7 @@ import { INDEPENDENT_STEPS, isPaused, nextStep } from "../plan/next-step.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { leaveToPreview } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
-import { hasOtherClass } from "../plan/volumes.ts";
+import { findLaggingClaims, hasOtherClass } from "../plan/volumes.ts";
 import { initialRestore } from "../resources/jobs.ts";
 import {
   allShares,
@@ -261,6 +261,7 @@ export class Reconciler {
     const podCreationErrors = await this.#eventReader.findCreationErrors(state);
     const warnings = await this.#eventReader.findNodeWarnings(state);
     const isClassMissing = await this.#isClassMissing(state);
+    const undersizedClaims = await this.#findUndersized(state);
     const hostZones = await this.#hostZones.find(state);
     const backups = await this.#backups.observe(state);
     const declaredBuckets = this.#buckets.plan(state);
@@ -283,6 +284,7 @@ export class Reconciler {
         certificates,
         warnings,
         isClassMissing,
+        undersizedClaims,
         hostZones,
         ...backups,
       },
@@ -376,6 +378,26 @@ export class Reconciler {
       if (isRejected(error)) return false;
       throw error;
     }
+  }
+
+  /** With watchNamespaces the operator cannot read the classes, so it finds nothing. */
+  async #findUndersized(state: ObservedState): Promise<readonly string[]> {
+    const undersized: string[] = [];
+    for (const { metadata, spec } of findLaggingClaims(state)) {
+      if (!spec?.storageClassName) continue;
+      const name = { namespace: "", name: spec.storageClassName };
+      try {
+        const found = await this.#deps.polled.get<V1StorageClass>(
+          state.cluster,
+          RESOURCES.storageClasses,
+          name,
+        );
+        if (found !== undefined && found.allowVolumeExpansion !== true) undersized.push(metadata!.name!);
+      } catch (error) {
+        if (!isRejected(error)) throw error;
+      }
+    }
+    return undersized;
   }
 
   async #execute(

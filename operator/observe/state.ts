@@ -51,6 +51,8 @@ export interface ObservedState {
   readonly warnings?: Warnings;
   /** Some volumes must move to `storage.className`, but no such StorageClass exists. */
   readonly isClassMissing?: boolean;
+  /** PVCs that must be replaced to reach `storage.size`, because their class does not allow expansion. */
+  readonly undersizedClaims?: readonly string[];
   /** One report per running pod. Pods without an IP address have none. */
   readonly reports: readonly NodeReport[];
   /** The operator could not read the cluster's Secrets, so it cannot query the nodes. */
@@ -107,8 +109,10 @@ export interface ObservedState {
 
 export interface Stranding {
   readonly host: string;
-  /** Some other host would accept the pod. */
-  readonly hasTarget: boolean;
+  /** How many hosts would accept the pod. */
+  readonly acceptingHosts: number;
+  /** How many hosts have the volumes of the StatefulSet's pods that have yet to get the new placement. */
+  readonly currentHosts: number;
 }
 
 /** What the DynamoBuckets add to `spec.buckets` (operator/controller/buckets.ts). */

@@ -2,20 +2,21 @@ import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
 import { latestRing } from "../observe/members.ts";
 import { describeUnhealthy, type NodeView, type ObservedState } from "../observe/state.ts";
-import { podNames } from "../resources/metadata.ts";
 import { desiredStorage, storageOf } from "../resources/statefulset.ts";
 import { findTemplateBlocker, findTrial } from "./canary.ts";
-import { explainReplicationRisk, explainShortage, usedBytes } from "./data-safety.ts";
+import { explainReplicationRisk } from "./data-safety.ts";
 import { isOutdated } from "./pods.ts";
 import { findRestartBlocker, findUnsyncedPeer } from "./rollout.ts";
 import type { Step } from "./step.ts";
 import {
   explainHeldInPlace,
   explainIrreplaceable,
+  explainRejection,
   findStranding,
   formatClass,
   hasOtherClass,
-  isOversized,
+  hasOtherSize,
+  nodesToMove,
 } from "./volumes.ts";
 
 /**
@@ -35,7 +36,7 @@ export function migrationStep(observed: ObservedState, nodes: readonly NodeView[
   const [first] = remaining;
   if (first === undefined || ring === undefined) return undefined;
   const target = describeTarget(observed, remaining);
-  const rejection = explainIrreplaceable(observed, nodes) ?? explainRejection(observed, remaining);
+  const rejection = explainIrreplaceable(observed, nodes) ?? explainRejection(observed, nodes);
   if (rejection !== undefined) return refusalStep(`the volumes cannot move to ${target}: ${rejection}`);
   const operation = { type: "VolumeMigration", message: `${remaining.length} remaining` };
   const blocker = (node: NodeView) => findBlocker(node, { observed, nodes, ring });
@@ -76,20 +77,6 @@ function refusalStep(message: string): Step {
   return { kind: "wait", reason: "MigrationRefused", message, afterMs: 10_000 };
 }
 
-/** A node that is about to leave the ring keeps its volume until then. */
-export function nodesToMove(observed: ObservedState, nodes: readonly NodeView[]): readonly NodeView[] {
-  const { cluster } = observed;
-  const desired = podNames(cluster);
-  return nodes.filter(
-    (node) =>
-      node.claim !== undefined &&
-      desired.includes(node.pod) &&
-      (hasOtherClass(node.claim, cluster) ||
-        isOversized(node.claim, cluster) ||
-        findStranding(observed, node) !== undefined),
-  );
-}
-
 /** Where these nodes are moving to, as a noun phrase. */
 export function describeTarget(observed: ObservedState, moving: readonly NodeView[]): string {
   const { cluster } = observed;
@@ -98,29 +85,9 @@ export function describeTarget(observed: ObservedState, moving: readonly NodeVie
     ...(moving.some(({ claim }) => hasOtherClass(claim!, cluster))
       ? [`StorageClass ${formatClass(className)}`]
       : []),
-    ...(moving.some(({ claim }) => isOversized(claim!, cluster)) ? [`a size of ${size}`] : []),
+    ...(moving.some(({ claim }) => hasOtherSize(claim!, observed)) ? [`a size of ${size}`] : []),
     ...(moving.some((node) => findStranding(observed, node) !== undefined) ? ["other hosts"] : []),
   ].join(" and ");
-}
-
-/** What a file system leaves of a volume, after its own structures and the blocks that it reserves for root. */
-const USABLE_RATIO = 0.9;
-
-/** Checks all remaining nodes, so that a move does not begin unless it can end. */
-function explainRejection(
-  { cluster, isClassMissing }: ObservedState,
-  moving: readonly NodeView[],
-): string | undefined {
-  const { className, size } = desiredStorage(cluster);
-  // A template with a missing value also yields an empty name, which must not cost a replica.
-  if (className === "")
-    return "nothing would provision a new volume. Revert the change, or restore a backup into a new cluster";
-  if (isClassMissing === true) return "it does not exist. Create it or correct storage.className";
-  const shortage = moving
-    .filter(({ claim }) => parseQuantity(claim!.status?.capacity?.["storage"] ?? "") > parseQuantity(size))
-    .map((node) => explainShortage(node.pod, usedBytes(node), USABLE_RATIO * parseQuantity(size)))
-    .find(Boolean);
-  return shortage && `${shortage}. Increase storage.size, delete data or add nodes`;
 }
 
 /** Why this node's volume cannot be replaced now, as a sentence. Undefined if it can. */

@@ -59,7 +59,7 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
     hibernationStep(observed, nodes) ??
     mismatchStep(observed, nodes) ??
     brokenPodStep(observed, nodes) ??
-    unlessFailed(volumeStep(observed)) ??
+    unlessFailed(volumeStep(observed, nodes)) ??
     remountStep(observed, nodes);
   if (repair !== undefined) return repair;
   const conflict = findRingConflict(nodes);

@@ -1,7 +1,7 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import type { DynamoClusterSpec } from "../api/v1beta1/cluster.ts";
+import type { DynamoCluster, DynamoClusterSpec } from "../api/v1beta1/cluster.ts";
 import { latestRing, type NodeMembership, resolveMemberships } from "../observe/members.ts";
 import {
   isDecommissioned,
@@ -25,7 +25,7 @@ import {
   scaleStatefulSetStep,
 } from "./pods.ts";
 import type { SizeChange, Step } from "./step.ts";
-import { isChangeStuck, isNodeClaim, explainLoss } from "./volumes.ts";
+import { isChangeStuck, isNodeClaim, isOversized, explainLoss } from "./volumes.ts";
 
 /**
  * Scales the ring to the desired size, one step at a time. Each step depends only on the observed state, so
@@ -439,7 +439,7 @@ function findCapacityBlocker(
   const type = planSizeChange(observed, scalingNodes, ring)?.type;
   const message =
     type === "join"
-      ? checkMoveCapacity(scalingNodes, cluster.spec)
+      ? checkMoveCapacity(scalingNodes, cluster)
       : type && preview && checkCapacity(scalingNodes, preview);
   return message === undefined ? undefined : { reason: "InsufficientCapacity", message };
 }
@@ -541,19 +541,27 @@ function findUnresponsiveLeaver(
 }
 
 /**
- * Why the nodes that join in place of others cannot store their share of the data, as when the volumes shrink in the
- * same edit. They would fill up while the writes already depend on them.
+ * Why the nodes that join in place of others, or with smaller volumes, cannot store their share of the data. They
+ * would fill up while the writes already depend on them.
  */
-function checkMoveCapacity(
-  scalingNodes: readonly ScalingNode[],
-  { size }: DynamoClusterSpec,
-): string | undefined {
+function checkMoveCapacity(scalingNodes: readonly ScalingNode[], cluster: DynamoCluster): string | undefined {
   const members = scalingNodes.filter(({ membership }) => membership === "member");
-  if (members.every(({ isDesired }) => isDesired)) return undefined;
-  const bytes = members.reduce((sum, { node }) => sum + usedBytes(node), 0) / size;
+  const isStaying = ({ isDesired, node: { claim } }: ScalingNode): boolean =>
+    isDesired && (claim === undefined || !isOversized(claim, cluster));
+  if (members.every(isStaying)) return undefined;
+  const { size, replication } = cluster.spec;
+  const shares = zoneShares(cluster);
+  const total = members.reduce((sum, { node }) => sum + usedBytes(node), 0);
+  // Replicas are spread over the zones first, so the nodes of a small zone get more. The join's own plan would not
+  // do, because it still counts the nodes that leave afterwards.
+  const zoneBytes = total / Math.max(shares.length, replication.factor);
+  const bytesIn = (set: string): number =>
+    Math.max(total / size, zoneBytes / shares.find(({ statefulSet }) => statefulSet === set)!.nodes);
   const shortage = scalingNodes
     .filter(({ membership, isDesired }) => membership === "unjoined" && isDesired)
-    .map(({ node }) => explainShortage(node.pod, bytes, node.report!.status.storage.volumeFreeBytes))
+    .map(({ node, statefulSet }) =>
+      explainShortage(node.pod, bytesIn(statefulSet), node.report!.status.storage.volumeFreeBytes),
+    )
     .find(Boolean);
   return shortage && `${shortage}. Increase storage.size`;
 }

@@ -11,6 +11,7 @@ import {
   resolveMemberships,
 } from "../observe/members.ts";
 import {
+  buildNodeViews,
   isUnbound,
   type NodeView,
   type ObservedState,
@@ -18,15 +19,17 @@ import {
   quorumsInUse,
   type Stranding,
 } from "../observe/state.ts";
-import { claimName, inheritedPatch } from "../resources/metadata.ts";
+import { claimName, inheritedPatch, podNames } from "../resources/metadata.ts";
 import { type Storage, storageHash, storageOf, desiredStorage } from "../resources/statefulset.ts";
 import {
   decisionRequired,
   discardVolumesCommand,
   hasSingleReplica,
   explainReplicationRisk,
+  explainShortage,
+  usedBytes,
 } from "./data-safety.ts";
-import { isOutdated } from "./pods.ts";
+import { expectedPods, isOutdated } from "./pods.ts";
 import type { Step } from "./step.ts";
 
 /** Steps that expand volumes and replace lost ones. */
@@ -39,7 +42,7 @@ import type { Step } from "./step.ts";
  * This precedes every step that waits for health, because only expansion can make a node with a full disk
  * healthy. If the requested size cannot be provisioned, the user lowers it and the same two stages follow.
  */
-export function volumeStep(observed: ObservedState): Step | undefined {
+export function volumeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const { cluster, claims, statefulSets } = observed;
   const storage = desiredStorage(cluster);
   const desired = storage.size;
@@ -50,7 +53,7 @@ export function volumeStep(observed: ObservedState): Step | undefined {
     // Kubernetes does not allow changing an unbound PVC. See `unboundClaimStep`.
     if (isUnbound(claim) || claim.status?.phase === "Pending") continue;
     // It is about to be replaced, and its class may not support expansion.
-    if (hasOtherClass(claim, cluster)) continue;
+    if (hasOtherClass(claim, cluster) || observed.undersizedClaims?.includes(name) === true) continue;
     const isTooSmall = parseQuantity(requested) < parseQuantity(desired);
     if (!isTooSmall && !canReduceRequest(claim, desired)) continue;
     return {
@@ -62,6 +65,11 @@ export function volumeStep(observed: ObservedState): Step | undefined {
       event: { type: "Normal", reason: "VolumeResizing" },
     };
   }
+  // A node that is added, or loses its volume, must not get one that the others refuse to move to. Whether they do
+  // is unknown while none responds.
+  const isFitUnknown =
+    nodes.every(({ report }) => report === undefined) && claims.some((claim) => isOversized(claim, cluster));
+  if (isFitUnknown || explainRejection(observed, nodes) !== undefined) return undefined;
   for (const set of statefulSets) {
     const requested = storageOf(set);
     if (requested === undefined) continue;
@@ -131,6 +139,73 @@ export function isOversized(
   return sizes.every((size = "") => parseQuantity(size) > parseQuantity(desiredStorage(cluster).size));
 }
 
+/** Whether only a new volume can have `storage.size`. */
+export function hasOtherSize(claim: V1PersistentVolumeClaim, observed: ObservedState): boolean {
+  return (
+    isOversized(claim, observed.cluster) ||
+    observed.undersizedClaims?.includes(claim.metadata!.name!) === true
+  );
+}
+
+/**
+ * The PVCs that request less than `storage.size` although another node has a volume of that size and class, as when a
+ * move to smaller volumes is reverted. Without such a volume, the size may be a mistake that would cost a replica.
+ */
+export function findLaggingClaims(observed: ObservedState): readonly V1PersistentVolumeClaim[] {
+  const desired = parseQuantity(desiredStorage(observed.cluster).size);
+  const bound = observed.claims.filter(
+    (claim) => !isUnbound(claim) && isNodeClaim(claim.metadata!.name!, observed),
+  );
+  const provenClasses = bound
+    .filter(({ status }) => parseQuantity(status?.capacity?.["storage"] ?? "") >= desired)
+    .map(({ spec }) => spec!.storageClassName);
+  return bound.filter(
+    ({ spec, status }) =>
+      [spec!.resources?.requests, status?.capacity].every(
+        (size) => parseQuantity(size?.["storage"] ?? "") < desired,
+      ) && provenClasses.includes(spec!.storageClassName),
+  );
+}
+
+/** A node that is about to leave the ring keeps its volume until then. */
+export function nodesToMove(observed: ObservedState, nodes: readonly NodeView[]): readonly NodeView[] {
+  const { cluster } = observed;
+  const desired = podNames(cluster);
+  return nodes.filter(
+    (node) =>
+      node.claim !== undefined &&
+      desired.includes(node.pod) &&
+      (hasOtherClass(node.claim, cluster) ||
+        hasOtherSize(node.claim, observed) ||
+        findStranding(observed, node) !== undefined),
+  );
+}
+
+/** What a file system leaves of a volume, after its own structures and the blocks that it reserves for root. */
+const USABLE_RATIO = 0.9;
+
+/**
+ * Why the volumes that the spec asks for cannot take the place of the present ones, as a clause and a remedy. It checks
+ * all remaining nodes, so that a move does not begin unless it can end.
+ */
+export function explainRejection(observed: ObservedState, nodes: readonly NodeView[]): string | undefined {
+  const moving = nodesToMove(observed, nodes);
+  if (moving.length === 0) return undefined;
+  const { className, size } = desiredStorage(observed.cluster);
+  // A template with a missing value also yields an empty name, which must not cost a replica.
+  if (className === "")
+    return "nothing would provision a new volume. Revert the change, or restore a backup into a new cluster";
+  if (observed.isClassMissing === true)
+    return "the class cannot be used, because it does not exist. Create it or correct storage.className";
+  // A node that does not respond may hold as much as any other.
+  const bytesOf = (node: NodeView): number => Math.max(...(node.report ? [node] : nodes).map(usedBytes));
+  const shortage = moving
+    .filter(({ claim }) => parseQuantity(claim!.status?.capacity?.["storage"] ?? "") > parseQuantity(size))
+    .map((node) => explainShortage(node.pod, bytesOf(node), USABLE_RATIO * parseQuantity(size)))
+    .find(Boolean);
+  return shortage && `${shortage}. Increase storage.size, delete data or add nodes`;
+}
+
 /** Undefined if the node's pod could run with the desired template where its volume is. */
 export function findStranding({ strandedClaims }: ObservedState, { claim }: NodeView): Stranding | undefined {
   return strandedClaims?.get(claim?.metadata?.name ?? "");
@@ -158,17 +233,27 @@ export function explainHeldInPlace(
   if (stranding === undefined) return undefined;
   if (latestRing(nodes) === undefined)
     return "no member is running that could refill a new one. Revert pod.nodeSelector and pod.affinity for now";
-  if (!stranding.hasTarget)
-    return "no other host accepts the pod. Correct pod.nodeSelector, pod.affinity or pod.tolerations, or add a host";
   const { metadata, spec } = observed.cluster;
   const patch = JSON.stringify({ spec: { storage: { whenUnschedulable: "Replace" } } });
   const command = `kubectl -n ${metadata.namespace} patch dyn ${metadata.name} --type=merge -p '${patch}'`;
   return (
+    explainHostShortage(stranding) ??
     explainIrreplaceable(observed, nodes) ??
+    explainRejection(observed, nodes) ??
     (spec.storage.whenUnschedulable === "Replace"
       ? undefined
       : `storage.whenUnschedulable is Wait. Revert the change, or replace the volumes one at a time with \`${command}\``)
   );
+}
+
+/** Pods that fit on fewer hosts make no autoscaler add one, and their new volumes would then pin them together. */
+function explainHostShortage({ acceptingHosts, currentHosts }: Stranding): string | undefined {
+  if (acceptingHosts >= currentHosts) return undefined;
+  const cause =
+    acceptingHosts === 0
+      ? "no other host accepts the pod"
+      : `the volumes on ${currentHosts} hosts would have to share the ${acceptingHosts} that can take the pod`;
+  return `${cause}. Correct pod.nodeSelector, pod.affinity or pod.tolerations, or add ${currentHosts - acceptingHosts} more`;
 }
 
 /**
@@ -176,12 +261,15 @@ export function explainHeldInPlace(
  * Its volume then counts as lost, unless no node has the ring, and so none could refill another.
  */
 function isDisplaced(observed: ObservedState, node: NodeView): boolean {
+  const stranding = findStranding(observed, node);
   return (
     observed.cluster.spec.storage.whenUnschedulable === "Replace" &&
-    findStranding(observed, node)?.hasTarget === true &&
+    stranding !== undefined &&
+    explainHostShortage(stranding) === undefined &&
     node.problem?.reason === "Unschedulable" &&
     !isOutdated(node, observed) &&
-    observed.reports.some((report) => report.responded && report.ring !== undefined)
+    observed.reports.some((report) => report.responded && report.ring !== undefined) &&
+    explainRejection(observed, buildNodeViews(observed, expectedPods(observed))) === undefined
   );
 }
 

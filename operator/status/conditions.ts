@@ -10,10 +10,10 @@ import {
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
-import { describeTarget, nodesToMove } from "../plan/migration.ts";
+import { describeTarget } from "../plan/migration.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
 import type { StepReason } from "../plan/step.ts";
-import { needsRemount } from "../plan/volumes.ts";
+import { needsRemount, nodesToMove } from "../plan/volumes.ts";
 import { findChangedBuckets, specBuckets } from "../resources/buckets.ts";
 import { allShares, caSecretName, claimName, ordinalIn, podNames } from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";

@@ -5,6 +5,7 @@ import {
   getPinnedHosts,
   lastCreationError,
   lastingWarning,
+  VolumeHosts,
 } from "../../../../operator/controller/diagnose.ts";
 import type { KubeClient } from "../../../../operator/kube/client.ts";
 import { makeCluster, makeObservedState } from "../observed-cluster.ts";
@@ -30,6 +31,35 @@ describe("operator: getPinnedHosts", () => {
     expect(
       getPinnedHosts(volumeWith([{ key: "kubernetes.io/hostname", operator: "NotIn", values: ["a"] }])),
     ).to.deep.equal([]);
+  });
+});
+
+describe("operator: VolumeHosts", () => {
+  /** `volumes` has the host of each node's volume, and `pool` the hosts that the spec selects. */
+  async function findStranded(volumes: readonly string[], pool: readonly string[]) {
+    const key = "kubernetes.io/hostname";
+    const host = (name: string) => ({
+      metadata: { name, labels: { pool: pool.includes(name) ? "new" : "old" } },
+    });
+    const client = {
+      get: async (_: unknown, { name }: { name: string }) => {
+        const matchExpressions = [{ key, operator: "In", values: [volumes[Number(name.at(-1))]] }];
+        return { spec: { nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions }] } } } };
+      },
+      list: async (_: unknown, { labels }: { labels: string }) =>
+        (labels === "pool=new" ? pool : [labels.slice(key.length + 1)]).map(host),
+    };
+    const observed = makeObservedState(makeCluster({ pod: { nodeSelector: { pool: "new" } } }));
+    return [...(await new VolumeHosts(client as unknown as KubeClient).findStranded(observed)).values()];
+  }
+
+  it("counts the hosts that have the volumes, and those that would take the pods", async () => {
+    expect(await findStranded(["a", "b", "c"], ["b", "c"])).to.deep.equal([
+      { host: "a", acceptingHosts: 2, currentHosts: 3 },
+    ]);
+    expect(await findStranded(["a", "a", "a"], ["b", "c"])).to.deep.equal(
+      [0, 1, 2].map(() => ({ host: "a", acceptingHosts: 2, currentHosts: 1 })),
+    );
   });
 });
 

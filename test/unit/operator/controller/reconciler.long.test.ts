@@ -234,6 +234,28 @@ describe("operator: reconcile", () => {
     });
   }
 
+  it("replaces a volume that is smaller than the others if its class does not allow expansion", async () => {
+    const { objects } = harness.api;
+    objects.create({
+      apiVersion: "storage.k8s.io/v1",
+      kind: "StorageClass",
+      metadata: { namespace: "", name: "local" },
+    });
+    harness.create({
+      storage: { size: "10Gi", className: "local", reclaimPolicy: "Retain", whenScaled: "Delete" },
+    });
+    await harness.startOperator();
+    await harness.untilReady();
+    const claim = () => objects.find("PersistentVolumeClaim", "shop", "data-demo-0");
+    const { uid } = claim()!.metadata;
+    const small = { storage: "5Gi" };
+    Object.assign(claim()!.status!, { capacity: small });
+    objects.mergePatch("PersistentVolumeClaim", "shop", "data-demo-0", {
+      spec: { resources: { requests: small } },
+    });
+    await harness.until("the volume is replaced", () => claim()?.metadata.uid !== uid);
+  });
+
   it("continues other steps and reports the error if the storage class does not support expansion", async () => {
     harness.create();
     await harness.startOperator();

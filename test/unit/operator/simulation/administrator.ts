@@ -47,11 +47,14 @@ export class Administrator {
     const restoreFrom = random.chance(0.2) ? { restoreFrom: { volumeClaim: "backups" } } : {};
     this.#valid = { ...makeCluster({ ...layout, ...restoreFrom, image: "dynamokv:0" }).spec };
     for (const name of ["standard", "fast"])
-      model.create("StorageClass", { metadata: { namespace: "", name } });
+      model.create("StorageClass", { metadata: { namespace: "", name }, allowVolumeExpansion: true });
     for (const pool of POOLS)
       for (const zone of "abcdef") {
         const labels = { pool, [TOPOLOGY_ZONE_LABEL]: zone };
-        model.create("Node", { metadata: { namespace: "", name: `spare-${pool}-${zone}`, labels } });
+        for (const index of [0, 1, 2])
+          model.create("Node", {
+            metadata: { namespace: "", name: `spare-${pool}-${zone}-${index}`, labels },
+          });
       }
   }
 
