@@ -103,7 +103,7 @@ function findLostMember(
 
 /**
  * Identifies the lost member by elimination, for when no node remembers its address, as after a power outage.
- * This requires that every pod responds, exactly one member is missing and it is in the same zone, and no other
+ * This requires that every pod with a volume responds, exactly one member is missing and it is in the same zone, and no other
  * volume exists on which that member could come back. New nodes are all empty, so the first one in the zone will do.
  */
 function inferLostMember(
@@ -118,7 +118,10 @@ function inferLostMember(
   const [id, ...others] = unresponsive;
   if (id === undefined || others.length > 0 || lastKnownPods(nodes, id).length > 0) return undefined;
   if (ring.members.find((member) => member.id === id)!.zone !== zone) return undefined;
-  if (ring.change !== null || nodes.some(({ report }) => report === undefined)) return undefined;
+  // A pod that never got a volume, as in a misspelled zone, is removed only once this member is back.
+  const mayBeMember = ({ report, claim }: NodeView): boolean =>
+    report === undefined && (claim === undefined || !isUnbound(claim));
+  if (ring.change !== null || nodes.some(mayBeMember)) return undefined;
   const pods = new Set(nodes.map(({ pod }) => claimName(pod)));
   const mayComeBack = observed.claims.some((claim) => {
     const name = claim.metadata!.name!;

@@ -3,6 +3,7 @@ import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
 import { LOST_ANNOTATION, SPEC_SIZE, STORAGE_HASH } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import { hostRequirements } from "../observe/hosts.ts";
 import {
   latestRing,
   peerReplicas,
@@ -19,7 +20,7 @@ import {
   quorumsInUse,
   type Stranding,
 } from "../observe/state.ts";
-import { claimName, inheritedPatch, podNames } from "../resources/metadata.ts";
+import { claimName, computeDigest, inheritedPatch, podNames } from "../resources/metadata.ts";
 import { type Storage, storageHash, storageOf, desiredStorage } from "../resources/statefulset.ts";
 import {
   decisionRequired,
@@ -29,7 +30,7 @@ import {
   explainShortage,
   usedBytes,
 } from "./data-safety.ts";
-import { expectedPods, isOutdated } from "./pods.ts";
+import { expectedPods } from "./pods.ts";
 import type { Step } from "./step.ts";
 
 /** Steps that expand volumes and replace lost ones. */
@@ -257,17 +258,19 @@ function explainHostShortage({ acceptingHosts, currentHosts }: Stranding): strin
 }
 
 /**
- * Whether a stranded pod has got the new template before its turn, as after an eviction, and cannot be scheduled.
+ * Whether a stranded pod has got the new placement before its turn, as after an eviction, and cannot be scheduled.
  * Its volume then counts as lost, unless no node has the ring, and so none could refill another.
  */
 function isDisplaced(observed: ObservedState, node: NodeView): boolean {
   const stranding = findStranding(observed, node);
+  const desired = observed.templates.get(node.pod.slice(0, node.pod.lastIndexOf("-")))?.template.spec;
   return (
     observed.cluster.spec.storage.whenUnschedulable === "Replace" &&
     stranding !== undefined &&
     explainHostShortage(stranding) === undefined &&
     node.problem?.reason === "Unschedulable" &&
-    !isOutdated(node, observed) &&
+    desired !== undefined &&
+    computeDigest(hostRequirements(node.object!.spec!)) === computeDigest(hostRequirements(desired)) &&
     observed.reports.some((report) => report.responded && report.ring !== undefined) &&
     explainRejection(observed, buildNodeViews(observed, expectedPods(observed))) === undefined
   );

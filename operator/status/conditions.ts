@@ -468,7 +468,8 @@ function scaled({ observed, ring, nodes, memberPods, scaleBlocker, step }: Clust
     allShares(observed).some((share) => share.nodes === 0 && ordinalIn(share.statefulSet, pod) !== undefined);
   if (leaving.some(isRetired) || (joining.length > 0 && leaving.some((pod) => memberPods.has(pod)))) {
     const toJoin = joining.length === 0 ? "" : `${joining.join(", ")} must join, and then `;
-    return no("Scaled", "MovingZones", `${toJoin}${leaving.join(", ")} must leave: ${step.message}`);
+    const activity = step.kind === "none" ? "" : `: ${step.message}`;
+    return no("Scaled", "MovingZones", `${toJoin}${leaving.join(", ")} must leave${activity}`);
   }
   const members = ring.members.length;
   if (members === size && ring.change === null && nodes.length === size)

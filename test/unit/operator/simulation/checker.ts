@@ -43,6 +43,7 @@ export class Checker {
   undisturbedSinceMs = Infinity;
   readonly #model: KubernetesModel;
   readonly #teams: Teams;
+  #previousSize = 0;
   readonly #wrongSinceMs = new Map<string, number>();
   /** The pods that have worked, and whose latest incarnation has a sound template. */
   readonly #sound = new Set<string>();
@@ -59,7 +60,9 @@ export class Checker {
   constructor(model: KubernetesModel, teams: Teams) {
     this.#teams = teams;
     model.ring.onLeave = (remaining) => {
-      if (this.undisturbedSinceMs < Infinity && remaining < (this.#cluster?.spec.size ?? 0))
+      // An edit since the last tick may reach the operator after the change that triggers its reconcile.
+      const size = Math.min(this.#cluster?.spec.size ?? 0, this.#previousSize);
+      if (this.undisturbedSinceMs < Infinity && remaining < size)
         this.fail("replica_wasted", `only ${remaining} members remain after a leave`);
     };
     this.#model = model;
@@ -139,6 +142,7 @@ export class Checker {
     this.#expect("clients_misrouted", "members are running, but none is in the Service", !isServiceEmpty);
     if (this.#cluster === undefined) return this.#wrongSinceMs.clear();
     const { spec } = this.#cluster;
+    this.#previousSize = spec.size;
     const serving = nodes.filter((node) => ring.stateOf(node) === "serving" && ring.canCoordinate(node));
     const isComplete =
       spec.hibernated === true
