@@ -151,7 +151,7 @@ export function nameOf({ bucket, key, sort }: BucketKey): string {
 
 const utf8 = new TextDecoder();
 
-interface EntryFields {
+export interface EntryFields {
   readonly bucket: string | Uint8Array;
   readonly key: string | Uint8Array;
   readonly sort?: string | Uint8Array | undefined;

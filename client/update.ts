@@ -1,4 +1,12 @@
-import { assertNotDocument, Entry, latestExpiry, nameOf, Sibling, withKeyInErrors } from "./entry.ts";
+import {
+  assertNotDocument,
+  Entry,
+  type EntryFields,
+  latestExpiry,
+  nameOf,
+  Sibling,
+  withKeyInErrors,
+} from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type GetOptions,
@@ -55,8 +63,10 @@ export async function updateValue<T>(
     const current = await withKeyInErrors(entry, () => currentValue(entry, options));
     const value = await change(current as T | undefined);
     // The function may have modified the value that the entry has parsed.
-    if (value === NO_CHANGE)
-      return new Entry({ ...entry, siblings: entry.siblings.map((each) => new Sibling(each)) });
+    if (value === NO_CHANGE) {
+      const fields: EntryFields = entry;
+      return new Entry({ ...fields, siblings: entry.siblings.map((each) => new Sibling(each)) });
+    }
     const { bytes, contentType } = encodeResult(entry.siblings, current, value, options.contentType);
     try {
       return await requests.put(entry, bytes, {
