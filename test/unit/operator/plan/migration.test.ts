@@ -210,6 +210,7 @@ describe("operator: moving to other hosts", () => {
       reason: "Unschedulable",
       lastTransitionTime: "2000-01-01T00:00:00Z",
     };
+    base.pods[0]!.spec = base.templates.get("demo")!.template.spec!;
     base.pods[0]!.status = { phase: "Pending", conditions: [unschedulable as never] };
     const displaced = (acceptingHosts: number): ObservedState => ({
       ...base,
