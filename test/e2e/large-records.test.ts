@@ -1,4 +1,7 @@
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import http from "node:http";
+import { finished } from "node:stream/promises";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { runningPid } from "../../cli/local/process.ts";
@@ -56,10 +59,11 @@ describe("cluster: many concurrent gets of a large record: N=3 W=2 R=2", functio
   });
 });
 
+/** `fetch` would keep this process busy for so long that the node, which is short of memory, takes it for stalled. */
 async function fetchStatusCode(url: string): Promise<number> {
-  const response = await fetch(url);
-  await response.arrayBuffer();
-  return response.status;
+  const [response] = (await once(http.get(url), "response")) as [http.IncomingMessage];
+  await finished(response.resume());
+  return response.statusCode!;
 }
 
 /** Returns the peak resident memory of the node's process. */
