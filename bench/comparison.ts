@@ -5,8 +5,7 @@ import {
   runGenerator,
   runLoad,
   type SentRequest,
-  STORED_PREFIX,
-  STORED_VALUE_BYTES,
+  STORED_KEYS,
 } from "./generator.ts";
 import {
   anonymousMibOf,
@@ -16,6 +15,7 @@ import {
   stolenMs,
   type SystemUnderTest,
 } from "./system.ts";
+import { loadOf, supports, type Workload, WORKLOADS } from "./workloads.ts";
 
 /**
  * Compares the cost of systems by saturating all of them at the same time, and dividing each one's CPU time by
@@ -23,20 +23,8 @@ import {
  * how the kernel shares the cores, so for that the systems take turns.
  */
 
-/** In the order in which they run. The gets come first, before the puts add keys. */
-export const WORKLOADS = {
-  "cached-get": { title: "Get, cached", mode: "get", valueBytes: STORED_VALUE_BYTES, maxKeys: 5_000 },
-  "uniform-get": { title: "Get, uniform", mode: "get", valueBytes: STORED_VALUE_BYTES, maxKeys: Infinity },
-  put: { title: "Put, 1 KiB", mode: "put", valueBytes: 1_024, maxKeys: Infinity },
-  "large-put": { title: "Put, 64 KiB", mode: "put", valueBytes: 65_536, maxKeys: Infinity },
-} as const;
-export type Workload = keyof typeof WORKLOADS;
-
-const LATENCY_WORKLOADS: readonly Workload[] = ["uniform-get", "put"];
 /** The fixed rate, as a share of the slowest system's capacity. */
 const LATENCY_LOAD = 0.3;
-/** A full warm-up with large values would write gigabytes, and the keys were stored by the same code. */
-const LARGE_PUT_WARMUP = 0.05;
 
 /** Per system, whatever its size. */
 const REQUESTS_IN_FLIGHT = 66;
@@ -117,20 +105,22 @@ export async function compare(
   await onAll(async (system) => {
     if (system.preloadedKeys !== undefined) return;
     console.error(`writing ${plan.keys} keys to ${system.name}`);
-    const load = { prefix: STORED_PREFIX, keys: plan.keys, "value-bytes": STORED_VALUE_BYTES };
+    const load = { ...STORED_KEYS, keys: plan.keys };
     await runGenerator(system, { mode: "fill", ...load, connections: REQUESTS_IN_FLIGHT }, interrupted);
   });
 
   const results: WorkloadResult[] = [];
   for (const workload of plan.workloads) {
-    const { mode, valueBytes, maxKeys } = WORKLOADS[workload];
-    const run: RunWorkload = (system, load) => {
-      const keys = Math.min(system.preloadedKeys ?? plan.keys, maxKeys);
-      const values = { prefix: mode === "get" ? STORED_PREFIX : workload, keys, "value-bytes": valueBytes };
-      return runLoad(system, { mode, ...values, connections: REQUESTS_IN_FLIGHT, ...load }, interrupted);
+    if (!systems.every(({ client }) => supports(client, workload))) {
+      console.error(`${workload}: skipped, because a system has no equivalent`);
+      continue;
+    }
+    const run: RunWorkload = (system, pace) => {
+      const load = loadOf(workload, system.preloadedKeys ?? plan.keys);
+      return runLoad(system, { ...load, connections: REQUESTS_IN_FLIGHT, ...pace }, interrupted);
     };
     console.error(`${workload}: warming up`);
-    const perNode = plan.warmupRequests * (workload === "large-put" ? LARGE_PUT_WARMUP : 1);
+    const perNode = plan.warmupRequests * WORKLOADS[workload].warmupShare;
     await onAll((system) =>
       run(system, { requests: Math.ceil(perNode * system.pids.length * (system.warmupFactor ?? 1)) }),
     );
@@ -143,7 +133,7 @@ export async function compare(
       console.error(`${workload}: round ${round} of ${plan.rounds}: ${costs.join(", ")}`);
       rounds.push(samples);
     }
-    const hasLatency = plan.hasLatency && LATENCY_WORKLOADS.includes(workload);
+    const hasLatency = plan.hasLatency && workload !== "large-put";
     if (hasLatency) console.error(`${workload}: measuring latency`);
     results.push({
       workload,

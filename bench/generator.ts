@@ -8,13 +8,18 @@ import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
 
 const GENERATOR = join(BENCH_DIRECTORY, "generator");
 
-/** The keys that the gets read are `stored-1`, `stored-2`, and so on. */
-export const STORED_PREFIX = "stored";
-export const STORED_VALUE_BYTES = 1_024;
+/**
+ * The keys that workloads read and overwrite are `stored-1`, `stored-2`, and so on. In their bucket, concurrent
+ * writes leave one value, as they do in etcd and Cassandra.
+ */
+export const STORED_KEYS = { bucket: "bench.lww", prefix: "stored", "value-bytes": 1_024 } as const;
 
 /** The generator's flags, which generator/main.go describes. */
 export interface Load {
-  readonly mode: "ready" | "fill" | "put" | "get" | "mixed" | "overwrite" | "conditional" | "increment";
+  readonly mode:
+    "ready" | "fill" | "put" | "get" | "mixed" | "overwrite" | "get-put" | "conditional" | "increment";
+  readonly gets?: number;
+  readonly zipfian?: boolean;
   readonly rates?: string;
   readonly seconds?: number;
   readonly requests?: number;

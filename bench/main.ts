@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { format } from "prettier";
 import { BENCH_PORT_OFFSET, type ClusterOptions, prepareCheckout, startCluster } from "./cluster.ts";
-import { compare, type Comparison, type Plan, type Workload, WORKLOADS } from "./comparison.ts";
+import { compare, type Comparison, type Plan } from "./comparison.ts";
 import { buildGenerator } from "./generator.ts";
 import { cassandra } from "./peers/cassandra.ts";
 import { etcd } from "./peers/etcd.ts";
@@ -13,6 +13,7 @@ import { redis, valkey } from "./peers/redis.ts";
 import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
 import { formatInteger, markdownReport } from "./report.ts";
 import { type StartSystem, withSystems } from "./system.ts";
+import { type Workload, WORKLOADS } from "./workloads.ts";
 
 /** `make bench`: compares the working tree with another database or commit, or with itself at other sizes. */
 
@@ -67,7 +68,7 @@ const program = new Command("npm run bench --")
   .option("--keys <n>", "keys to store before the first workload", parseCount, 100_000)
   .option(
     "--warmup <n>",
-    "unmeasured requests per node before each workload",
+    "unmeasured requests per node before a workload of gets; those with writes get a share of it",
     parseCount,
     WARMUP_REQUESTS_PER_NODE,
   )

@@ -7,14 +7,14 @@ import { startStorage } from "../node/adapters/sqlite/threads.ts";
 import type { CoordinatedWrite } from "../node/core/ports/replica-store.ts";
 import { positionOf } from "../node/core/ring/ring.ts";
 import { defaultSettings } from "../node/core/settings.ts";
-import { STORED_PREFIX, STORED_VALUE_BYTES } from "./generator.ts";
+import { STORED_KEYS } from "./generator.ts";
 
 /**
  * Gives a cluster many keys at a fraction of the cost of quorum writes. One node's storage engine writes them,
  * and the other nodes get a copy of its database.
  */
 
-const BUCKET = Buffer.from("bench");
+const BUCKET = Buffer.from(STORED_KEYS.bucket);
 const KEYS_PER_STEP = 10_000;
 const KEYS_PER_PROGRESS_LINE = 200_000;
 
@@ -40,7 +40,7 @@ async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSigna
     observer: { event: () => {} },
     onFatal: (error) => console.error(error.message),
   });
-  const value = randomBytes(STORED_VALUE_BYTES);
+  const value = randomBytes(STORED_KEYS["value-bytes"]);
   try {
     for (let written = 0; written < keys; written += KEYS_PER_STEP) {
       interrupted?.throwIfAborted();
@@ -58,7 +58,7 @@ async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSigna
 }
 
 function buildWrite(n: number, value: Uint8Array): CoordinatedWrite {
-  const key = Buffer.from(`${STORED_PREFIX}-${n}`);
+  const key = Buffer.from(`${STORED_KEYS.prefix}-${n}`);
   return {
     position: positionOf({ bucket: BUCKET, key }, md5Digester),
     bucket: BUCKET,

@@ -1,5 +1,6 @@
-import { type Comparison, cpuUsPerRequest, type WorkloadResult, WORKLOADS } from "./comparison.ts";
+import { type Comparison, cpuUsPerRequest, type WorkloadResult } from "./comparison.ts";
 import { median } from "./median.ts";
+import { WORKLOADS } from "./workloads.ts";
 
 /** Summarizes a comparison, and formats it as Markdown and as an SVG chart. */
 

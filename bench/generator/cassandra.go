@@ -10,7 +10,7 @@ import (
 type cassandra struct{ session *gocql.Session }
 
 // The driver balances requests over all nodes that it discovers, so a host filter pins each client to one
-// node. The first client to connect creates the table.
+// node. The mode ready creates the tables.
 func openCassandra(endpoint string, _ int) (store, error) {
 	cluster := gocql.NewCluster(endpoint)
 	cluster.Consistency = gocql.Quorum
@@ -20,9 +20,13 @@ func openCassandra(endpoint string, _ int) (store, error) {
 	if err != nil {
 		return nil, err
 	}
+	if *mode != "ready" {
+		return cassandra{session}, nil
+	}
 	for _, statement := range []string{
 		"CREATE KEYSPACE IF NOT EXISTS bench WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}",
 		"CREATE TABLE IF NOT EXISTS bench.items (key text PRIMARY KEY, value blob)",
+		"CREATE TABLE IF NOT EXISTS bench.counters (key text PRIMARY KEY, total counter)",
 	} {
 		if err := session.Query(statement).Exec(); err != nil {
 			return nil, err
@@ -39,4 +43,27 @@ func (s cassandra) get(ctx context.Context, key string) ([]byte, error) {
 	var value []byte
 	err := s.session.Query("SELECT value FROM bench.items WHERE key = ?", key).ScanContext(ctx, &value)
 	return value, err
+}
+
+func (s cassandra) change(mode string) func(context.Context, string, []byte) error {
+	switch mode {
+	case "overwrite":
+		return s.put
+	case "get-put":
+		return getThenPut(s)
+	case "conditional":
+		return func(ctx context.Context, key string, value []byte) error {
+			query := s.session.Query("UPDATE bench.items SET value = ? WHERE key = ? IF EXISTS", value, key)
+			isApplied, err := query.ScanCASContext(ctx)
+			if err == nil && !isApplied {
+				return errNoSuchKey
+			}
+			return err
+		}
+	case "increment":
+		return func(ctx context.Context, key string, _ []byte) error {
+			return s.session.Query("UPDATE bench.counters SET total = total + 1 WHERE key = ?", key).ExecContext(ctx)
+		}
+	}
+	return nil
 }

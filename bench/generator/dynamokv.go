@@ -30,12 +30,13 @@ func openDynamoKV(endpoint string, connections int) (store, error) {
 // Each key is written once, so the node need not read it first. Without a request ID, a retry could store the value
 // again as a sibling.
 func (s dynamokv) put(ctx context.Context, key string, value []byte) error {
-	_, err := s.call(ctx, http.MethodPut, key, value, "X-Dynamo-Context", "none", "X-Dynamo-Request-Id", key)
+	_, _, err := s.call(ctx, http.MethodPut, key, value, "X-Dynamo-Context", "none", "X-Dynamo-Request-Id", key)
 	return err
 }
 
 func (s dynamokv) get(ctx context.Context, key string) ([]byte, error) {
-	return s.call(ctx, http.MethodGet, key, nil)
+	value, _, err := s.call(ctx, http.MethodGet, key, nil)
+	return value, err
 }
 
 var increment = []byte(`{"operations":[{"op":"increment","path":["count"],"by":1}]}`)
@@ -44,17 +45,25 @@ func (s dynamokv) change(mode string) func(context.Context, string, []byte) erro
 	switch mode {
 	case "overwrite":
 		return func(ctx context.Context, key string, value []byte) error {
-			_, err := s.call(ctx, http.MethodPut, key, value)
+			_, _, err := s.call(ctx, http.MethodPut, key, value)
+			return err
+		}
+	case "get-put":
+		return func(ctx context.Context, key string, value []byte) error {
+			_, read, err := s.call(ctx, http.MethodGet, key, nil)
+			if err == nil {
+				_, _, err = s.call(ctx, http.MethodPut, key, value, "X-Dynamo-Context", read.Get("X-Dynamo-Context"))
+			}
 			return err
 		}
 	case "conditional":
 		return func(ctx context.Context, key string, value []byte) error {
-			_, err := s.call(ctx, http.MethodPut, key, value, "If-Match", "*")
+			_, _, err := s.call(ctx, http.MethodPut, key, value, "If-Match", "*")
 			return err
 		}
 	case "increment":
 		return func(ctx context.Context, key string, _ []byte) error {
-			_, err := s.call(ctx, http.MethodPost, key, increment, "Content-Type", "application/json")
+			_, _, err := s.call(ctx, http.MethodPost, key, increment, "Content-Type", "application/json")
 			return err
 		}
 	}
@@ -62,10 +71,10 @@ func (s dynamokv) change(mode string) func(context.Context, string, []byte) erro
 }
 
 // The headers are pairs of a name and a value.
-func (s dynamokv) call(ctx context.Context, method, key string, body []byte, headers ...string) ([]byte, error) {
+func (s dynamokv) call(ctx context.Context, method, key string, body []byte, headers ...string) ([]byte, http.Header, error) {
 	request, err := s.request(ctx, method, target(key), body)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for i := 0; i < len(headers); i += 2 {
 		request.Header.Set(headers[i], headers[i+1])

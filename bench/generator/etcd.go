@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -27,7 +26,26 @@ func (s etcd) get(ctx context.Context, key string) ([]byte, error) {
 		return nil, err
 	}
 	if len(response.Kvs) == 0 {
-		return nil, errors.New("no such key")
+		return nil, errNoSuchKey
 	}
 	return response.Kvs[0].Value, nil
+}
+
+func (s etcd) change(mode string) func(context.Context, string, []byte) error {
+	switch mode {
+	case "overwrite":
+		return s.put
+	case "get-put":
+		return getThenPut(s)
+	case "conditional":
+		return func(ctx context.Context, key string, value []byte) error {
+			exists := clientv3.Compare(clientv3.Version(key), ">", 0)
+			response, err := s.client.Txn(ctx).If(exists).Then(clientv3.OpPut(key, string(value))).Commit()
+			if err == nil && !response.Succeeded {
+				return errNoSuchKey
+			}
+			return err
+		}
+	}
+	return nil
 }

@@ -42,7 +42,8 @@ func (s garage) call(ctx context.Context, method, key string, body []byte) ([]by
 	}
 	request.Header.Set("Accept", "application/octet-stream")
 	sign(request, path, query, body)
-	return s.send(request)
+	received, _, err := s.send(request)
+	return received, err
 }
 
 // Signs the request with AWS Signature Version 4.

@@ -29,11 +29,11 @@ func (n httpNode) request(ctx context.Context, method, target string, body []byt
 	return http.NewRequestWithContext(ctx, method, "http://"+n.endpoint+target, bytes.NewReader(body))
 }
 
-// Returns the body. Any status but 2xx is an error.
-func (n httpNode) send(request *http.Request) ([]byte, error) {
+// Returns the body and the headers. Any status but 2xx is an error.
+func (n httpNode) send(request *http.Request) ([]byte, http.Header, error) {
 	response, err := n.client.Do(request)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
@@ -42,7 +42,7 @@ func (n httpNode) send(request *http.Request) ([]byte, error) {
 	} else if err == nil && response.StatusCode >= 300 {
 		err = fmt.Errorf("%s: %.300s", response.Status, body)
 	}
-	return body, err
+	return body, response.Header, err
 }
 
 // pool is the transport for overloads. http.Transport runs two more goroutines for each connection, and keeps dialing

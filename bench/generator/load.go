@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	cryptorand "crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -22,7 +21,9 @@ type load struct {
 	connections int
 	prefix      string
 	keys        int64
-	value       []byte
+	zipfian     zipfian
+	valueBytes  int
+	noise       []byte
 	lastKey     atomic.Int64
 	start       time.Time
 	logFailure  sync.Once
@@ -46,13 +47,12 @@ const (
 	// Bounds the wait for a request that never completes.
 	requestTimeout = 10 * time.Second
 	fillAttempts   = 10
+	noiseBytes     = 4 << 20
 )
 
-// Random bytes do not favor the systems that compress values.
-func randomValue(size int) []byte {
-	value := make([]byte, size)
-	cryptorand.Read(value)
-	return value
+// Values are random and differ from each other, or a system that compresses blocks of rows would store almost nothing.
+func (l *load) nextValue() []byte {
+	return l.noise[rand.IntN(noiseBytes):][:l.valueBytes:l.valueBytes]
 }
 
 func (l *load) fill() {
@@ -72,9 +72,10 @@ func (l *load) fill() {
 
 // A system that has just started may reject requests under this load.
 func (l *load) putWithRetries(s store, key string) error {
+	value := l.nextValue()
 	for attempt := 1; ; attempt++ {
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-		err := s.put(ctx, key, l.value)
+		err := s.put(ctx, key, value)
 		cancel()
 		if err == nil || attempt == fillAttempts {
 			return err
@@ -98,9 +99,12 @@ func (l *load) begin() {
 
 // In a closed loop, each connection sends its next request when the previous one completes. That finds the capacity.
 func (l *load) closedLoop(send operation, duration time.Duration, requests int64) {
+	if requests == 0 && duration == 0 {
+		log.Fatal("a closed loop needs -requests or -seconds")
+	}
 	var sent atomic.Int64
 	l.onEachConnection(func(s store) {
-		for sent.Add(1) <= requests || time.Since(l.start) < duration {
+		for (requests == 0 || sent.Add(1) <= requests) && (duration == 0 || time.Since(l.start) < duration) {
 			l.record(send, s, time.Now())
 		}
 	})
@@ -167,18 +171,21 @@ func (l *load) putOrGet(ctx context.Context, s store) error {
 }
 
 func (l *load) putNewKey(ctx context.Context, s store) error {
-	return s.put(ctx, l.key(l.lastKey.Add(1)), l.value)
+	return s.put(ctx, l.key(l.lastKey.Add(1)), l.nextValue())
 }
 
 func (l *load) getRandomKey(ctx context.Context, s store) error {
 	found, err := s.get(ctx, l.randomKey())
-	if err == nil && len(found) != len(l.value) {
-		err = fmt.Errorf("got a value of %d bytes, expected %d", len(found), len(l.value))
+	if err == nil && len(found) != l.valueBytes {
+		err = fmt.Errorf("got a value of %d bytes, expected %d", len(found), l.valueBytes)
 	}
 	return err
 }
 
 func (l *load) randomKey() string {
+	if l.zipfian != nil {
+		return l.key(1 + l.zipfian.next())
+	}
 	return l.key(1 + rand.Int64N(l.keys))
 }
 

@@ -4,21 +4,27 @@
 //	ready  waits until every endpoint accepts a put
 //	fill   writes the keys PREFIX-1 to PREFIX-KEYS, and fails if it cannot write one of them
 //	put    writes new keys
-//	get    reads keys from PREFIX-1 to PREFIX-KEYS, uniformly at random
+//	get    reads keys from PREFIX-1 to PREFIX-KEYS, at random
 //	mixed  does either, at random
 //
-// DynamoKV also has modes that change keys from PREFIX-1 to PREFIX-KEYS: overwrite (a put without a context),
-// conditional (a put with If-Match: *) and increment (of a document's field, or INCR with the Redis client).
+// Some clients also have modes that change keys from PREFIX-1 to PREFIX-KEYS:
+//
+//	overwrite    a put without a context
+//	get-put      a get and then a put, in DynamoKV with the context of the get
+//	conditional  a linearizable put if the key exists
+//	increment    of a document's field, or of a counter
 //
 // All modes but ready and fill run in a closed loop, or in an open loop if -rates is given. They print every request as JSON.
 package main
 
 import (
 	"context"
+	cryptorand "crypto/rand"
 	"encoding/json"
 	"errors"
 	"flag"
 	"log"
+	"math/rand/v2"
 	"os"
 	"runtime/debug"
 	"strconv"
@@ -37,8 +43,22 @@ type changer interface {
 	change(mode string) func(ctx context.Context, key string, value []byte) error
 }
 
+// The mode get-put of a system without contexts.
+func getThenPut(s store) func(context.Context, string, []byte) error {
+	return func(ctx context.Context, key string, value []byte) error {
+		if _, err := s.get(ctx, key); err != nil {
+			return err
+		}
+		return s.put(ctx, key, value)
+	}
+}
+
 // errRejected means that an overloaded node has refused a request and asked for a retry.
 var errRejected = errors.New("rejected")
+
+var errNoSuchKey = errors.New("no such key")
+
+var mode = flag.String("mode", "", "ready, fill, put, get, mixed, overwrite, get-put, conditional or increment")
 
 var deadline = flag.Duration("deadline", 0, "the timeout of a request, which DynamoKV is also told; 10s if not set")
 
@@ -57,11 +77,12 @@ func main() {
 	var l load
 	client := flag.String("client", "", "the client library")
 	endpoints := flag.String("endpoints", "", "the nodes to send requests to, separated by spaces")
-	mode := flag.String("mode", "", "ready, fill, put, get, mixed, overwrite, conditional or increment")
+	gets := flag.Float64("gets", 0, "the share of requests that are gets, in a mode that changes keys")
+	isZipfian := flag.Bool("zipfian", false, "choose keys with YCSB's skew instead of uniformly")
 	rates := flag.String("rates", "", "requests per second for each step of an open loop, separated by spaces")
 	seconds := flag.Int("seconds", 0, "how long to wait (ready) or to run each step; 0 is until standard input is closed")
-	requests := flag.Int64("requests", 0, "ends a closed loop after this many requests instead")
-	valueBytes := flag.Int("value-bytes", 1024, "the size of values")
+	requests := flag.Int64("requests", 0, "ends a closed loop after this many requests, unless -seconds ends it first")
+	flag.IntVar(&l.valueBytes, "value-bytes", 1024, "the size of values")
 	flag.StringVar(&l.prefix, "prefix", "key", "the prefix of keys")
 	flag.Int64Var(&l.keys, "keys", 1, "the number of keys (fill, get, mixed)")
 	flag.IntVar(&l.connections, "connections", 1, "requests in flight in a closed loop, and the limit on HTTP connections per endpoint")
@@ -81,7 +102,8 @@ func main() {
 		}
 		return
 	}
-	l.value = randomValue(*valueBytes)
+	l.noise = make([]byte, noiseBytes+l.valueBytes)
+	cryptorand.Read(l.noise)
 	for _, endpoint := range strings.Fields(*endpoints) {
 		s, err := open(endpoint, l.connections)
 		if err != nil {
@@ -96,10 +118,16 @@ func main() {
 	send, known := map[string]operation{"put": l.putNewKey, "get": l.getRandomKey, "mixed": l.putOrGet}[*mode]
 	if c, canChange := l.stores[0].(changer); canChange && c.change(*mode) != nil {
 		send = func(ctx context.Context, s store) error {
-			return s.(changer).change(*mode)(ctx, l.randomKey(), l.value)
+			if rand.Float64() < *gets {
+				return l.getRandomKey(ctx, s)
+			}
+			return s.(changer).change(*mode)(ctx, l.randomKey(), l.nextValue())
 		}
 	} else if !known {
 		log.Fatalf("unknown mode %q", *mode)
+	}
+	if *isZipfian {
+		l.zipfian = newZipfian(l.keys)
 	}
 	// The generator's own garbage collections would count as latency.
 	debug.SetGCPercent(800)

@@ -1,0 +1,60 @@
+import { type Load, STORED_KEYS } from "./generator.ts";
+
+/** The workloads of `make bench`. docs/concepts/benchmarks.md has each system's requests. */
+
+interface Definition {
+  readonly title: string;
+  /** Without `keys`, it uses as many as are stored. */
+  readonly load: Load;
+  /** Its share of a full warm-up. Writes need less, because each runs on three nodes, as storing the keys did. */
+  readonly warmupShare: number;
+}
+
+const onStoredKeys = (title: string, warmupShare: number, load: Load): Definition => ({
+  title,
+  warmupShare,
+  load: { ...STORED_KEYS, ...load },
+});
+
+/** In the order in which they run. The gets come first, before writes change or add keys. */
+export const WORKLOADS = {
+  "cached-get": onStoredKeys("Get, cached", 1, { mode: "get", keys: 5_000 }),
+  "uniform-get": onStoredKeys("Get, uniform", 1, { mode: "get" }),
+  "ycsb-c": onStoredKeys("YCSB C, only gets", 1, { mode: "get", zipfian: true }),
+  "ycsb-b": onStoredKeys("YCSB B, 5 % writes", 0.5, { mode: "overwrite", gets: 0.95, zipfian: true }),
+  "ycsb-a": onStoredKeys("YCSB A, 50 % writes", 0.5, { mode: "overwrite", gets: 0.5, zipfian: true }),
+  overwrite: onStoredKeys("Overwrite, no context", 0.3, { mode: "overwrite" }),
+  "context-overwrite": onStoredKeys("Get + put with context", 0.3, { mode: "get-put" }),
+  "conditional-put": onStoredKeys("Conditional put", 0.3, { mode: "conditional" }),
+  "document-update": {
+    title: "Document update",
+    warmupShare: 0.3,
+    load: { mode: "increment", bucket: "bench.doc", prefix: "document", keys: 5_000 },
+  },
+  put: { title: "Put, 1 KiB", warmupShare: 0.5, load: { mode: "put", prefix: "put" } },
+  "large-put": {
+    title: "Put, 64 KiB",
+    // A full warm-up would write gigabytes.
+    warmupShare: 0.05,
+    load: { mode: "put", prefix: "large-put", "value-bytes": 65_536 },
+  },
+} satisfies Record<string, Definition>;
+
+export type Workload = keyof typeof WORKLOADS;
+
+/** The generator's modes besides get and put, for each client that has any. */
+const CHANGE_MODES: Readonly<Record<string, readonly Load["mode"][]>> = {
+  dynamokv: ["overwrite", "get-put", "conditional", "increment"],
+  cassandra: ["overwrite", "get-put", "conditional", "increment"],
+  etcd: ["overwrite", "get-put", "conditional"],
+};
+
+/** Whether the generator can send this workload with a system's client. */
+export const supports = (client: string, workload: Workload): boolean =>
+  ["get", "put", ...(CHANGE_MODES[client] ?? [])].includes(WORKLOADS[workload].load.mode);
+
+/** The generator's flags for a system that stores `storedKeys` keys. */
+export function loadOf(workload: Workload, storedKeys: number): Load {
+  const { load }: Definition = WORKLOADS[workload];
+  return { ...load, keys: Math.min(storedKeys, load.keys ?? Infinity) };
+}
