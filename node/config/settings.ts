@@ -84,6 +84,11 @@ const ROWS = {
     scaled: true,
     description: "timeout for each key of a Redis command; doubled for atomic commands",
   },
+  redisScripts: {
+    type: oneOf("boolean", ["true", "false"]),
+    default: "true",
+    description: "whether Redis clients can run Lua scripts: true or false",
+  },
   probeListen: {
     type: address,
     description: "with TLS: plaintext listen address for probes and metrics only; disabled if empty",

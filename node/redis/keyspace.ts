@@ -5,6 +5,7 @@ import type { AppliedOperations } from "../core/coordinator/conditional-request.
 import {
   type ClientKeyOperation,
   type ConditionalWriteRequest,
+  isScript,
   NO_EFFECT,
 } from "../core/coordinator/key-operations.ts";
 import type {
@@ -24,7 +25,8 @@ import { type Admission, OverloadedError, type Slot } from "../server/admission.
 import type { ClientRequest, RequestResult } from "../server/request-monitor.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
-import { BUFFER_OVERHEAD_BYTES, type ErrorCode, RedisError, type Reply } from "./resp.ts";
+import { BUFFER_OVERHEAD_BYTES, type ErrorCode, RedisError, type Reply, ScriptError } from "./resp.ts";
+import type { ScriptCache } from "./scripts/cache.ts";
 
 /** Maps Redis key operations to coordinator requests, and coordinator errors to Redis errors. */
 
@@ -34,6 +36,8 @@ export interface RedisBackend {
   readonly conditionalWrite: (request: ConditionalWriteRequest) => Promise<AppliedOperations | RequestError>;
   /** See `Quotas.check`. */
   readonly checkQuota: (bucket: Uint8Array) => RequestError | undefined;
+  /** Undefined if scripts are turned off. */
+  readonly scripts: ScriptCache | undefined;
   /** Shared with the HTTP ports. */
   readonly admission: Admission;
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
@@ -92,13 +96,13 @@ export class Keyspace {
   readonly node: RedisBackend;
   readonly #database: number;
   readonly #bucket: Uint8Array;
-  readonly #user: string;
+  readonly user: string;
   readonly #reservations: Reservation[] = [];
   #replyReservation: Reservation | undefined;
 
   constructor(node: RedisBackend, database: number, user: string) {
     this.node = node;
-    this.#user = user;
+    this.user = user;
     this.#database = database;
     this.#bucket = BUCKETS[database]!;
   }
@@ -118,7 +122,7 @@ export class Keyspace {
 
   /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
   async withScope<T>(step: (scoped: Keyspace) => Promise<T>, database = this.#database): Promise<T> {
-    const scoped = new Keyspace(this.node, database, this.#user);
+    const scoped = new Keyspace(this.node, database, this.user);
     try {
       return await step(scoped);
     } finally {
@@ -218,10 +222,43 @@ export class Keyspace {
     operations: readonly ClientKeyOperation[],
     isNonIdempotent: boolean,
   ): Promise<AppliedOperations> {
+    if (operations.some(isScript)) return this.#applyScripts(key, operations, isNonIdempotent);
     if (!isStorable(key)) {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
-    const bytes = operations.reduce((sum, each) => sum + (each.kind === "put" ? each.value.length : 0), 0);
+    return this.#apply(key, operations, isNonIdempotent);
+  }
+
+  /** Nobody knows in advance whether a script adds data. If there is no space, it may still release a lock. */
+  async #applyScripts(
+    key: Uint8Array,
+    operations: readonly ClientKeyOperation[],
+    isNonIdempotent: boolean,
+  ): Promise<AppliedOperations> {
+    const withAccess = (most: "write" | "remove"): ClientKeyOperation[] =>
+      operations.map((each) =>
+        isScript(each) ? { ...each, user: this.user, access: each.access === "read" ? "read" : most } : each,
+      );
+    try {
+      return await this.#apply(key, withAccess("write"), isNonIdempotent);
+    } catch (error) {
+      if (!(error instanceof RedisError) || error.code !== "OOM" || !isNonIdempotent) throw error;
+      // The first attempt has had no effect, or its error would be UNCERTAIN.
+      return this.#apply(key, withAccess("remove"), isNonIdempotent);
+    }
+  }
+
+  #apply(
+    key: Uint8Array,
+    operations: readonly ClientKeyOperation[],
+    isNonIdempotent: boolean,
+  ): Promise<AppliedOperations> {
+    const bytes = operations.reduce(
+      (sum, each) =>
+        sum +
+        countValueBytes(isScript(each) ? [each.source, each.args] : each.kind === "put" ? each.value : null),
+      0,
+    );
     const commands = operations.length;
     return retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
       this.#call("conditional", { key, deadlineMs, bytes, commands, isNonIdempotent }, (request) =>
@@ -295,7 +332,7 @@ export class Keyspace {
   }
 
   #openReservation(): Reservation {
-    const reservation = this.node.admission.openReservation(this.#user);
+    const reservation = this.node.admission.openReservation(this.user);
     this.#reservations.push(reservation);
     return reservation;
   }
@@ -317,7 +354,7 @@ export class Keyspace {
     const name = { bucket: this.#bucket, ...(key && { key }) };
     const maxWaitMs = MAX_WAIT_SHARE * timeoutMs;
     const totalMs = isNonIdempotent ? maxWaitMs + timeoutMs : timeoutMs;
-    const request = { operation, user: this.#user, name, bytes, timeoutMs: totalMs, commands, requestId };
+    const request = { operation, user: this.user, name, bytes, timeoutMs: totalMs, commands, requestId };
     try {
       const slot = await this.node.admission.acquire(request, maxWaitMs);
       return slot.timeoutMs > timeoutMs ? { ...slot, timeoutMs: Math.ceil(timeoutMs) } : slot;
@@ -441,6 +478,9 @@ export class ReplySizeLimit {
 /** The memory used by the keys and values in a reply. */
 export function countValueBytes(reply: Reply): number {
   if (reply instanceof Uint8Array) return reply.length;
+  // Only a script can return a status or an error of any length.
+  if (reply instanceof ScriptError) return reply.line.length + BUFFER_OVERHEAD_BYTES;
+  if (typeof reply === "string" && reply.length > BUFFER_OVERHEAD_BYTES) return reply.length;
   if (typeof reply !== "object" || reply === null || reply instanceof RedisError) return 0;
   let bytes = 0;
   for (const each of reply)

@@ -5,26 +5,25 @@ import {
   applyOperations,
   isRead,
   NO_EFFECT,
-  type OperationError,
   type Outcome,
 } from "../core/coordinator/key-operations.ts";
-import { DOCUMENT_CONTENT_TYPE, MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
-import { recordLimits } from "../core/version/limits.ts";
+import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { longSteps } from "../server/steps.ts";
 import {
   type Command,
   type KeySpec,
   mapConcurrently,
-  notAnIntegerError,
   type Step,
-  wrongTypeError,
+  toOperationError,
 } from "./commands/command.ts";
+import { NO_SCRIPT, withSources } from "./commands/scripts.ts";
 import {
   countValueBytes,
   type Keyspace,
   noMemoryForReplyError,
   ReplySizeLimit,
   retryableError,
+  toKeyName,
 } from "./keyspace.ts";
 import { BUFFER_OVERHEAD_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./resp.ts";
 
@@ -51,6 +50,9 @@ const MAX_SMALL_ELEMENT_BYTES = 64 * 1024;
 export const MAX_KEYS_AT_ONCE = 500;
 /** EXEC enqueues all commands in one step. A command counts once for each of its keys. */
 const MAX_TRANSACTION_COMMANDS = 10_000;
+/** All scripts of a batch must get their turn in one round, so a longer pipeline is split. A transaction cannot be. */
+const MAX_BATCH_SCRIPTS = 15;
+const MAX_TRANSACTION_SCRIPTS = 64;
 
 /** Runs the key commands of one connection. */
 export class KeyCommands {
@@ -171,8 +173,12 @@ class Batcher {
     }
     const steps = toCheckedSteps(command, args, keyspace);
     for (const { operation } of steps)
-      if (addsData(operation))
+      if (addsData(operation) && operation.kind !== "script")
         this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
+    // The next command may be an EVALSHA of this script on another key, which does not wait for this one.
+    for (const { operation, sha1 } of steps)
+      if (operation.kind === "script" && sha1 === undefined)
+        keyspace.node.scripts!.add(keyspace.user, operation.source);
     const entries = this.#addAll(steps, keyspace, isInTransaction);
     return async () => combine(command, await this.#run(entries, keyspace, new ReplySizeLimit()), args);
   }
@@ -239,8 +245,11 @@ class Batcher {
     const { operation } = step;
     const isPlain = !isInTransaction && step.isPlain === true;
     const isAlone = isPlain && (operation.kind !== "put" || operation.timeToLive !== undefined);
-    const joined = isPlain ? undefined : this.#open.get(name);
-    const batch = joined ?? { name, steps: [], isPlain, fullReads: 0 };
+    const open = this.#open.get(name);
+    const isFull = !isInTransaction && (open?.scripts ?? 0) >= MAX_BATCH_SCRIPTS;
+    const joined = isPlain || isFull ? undefined : open;
+    const batch = joined ?? { name, steps: [], isPlain, fullReads: 0, scripts: 0 };
+    if (operation.kind === "script") batch.scripts += 1;
     if (
       operation.kind === "readElements" &&
       operation.names === undefined &&
@@ -277,13 +286,21 @@ class Batcher {
       const outcomes = await longSteps.run(bytes, () => applyOperations([operation], value, nowMs, Infinity));
       return toReplies(steps, outcomes, nowMs, keyspace);
     }
-    const { outcomes, nowMs } = await keyspace.apply(
-      key,
-      steps.map((step) => step.operation),
-      isNonIdempotent(steps),
-    );
-    return toReplies(steps, outcomes, nowMs, keyspace);
+    if (steps.every(({ sha1 }) => sha1 === undefined)) return applySteps(steps, keyspace);
+    const resolved = await withSources(steps, keyspace);
+    const known = resolved.filter((step) => step !== undefined);
+    const replies = known.length === 0 ? [] : await applySteps(known, keyspace);
+    return resolved.map((step) => (step === undefined ? NO_SCRIPT : replies.shift()!));
   }
+}
+
+async function applySteps(steps: readonly Step[], keyspace: Keyspace): Promise<Reply[]> {
+  const { outcomes, nowMs } = await keyspace.apply(
+    steps[0]!.key,
+    steps.map((step) => step.operation),
+    isNonIdempotent(steps),
+  );
+  return toReplies(steps, outcomes, nowMs, keyspace);
 }
 
 type StepCommand = Extract<Command, { toSteps: unknown }>;
@@ -292,6 +309,7 @@ type StepCommand = Extract<Command, { toSteps: unknown }>;
 function toCheckedSteps(command: StepCommand, args: readonly Buffer[], keyspace: Keyspace): readonly Step[] {
   const steps = command.toSteps(args, keyspace.node.nowMs());
   for (const { key, operation } of steps) {
+    if (operation.kind === "script" && key.length > 0) keyspace.checkWrite(key);
     if ("ifEqual" in operation && operation.ifEqual !== undefined) keyspace.checkValue(operation.ifEqual);
     if (addsData(operation)) keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
   }
@@ -312,8 +330,8 @@ function toReplies(
   nowMs: number,
   keyspace: Keyspace,
 ): Reply[] | Promise<Reply[]> {
-  const sizes = outcomes.map(({ elements }) => {
-    let bytes = 0;
+  const sizes = outcomes.map(({ elements, reply }) => {
+    let bytes = reply?.length ?? 0;
     for (const [name, value] of elements) bytes += name.length + value.length + BUFFER_OVERHEAD_BYTES;
     return bytes;
   });
@@ -323,7 +341,7 @@ function toReplies(
     outcomes,
     (outcome, i) => {
       const { operation, reply } = steps[i]!;
-      if (outcome.error !== undefined) return toRedisError(outcome.error, keyspace);
+      if (outcome.error !== undefined) return toOperationError(outcome.error, keyspace.node.maxValueBytes);
       if (operation.kind !== "readElements") return reply(outcome, nowMs);
       if (bytesRead > MAX_ELEMENT_BYTES_READ) return TOO_MANY_COPIES;
       const elements = reply(outcome, nowMs);
@@ -338,24 +356,6 @@ const TOO_MANY_COPIES = new RedisError(
   `a command or MULTI can read at most ${MAX_ELEMENT_BYTES_READ} bytes of one key's elements: read each once`,
 );
 
-function toRedisError(error: OperationError, { node }: Keyspace): RedisError {
-  switch (error) {
-    case "wrong_type":
-      return wrongTypeError();
-    case "not_an_integer":
-      return notAnIntegerError();
-    case "field_not_an_integer":
-      return new RedisError("ERR", "hash value is not an integer");
-    case "overflow":
-      return new RedisError("ERR", "increment or decrement would overflow");
-    case "too_large":
-      return new RedisError(
-        "TOOLARGE",
-        `a hash or set is limited to ${recordLimits.elements} elements and ${Math.min(node.maxValueBytes >> 1, MAX_DOCUMENT_BYTES)} bytes: use several keys`,
-      );
-  }
-}
-
 /** Like GETDEL and GETSET, a transaction that reads a value and then changes it cannot read it again. */
 function isNonIdempotent(steps: readonly Step[]): boolean {
   const lastWrite = steps.findLastIndex(({ operation }) => !isRead(operation) && operation.kind !== "expire");
@@ -369,6 +369,7 @@ interface Batch {
   isPlain: boolean;
   /** How many steps read all elements of a hash or set. */
   fullReads: number;
+  scripts: number;
   /** One for each step. Set when the batch starts. */
   replies?: Promise<readonly Reply[]>;
 }
@@ -394,6 +395,8 @@ export class Transaction {
   #arguments = 0;
   #bytes = 0;
   #isAborted = false;
+  #scripts = 0;
+  #scriptKey: string | undefined;
   /** The database in which the next queued command will run, if a SELECT has been queued. */
   database: number | undefined;
   /** The databases to which the queued commands may add data. */
@@ -419,6 +422,19 @@ export class Transaction {
       );
     }
     this.#commands.push(request);
+  }
+
+  /** Throws if scripts have different keys: their author relies on an atomicity that there is not. */
+  addScript(database: number, key: Buffer | undefined): void {
+    if (++this.#scripts > MAX_TRANSACTION_SCRIPTS)
+      throw new RedisError("TOOLARGE", `MULTI exceeds the limit of ${MAX_TRANSACTION_SCRIPTS} scripts`);
+    if (key === undefined) return;
+    const name = `${database} ${toKeyName(key)}`;
+    if ((this.#scriptKey ??= name) !== name)
+      throw new RedisError(
+        "UNSUPPORTED",
+        "the scripts of a MULTI must have the same key: nothing is atomic across keys",
+      );
   }
 
   /** Called when one of the commands is rejected, so that EXEC runs none of them. */

@@ -229,6 +229,7 @@ export type ErrorCode =
   | "WRONGPASS"
   | "NOPERM"
   | "NOPROTO"
+  | "NOSCRIPT"
   | "EXECABORT"
   /** A bug in the node. */
   | "FAILED";
@@ -244,6 +245,22 @@ export class RedisError extends Error {
     super(message);
     Error.stackTraceLimit = stackTraceLimit;
     this.code = code;
+  }
+
+  /** What the client receives. */
+  get line(): string {
+    return `${this.code} ${this.message}`;
+  }
+}
+
+/** An error whose whole text a script has chosen. Whatever its prefix, the node treats and counts it as ERR. */
+export class ScriptError extends RedisError {
+  constructor(line: string) {
+    super("ERR", line);
+  }
+
+  override get line(): string {
+    return this.message;
   }
 }
 
@@ -269,7 +286,7 @@ export function encodeReply(
     if (typeof value === "string") text += `+${value}\r\n`;
     else if (typeof value === "number" || typeof value === "bigint") text += `:${value}\r\n`;
     else if (value === null) text += version === 3 ? "_\r\n" : "$-1\r\n";
-    else if (value instanceof RedisError) text += `-${value.code} ${oneLine(value.message)}\r\n`;
+    else if (value instanceof RedisError) text += `-${oneLine(value.line)}\r\n`;
     else if (value instanceof Uint8Array) addBytes(value);
     else if (value instanceof Map) addMap(value as ReadonlyMap<string | Uint8Array, Reply>);
     else if (value instanceof Set)

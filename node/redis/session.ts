@@ -254,17 +254,14 @@ function config(_session: Session, [subcommand, ...patterns]: readonly Buffer[])
   );
 }
 
-/** There are never any scripts, so flushing them succeeds. */
-function flushScripts(command: string): SessionHandler {
-  return (_session, [subcommand]) => {
-    if (toKeyword(subcommand) === "FLUSH") return "OK";
-    throw new RedisError("UNSUPPORTED", `${command} is not supported: Lua scripts cannot run on this server`);
-  };
+/** There are never any functions, so flushing them succeeds. */
+function flushFunctions(_session: Session, [subcommand]: readonly Buffer[]): Reply {
+  if (toKeyword(subcommand) === "FLUSH") return "OK";
+  throw new RedisError("UNSUPPORTED", "FUNCTION is not supported: send the script with EVAL");
 }
 
-function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionDeps): Reply {
-  const now = nowMs();
-  return [Buffer.from(String(Math.floor(now / 1_000))), Buffer.from(String((now % 1_000) * 1_000))];
+export function toTimeReply(nowMs: number): Reply {
+  return [Buffer.from(String(Math.floor(nowMs / 1_000))), Buffer.from(String((nowMs % 1_000) * 1_000))];
 }
 
 const MAX_NAME_BYTES = 256;
@@ -311,12 +308,11 @@ const SESSION_COMMANDS: ReadonlyMap<string, readonly [arity: number, handler: Se
   ["ECHO", [2, (_session, [text]) => text!]],
   ["QUIT", [-1, () => "OK"]],
   ["RESET", [1, reset]],
-  ["TIME", [1, time]],
+  ["TIME", [1, (_session, _args, { nowMs }) => toTimeReply(nowMs())]],
   ["CLIENT", [-2, client]],
   ["CONFIG", [-2, config]],
   ["UNWATCH", [1, () => "OK"]],
   ["READONLY", [1, () => "OK"]],
   ["READWRITE", [1, () => "OK"]],
-  ["SCRIPT", [-2, flushScripts("SCRIPT")]],
-  ["FUNCTION", [-2, flushScripts("FUNCTION")]],
+  ["FUNCTION", [-2, flushFunctions]],
 ]);

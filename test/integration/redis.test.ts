@@ -93,6 +93,18 @@ describe("Redis clients", () => {
     expect(await client.ttl("cart")).to.equal(-1);
   });
 
+  it("can load a script on one node, call it on all, and flush it on another", async () => {
+    const clients = [1, 2, 3].map((node) => connect(portOf(node)));
+    const source = "local n = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEYS[1], n) return n";
+    const sha1 = (await clients[0]!.script("LOAD", source)) as string;
+    const counts = Array.from({ length: 90 }, (_, i) => i + 1);
+    expect(
+      await Promise.all(counts.map((i) => clients[i % 3]!.evalsha(sha1, 1, "scripted"))),
+    ).to.have.members(counts);
+    await clients[1]!.script("FLUSH");
+    expect(await clients[2]!.script("EXISTS", sha1)).to.deep.equal([0]);
+  });
+
   it("cannot grow a hash or set beyond its limits, and lose no other write of the batch", async () => {
     const client = connect(portOf(1), { db: 7 });
     const members = Array.from({ length: 2_000 }, (_, i) => String(i));

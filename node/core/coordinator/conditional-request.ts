@@ -10,6 +10,7 @@ import {
   text,
   varint,
 } from "../codec/codec.ts";
+import { isError } from "../errors.ts";
 import type { Hash } from "../ports/runtime.ts";
 import { entityTag, NO_ENTITY_TAG, viewRecord } from "../version/context.ts";
 import { type DecidedRequest, type DecisionLog, decisionLogCodec } from "../version/decision-log.ts";
@@ -39,6 +40,7 @@ import {
   type KeyOperation,
   keyOperationCodec,
   isRead,
+  isScript,
   KeyState,
   type Outcome,
   outcomeCodec,
@@ -60,6 +62,7 @@ import {
 import { quorumsOverlap } from "./prepare-write.ts";
 import type { WriteDeps } from "./put.ts";
 import { checkStamp, outcomeUnknown, stampRefused } from "./retry.ts";
+import { type AppliedOperation, type Execution, type ScriptRunner, toApplied } from "./scripts.ts";
 import type {
   BucketKey,
   Precondition,
@@ -163,7 +166,7 @@ export async function applyRequests(
   before: KeyAndLog,
   batch: readonly PendingRequest[],
   round: Round,
-  deps: WriteDeps,
+  deps: WriteDeps & { readonly scripts: ScriptRunner },
 ): Promise<KeyAndLog & { readonly responses: readonly (Decision | RequestError)[] }> {
   const key = new KeyVersions(before.record, round, deps);
   const log = before.log?.length ? decode(decisionLogCodec, before.log) : EMPTY_LOG;
@@ -176,18 +179,20 @@ export async function applyRequests(
     valueBytes(before.record),
   );
   const startMs = deps.clock.monotonicMs();
-  const responses = await deps.steps.map(bytes, batch, (request): Decision | RequestError => {
+  const decide = (request: PendingRequest, execution?: Execution | RequestError): Decision | RequestError => {
     const { command, plan } = request;
     // A later request may have reported that this one did not take effect.
     if (request.isAbandoned) return timedOut;
     key.removeIfExpired();
     if (!canWrite(command)) {
       if (!key.reserveResult(command, plan)) return memoryBudgetExceeded;
-      return { kind: "decided", isFinal: true, result: key.apply(command) };
+      if (isError(execution)) return execution;
+      return { kind: "decided", isFinal: true, result: key.apply(command, execution) };
     }
     const requestHash = identify(request, deps.hash);
     const logged = requests.find((each) => each.requestHash === requestHash);
     if (logged !== undefined) return key.repeat(logged.result);
+    if (isError(execution)) return execution;
     // A round on a large value must leave time for its accept and commit, or all of its results would be unknown.
     if (remainingMs(plan, deps) <= deps.clock.monotonicMs() - startMs) return timedOut;
     if (!key.reserveResult(command, plan)) return memoryBudgetExceeded;
@@ -200,7 +205,7 @@ export async function applyRequests(
     if (refusal !== undefined) return refusal;
 
     const { record } = key;
-    const result = key.apply(command);
+    const result = key.apply(command, execution);
     // A repeat is logged even if it changed nothing, or its delayed first attempt could still succeed.
     const isFinal = key.record !== record || isRetry;
     if (isFinal) {
@@ -208,14 +213,37 @@ export async function applyRequests(
       request.wasProposed = true;
     }
     return { kind: "decided", isFinal, result };
-  });
+  };
+  // A request can be abandoned while its scripts wait for their turn, so all checks come after them.
+  const decideWithScripts = async (): Promise<(Decision | RequestError)[]> => {
+    const decisions = [];
+    for (const request of batch) {
+      const { command } = request;
+      const execution = hasScripts(command)
+        ? await deps.scripts.execute(command.operations, await deps.steps.run(bytes, () => key.state()), {
+            ...request,
+            nowMs: round.nowMs,
+            startMs,
+          })
+        : undefined;
+      decisions.push(await deps.steps.run(bytes, () => decide(request, execution)));
+    }
+    return decisions;
+  };
+  const responses = await (batch.some(({ command }) => hasScripts(command))
+    ? decideWithScripts()
+    : deps.steps.map(bytes, batch, (request) => decide(request)));
 
   const after = await deps.steps.run(bytes, () => key.encoded());
   if (requests.length === log.requests.length) return { record: after, log: before.log, responses };
   requests.sort((a, b) => b.stampMs - a.stampMs);
   const isRecent = ({ stampMs }: DecidedRequest): boolean => stampMs >= nowMs - UNSTAMPED_RETRY_MS;
-  const trimmed = trimLog(log, requests, deps.settings, isRecent);
+  const trimmed = trimLog(log, withBoundedResults(requests), deps.settings, isRecent);
   return { record: after, log: encode(decisionLogCodec, trimmed), responses };
+}
+
+function hasScripts(command: Command): command is Extract<Command, { kind: "operations" }> {
+  return command.kind === "operations" && command.operations.some(isScript);
 }
 
 function valueBytes({ siblings }: KeyRecord): number {
@@ -299,9 +327,16 @@ class KeyVersions {
     return !reservation.isExceeded;
   }
 
-  apply(command: Command): Decision["result"] {
+  /** The current value. Only this class may change it. */
+  state(): KeyState {
+    return this.#parse(this.#policy.visible(this.record, this.#round.nowMs)[0]);
+  }
+
+  /** A command with scripts needs their `execution` on the current `state`. */
+  apply(command: Command, execution: Execution | undefined): Decision["result"] {
     if (command.kind === "get") return this.#read();
     const values = this.#policy.visible(this.record, this.#round.nowMs);
+    if (execution !== undefined) return this.#adopt(execution, values[0]);
     if (command.kind === "operations") return this.#applyOperations(command.operations, values[0]);
     const etag = entityTag(values, this.#deps.hash);
     if (!holds(command.precondition, etag)) return { ...preconditionFailed, etag };
@@ -356,13 +391,25 @@ class KeyVersions {
   ): AppliedOperations | FoundValue {
     const { nowMs } = this.#round;
     const { maxDocumentBytes } = this.#deps.settings;
-    const parsed = found && this.#parsed && sameDot(found.dot, this.#parsed.dot) ? this.#parsed : undefined;
-    const state = parsed?.state ?? new KeyState(found, nowMs, maxDocumentBytes);
-    if (found !== undefined) this.#parsed = { dot: found.dot, state };
+    const state = this.#parse(found);
     const returnsData = operations.some(returnsStoredData);
     const value = returnsData ? state.stored : undefined;
     const outcomes = operations.map((operation) => toBriefOutcome(operation, state.apply(operation)));
-    const applied = operations.filter((_, i) => outcomes[i]!.isApplied);
+    const applied = operations.filter((_, i) => outcomes[i]!.isApplied).map(toApplied);
+    const brief = this.#adopt({ state, outcomes, applied }, found);
+    return !returnsData || fitsInLog(brief) ? brief : { kind: "found", nowMs, maxDocumentBytes, value };
+  }
+
+  #parse(found: VisibleSibling | undefined): KeyState {
+    const parsed = found && this.#parsed && sameDot(found.dot, this.#parsed.dot) ? this.#parsed : undefined;
+    const state =
+      parsed?.state ?? new KeyState(found, this.#round.nowMs, this.#deps.settings.maxDocumentBytes);
+    if (found !== undefined) this.#parsed = { dot: found.dot, state };
+    return state;
+  }
+
+  /** Writes what operations have made of the value `found`. */
+  #adopt({ state, outcomes, applied }: Execution, found: VisibleSibling | undefined): AppliedOperations {
     if (applied.length > 0) {
       const { lifetime } = state;
       const expiry = lifetime?.expiresAtMs === Infinity ? undefined : lifetime;
@@ -371,8 +418,7 @@ class KeyVersions {
       this.#parsed = { dot: this.record.siblings[0]!.dot, state };
       this.#unencoded = lifetime && state;
     }
-    const brief = { kind: "applied", nowMs, outcomes } as const;
-    return !returnsData || fitsInLog(brief) ? brief : { kind: "found", nowMs, maxDocumentBytes, value };
+    return { kind: "applied", nowMs: this.#round.nowMs, outcomes };
   }
 
   /** Writes a tombstone if `content` is undefined. */
@@ -429,12 +475,10 @@ function holds(precondition: Precondition, etag: string): boolean {
 }
 
 /** Whatever required the old value continues its history. Only a "delete" also removes what it has not read. */
-function historyOf(applied: readonly KeyOperation[], hadValue: boolean, hasValue: boolean): History {
+function historyOf(applied: readonly AppliedOperation[], hadValue: boolean, hasValue: boolean): History {
   const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
   if (!hasValue) return has("delete") ? "new" : "derived";
-  const ignoresOldValue = applied.some(
-    (each) => each.kind === "put" && each.condition !== "ifPresent" && each.ifEqual === undefined,
-  );
+  const ignoresOldValue = applied.some((each) => each.ignoresOldValue);
   if (!hadValue || has("delete") || has("take") || ignoresOldValue) return "new";
   return has("put") ? "continued" : "derived";
 }
@@ -451,15 +495,27 @@ const preconditionFailed = requestError(
 
 const EMPTY_LOG: DecisionLog = { requests: [], trimmedMs: 0, trimmedRetryMs: 0 };
 
-/** The whole log is written in every round. */
+/** For each operation of a request, on average. */
 const MAX_LOGGED_OUTCOME_BYTES = 128;
+/** The whole log is written in every round, so its long results share this space. */
+const MAX_LONG_RESULTS_BYTES = 64 * 1024;
+/** The result of a put, a delete or a single operation is never longer. */
+const MAX_SHORT_RESULT_BYTES = 256;
 
 function fitsInLog(result: AppliedOperations): boolean {
+  const maxBytes = Math.min(result.outcomes.length * MAX_LOGGED_OUTCOME_BYTES, MAX_LONG_RESULTS_BYTES / 2);
   // The first test only avoids encoding what is certainly too large.
-  return (
-    appliedCodec.maxBytes(result) <= 32 * MAX_LOGGED_OUTCOME_BYTES &&
-    encode(appliedCodec, result).length <= MAX_LOGGED_OUTCOME_BYTES
-  );
+  return appliedCodec.maxBytes(result) <= 32 * maxBytes && encode(appliedCodec, result).length <= maxBytes;
+}
+
+/** Forgets the oldest long results. Their requests stay in the log, and so are not applied again. */
+function withBoundedResults(newestFirst: readonly DecidedRequest[]): DecidedRequest[] {
+  let bytes = 0;
+  return newestFirst.map((request) => {
+    if (request.result.length <= MAX_SHORT_RESULT_BYTES) return request;
+    bytes += request.result.length;
+    return bytes <= MAX_LONG_RESULTS_BYTES ? request : { ...request, result: EMPTY };
+  });
 }
 
 function toLogged(result: Decision["result"]): Uint8Array {

@@ -13,11 +13,13 @@ import {
   varint,
 } from "../codec/codec.ts";
 import { compactJson, parseString, quotedBytes, splitArray, splitObject } from "../codec/json-text.ts";
+import { isError } from "../errors.ts";
+import type { BucketSettings } from "../ring/ring.ts";
 import { DOCUMENT_CONTENT_TYPE, formatInteger } from "../version/document.ts";
 import { recordLimits } from "../version/limits.ts";
 import { compareBytes, type Expiry, expiryCodec, NO_EXPIRY } from "../version/record.ts";
-import { timeToLiveCodec, toExpiry } from "./plan.ts";
-import type { GetRequest, RequestedTimeToLive, TimeToLive } from "./types.ts";
+import { resolveTimeToLive, timeToLiveCodec, toExpiry } from "./plan.ts";
+import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "./types.ts";
 
 /**
  * The operations that a conditional write (conditional-request.ts) applies to the value of one key, as a pure
@@ -83,7 +85,21 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       readonly name: string;
       readonly amount: string;
       readonly timeToLive: Ttl;
-    };
+    }
+  | ScriptOperation;
+
+/** A program that applies other operations (scripts.ts). */
+export interface ScriptOperation {
+  readonly kind: "script";
+  readonly source: Uint8Array;
+  readonly args: readonly Uint8Array[];
+  /** Its only source of randomness. */
+  readonly seed: number;
+  /** "remove" allows every operation that adds no data. */
+  readonly access: "read" | "remove" | "write";
+  /** Whose share of the node's time it uses. */
+  readonly user: string;
+}
 
 /** Applies operations to the value of one key, in order and atomically. It is a conditional request. */
 export interface ConditionalWriteRequest extends Omit<GetRequest, "isConsistent"> {
@@ -93,6 +109,17 @@ export interface ConditionalWriteRequest extends Omit<GetRequest, "isConsistent"
 
 /** An operation as the client sent it, before the bucket's TTL defaults are applied. */
 export type ClientKeyOperation = KeyOperation<RequestedTimeToLive | undefined>;
+
+/** Applies the bucket's TTL defaults. See `resolveTimeToLive`. */
+export function resolveOperation(
+  operation: ClientKeyOperation,
+  bucket: BucketSettings | undefined,
+  marginMs: number,
+): KeyOperation | RequestError {
+  if (!("timeToLive" in operation)) return operation;
+  const timeToLive = resolveTimeToLive(operation.timeToLive, bucket, marginMs);
+  return isError(timeToLive) ? timeToLive : { ...operation, timeToLive };
+}
 
 const EXPIRY_CONDITIONS = {
   ifPersistent: (oldMs: number) => oldMs === Infinity,
@@ -132,6 +159,8 @@ export interface Outcome {
   readonly after: TypedValue | undefined;
   /** The previous values of the existing elements that the operation names. */
   readonly elements: ReadonlyMap<string, string>;
+  /** What a script returned. The other fields are then those of `NO_EFFECT`. */
+  readonly reply?: Uint8Array;
 }
 
 export const STRING_CONTENT_TYPE = "application/octet-stream";
@@ -148,7 +177,12 @@ export const NO_EFFECT: Outcome = {
 };
 
 export function isRead(operation: KeyOperation<unknown>): operation is ReadOperation {
+  if (operation.kind === "script") return operation.access === "read";
   return operation.kind === "read" || operation.kind === "readElements";
+}
+
+export function isScript(operation: KeyOperation<unknown>): operation is ScriptOperation {
+  return operation.kind === "script";
 }
 
 /**
@@ -188,11 +222,14 @@ export function returnsStoredData(operation: KeyOperation): boolean {
 }
 
 /** Whether the operation can create a key or add to its value. */
-export function addsData({ kind }: KeyOperation<unknown>): boolean {
+export function addsData(operation: KeyOperation<unknown>): boolean {
+  const { kind } = operation;
+  if (kind === "script") return operation.access === "write";
   return kind === "put" || kind === "increment" || kind === "putElements" || kind === "incrementField";
 }
 
-type ReadOperation = Extract<KeyOperation, { kind: "read" | "readElements" }>;
+type ReadOperation =
+  Extract<KeyOperation, { kind: "read" | "readElements" }> | (ScriptOperation & { access: "read" });
 
 /** Applies the operations in order. See `KeyState` for the parameters. */
 export function applyOperations(
@@ -249,6 +286,17 @@ export class KeyState {
     return { value, contentType, lifetime: this.#current.lifetime };
   }
 
+  copy(): KeyState {
+    const copy = new KeyState(undefined, this.#nowMs, this.#maxElementBytes);
+    copy.#current = this.#current;
+    copy.#elements = new Map(this.#elements);
+    copy.#elementBytes = this.#elementBytes;
+    copy.#content = this.#content;
+    copy.#jsonFields = new Map(this.#jsonFields);
+    return copy;
+  }
+
+  /** Throws for a script, which needs a `ScriptRunner`. */
   apply(operation: KeyOperation): Outcome {
     const before = this.#current;
     const type = "type" in operation ? operation.type : undefined;
@@ -275,6 +323,8 @@ export class KeyState {
   #apply(operation: KeyOperation, found: ReadonlyMap<string, string>): Effect {
     const current = this.#current;
     switch (operation.kind) {
+      case "script":
+        throw new Error("a script cannot be applied without an interpreter");
       case "read":
       case "readElements":
         return "unchanged";
@@ -480,13 +530,27 @@ const elementsCodec: Codec<ReadonlyMap<string, string>> = {
   maxBytes: (elements) => elementListCodec.maxBytes(toElementList(elements)),
 };
 
-export const outcomeCodec: Codec<Outcome> = struct({
-  isApplied: bool,
+const outcomeFields = {
   error: optional(text<OperationError>(32)),
   before: typedValueCodec,
   after: typedValueCodec,
   elements: elementsCodec,
-});
+};
+
+const scriptOutcomeCodec: Codec<Outcome> = {
+  write: (writer, { reply }) => valueCodec.write(writer, reply!),
+  read: (reader) => ({ ...NO_EFFECT, reply: valueCodec.read(reader) }),
+  maxBytes: ({ reply }) => valueCodec.maxBytes(reply!),
+};
+
+export const outcomeCodec: Codec<Outcome> = oneOf(
+  {
+    unchanged: struct({ isApplied: literal(false), ...outcomeFields }),
+    applied: struct({ isApplied: literal(true), ...outcomeFields }),
+    script: scriptOutcomeCodec,
+  },
+  (outcome) => ("reply" in outcome ? "script" : outcome.isApplied ? "applied" : "unchanged"),
+);
 
 // The cast allows `ifEqual` to be absent.
 export const keyOperationCodec = oneOf(
@@ -536,6 +600,14 @@ export const keyOperationCodec = oneOf(
       name: elementText,
       amount: amountCodec,
       timeToLive: timeToLiveCodec,
+    }),
+    script: struct({
+      kind: literal("script"),
+      source: valueCodec,
+      args: list(valueCodec, Infinity),
+      seed: varint,
+      access: text<ScriptOperation["access"]>(16),
+      user: elementText,
     }),
   },
   ({ kind }) => kind,

@@ -2,10 +2,13 @@ import {
   type ClientKeyOperation,
   isInt64,
   type KeyType,
+  type OperationError,
   type Outcome,
   parseInt64,
 } from "../../core/coordinator/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
+import { MAX_DOCUMENT_BYTES } from "../../core/version/document.ts";
+import { recordLimits } from "../../core/version/limits.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 
@@ -46,6 +49,8 @@ export interface Step {
   readonly isNonIdempotent?: boolean;
   /** A read, or a put that ignores the old value. Outside a transaction, any owner can coordinate it. */
   readonly isPlain?: boolean;
+  /** Set for a script whose source has yet to be looked up. */
+  readonly sha1?: string;
 }
 
 /** A step that only reads. With a `type`, it fails if the key has another. */
@@ -62,6 +67,8 @@ interface CommandSpec {
   readonly arity: number;
   /** "all" for a command that applies to the entire database. */
   readonly keys: KeySpec | "all";
+  /** Overrides `keys`. Throws if the command cannot have the keys that these arguments name. */
+  readonly findKeys?: (args: readonly Buffer[]) => readonly Buffer[];
   /** Whether the permissions are required in every database, not only the selected one. */
   readonly appliesToAllDatabases?: boolean;
   /** The permissions required on the database. */
@@ -93,6 +100,24 @@ export function syntaxError(): RedisError {
 
 export function notAnIntegerError(): RedisError {
   return new RedisError("ERR", "value is not an integer or out of range");
+}
+
+export function toOperationError(error: OperationError, maxValueBytes: number): RedisError {
+  switch (error) {
+    case "wrong_type":
+      return wrongTypeError();
+    case "not_an_integer":
+      return notAnIntegerError();
+    case "field_not_an_integer":
+      return new RedisError("ERR", "hash value is not an integer");
+    case "overflow":
+      return new RedisError("ERR", "increment or decrement would overflow");
+    case "too_large":
+      return new RedisError(
+        "TOOLARGE",
+        `a hash or set is limited to ${recordLimits.elements} elements and ${Math.min(maxValueBytes >> 1, MAX_DOCUMENT_BYTES)} bytes: use several keys`,
+      );
+  }
 }
 
 /** Parses a signed 64-bit integer argument. */

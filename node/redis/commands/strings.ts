@@ -53,6 +53,7 @@ const DEL: Command = {
 export const STRING_COMMANDS: Readonly<Record<string, Command>> = {
   GET: readOne(oldValue, "string"),
   STRLEN: readOne(({ before }) => before?.value.length ?? 0, "string"),
+  GETRANGE: { arity: 4, keys: ONE_KEY, permissions: ["read"], toSteps: getRange },
   TYPE: readOne(({ before }) => before?.type ?? "none"),
   MGET: {
     arity: -2,
@@ -82,11 +83,8 @@ export const STRING_COMMANDS: Readonly<Record<string, Command>> = {
 
 /** Commands whose reply depends on the value that they replace. */
 export const CONDITIONAL_COMMANDS: Readonly<Record<string, Command>> = {
-  SETNX: readAndWrite(3, (key, value) => ({
-    key,
-    operation: put(value, { condition: "ifAbsent" }),
-    reply: oneIfApplied,
-  })),
+  SETNX: readAndWrite(3, setIfAbsent),
+  MSETNX: { ...readAndWrite(3, setIfAbsent), arity: -3, findKeys: onlyKey },
   GETSET: readAndWrite(3, (key, value) => returningOldValue(key, put(value, { type: "string" }))),
   GETDEL: readAndWrite(2, (key) => returningOldValue(key, { kind: "take", type: "string" })),
   DELEX: {
@@ -168,6 +166,30 @@ function set([key, value, ...options]: readonly Buffer[], nowMs: number): Step[]
     (outcome.before?.type ?? "string") === "string" ? okIfApplied(outcome, atMs) : wrongTypeError();
   // The repeat of a successful swap would report a failure. Extending a lock leaves its value as it is.
   return [{ key: key!, operation, reply, isNonIdempotent: !ifEqual.equals(value!) }];
+}
+
+function setIfAbsent(key: Buffer, value: Buffer): Step {
+  return { key, operation: put(value, { condition: "ifAbsent" }), reply: oneIfApplied };
+}
+
+function onlyKey(args: readonly Buffer[]): readonly Buffer[] {
+  if (args.length % 2 === 1) throw wrongArityError("MSETNX");
+  if (args.length > 2)
+    throw new RedisError("UNSUPPORTED", "MSETNX can have only one key: nothing is atomic across keys");
+  return [args[0]!];
+}
+
+/** Both offsets are inclusive, and count from the end if they are negative. */
+function getRange([key, from, to]: readonly Buffer[]): Step[] {
+  const [first, last] = [Number(parseInteger(from)), Number(parseInteger(to))];
+  const reply: Step["reply"] = ({ before }) => {
+    if (before === undefined || (first < 0 && first > last)) return Buffer.alloc(0);
+    const toIndex = (offset: number): number =>
+      offset < 0 ? Math.max(0, before.value.length + offset) : offset;
+    // A view would keep the whole value in memory, while only the reply is charged for.
+    return Buffer.from(before.value.subarray(toIndex(first), toIndex(last) + 1));
+  };
+  return [readStep(key!, reply, "string")];
 }
 
 function deleteStep(key: Buffer): Step {

@@ -7,6 +7,7 @@ import { COLLECTION_COMMANDS, CONDITIONAL_HASH_COMMANDS } from "./collections.ts
 import { checkArity, type Command, type KeySpec, toKeyword } from "./command.ts";
 import { EXPIRY_COMMANDS } from "./expire.ts";
 import { SCAN_COMMANDS } from "./scan.ts";
+import { SCRIPT_COMMANDS } from "./scripts.ts";
 import { CONDITIONAL_COMMANDS, STRING_COMMANDS } from "./strings.ts";
 
 /**
@@ -23,6 +24,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     ...CONDITIONAL_HASH_COMMANDS,
     ...EXPIRY_COMMANDS,
     ...SCAN_COMMANDS,
+    ...SCRIPT_COMMANDS,
   }),
 );
 
@@ -73,7 +75,8 @@ export function checkPermissions(
   }
 }
 
-export function extractKeys({ keys }: Command, args: readonly Buffer[]): readonly Buffer[] | "all" {
+export function extractKeys({ keys, findKeys }: Command, args: readonly Buffer[]): readonly Buffer[] | "all" {
+  if (findKeys !== undefined) return findKeys(args);
   if (keys === "all") return "all";
   const last = keys.last < 0 ? args.length + 1 + keys.last : keys.last;
   return args.filter(
@@ -93,6 +96,8 @@ export function isShortWrite(
 const WRITES_THAT_ADD_NOTHING: ReadonlySet<string> = new Set([
   ..."DEL UNLINK GETDEL DELEX DELIFEQ HDEL SREM FLUSHDB FLUSHALL".split(" "),
   ...Object.keys(EXPIRY_COMMANDS),
+  // A script fails only when it comes to a command that adds data.
+  ...Object.keys(SCRIPT_COMMANDS),
 ]);
 
 /** Whether the command is rejected in a database that has reached its quota. */
@@ -113,6 +118,7 @@ export type CommandGroup = "read" | "write" | "expiry" | "conditional" | "databa
 export function commandGroup(name: string): CommandGroup {
   const command = COMMANDS.get(name);
   if (command === undefined) return name === "EXEC" ? "transaction" : "other";
+  if (name in SCRIPT_COMMANDS) return "conditional";
   if (command.keys === "all") return "database";
   if (!command.permissions.includes("write")) return "read";
   if (name in EXPIRY_COMMANDS) return "expiry";
@@ -160,7 +166,7 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
   ],
   [
     "nothing is atomic across keys; to change one key only if it is unchanged, use SET with IFEQ",
-    "WATCH MSETNX COPY RENAMENX MOVE SWAPDB SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
+    "WATCH COPY RENAMENX MOVE SWAPDB SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
   ],
   [
     "read the whole hash or set with HGETALL or SMEMBERS, and compute the result in the client",
@@ -175,10 +181,10 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
     "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HEXPIRETIME HPEXPIRETIME HTTL HPTTL HPERSIST HGETEX HSETEX",
   ],
   ["counters are integers: use INCRBY or HINCRBY with a smaller unit", "INCRBYFLOAT HINCRBYFLOAT"],
-  ["Lua scripts cannot run on this server", "EVAL EVALSHA EVAL_RO EVALSHA_RO FCALL FCALL_RO FUNCTION SCRIPT"],
+  ["send the script with EVAL", "FCALL FCALL_RO FUNCTION"],
   [
-    "values can only be read and written in full",
-    "APPEND SETRANGE GETRANGE SUBSTR SETBIT GETBIT BITCOUNT BITPOS BITOP BITFIELD BITFIELD_RO LCS " +
+    "values can only be written in full, and read with GET or GETRANGE",
+    "APPEND SETRANGE SUBSTR SETBIT GETBIT BITCOUNT BITPOS BITOP BITFIELD BITFIELD_RO LCS " +
       "PFADD PFCOUNT PFMERGE GEOADD GEODIST GEOHASH GEOPOS GEORADIUS GEORADIUS_RO " +
       "GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEOSEARCH GEOSEARCHSTORE",
   ],

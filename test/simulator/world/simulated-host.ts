@@ -16,6 +16,7 @@ import type { SeededRandom } from "./seeded-random.ts";
 import { type DatabaseHooks, SimulatedDatabase, SimulatedReaderDatabase } from "./simulated-database.ts";
 import { emptyFile, SimulatedDisk } from "./simulated-disk.ts";
 import { simulatedHash } from "./simulated-hash.ts";
+import { simulatedInterpreter } from "./simulated-interpreter.ts";
 import type { SimulatedNetwork } from "./simulated-network.ts";
 import { simulatedPipe } from "./simulated-pipe.ts";
 import {
@@ -139,6 +140,7 @@ export class SimulatedHost {
       aclStore: new SimulatedAccessStore(this.disk, loop, incarnation),
       anonymous: "write",
       quarantineData: (databases) => this.#quarantine(incarnation, databases),
+      interpreter: simulatedInterpreter,
       handleAdminQuery: () => Promise.resolve(undefined),
     });
     node.start();

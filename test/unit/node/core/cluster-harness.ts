@@ -37,6 +37,7 @@ export interface ClusterOptions {
   /** Installed on its members by `start`. */
   readonly ring?: Ring;
   readonly settings?: Partial<NodeSettings>;
+  readonly interpreter?: NodePorts["interpreter"];
   /** The tasks that run on every node. The others are off, so that they do not repair what a test has set up. */
   readonly tasks?: readonly Task[];
 }
@@ -268,7 +269,8 @@ export class TestNode {
       hooks: { onWrite: ignore, onCommitStart: ignore, onCommitFailed: ignore },
       hash,
       wrapWriter: (pipe) => this.#wrapWriter(pipe),
-      createNode: (ports) => this.#createNode(ports),
+      createNode: (ports) =>
+        this.#createNode({ ...ports, interpreter: options.interpreter ?? ports.interpreter }),
     });
     this.disk = this.#host.disk;
     this.writeRing(undefined);

@@ -8,6 +8,7 @@ import type {
 } from "../../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../../node/core/node.ts";
 import type { Ring } from "../../../../node/core/ring/ring.ts";
+import { LuaInterpreter } from "../../../../node/redis/scripts/interpreter.ts";
 import type { KeyValueService } from "../../../../node/server/service.ts";
 import { ClusterHarness } from "../core/cluster-harness.ts";
 import { makeMembers, makeRing } from "../core/reconfig/ring-fixtures.ts";
@@ -15,6 +16,16 @@ import { makeMembers, makeRing } from "../core/reconfig/ring-fixtures.ts";
 type Method = keyof KeyValueService | "conditionalWrite";
 type Request<M extends Method> = Parameters<DynamoNode[M]>[0];
 type Result<M extends Method> = Awaited<ReturnType<DynamoNode[M]>>;
+
+/** All clusters share it, because it keeps nothing between scripts. */
+const interpreter = new LuaInterpreter({
+  isEnabled: true,
+  maxValueBytes: 1024 * 1024,
+  timeoutScale: 100,
+  onError: (error) => {
+    throw error;
+  },
+});
 
 /**
  * The coordinator of an in-memory cluster (cluster-harness.ts), for tests of the servers that run in real time.
@@ -70,7 +81,7 @@ export class ClusterService implements KeyValueService {
       maxRecordBytes: 2 ** 27,
       maxInflightBytes: 2 ** 30,
     };
-    const cluster = new ClusterHarness({ nodes, ring: this.#ring, settings });
+    const cluster = new ClusterHarness({ nodes, ring: this.#ring, settings, interpreter });
     for (const node of cluster.nodes) node.beforeStart = (core) => (core.clusterClock.nowMs = this.#nowMs);
     await cluster.start();
     await untilAllCount(cluster);

@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import net from "node:net";
 import type { Socket } from "node:net";
+import { ScriptCache } from "../../../../node/redis/scripts/cache.ts";
 import { RedisServer } from "../../../../node/redis/server.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { HttpHarness, serverTls } from "../http/http-harness.ts";
@@ -17,7 +18,15 @@ export class RedisHarness {
   isIsolated = false;
   onReply = (): void => undefined;
 
-  constructor(options: { maxInflightBytes?: number; maxConnections?: number; address?: string } = {}) {
+  constructor(
+    options: {
+      maxInflightBytes?: number;
+      maxConnections?: number;
+      address?: string;
+      keyTimeoutMs?: number;
+      hasScripts?: boolean;
+    } = {},
+  ) {
     this.http = new HttpHarness({}, options);
     const nowMs = (): number => this.http.nowMs;
     this.server = new RedisServer({
@@ -27,11 +36,15 @@ export class RedisHarness {
           this.conditionalWrites.push(request.operations.map(({ kind }) => kind).join(" "));
           return this.http.service.conditionalWrite(request);
         },
+        scripts:
+          options.hasScripts === false
+            ? undefined
+            : new ScriptCache({ peers: () => [], query: () => Promise.resolve(undefined), timeoutScale: 1 }),
         checkQuota: () => undefined,
         admission: this.http.admission,
         ownerQuorums: () => ({ pr: 2, pw: 2 }),
         maxValueBytes: 1024 * 1024,
-        keyTimeoutMs: 800,
+        keyTimeoutMs: options.keyTimeoutMs ?? 800,
         scanTimeoutMs: 10_000,
         timeoutScale: 1,
         nowMs,

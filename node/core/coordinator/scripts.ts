@@ -1,0 +1,194 @@
+import { isError } from "../errors.ts";
+import { BucketTable } from "../ring/ring.ts";
+import { sleep, withTimeout } from "../scheduling.ts";
+import {
+  addsData,
+  type ClientKeyOperation,
+  isRead,
+  type KeyOperation,
+  type KeyState,
+  NO_EFFECT,
+  type Outcome,
+  outcomeCodec,
+  resolveOperation,
+  type ScriptOperation,
+  toBriefOutcome,
+} from "./key-operations.ts";
+import { type CoordinatorDeps, memoryBudgetExceeded, requestError, type RequestPlan } from "./plan.ts";
+import type { BucketKey, RequestError } from "./types.ts";
+
+/**
+ * Scripts are operations that choose other operations on their key. A script may be executed in several rounds, of
+ * which at most one takes effect (conditional-request.ts), so executing it changes only a copy of the value.
+ */
+
+/** The port behind which the language is. */
+export interface Interpreter {
+  /** Has no effect except through `context.apply`, ends within a bounded time, and never throws. */
+  run(script: ScriptOperation, context: ScriptContext): ScriptResult;
+}
+
+/** The key is empty if the script has none. */
+export interface ScriptContext extends BucketKey {
+  /** Cluster time, which stands still during a script. */
+  readonly nowMs: number;
+  /** Returns undefined, without any effect, if the script may not use this operation. */
+  readonly apply: (operation: ClientKeyOperation) => Outcome | undefined;
+}
+
+export interface ScriptResult {
+  /** Opaque to the core. */
+  readonly reply: Uint8Array;
+  /** Whether the operations that it has applied are discarded. */
+  readonly isAborted: boolean;
+  /** For how long it occupied the thread, not counting the start of the interpreter. */
+  readonly spentMs: number;
+}
+
+/** What the operations of one request make of a value. */
+export interface Execution {
+  readonly state: KeyState;
+  /** One for each operation of the request. */
+  readonly outcomes: readonly Outcome[];
+  /** The operations that changed the value, including those of scripts. */
+  readonly applied: readonly AppliedOperation[];
+}
+
+/** It omits the values, of which a script can write megabytes. */
+export interface AppliedOperation {
+  readonly kind: KeyOperation["kind"];
+  readonly ignoresOldValue: boolean;
+}
+
+export function toApplied(operation: KeyOperation): AppliedOperation {
+  const { kind } = operation;
+  return {
+    kind,
+    ignoresOldValue: kind === "put" && operation.condition !== "ifPresent" && operation.ifEqual === undefined,
+  };
+}
+
+interface ScriptRequest extends BucketKey {
+  readonly plan: RequestPlan;
+  readonly nowMs: number;
+  /** When its round began to apply requests, on the monotonic clock. */
+  readonly startMs: number;
+}
+
+/** Of the time that a request has left. The rest is for its accept and commit, and for the requests behind it. */
+const WAIT_SHARE = 1 / 3;
+/** How much unused time a user can save up. Timers are too coarse for a pause after each short script. */
+const BURST_MS = 20;
+/** If a script took longer, the node was paused, which must not lock its user out for as long again. */
+const MAX_CHARGED_MS = 500;
+const MAX_OUTCOME_BYTES = 16 * 1024 * 1024;
+
+export type ScriptDeps = Pick<CoordinatorDeps, "clock" | "timers" | "timeoutScale" | "ttlMarginMs"> & {
+  readonly interpreter: Interpreter;
+};
+
+export class ScriptRunner {
+  readonly #deps: ScriptDeps;
+  readonly #buckets = new BucketTable();
+  /** Each user's latest script, and the time before which the next must not start. */
+  readonly #users = new Map<string, { last: Promise<unknown>; readyMs: number }>();
+
+  constructor(deps: ScriptDeps) {
+    this.#deps = deps;
+  }
+
+  /** Applies operations, of which some are scripts, to a copy of `initial`. An error stands for all of them. */
+  async execute(
+    operations: readonly KeyOperation[],
+    initial: KeyState,
+    request: ScriptRequest,
+  ): Promise<Execution | RequestError> {
+    const { reservation, deadlineMs } = request.plan;
+    const startByMs = request.startMs + WAIT_SHARE * (deadlineMs - request.startMs);
+    const outcomes: Outcome[] = [];
+    const applied: AppliedOperation[] = [];
+    let [state, bytes] = [initial.copy(), 0];
+    for (const operation of operations) {
+      if (operation.kind === "script") {
+        const result = await this.#inTurn(operation.user, startByMs, () =>
+          this.#run(operation, state.copy(), request),
+        );
+        if (result === undefined) return scriptsBusy;
+        if (!result.isAborted) {
+          state = result.state;
+          applied.push(...result.applied);
+        }
+        outcomes.push({ ...NO_EFFECT, reply: result.reply });
+      } else {
+        const outcome = toBriefOutcome(operation, state.apply(operation));
+        if (outcome.isApplied) applied.push(toApplied(operation));
+        outcomes.push(outcome);
+      }
+      bytes += outcomeCodec.maxBytes(outcomes.at(-1)!);
+      if (bytes > MAX_OUTCOME_BYTES) return outcomesTooLarge;
+      reservation?.growTo(bytes);
+      if (reservation?.isExceeded === true) return memoryBudgetExceeded;
+    }
+    return { state, outcomes, applied };
+  }
+
+  #run(
+    script: ScriptOperation,
+    state: KeyState,
+    { bucket, key, nowMs, plan }: ScriptRequest,
+  ): ScriptResult & Omit<Execution, "outcomes"> {
+    const settings = this.#buckets.find({ bucket, key }, plan.ring.buckets);
+    const applied: AppliedOperation[] = [];
+    const apply = (requested: ClientKeyOperation): Outcome | undefined => {
+      const operation = resolveOperation(requested, settings, this.#deps.ttlMarginMs());
+      if (isError(operation) || !isAllowed(operation, script)) return undefined;
+      const outcome = state.apply(operation);
+      if (outcome.isApplied) applied.push(toApplied(operation));
+      return outcome;
+    };
+    return { ...this.#deps.interpreter.run(script, { bucket, key, nowMs, apply }), state, applied };
+  }
+
+  /**
+   * Gives scripts half of this thread's time, in equal shares for the users who want more. After a script of 100 ms,
+   * its user waits for 100 ms, or for 300 ms if a second one is waiting too. Resolves to undefined at `startByMs`.
+   */
+  async #inTurn<Result extends ScriptResult>(
+    name: string,
+    startByMs: number,
+    run: () => Result,
+  ): Promise<Result | undefined> {
+    const { clock, timers, timeoutScale } = this.#deps;
+    const user = this.#users.get(name) ?? { last: Promise.resolve(), readyMs: -Infinity };
+    this.#users.set(name, user);
+    const turn = user.last.then(async () => {
+      const waitMs = user.readyMs - clock.monotonicMs();
+      if (waitMs > 0 && user.readyMs < startByMs) await sleep(waitMs, timers);
+      const startMs = clock.monotonicMs();
+      if (Math.max(startMs, user.readyMs) >= startByMs) return undefined;
+      const result = run();
+      const others = [...this.#users.values()].filter((each) => each !== user && each.readyMs > startMs);
+      const spentMs = Math.min(result.spentMs, MAX_CHARGED_MS * timeoutScale);
+      user.readyMs = Math.max(user.readyMs, startMs - BURST_MS) + 2 * (1 + others.length) * spentMs;
+      return result;
+    });
+    // The queue must not keep the result in memory.
+    user.last = turn.then(() => undefined);
+    return withTimeout(turn, startByMs - clock.monotonicMs(), timers, undefined);
+  }
+}
+
+function isAllowed(operation: KeyOperation, { access }: ScriptOperation): boolean {
+  if (operation.kind === "script") return false;
+  return access === "write" || (access === "remove" ? !addsData(operation) : isRead(operation));
+}
+
+const scriptsBusy = requestError(
+  "overloaded",
+  "this user's scripts have used up their share of the node's time: retry, or send fewer or shorter scripts",
+);
+
+const outcomesTooLarge = requestError(
+  "record_too_large",
+  `the replies of scripts and the commands sent with them exceed ${MAX_OUTCOME_BYTES} bytes for one key: send fewer at once`,
+);
