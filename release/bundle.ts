@@ -58,7 +58,7 @@ function licenses(files: readonly string[]): string {
   const packages = new Set(files.flatMap((file) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file) ?? []));
   const sections = [...packages].sort().map((directory) => {
     const names = readdirSync(path.join(ROOT, directory)).filter((name) =>
-      /^(licen[cs]e|notice)/i.test(name),
+      /^(licen[cs]e|notice|third_party)/i.test(name),
     );
     const texts = names.map((name) => readFileSync(path.join(ROOT, directory, name), "utf8"));
     return [`===== ${directory.split("node_modules/").at(-1)} =====`, ...texts].join("\n\n");

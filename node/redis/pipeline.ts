@@ -286,21 +286,19 @@ class Batcher {
       const outcomes = await longSteps.run(bytes, () => applyOperations([operation], value, nowMs, Infinity));
       return toReplies(steps, outcomes, nowMs, keyspace);
     }
-    if (steps.every(({ sha1 }) => sha1 === undefined)) return applySteps(steps, keyspace);
-    const resolved = await withSources(steps, keyspace);
-    const known = resolved.filter((step) => step !== undefined);
-    const replies = known.length === 0 ? [] : await applySteps(known, keyspace);
-    return resolved.map((step) => (step === undefined ? NO_SCRIPT : replies.shift()!));
+    return applySteps(steps, keyspace);
   }
 }
 
 async function applySteps(steps: readonly Step[], keyspace: Keyspace): Promise<Reply[]> {
-  const { outcomes, nowMs } = await keyspace.apply(
-    steps[0]!.key,
-    steps.map((step) => step.operation),
-    isNonIdempotent(steps),
-  );
-  return toReplies(steps, outcomes, nowMs, keyspace);
+  const resolved = steps.some(({ sha1 }) => sha1 !== undefined) ? await withSources(steps, keyspace) : steps;
+  const known = resolved.filter((step) => step !== undefined);
+  if (known.length === 0) return steps.map(() => NO_SCRIPT);
+  const operations = known.map((step) => step.operation);
+  const { outcomes, nowMs } = await keyspace.apply(steps[0]!.key, operations, isNonIdempotent(known));
+  const replies = await toReplies(known, outcomes, nowMs, keyspace);
+  let next = 0;
+  return resolved.map((step) => (step === undefined ? NO_SCRIPT : replies[next++]!));
 }
 
 type StepCommand = Extract<Command, { toSteps: unknown }>;

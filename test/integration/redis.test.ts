@@ -87,7 +87,9 @@ describe("Redis clients", () => {
     const client = connect(portOf(1), { db: 8 });
     await client.sadd("tags", "a");
     await client.hset("cart", "tea", "1");
-    for (const key of ["tags", "cart"]) expect(await client.ttl(key)).to.be.within(80_000, 86_400);
+    await client.eval("redis.call('SET', KEYS[1], 1)", 1, "scripted");
+    for (const key of ["tags", "cart", "scripted"])
+      expect(await client.ttl(key)).to.be.within(80_000, 86_400);
     await client.persist("cart");
     await client.hset("cart", "jam", "1");
     expect(await client.ttl("cart")).to.equal(-1);

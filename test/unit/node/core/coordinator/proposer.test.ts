@@ -11,6 +11,7 @@ import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import { MAX_STAMP_AGE_MS } from "../../../../../node/core/version/request-log.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
+import { toScript } from "../../../../simulator/world/simulated-interpreter.ts";
 import { type ClusterHarness, type Message, startCluster, type TestNode } from "../cluster-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
 import { noOptions } from "./coordinator-harness.ts";
@@ -597,5 +598,51 @@ describe("an acceptor", () => {
     await cluster.heal();
     await cluster.until(() => node.core.ring.current()?.epoch === 2, MINUTE_MS);
     expect(await accept(client, client.other, node, { ...lower, epoch: 2 })).to.equal("outbid");
+  });
+});
+
+describe("scripts", () => {
+  const add = (spentMs = 0, user = ""): ClientKeyOperation => ({ ...toScript("add", [1], spentMs), user });
+
+  it("keep the replies of a long pipeline through a failover", async () => {
+    const client = await connect(REDIS);
+    const { cluster, owners, other } = client;
+    cluster.drop(({ from, to }) => from === owners[0] && to === other);
+    const operations = Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? INCR : add()));
+    const result = await cluster.run(other.core.conditionalWrite({ ...client.request(), operations }));
+    expect(result.kind === "applied" && decodeUtf8(result.outcomes[199]!.reply!)).to.equal("200");
+    expect((await client.get(true, owners[1])).text).to.equal("200");
+  });
+
+  it("are not applied again after the log has dropped their long result", async () => {
+    const client = await connect(REDIS);
+    const operations = Array.from({ length: 1_000 }, () => add());
+    const requests = Array.from({ length: 20 }, () => ({ ...client.request(), operations }));
+    const send = (i: number) => client.cluster.run(client.other.core.conditionalWrite(requests[i]!));
+    for (const i of requests.keys()) await send(i);
+    expect(client.recordOn(client.owners[0])!.consensus!.log.length).to.be.below(66 * 1024);
+    expect(await send(0)).to.include({ code: "outcome_unknown", maybeApplied: true });
+    expect(await send(19)).to.include({ kind: "applied" });
+    expect((await client.get(true)).text).to.equal("20000");
+  });
+
+  it("fail together and for certain beyond their user's share of the time, while another user's run", async () => {
+    const client = await connect(REDIS);
+    const send = (operations: ClientKeyOperation[]) =>
+      client.cluster.run(
+        client.other.core.conditionalWrite({
+          ...client.request(),
+          options: { ...noOptions, timeoutMs: 1_000 },
+          operations,
+        }),
+      );
+    expect(await send([INCR, add(400, "eve"), add(400, "eve")])).to.include({
+      code: "overloaded",
+      maybeApplied: false,
+    });
+    expect(await send([add(1, "ada")])).to.include({ kind: "applied" });
+    await client.cluster.advance(1_000);
+    expect(await send([add(1, "eve")])).to.include({ kind: "applied" });
+    expect((await client.get(true)).text).to.equal("2");
   });
 });
