@@ -19,6 +19,7 @@ const WORKLOAD_ODDS = {
   last_write_wins: 0.3,
   documents: 0.3,
   conditional_writes: 0.35,
+  scripts: 0.2,
   watches: 0.3,
   acl: 0.3,
   quotas: 0.25,
@@ -279,9 +280,10 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
   // More likely with an idle period, because a corrupt identity row leads to a quarantine only after a GC round.
   const corruptsMetadata = hasLossyFaults && random.fork("metadata").chance(idle === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
-  const conditional = workloads.includes("conditional_writes")
-    ? { roundFaultRate: random.fork("conditional").pick([0.003, 0.01, 0.03]) }
-    : undefined;
+  const conditional =
+    workloads.includes("conditional_writes") || workloads.includes("scripts")
+      ? { roundFaultRate: random.fork("conditional").pick([0.003, 0.01, 0.03]) }
+      : undefined;
   // The seeds that target a race of tombstone GC need its rounds to succeed.
   const roundFaults = ROUND_FAULT_KINDS.filter(
     (kind) => conditional && !overrides?.tombstoneGc && random.fork("round faults", kind).chance(0.5),

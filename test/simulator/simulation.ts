@@ -29,7 +29,7 @@ import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
 import { AclChanges, Quotas } from "./workload/administrators.ts";
 import { keyClients } from "./workload/client.ts";
-import { conditionalClients } from "./workload/conditional-clients.ts";
+import { conditionalClients, scriptClients } from "./workload/conditional-clients.ts";
 import { documentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { lwwClients } from "./workload/lww-clients.ts";
@@ -51,6 +51,7 @@ const WORKLOADS: Record<WorkloadName, (cluster: Cluster, recorded: Recorded) => 
   last_write_wins: lwwClients,
   documents: documentClients,
   conditional_writes: conditionalClients,
+  scripts: scriptClients,
   watches: (cluster) => new Watchers(cluster),
   acl: (cluster) => new AclChanges(cluster),
   quotas: (cluster) => new Quotas(cluster),

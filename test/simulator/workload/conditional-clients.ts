@@ -21,10 +21,22 @@ interface Choice {
   /** Usually the last value that a client has seen. */
   readonly condition: Condition;
   readonly lastToken: string;
+  readonly scriptMs: number;
 }
 
 const word = ({ amount }: Choice): string => `"v${amount}"`;
 const existing = ({ condition }: Choice): Condition => (condition === "absent" ? "present" : condition);
+
+const ABORTED = { name: "aborted SET", specify: () => ({ reply: "aborted" }) };
+const acquire = (c: Choice): Command =>
+  commands.script(commands.setIf(undefined, word(c), c.ttlMs), "acquire", [word(c), c.ttlMs], c.scriptMs);
+const extend = ({ lastToken, ttlMs, scriptMs }: Choice): Command =>
+  commands.script(
+    { ...commands.setIf(lastToken, lastToken, ttlMs), name: `extend ${lastToken}` },
+    "extend",
+    [lastToken, ttlMs],
+    scriptMs,
+  );
 
 /** The writes for each kind of key. */
 const WRITES = {
@@ -56,6 +68,24 @@ const WRITES = {
     (c) => commands.hSet(c.amount % 5 === 1 ? "total" : "owner", undefined),
     (c) => commands.expire(c.ttlMs),
   ],
+  scriptedLock: [
+    acquire,
+    acquire,
+    extend,
+    (c) => commands.script(commands.delIfEq(c.lastToken), "release", [c.lastToken], c.scriptMs),
+    (c) => commands.script(commands.multiGet(), "get", [], c.scriptMs),
+    (c) => commands.script(ABORTED, "setAndAbort", [word(c)], c.scriptMs),
+    () => commands.del(),
+  ],
+  scriptedCounter: [
+    ...Array.from(
+      { length: 4 },
+      () => (c: Choice) => commands.script(commands.incrBy(c.amount), "add", [c.amount], c.scriptMs),
+    ),
+    (c) => commands.script(ABORTED, "setAndAbort", [-c.amount], c.scriptMs),
+    (c) => commands.incrBy(c.amount),
+    (c) => commands.expire(c.ttlMs),
+  ],
 } satisfies Record<string, readonly ((choice: Choice) => Command)[]>;
 
 type KeyKind = keyof typeof WRITES;
@@ -85,6 +115,20 @@ export function conditionalClients(cluster: Cluster): Workload {
     return new ConditionalKey(cluster, { key, kind, isBusy: i < BUSY_KEYS }, random);
   });
   return allOf([...keys, new SharedKey(cluster)]);
+}
+
+/** The workload of scripts: a lock and a counter that clients compete for, also with ordinary commands. */
+export function scriptClients(cluster: Cluster): Workload {
+  return allOf(
+    (["scriptedLock", "scriptedCounter"] as const).map(
+      (kind) =>
+        new ConditionalKey(
+          cluster,
+          { key: `${LWW_PREFIX}-${kind}`, kind, isBusy: true },
+          cluster.random.fork(kind),
+        ),
+    ),
+  );
 }
 
 /** The clients of a key whose writes are all conditional. */
@@ -149,7 +193,7 @@ class ConditionalKey implements Workload {
       { kind: "answer", reply, isChange: false },
     ];
     const replaced = this.#seen.findLast((each) => each.text !== text)?.text;
-    const isCounter = this.#kind === "counter" && text !== undefined && this.#lastAmount !== undefined;
+    const isCounter = text !== undefined && this.#lastAmount !== undefined;
     return [
       ...(text === undefined ? [] : [forge("dropped write", "none")]),
       ...(replaced === undefined ? [] : [forge("revived write", replaced)]),
@@ -168,6 +212,7 @@ class ConditionalKey implements Workload {
         random.pick([this.#seen.at(-1), this.#seen.at(-1), this.#seen.at(-2), "present" as const]) ??
         "absent",
       lastToken: this.#lastToken,
+      scriptMs: random.fork("script").pick([0, 0, 1, 20, 100]),
     };
     const plain = { pr: random.chance(0.6) ? this.#cluster.majority : undefined };
     const command = random.chance(this.#readRatio)

@@ -10,6 +10,7 @@ import type {
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { entityTag } from "../../../node/core/version/context.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
+import { type ScriptName, toScript } from "../world/simulated-interpreter.ts";
 
 /**
  * The requests of the conditional clients, each with its sequential specification. A value is a text: a number, a
@@ -268,6 +269,27 @@ export function hSet(name: string, value: string | undefined): Command {
     const reply = String(Number(value !== undefined) - Number(existed));
     return { reply, write: (existed || value !== undefined) && { text: toText(fields) } };
   });
+}
+
+/** A script that must behave like the command `model`. Its user is charged `spentMs`, so that later ones wait. */
+export function script(
+  model: Pick<Command, "name" | "specify">,
+  name: ScriptName,
+  args: readonly (string | number)[],
+  spentMs: number,
+): Command {
+  const operations = [toScript(name, args, spentMs)];
+  return {
+    name: `${model.name} by script`,
+    kind: "Redis",
+    async send(node, { bucket, key, requestId, options }) {
+      const result = await node.conditionalWrite({ bucket, key, requestId, options, operations });
+      if (result.kind === "failed") return result;
+      const reply = decoder.decode(result.outcomes[0]!.reply);
+      return { kind: "answer", reply, isChange: name !== "get" && reply !== "false" && reply !== "aborted" };
+    },
+    specify: model.specify,
+  };
 }
 
 const HASH = { type: "hash", timeToLive: undefined } as const;
