@@ -6,6 +6,7 @@ const editing =
 const acceptor = editing("coordinator/acceptor.ts");
 const proposer = editing("coordinator/proposer.ts");
 const requests = editing("coordinator/conditional-request.ts");
+const scripts = editing("coordinator/scripts.ts");
 
 /** Mutants of conditional writes. */
 export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
@@ -212,5 +213,29 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     breaks: "an owner whose disk is full prepares no round that can write",
     needs: ["storage_bounds"],
     edits: [acceptor("intent === INTENT.add &&", "intent !== INTENT.read &&")],
+  },
+  {
+    name: "aborted_script_writes",
+    breaks: "the writes of an aborted script take effect",
+    needs: ["scripts"],
+    edits: [scripts("if (!result.isAborted)", "if (true)")],
+  },
+  {
+    name: "script_changes_shared_state",
+    breaks: "a script works on the round's value, so later requests see writes that were discarded",
+    needs: ["scripts"],
+    edits: [scripts("initial.copy()", "initial"), scripts("state.copy()", "state")],
+  },
+  {
+    name: "script_reads_start_of_round",
+    breaks: "a script does not see the earlier requests of its round",
+    needs: ["scripts"],
+    edits: [requests("key.state()", "new KeyVersions(before.record, round, deps).state()")],
+  },
+  {
+    name: "script_applied_again",
+    breaks: "a script that reaches a second round takes effect again",
+    needs: ["scripts"],
+    edits: [requests("if (logged !== undefined)", "if (logged !== undefined && execution === undefined)")],
   },
 ];
