@@ -475,15 +475,19 @@ export class ReplySizeLimit {
   }
 }
 
+/** An encoded integer or short status. A script of one line can return 10,000 of them. */
+const SHORT_ELEMENT_BYTES = 24;
+
 /** The memory used by the keys and values in a reply. */
 export function countValueBytes(reply: Reply): number {
   if (reply instanceof Uint8Array) return reply.length;
   // Only a script can return a status or an error of any length.
   if (reply instanceof ScriptError) return reply.line.length + BUFFER_OVERHEAD_BYTES;
-  if (typeof reply === "string" && reply.length > BUFFER_OVERHEAD_BYTES) return reply.length;
+  if (typeof reply === "string" && reply.length > SHORT_ELEMENT_BYTES) return reply.length;
   if (typeof reply !== "object" || reply === null || reply instanceof RedisError) return 0;
   let bytes = 0;
   for (const each of reply)
-    bytes += countValueBytes(each) + (each instanceof Uint8Array ? BUFFER_OVERHEAD_BYTES : 0);
+    bytes +=
+      countValueBytes(each) + (each instanceof Uint8Array ? BUFFER_OVERHEAD_BYTES : SHORT_ELEMENT_BYTES);
   return bytes;
 }

@@ -338,9 +338,9 @@ function toReplies(
     sizes.reduce((sum, bytes) => sum + bytes),
     outcomes,
     (outcome, i) => {
-      const { operation, reply } = steps[i]!;
+      const { operation, reply, copiesValue = false } = steps[i]!;
       if (outcome.error !== undefined) return toOperationError(outcome.error, keyspace.node.maxValueBytes);
-      if (operation.kind !== "readElements") return reply(outcome, nowMs);
+      if (operation.kind !== "readElements" && !copiesValue) return reply(outcome, nowMs);
       if (bytesRead > MAX_ELEMENT_BYTES_READ) return TOO_MANY_COPIES;
       const elements = reply(outcome, nowMs);
       bytesRead += Math.max(sizes[i]!, countValueBytes(elements));
@@ -351,7 +351,7 @@ function toReplies(
 
 const TOO_MANY_COPIES = new RedisError(
   "TOOLARGE",
-  `a command or MULTI can read at most ${MAX_ELEMENT_BYTES_READ} bytes of one key's elements: read each once`,
+  `a command or MULTI can read at most ${MAX_ELEMENT_BYTES_READ} bytes of one key's elements or ranges: read each once`,
 );
 
 /** Like GETDEL and GETSET, a transaction that reads a value and then changes it cannot read it again. */

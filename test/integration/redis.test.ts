@@ -107,6 +107,16 @@ describe("Redis clients", () => {
     expect(await clients[2]!.script("EXISTS", sha1)).to.deep.equal([0]);
   });
 
+  it("cannot copy a value without limit with GETRANGE in a transaction", async () => {
+    const client = connect(portOf(1));
+    await client.set("ranged", Buffer.alloc(1024 * 1024));
+    const replies = await client
+      .multi(Array.from({ length: 20 }, () => ["getrange", "ranged", 0, -1]))
+      .exec();
+    expect(replies!.filter(([error]) => error?.message.startsWith("TOOLARGE"))).to.have.length(4);
+    await client.del("ranged");
+  });
+
   it("cannot grow a hash or set beyond its limits, and lose no other write of the batch", async () => {
     const client = connect(portOf(1), { db: 7 });
     const members = Array.from({ length: 2_000 }, (_, i) => String(i));

@@ -49,6 +49,8 @@ export interface Step {
   readonly isNonIdempotent?: boolean;
   /** A read, or a put that ignores the old value. Outside a transaction, any owner can coordinate it. */
   readonly isPlain?: boolean;
+  /** The reply is a copy of part of a string, and so counts toward the same limit as elements. */
+  readonly copiesValue?: boolean;
   /** Set for a script whose source has yet to be looked up. */
   readonly sha1?: string;
 }

@@ -189,7 +189,7 @@ function getRange([key, from, to]: readonly Buffer[]): Step[] {
     // A view would keep the whole value in memory, while only the reply is charged for.
     return Buffer.from(before.value.subarray(toIndex(first), toIndex(last) + 1));
   };
-  return [readStep(key!, reply, "string")];
+  return [{ ...readStep(key!, reply, "string"), copiesValue: true }];
 }
 
 function deleteStep(key: Buffer): Step {

@@ -99,6 +99,14 @@ describe("Redis scripts", () => {
     await until("all memory is released", () => harness.inflightBytes === 0);
   });
 
+  it("are charged for an unsent reply that has no bulk strings", async () => {
+    harness.http.service.get = () => new Promise(() => undefined);
+    const client = await harness.connect();
+    client.send(["GET", "slow"], onKey("local t = {} for i = 1, 1e4 do t[i] = 2^62 end return t"));
+    await until("the script has run", () => harness.observed.includes("eval ok"));
+    expect(harness.inflightBytes).to.be.above(10_000 * String(2 ** 62).length);
+  });
+
   it("can release a lock while the disks are full, but add nothing", async () => {
     await send(["SET", "k", "1"]);
     const cluster = await harness.http.service.cluster();
