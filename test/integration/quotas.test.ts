@@ -122,6 +122,12 @@ describe("cluster: bucket quotas", () => {
       expect(String(await errorOf(moving))).to.match(/EXECABORT .* OOM bucket "redis.10" has reached/);
       const removing = redis.multi().hget("hash", "a").getex("large", "PERSIST").getdel("absent");
       expect(await replies(removing.unlink("absent"))).to.deep.equal(["1", "x".repeat(10_000), null, 0]);
+      const script = "return redis.call(ARGV[1], KEYS[1], 600)";
+      const scripts = redis.pipeline().eval(script, 1, "set", "SADD").eval(script, 1, "set", "EXPIRE");
+      expect(await replies(scripts)).to.deep.equal(["OOM", 1]);
+      expect(String(await errorOf(redis.multi().del("set").eval(script, 1, "new", "SET").exec()))).to.include(
+        "EXECABORT",
+      );
       const mixed = redis.pipeline().hset("hash", "c", "3").hdel("hash", "a").expire("hash", 600);
       expect(await replies(mixed.srem("set", "a").del("large"))).to.deep.equal(["OOM", 1, 1, 1, 1]);
       await awaitUsage("redis.10", { keys: 1 }, [first]);

@@ -438,6 +438,8 @@ describe("Redis clients", () => {
     const client = connect(portOf(1), { username: "sessions", password, db: 3 });
     expect(await client.set("a", "1")).to.equal("OK");
     const other = connect(portOf(1), { username: "sessions", password, db: 4 });
+    for (const name of ["EVAL", "EVAL_RO"])
+      expect(await sendCommand(other, name, ["return 1", "0"])).to.match(/^NOPERM /);
     expect(await sendCommand(other, "GET", ["a"])).to.match(/^NOPERM /);
     expect(await sendCommand(connect(portOf(1)), "AUTH", ["sessions", "wrong"])).to.match(/^WRONGPASS /);
     const disconnected = once(client, "close");
