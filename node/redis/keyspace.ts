@@ -222,37 +222,9 @@ export class Keyspace {
     operations: readonly ClientKeyOperation[],
     isNonIdempotent: boolean,
   ): Promise<AppliedOperations> {
-    if (operations.some(isScript)) return this.#applyScripts(key, operations, isNonIdempotent);
-    if (!isStorable(key)) {
+    if (!isStorable(key) && !operations.some(isScript)) {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
-    return this.#apply(key, operations, isNonIdempotent);
-  }
-
-  /** Nobody knows in advance whether a script adds data. If there is no space, it may still release a lock. */
-  async #applyScripts(
-    key: Uint8Array,
-    operations: readonly ClientKeyOperation[],
-    isNonIdempotent: boolean,
-  ): Promise<AppliedOperations> {
-    const withAccess = (most: "write" | "remove"): ClientKeyOperation[] =>
-      operations.map((each) =>
-        isScript(each) ? { ...each, user: this.user, access: each.access === "read" ? "read" : most } : each,
-      );
-    try {
-      return await this.#apply(key, withAccess("write"), isNonIdempotent);
-    } catch (error) {
-      if (!(error instanceof RedisError) || error.code !== "OOM" || !isNonIdempotent) throw error;
-      // The first attempt has had no effect, or its error would be UNCERTAIN.
-      return this.#apply(key, withAccess("remove"), isNonIdempotent);
-    }
-  }
-
-  #apply(
-    key: Uint8Array,
-    operations: readonly ClientKeyOperation[],
-    isNonIdempotent: boolean,
-  ): Promise<AppliedOperations> {
     const bytes = operations.reduce(
       (sum, each) =>
         sum +
@@ -260,9 +232,10 @@ export class Keyspace {
       0,
     );
     const commands = operations.length;
+    const withUser = operations.map((each) => (isScript(each) ? { ...each, user: this.user } : each));
     return retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
       this.#call("conditional", { key, deadlineMs, bytes, commands, isNonIdempotent }, (request) =>
-        this.node.conditionalWrite({ ...request, operations }),
+        this.node.conditionalWrite({ ...request, operations: withUser }),
       ),
     );
   }

@@ -212,7 +212,9 @@ class Batcher {
   }
 
   #addAll(steps: readonly Step[], keyspace: Keyspace, isInTransaction: boolean): Entry[] {
-    return steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
+    // Otherwise a transaction could delete a value, and its script then fail to write the new one.
+    const added = isInTransaction ? steps.map((step) => ({ ...step, ifFull: undefined })) : steps;
+    return added.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
   }
 
   /** Returns the replies of one command's steps. */
@@ -294,8 +296,14 @@ async function applySteps(steps: readonly Step[], keyspace: Keyspace): Promise<R
   const resolved = steps.some(({ sha1 }) => sha1 !== undefined) ? await withSources(steps, keyspace) : steps;
   const known = resolved.filter((step) => step !== undefined);
   if (known.length === 0) return steps.map(() => NO_SCRIPT);
-  const operations = known.map((step) => step.operation);
-  const { outcomes, nowMs } = await keyspace.apply(steps[0]!.key, operations, isNonIdempotent(known));
+  const apply = (operations: readonly Step["operation"][]) =>
+    keyspace.apply(steps[0]!.key, operations, isNonIdempotent(known));
+  const { outcomes, nowMs } = await apply(known.map((step) => step.operation)).catch((error: unknown) => {
+    // That attempt has had no effect, or its error would be UNCERTAIN.
+    if (!(error instanceof RedisError) || error.code !== "OOM" || !known.some((step) => step.ifFull))
+      throw error;
+    return apply(known.map(({ operation, ifFull }) => ({ ...operation, ...ifFull })));
+  });
   const replies = await toReplies(known, outcomes, nowMs, keyspace);
   let next = 0;
   return resolved.map((step) => (step === undefined ? NO_SCRIPT : replies[next++]!));

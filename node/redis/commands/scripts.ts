@@ -52,7 +52,8 @@ function evaluate(given: "source" | "sha1", access: "read" | "write"): Command {
         key: keys[0] ?? EMPTY,
         operation,
         reply: scriptReply,
-        isNonIdempotent: operation.access === "write",
+        ...(operation.access === "write" &&
+          ({ isNonIdempotent: true, ifFull: { access: "remove" } } as const)),
       };
       return [given === "source" ? step : { ...step, sha1: toSha1(args[0]!) }];
     },

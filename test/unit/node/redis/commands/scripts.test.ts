@@ -113,6 +113,7 @@ describe("Redis scripts", () => {
     for (const { store } of cluster.nodes)
       store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     expect(await send(onKey(`redis.call('DEL', 'k') ${INCR}`))).to.match(/^-OOM .*nothing was changed/);
+    expect(await send(["MULTI"], ["DEL", "k"], onKey(INCR), ["EXEC"])).to.match(/\*2 -OOM .* -OOM/);
     expect(await send(onKey("return redis.call('DEL', 'k')"))).to.equal(":1");
   });
 
