@@ -29,7 +29,7 @@ const ENV = {
 const PARTITIONS = 32;
 const FAULT_MS = 2_500;
 /** The operations that must complete after each fault, so that no fault meets an idle cluster. */
-const OPERATIONS_PER_STEP = 150;
+const OPERATIONS_PER_STEP = 225;
 const MAX_WAIT_MS = 240_000;
 
 describe("conditional requests on five nodes, under pauses, kills, cut links, a lost disk and ring changes", function () {
@@ -112,7 +112,7 @@ describe("conditional requests on five nodes, under pauses, kills, cut links, a 
   const historiesOf = (kind: string): Operation[][] =>
     Object.entries(histories).flatMap(([key, history]) => (key.startsWith(kind) ? [history] : []));
 
-  it("are linearizable for locks, counters and compare-and-set registers", () => {
+  it("are linearizable for locks and counters, with and without scripts, and compare-and-set registers", () => {
     for (const kind of KEY_KINDS) {
       const operations = historiesOf(kind).flat();
       const writes = operations.filter((each) => each.kind !== "get" && each.result !== "false");

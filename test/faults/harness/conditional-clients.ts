@@ -31,9 +31,31 @@ export function checkHistories(histories: Histories): Record<string, "Ok" | "Ill
   return JSON.parse(execFileSync(PORCUPINE, { input: JSON.stringify(histories), encoding: "utf8" })) as never;
 }
 
-/** A lock is released with DELIFEQ, and a plain lock with DEL. Registers use HTTP, and the others Redis. */
-export const KEY_KINDS = ["lock", "plainlock", "counter", "register"] as const;
+/**
+ * A lock is released with DELIFEQ, and a plain lock with DEL. A scripted key gets the `SCRIPTS` instead of
+ * most commands. Registers use HTTP, and the others Redis.
+ */
+export const KEY_KINDS = [
+  "lock",
+  "plainlock",
+  "scriptedlock",
+  "counter",
+  "scriptedcounter",
+  "register",
+] as const;
 type KeyKind = (typeof KEY_KINDS)[number];
+
+/** Each takes the arguments of its command, but reads and writes in separate calls, which must be atomic. */
+const SCRIPTS: Readonly<Record<string, string>> = {
+  GET: `return redis.call("GET", KEYS[1])`,
+  INCR: `local count = (redis.call("GET", KEYS[1]) or 0) + 1
+    redis.call("SET", KEYS[1], count)
+    return count`,
+  SET: `if redis.call("EXISTS", KEYS[1]) == 1 then return 0 end
+    redis.call("SET", KEYS[1], ARGV[1])
+    return redis.call("PEXPIRE", KEYS[1], ARGV[4])`,
+  DELIFEQ: `return redis.call("GET", KEYS[1]) == ARGV[1] and redis.call("DEL", KEYS[1])`,
+};
 
 const KEYS_PER_KIND = 3;
 const CLIENTS_PER_KEY = 3;
@@ -79,7 +101,7 @@ export class ConditionalClients {
       return read !== undefined && (read.value === "" || (await this.#swapRegister(key, read, "")));
     }
     if ((await this.#command(key, { kind: "get" }, ["GET", key])) === undefined) return false;
-    if (key.startsWith("counter"))
+    if (key.includes("counter"))
       return (await this.#command(key, { kind: "delete" }, ["DEL", key])) !== undefined;
     return (await this.#acquire(key, randomUUID())) === "true";
   }
@@ -95,12 +117,12 @@ export class ConditionalClients {
       if (unknown.length >= MAX_UNKNOWN) generation += 1;
       else if (kind === "register") await this.#useRegister(key);
       else if (randomInt(5) === 0) await this.#command(key, { kind: "get" }, ["GET", key]);
-      else if (kind === "counter") await this.#command(key, { kind: "increment" }, ["INCR", key]);
+      else if (kind.endsWith("counter")) await this.#command(key, { kind: "increment" }, ["INCR", key]);
       else await this.#useLock(key, kind);
     }
   }
 
-  async #useLock(key: string, kind: "lock" | "plainlock"): Promise<void> {
+  async #useLock(key: string, kind: KeyKind): Promise<void> {
     const token = randomUUID();
     if ((await this.#acquire(key, token)) !== "true") return;
     await think();
@@ -116,11 +138,9 @@ export class ConditionalClients {
   }
 
   /** Returns the result, or undefined if the command failed. */
-  async #command(
-    key: string,
-    request: Request,
-    [name, ...args]: readonly string[],
-  ): Promise<string | undefined> {
+  async #command(key: string, request: Request, command: readonly string[]): Promise<string | undefined> {
+    const script = key.startsWith("scripted") && randomInt(5) > 0 ? SCRIPTS[command[0]!] : undefined;
+    const [name, ...args] = script === undefined ? command : ["EVAL", script, "1", ...command.slice(1)];
     const client = this.#redis.get(this.#anyMember())!;
     if (client.status !== "ready") return undefined;
     const callMs = performance.now();
@@ -137,8 +157,9 @@ export class ConditionalClients {
       const { name: errorName, message } = error as Error;
       if (errorName === "ReplyError" && !/^(?:LOADING|UNCERTAIN) /.test(message))
         this.unexpected.push(`${name} ${key}: ${message}`);
-      // An INCR that may have been applied must get UNCERTAIN, so the checker is not told of the others.
-      const hadNoEffect = name === "GET" || (name === "INCR" && message.startsWith("LOADING"));
+      // An INCR or EVAL that may have been applied must get UNCERTAIN, so the checker is not told of others.
+      const hadNoEffect =
+        request.kind === "get" || ((name === "INCR" || name === "EVAL") && message.startsWith("LOADING"));
       if (!hadNoEffect) this.#record(key, request, callMs, null);
       return undefined;
     }
