@@ -9,7 +9,7 @@
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
 #   faults      namespaces, Go, Chromium and Prometheus
 #   e2e         faults, Python, Java, shells, proxies, a Redis server and an S3 server
-#   redis       namespaces, HAProxy, and the Python, Go, Java, Ruby and PHP toolchains
+#   redis       namespaces, HAProxy, oauth2-proxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
 #   release     an image builder, Python, cosign and syft
 #   all         all of them
@@ -84,6 +84,7 @@ redis() {
   go_toolchain
   redis_server
   commands haproxy:haproxy mvn:maven javac:default-jdk-headless
+  has oauth2-proxy || conda="$conda oauth2-proxy=7.15.1"
   ruby -e 'gem "railties"; gem "redis"' 2>/dev/null || debian="$debian ruby-railties ruby-redis"
   php -r 'require "Illuminate/autoload.php"; new Redis;' >/dev/null 2>&1 ||
     debian="$debian php-cli php-redis php-laravel-framework"

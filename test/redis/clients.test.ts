@@ -4,13 +4,12 @@ import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { slowDown } from "../faults/harness/node-disks.ts";
-import { BalancedCluster, REDIS_URL } from "./harness/balanced-cluster.ts";
+import { BalancedCluster, REAL_REDIS, REDIS_URL } from "./harness/balanced-cluster.ts";
 import { CACHE_MANAGER, CACHES, SPRING_SHOP } from "./harness/frameworks.ts";
 import { type Command, INSTALLED, PYTHON } from "./harness/programs.ts";
 import { report, sized } from "./harness/run-size.ts";
 import { eventually } from "../unit/until.ts";
 
-const REAL_REDIS = "127.0.0.1:16379";
 const CACHED_KEYS = sized(1_000, 100_000);
 
 const LIBRARIES = {
@@ -26,9 +25,8 @@ describe("redis: libraries and frameworks", () => {
   const slowDisks = (syncMs: number): void => cluster.nodes.forEach((node) => slowDown(node, syncMs));
 
   before(async () => {
-    cluster.run({ argv: ["redis-server", "--bind", "127.0.0.1", "--port", "16379", "--save", ""] });
     await cluster.start();
-    await cluster.connect(REAL_REDIS);
+    await cluster.startRealRedis();
   });
   afterEach(() => slowDisks(0));
   after(() => cluster.remove());
@@ -73,7 +71,7 @@ describe("redis: libraries and frameworks", () => {
     [1, "cache-manager", CACHE_MANAGER, "green gone"],
     [2, "Django", CACHES.Django, "green gone 2"],
     [3, "Rails", CACHES.Rails, "green gone 2 ada nobody"],
-    [4, "Laravel", CACHES.Laravel, "green gone 2 ada nobody"],
+    [4, "Laravel", CACHES.Laravel, "green gone 2 ada nobody [true,false] [true,false,true,true]"],
   ] as const)
     it(`the example for ${framework} works`, async () => {
       expect(await run(command, "use", database)).to.equal(expectedOutput);

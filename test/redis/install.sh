@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the Python, Go and Java Redis clients and frameworks into .local/redis-clients, reusing what is
+# Installs Redis clients, libraries and frameworks into .local/redis-clients, reusing what is
 # already there. `make test-redis` runs this script. `./install.sh redis` installs the toolchains.
 set -eu
 cd "$(dirname "$0")"
@@ -16,3 +16,8 @@ build_java() {
 }
 build_java libraries/JedisCases.java "$home/jedis"
 build_java applications/spring/SpringShop.java "$home/spring"
+build_java scripted/java/Server.java "$home/scripted-java"
+(cd scripted/go && CGO_ENABLED=0 go build -buildvcs=false -o "$home/scripted-go" .)
+# A node_modules directory under test/ would add its packages' tests to ours.
+cp -R scripted/node/. "$home/scripted-node"
+(cd "$home/scripted-node" && npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error >/dev/null)

@@ -178,7 +178,10 @@ export class FaultCluster {
   async ownersOf(bucket: string, key: string): Promise<FaultNode[]> {
     const receiver = this.members.find((node) => node.isRunning);
     if (receiver === undefined) throw new Error("no member is running");
-    const { owners } = await this.admin<AdminPreferenceList>(receiver, `preference-list/${bucket}/${key}`);
+    const { owners } = await this.admin<AdminPreferenceList>(
+      receiver,
+      `preference-list/${bucket}/${encodeURIComponent(key)}`,
+    );
     return owners.map(({ id }) => this.byId(id));
   }
 

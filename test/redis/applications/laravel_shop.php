@@ -35,4 +35,7 @@ inSession($app, fn ($session) => $session->put('user', 'ada'));
 $before = inSession($app, $user);
 inSession($app, fn ($session) => $session->invalidate());
 $after = inSession($app, $user);
-echo implode(' ', [$cache->get('tea'), $cache->get('jam', 'gone'), $cache->increment('views'), $before, $after]);
+$added = json_encode([$cache->add('honey', 'gold', 60), $cache->add('honey', 'dark', 60)]);
+[$lock, $rival] = [$cache->lock('report', 60), $cache->lock('report', 60)];
+$locked = json_encode([$lock->get(), $rival->get(), $lock->release(), $rival->get()]);
+echo implode(' ', [$cache->get('tea'), $cache->get('jam', 'gone'), $cache->increment('views'), $before, $after, $added, $locked]);

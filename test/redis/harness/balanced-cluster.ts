@@ -11,6 +11,7 @@ import { eventually } from "../../unit/until.ts";
 
 const BALANCER = "127.0.0.1:6379";
 export const REDIS_URL = `redis://${BALANCER}`;
+export const REAL_REDIS = "127.0.0.1:16379";
 
 /**
  * Real nodes behind HAProxy. Like a Kubernetes Service, it routes new connections to ready nodes and leaves
@@ -44,6 +45,12 @@ export class BalancedCluster {
     await this.connect();
   }
 
+  /** Starts a Redis server at `REAL_REDIS`, to compare with. */
+  async startRealRedis(): Promise<void> {
+    this.run({ argv: ["redis-server", "--bind", "127.0.0.1", "--port", "16379", "--save", ""] });
+    await this.connect(REAL_REDIS);
+  }
+
   run(command: Command, env: Command["env"] = {}): Program {
     const program = new Program(command, { REDIS_URL, ...env });
     this.#programs.push(program);
@@ -51,12 +58,12 @@ export class BalancedCluster {
   }
 
   /** Starts a web server and returns its URL. */
-  async serve(shop: Command): Promise<string> {
+  async serve(server: Command): Promise<string> {
     const port = 3_000 + this.#programs.length;
-    const program = this.run(shop, { PORT: String(port) });
+    const program = this.run(server, { PORT: String(port) });
     const url = `http://127.0.0.1:${port}`;
     await eventually(async () => (await fetch(`${url}/name`)).text()).catch((cause: unknown) => {
-      throw new Error(`the shop did not start: ${program.errors}`, { cause });
+      throw new Error(`the server did not start: ${program.errors}`, { cause });
     });
     return url;
   }
