@@ -223,6 +223,8 @@ class Batcher {
       return await mapConcurrently(entries, async ({ batch, index }) => {
         batch.replies ??= keyspace.withScope((scoped) => this.#execute(batch, scoped));
         const reply = (await batch.replies)[index]!;
+        // It fails the whole command, or an MSET would reply OK.
+        if (reply instanceof RedisError && reply.code === "OOM") throw reply;
         const bytes = countValueBytes(reply);
         const fits = bytes === 0 || keyspace.reserve(bytes);
         const { operation } = batch.steps[index]!;
@@ -250,7 +252,7 @@ class Batcher {
     const open = this.#open.get(name);
     const isFull = !isInTransaction && (open?.scripts ?? 0) >= MAX_BATCH_SCRIPTS;
     const joined = isPlain || isFull ? undefined : open;
-    const batch = joined ?? { name, steps: [], isPlain, fullReads: 0, scripts: 0 };
+    const batch = joined ?? { name, steps: [], transaction: new Set(), isPlain, fullReads: 0, scripts: 0 };
     if (operation.kind === "script") batch.scripts += 1;
     if (
       operation.kind === "readElements" &&
@@ -262,6 +264,7 @@ class Batcher {
         `MULTI exceeds the limit of ${MAX_FULL_READS} reads of all elements of one key: read it once`,
       );
     if (joined !== undefined) joined.isPlain = false;
+    if (isInTransaction) batch.transaction.add(step);
     if (isAlone) this.#open.delete(name);
     else this.#open.set(name, batch);
     return { batch, index: batch.steps.push(step) - 1 };
@@ -288,7 +291,12 @@ class Batcher {
       const outcomes = await longSteps.run(bytes, () => applyOperations([operation], value, nowMs, Infinity));
       return toReplies(steps, outcomes, nowMs, keyspace);
     }
-    return applySteps(steps, keyspace);
+    try {
+      return await applySteps(steps, keyspace);
+    } catch (error) {
+      if (!(error instanceof RedisError) || error.code !== "OOM") throw error;
+      return applyRemovals(batch, error, keyspace);
+    }
   }
 }
 
@@ -307,6 +315,28 @@ async function applySteps(steps: readonly Step[], keyspace: Keyspace): Promise<R
   const replies = await toReplies(known, outcomes, nowMs, keyspace);
   let next = 0;
   return resolved.map((step) => (step === undefined ? NO_SCRIPT : replies[next++]!));
+}
+
+/**
+ * A full disk refuses a batch as a whole, but an HDEL must not fail because an HSET was pipelined with it. This applies
+ * the steps that add no data, and scripts, which fail by themselves if they do. A transaction stays all or nothing.
+ */
+async function applyRemovals(
+  { steps, transaction }: Batch,
+  full: RedisError,
+  keyspace: Keyspace,
+): Promise<Reply[]> {
+  const adding = steps.filter(({ operation }) => operation.kind !== "script" && addsData(operation));
+  const refused = new Set(
+    adding.some((step) => transaction.has(step)) ? [...adding, ...transaction] : adding,
+  );
+  if (refused.size === 0 || refused.size === steps.length) throw full;
+  const replies = await applySteps(
+    steps.filter((step) => !refused.has(step)),
+    keyspace,
+  );
+  let next = 0;
+  return steps.map((step) => (refused.has(step) ? full : replies[next++]!));
 }
 
 type StepCommand = Extract<Command, { toSteps: unknown }>;
@@ -371,6 +401,8 @@ function isNonIdempotent(steps: readonly Step[]): boolean {
 interface Batch {
   readonly name: string;
   readonly steps: Step[];
+  /** The steps that an EXEC has added. */
+  readonly transaction: Set<Step>;
   /** Whether it consists of one plain step, which needs no conditional write. */
   isPlain: boolean;
   /** How many steps read all elements of a hash or set. */

@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { mkdirSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import type { Redis } from "ioredis";
+import type { ChainableCommander, Redis } from "ioredis";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
@@ -89,7 +89,17 @@ describe("cluster: three nodes whose volumes fill up together", function () {
       expect(await client.keys(bucket).next()).to.include({ done: true });
     expect([await redis.del("del"), await redis.unlink("unlink")]).to.deep.equal([1, 1]);
     expect(await redis.getdel("getdel")).to.equal(TEXT);
-    expect([await redis.hdel("hash", "a"), await redis.srem("set", TEXT)]).to.deep.equal([1, 1]);
+    const repliesOf = async (commands: ChainableCommander) =>
+      (await commands.exec())!.map(([error, reply]) => error?.message.slice(0, 3) ?? reply);
+    expect(await repliesOf(redis.multi().hset("hash", "c", TEXT).hdel("hash", "a"))).to.deep.equal([
+      "OOM",
+      "OOM",
+    ]);
+    expect(await repliesOf(redis.pipeline().hset("hash", "c", TEXT).hdel("hash", "a"))).to.deep.equal([
+      "OOM",
+      1,
+    ]);
+    expect(await redis.srem("set", TEXT)).to.equal(1);
     expect(await redis.pexpire("expire", 1)).to.equal(1);
     expect(await countReadOnly()).to.equal(nodes.length);
 
