@@ -95,7 +95,7 @@ const MAX_SCANS = 2;
 /** A parallel scan keeps its queue occupied by design, so it is never taken for overload. */
 const SCAN_QUEUE = { maxLength: 32, burstLength: Infinity };
 /** The share of the slots that a user gets even while other users hold all of them. */
-const GUARANTEED_SHARE = 1 / 16;
+const GUARANTEED_SHARE = 1 / 6;
 
 /** Above this share of the memory budget, the node is under memory pressure and disconnects slow clients. */
 const PRESSURE_THRESHOLD = 0.75;
@@ -136,16 +136,25 @@ export class Admission {
     const queue = { maxLength: 4 * maxRunning, burstLength: 2 * maxRunning };
     const perKey = (max: number, slots = (): number => limit.value): FairSemaphore =>
       new FairSemaphore(queue, (own) => own < Math.min(max, Math.max(1, slots() / 2)));
-    const hasShare = (slots: number, own: number, all: number): boolean =>
-      all < slots || (all < 2 * slots && own < GUARANTEED_SHARE * slots);
+    // A user with expensive requests lowers the limit, which must not shrink what the others are guaranteed.
+    const hasShare = (
+      { value, initial }: Pick<ConcurrencyLimit, "value" | "initial">,
+      own: number,
+      all: number,
+    ): boolean => {
+      const slots = Math.max(value, initial);
+      return all < value || (all < 2 * slots && own < GUARANTEED_SHARE * slots);
+    };
     this.#limit = limit;
     this.#classes = {
-      read: new FairSemaphore(queue, (own, all) => hasShare(limit.value, own, all)),
+      read: new FairSemaphore(queue, (own, all) => hasShare(limit, own, all)),
       write: new FairSemaphore(
         queue,
-        (own, all, user) => hasShare(limit.value, own, all) && this.#hasDiskShare(user, own),
+        (own, all, user) => hasShare(limit, own, all) && this.#hasDiskShare(user, own),
       ),
-      scan: new FairSemaphore(SCAN_QUEUE, (own, all) => hasShare(MAX_SCANS, own, all)),
+      scan: new FairSemaphore(SCAN_QUEUE, (own, all) =>
+        hasShare({ value: MAX_SCANS, initial: MAX_SCANS }, own, all),
+      ),
     };
     // Combined writes get cheaper in larger batches, so a low limit must not shrink those further.
     this.#keys = {

@@ -118,7 +118,7 @@ describe("admission control", () => {
     const noisy = await send(100, { user: "noisy" });
     expect(tally(noisy)).to.deep.equal({ running: 16, queued: 64, queue_full: 20 });
     const other = await send(20, { user: "other" });
-    expect(tally(other)).to.deep.equal({ running: 1, queued: 19 });
+    expect(tally(other)).to.deep.equal({ running: 3, queued: 17 });
     await finish(noisy);
     expect([tally(noisy)["running"], tally(other)["running"]]).to.deep.equal([8, 8]);
   });
