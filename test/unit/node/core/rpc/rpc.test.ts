@@ -132,12 +132,12 @@ describe("RPC calls", () => {
     expect(node.sent.map(([kind]) => kind)).to.deep.equal([KIND["gossip.ping"]]);
   });
 
-  it("are bounded per peer, with extra capacity for control calls", () => {
+  it("are bounded for each endpoint of a peer", () => {
     const { rpc, sent } = new Node({ maxCallsPerPeer: 2 });
     for (let i = 0; i < 3; i++) void rpc.call(peer, DATA, 0, options);
     expect(sent).to.have.lengthOf(2);
     for (let i = 0; i < 70; i++) void rpc.call(peer, CONTROL, 0, options);
-    expect(sent).to.have.lengthOf(2 + 64);
+    expect(sent).to.have.lengthOf(2 + 2);
   });
 
   function observedNode(deps: Partial<RpcDeps> = {}): { node: Node; log: unknown[] } {
