@@ -29,6 +29,11 @@ const DEFAULTS = {
    * for the four values that concurrent writes can leave if the last write wins.
    */
   maxRecordBytes: 5 * 1024 * 1024,
+  /**
+   * The total size of the large records that this node writes at once as a coordinator. A record is large above a
+   * 32nd of this (coordinator/large-writes.ts). Only tests change it.
+   */
+  maxLargeWriteBytes: 4 * 1024 * 1024,
   /** An update cannot grow the paths and values of a document beyond this size. */
   maxDocumentBytes: 512 * 1024,
   /** How many first attempts a key's request log holds, and how many retries (version/request-log.ts). */
@@ -55,7 +60,7 @@ const DEFAULTS = {
   maxFailoverDelayMs: 75,
   /** The limit on concurrent read repairs. Further ones are dropped and counted. */
   maxReadRepairs: 64,
-  /** The limit on in-flight calls to one peer. Further calls fail without being sent. */
+  /** The limit on in-flight calls to one endpoint of one peer. Further calls fail without being sent. */
   maxCallsPerPeer: 1_024,
   /** How often this node checks for hints to deliver. It also checks whenever an owner connects. */
   handoffIntervalMs: 10_000,

@@ -159,7 +159,7 @@ export type ScenarioSettings = Pick<
 > &
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
-  Partial<Pick<NodeSettings, "minFileOrderKeys">> &
+  Partial<Pick<NodeSettings, "minFileOrderKeys" | "maxLargeWriteBytes">> &
   Partial<Pick<NodeSettings, "maxLoggedRequests" | "maxPromises" | "ballotBoundStep">>;
 
 export interface Scenario {
@@ -486,6 +486,7 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
     scrubIntervalMs: random.fork("scrub").pick([2_000, 5_000, 15_000]),
     minFileOrderKeys: random.fork("file order").pick([1, 3, 10_000]),
     maxSiblings: random.fork("siblings").pick([100, 100, 100, 4]),
+    maxLargeWriteBytes: random.fork("large writes").pick([2 ** 22, 2 ** 22, 2 ** 22, 2 ** 13]),
     readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
     // Small limits make keys forget requests within a short run.
     maxLoggedRequests: random.fork("requests").pick([3, 8, 128, 128]),

@@ -74,6 +74,7 @@ export class SqliteDatabase implements Database {
   readonly #scan: Sqlite.Statement;
   readonly #digests: Sqlite.Statement;
   readonly #positions: Sqlite.Statement;
+  readonly #recordBytes: Sqlite.Statement;
   readonly #locate: Sqlite.Statement;
   readonly #inFileOrder: Sqlite.Statement;
   readonly #lastRowId: Sqlite.Statement;
@@ -140,6 +141,7 @@ export class SqliteDatabase implements Database {
     this.#positions = connection
       .prepare("SELECT position FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?")
       .pluck();
+    this.#recordBytes = connection.prepare("SELECT length(record) FROM record WHERE position = ?").pluck();
     this.#locate = connection.prepare("SELECT position, digest, id FROM record WHERE position = ?").raw(true);
     this.#inFileOrder = connection
       .prepare("SELECT position, digest, id FROM record WHERE id > ? ORDER BY id LIMIT +?")
@@ -298,6 +300,15 @@ export class SqliteDatabase implements Database {
     try {
       return this.#positions.all(after, before, limit).filter(isPosition);
     } catch (error) {
+      throw this.#handleError(error);
+    }
+  }
+
+  recordBytes(position: Uint8Array): number {
+    try {
+      return Number(this.#recordBytes.get(position) ?? 0);
+    } catch (error) {
+      if (isCorruptionError(error)) return 0;
       throw this.#handleError(error);
     }
   }

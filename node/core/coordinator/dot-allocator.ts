@@ -1,5 +1,6 @@
 import { generateId, type Random } from "../ports/runtime.ts";
 import { type ActorId, type Dot, MAX_EPOCH, type VectorClock } from "../version/vector-clock.ts";
+import type { WriteResult } from "./types.ts";
 
 /**
  * Allocates dots for the writes that this node forwards, for conditional writes and for documents. The dot of a write is
@@ -24,8 +25,8 @@ export class DotAllocator {
   #counters = new Uint32Array(1_024);
   #wasContinued = new Uint8Array(1_024);
   /** The actor of each key's latest forwarded write, in two generations. The older one is evicted as a whole. */
-  #forwarded = new Map<number, ActorId>();
-  #olderForwarded = new Map<number, ActorId>();
+  #forwarded = new Map<number, ForwardingActor>();
+  #olderForwarded = new Map<number, ForwardingActor>();
 
   constructor(random: Random) {
     this.#random = random;
@@ -40,26 +41,34 @@ export class DotAllocator {
 
   /**
    * Like `next`, for a forwarded put or delete, whose context may be empty, outdated or shortened. It then continues
-   * the actor of the key's previous one. A dot is never repeated, so that is always safe, but it saves space only if the
-   * record gets all of the actor's dots. Call `retire` if it may not.
+   * the actor of the key's previous one. That saves space only if the record gets all of the actor's dots, because
+   * after a gap each takes a place in the dot cloud. So the dot of a rejected write goes to the next one, and an actor
+   * with any other lasting gap is retired.
    */
-  nextForwarded(position: Uint8Array, seen: VectorClock): Dot {
+  nextForwarded(position: Uint8Array, seen: VectorClock): ForwardedDot {
     const name = nameOf(position);
-    const previous = this.#forwarded.get(name) ?? this.#olderForwarded.get(name);
-    const dot = this.#continueSeen(seen) ?? (previous && this.#continue(previous)) ?? this.#begin();
-    this.take(dot);
+    const known = this.#forwarded.get(name) ?? this.#olderForwarded.get(name);
+    const previous = known?.isRetired === true ? undefined : known;
+    const reused = previous && takeRejected(previous);
+    const dot =
+      reused ?? this.#continueSeen(seen) ?? (previous && this.#continue(previous.actor)) ?? this.#begin();
+    if (reused === undefined) this.take(dot);
+    const state: ForwardingActor =
+      previous?.actor === dot.actor
+        ? previous
+        : { actor: dot.actor, inFlight: [], rejected: [], isRetired: false };
     if (this.#forwarded.size >= MAX_FORWARDED_KEYS)
       [this.#olderForwarded, this.#forwarded] = [this.#forwarded, new Map()];
-    this.#forwarded.set(name, dot.actor);
-    return dot;
-  }
+    this.#forwarded.set(name, state);
 
-  /** After a gap in an actor's counters, each of its later dots would take a place in the dot cloud. */
-  retire(position: Uint8Array, actor: ActorId): void {
-    const name = nameOf(position);
-    if ((this.#forwarded.get(name) ?? this.#olderForwarded.get(name)) !== actor) return;
-    this.#forwarded.delete(name);
-    this.#olderForwarded.delete(name);
+    state.inFlight.push(dot.n);
+    const firstUnfinished = Math.min(...state.inFlight);
+    const finish: ForwardedDot["finish"] = (result) => {
+      state.inFlight = state.inFlight.filter((n) => n !== dot.n);
+      if (result.kind === "failed" && !result.maybeApplied) state.rejected.push(dot.n);
+      if (result.kind === "written" && (result.gapAt ?? Infinity) < firstUnfinished) state.isRetired = true;
+    };
+    return { dot, finish };
   }
 
   /** Like `next`, for a write that may still be rejected. Unless it is, call `take` before any other method. */
@@ -125,6 +134,27 @@ export class DotAllocator {
   #slot(epoch: number): number {
     return epoch % this.#counters.length;
   }
+}
+
+interface ForwardedDot {
+  readonly dot: Dot;
+  /** Call this once, with the result that the client gets. */
+  readonly finish: (result: WriteResult) => void;
+}
+
+/** The actor of a key's forwarded writes. It has at most as many listed counters as writes have run at once. */
+interface ForwardingActor {
+  readonly actor: ActorId;
+  inFlight: number[];
+  /** The counters of writes that no node has stored or ever will. */
+  readonly rejected: number[];
+  isRetired: boolean;
+}
+
+/** Takes the lowest, which closes the first gap. */
+function takeRejected({ actor, rejected }: ForwardingActor): Dot | undefined {
+  const n = rejected.sort((a, b) => b - a).pop();
+  return n === undefined ? undefined : { actor, n };
 }
 
 /** 30 bits of the position. Two keys that share them only leave gaps in each other's counters. */

@@ -1,3 +1,4 @@
+import { isError } from "../errors.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { writeDocument } from "../version/document-update.ts";
 import { readDocument } from "../version/document.ts";
@@ -60,7 +61,10 @@ export async function coordinateRenewal(
       isValue ? renewRecord(record, nowMs, untilMs) : renewDocument(record, nowMs, extended[0]!, deps),
     );
   });
-  const tracker = await storeAndReplicate(renewed, plan, deps);
+  const tracker = await deps.largeWrites.run(renewed.length, plan, () =>
+    storeAndReplicate(renewed, plan, deps),
+  );
+  if (isError(tracker)) return tracker;
   if (tracker.reached) return result;
   const { w, pw } = plan.quorum;
   return {

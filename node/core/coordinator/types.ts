@@ -51,7 +51,7 @@ export interface RequestTrace {
   coordinator: NodeId | undefined;
   /** The peer of each call that has had no response. */
   readonly unanswered: NodeId[];
-  /** The size of the record that this node has replicated for it, or 0. */
+  /** The size of the record that this node has written or tried to write for it, or 0. */
   recordBytes: number;
 }
 
@@ -208,8 +208,8 @@ export type WriteResult =
        * empty if it has been superseded since.
        */
       readonly etag?: string | undefined;
-      /** For the node that has assigned the dot: the record lacks an earlier dot of its actor (`DotAllocator`). */
-      readonly isAfterGap?: true;
+      /** For the node that has assigned the dot: the first counter of its actor that the record lacks, if it has later ones (`DotAllocator`). */
+      readonly gapAt?: number;
     }
   | RequestError;
 

@@ -182,8 +182,14 @@ export class Updates {
     const nowMs = deps.clusterTimeMs();
     const read = await readForUpdate(last, last.plan, deps);
     if (isError(read)) return batch.map(() => read);
+    const results = await deps.largeWrites.run(read.bytes, read.plan, () => this.#write(batch, read, nowMs));
+    return isError(results) ? batch.map(() => results) : results;
+  }
+
+  async #write(batch: readonly QueuedUpdate[], read: UpdateRead, nowMs: number): Promise<UpdateResult[]> {
+    const deps = this.#deps;
     const { plan, ownersResponded } = read;
-    let record = read.record ?? emptyRecord(last);
+    let record = read.record ?? emptyRecord(batch[0]!);
     const modifiedMs = Math.max(nowMs, newestTimestamp(record) + 1);
     const bytes = batch.reduce(
       (sum, { operations }) => sum + operationsCodec.maxBytes(operations),

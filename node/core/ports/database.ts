@@ -38,6 +38,8 @@ export interface Database {
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[];
   /** Like `digests`, but returns only positions. It reads no rows, so it is much cheaper. */
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
+  /** The size of a row's record, without reading that. 0 if the row is missing or unreadable. */
+  recordBytes(position: Uint8Array): number;
   /** Looks up a row without reading its record. */
   locate(position: Uint8Array): FileRow | undefined;
   /**

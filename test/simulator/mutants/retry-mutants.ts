@@ -90,7 +90,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: PREPARE,
-        search: "await storeAndReplicate(read!.found!.bytes, plan, deps)",
+        search: "await deps.largeWrites.run(bytes.length, plan, () => storeAndReplicate(bytes, plan, deps))",
         replace: "{ reached: true }",
       },
     ],

@@ -333,7 +333,12 @@ export class Client {
       limit: 1 + random.fork("limit").below(4),
       options: NO_OPTIONS,
     };
-    await deleteRange(request, operations, { clock: { monotonicMs: () => loop.nowMs }, settings: scenario });
+    await deleteRange(
+      request,
+      operations,
+      { clock: { monotonicMs: () => loop.nowMs }, settings: scenario },
+      () => 1,
+    );
   }
 
   /** `fixed` replaces the client's choice of a context: what it has read, and what it sends. */

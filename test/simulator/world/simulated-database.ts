@@ -162,6 +162,10 @@ export class SimulatedDatabase implements Database {
     return this.digests(after, before, limit).map(({ position }) => position);
   }
 
+  recordBytes(position: Uint8Array): number {
+    return this.#find(toRowKey(position))?.record.length ?? 0;
+  }
+
   locate(position: Uint8Array): FileRow | undefined {
     const row = this.#find(toRowKey(position));
     return row && toFileRow(row, this.#file);
@@ -318,6 +322,10 @@ export class SimulatedReaderDatabase implements Database {
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     return this.digests(after, before, limit).map(({ position }) => position);
+  }
+
+  recordBytes(position: Uint8Array): number {
+    return this.#file.rows.get(toRowKey(position))?.record.length ?? 0;
   }
 
   locate(position: Uint8Array): FileRow | undefined {

@@ -48,6 +48,17 @@ interface ReplicaReaderDeps {
  * resends the remaining queries. A single record may exceed the limit.
  */
 const MAX_MESSAGE_BYTES = 1024 * 1024;
+/**
+ * After that, records up to this size are read for as many bytes again, and larger ones are skipped. Otherwise a
+ * session would wait for seconds behind 100 gets of 5 MB of siblings.
+ */
+const MAX_SMALL_RECORD_BYTES = 16 * 1024;
+/** A query fails if this much is waiting ahead of it, because its client would have given up. */
+const MAX_SKIPPED_BYTES = 128 * 1024 * 1024;
+const TOO_MANY_LARGE_READS: ReadError = {
+  status: "failed",
+  message: "node overloaded: too many reads of large values or siblings are waiting for the disk; retry",
+};
 /** Limits the work of one range query, including the expired items that it skips. Gets may be waiting. */
 const [MAX_ITEMS_READ, MAX_ITEM_BYTES_READ] = [2_500, 2 * 1024 * 1024];
 
@@ -101,15 +112,28 @@ export class ReplicaReader {
     this.#deps.pipe.post(encodeGetsResponse({ ...stats, reads }));
   }
 
-  #readAll(queries: readonly ReplicaQuery[]): ReplicaRead[] {
+  #readAll(queries: readonly ReplicaQuery[]): (ReplicaRead | undefined)[] {
     const { data, hints } = this.#deps;
     const result = inTransaction([data, hints], () => {
       const anyHints = mayHoldRows(hints);
-      const reads: ReplicaRead[] = [];
+      const reads: (ReplicaRead | undefined)[] = [];
       // The search for a retry's first attempt can take long, however small the record is.
-      const isOver = stepTimer(this.#deps.clock);
+      let isOver = stepTimer(this.#deps.clock);
       for (const query of queries) {
         reads.push(this.#read(query, anyHints));
+        if (this.#bytesRead >= MAX_MESSAGE_BYTES || isOver()) break;
+      }
+      if (this.#bytesRead < MAX_MESSAGE_BYTES) return reads;
+      this.#bytesRead = 0;
+      isOver = stepTimer(this.#deps.clock);
+      let skippedBytes = 0;
+      for (const query of queries.slice(reads.length)) {
+        const bytes = data.recordBytes(query.position) + (anyHints ? hints.recordBytes(query.position) : 0);
+        if (bytes <= MAX_SMALL_RECORD_BYTES) reads.push(this.#read(query, anyHints));
+        else {
+          reads.push(skippedBytes < MAX_SKIPPED_BYTES ? undefined : TOO_MANY_LARGE_READS);
+          skippedBytes += bytes;
+        }
         if (this.#bytesRead >= MAX_MESSAGE_BYTES || isOver()) break;
       }
       return reads;

@@ -32,7 +32,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     reopen();
     const written = harness.store.coordinate(writeOf("cart", VALUE));
     const [merged] = await harness.until(Promise.all([written.merged, written.durable]));
-    if (merged.kind === "failed") throw new Error(merged.message);
+    if (merged.kind !== "ok") throw new Error(JSON.stringify(merged));
     record = merged.record.slice();
     checkpoint();
   });

@@ -61,8 +61,8 @@ export function threadedStorage() {
 export async function put(storage: Storage, name: string, text: string, overrides = {}) {
   const { merged, durable } = storage.store.coordinate(writeOf(name, text, overrides));
   const [record, stored] = [await merged, await durable];
-  if (record.kind === "failed") throw new Error(record.message);
-  if (stored.kind === "failed") throw new Error(stored.message);
+  if (record.kind !== "ok") throw new Error(JSON.stringify(record));
+  if (stored.kind !== "ok") throw new Error(JSON.stringify(stored));
   return record;
 }
 

@@ -42,7 +42,7 @@ describe("the vector clock of a busy key", () => {
     expect(client.clockEntries()).to.equal(2);
   });
 
-  it("gains one entry for a forwarded put that fails", async () => {
+  it("gains no entry for a forwarded put that is stored but fails", async () => {
     const client = await connect("values", 5);
     const put = (pw?: number) =>
       client.write(
@@ -54,7 +54,26 @@ describe("the vector clock of a busy key", () => {
     expect(await put(3)).to.equal("quorum_unreachable");
     stop();
     for (let i = 0; i < 20; i++) expect(await put()).to.equal("ok");
-    expect(client.clockEntries()).to.equal(2);
+    expect(client.clockEntries()).to.equal(1);
+  });
+
+  it("gains no entry for forwarded puts that are rejected, also between concurrent ones", async () => {
+    const client = await connect("values", 5, [], { maxRecordBytes: 4_000 });
+    const put = (text: string) => client.send({ text, context: NONE }, client.fallbacks[0]);
+    const tooLarge = "x".repeat(4_000);
+    for (let i = 0; i < 20; i++) {
+      const results = await client.cluster.run(Promise.all([tooLarge, "a", tooLarge, "b"].map(put)));
+      expect(results.map((each) => (each.kind === "failed" ? each.code : typeof each.etag))).to.deep.equal([
+        "record_too_large",
+        "string",
+        "record_too_large",
+        "string",
+      ]);
+    }
+    await client.cluster.run(Promise.all(["c", "d"].map(put)));
+    await client.cluster.settle();
+    expect(await client.values()).to.have.length(42);
+    expect(client.clockEntries()).to.equal(1);
   });
 
   it("gains at most one entry for each lost round of Paxos", async () => {

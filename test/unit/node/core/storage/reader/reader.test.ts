@@ -84,9 +84,11 @@ describe("ReplicaReader", () => {
   it("stops serving queries once the message's byte budget is used, but always serves the first", () => {
     data.injectRow(rowOf("cart", "a".repeat(700_000)));
     for (const want of ["record", "digest"] as const)
-      expect(sendGets(...Array.from({ length: 5 }, () => query("cart", want))).reads.length).to.equal(2);
+      expect(
+        sendGets(...Array.from({ length: 5 }, () => query("cart", want))).reads.filter(Boolean).length,
+      ).to.equal(2);
     data.injectRow(rowOf("cart", "a".repeat(3_000_000)));
-    expect(sendGets(query("cart"), query("cart")).reads.length).to.equal(1);
+    expect(sendGets(query("cart"), query("cart")).reads.filter(Boolean).length).to.equal(1);
   });
 
   it("serves records that it holds as hints", () => {
@@ -121,7 +123,7 @@ describe("ReplicaReader", () => {
     hints.injectRow(corrupted(rowOf("two", "b", [OWNER_A])));
     hints.injectRow(corrupted(rowOf("three", "c", [OWNER_A])));
     const response = sendGets(query("one"), query("two"), query("three"));
-    expect(response.reads.map(({ status }) => status)).to.deep.equal(["corrupt", "found", "corrupt"]);
+    expect(response.reads.map((read) => read?.status)).to.deep.equal(["corrupt", "found", "corrupt"]);
     expect(response.reads[1]).to.deep.include({ record: local.record });
     expect([response.dataRowsCorrupt, response.hintRowsCorrupt]).to.deep.equal([1, 2]);
   });

@@ -398,7 +398,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     const { merged, durable } = harness.store.coordinate(write);
     const [mergeResult] = await harness.until(Promise.all([merged, durable]));
     const read = await harness.until(harness.store.read({ ...names, position, want: "record" }));
-    if (mergeResult.kind === "failed" || read.status !== "found") throw new Error("the write was not stored");
+    if (mergeResult.kind !== "ok" || read.status !== "found") throw new Error("the write was not stored");
     expect(decodeRecord(mergeResult.record).superseded).to.equal(undefined);
     expect([...read.digest]).to.deep.equal([...md5Digester.md5(mergeResult.record)]);
     await storeAll(dataDb, [recordWith("other", 300, dotOf(3))]);

@@ -30,7 +30,9 @@ describe("GroupCommit: writes with a start deadline", () => {
     pipe.main.onMessage((message) => {
       const response = decode(writerResponseCodec, message);
       if (response.kind === "merged")
-        codes.push(...response.merged.map(({ result }) => (result.kind === "ok" ? "ok" : result.code)));
+        codes.push(
+          ...response.merged.map(({ result }) => (result.kind === "failed" ? result.code : result.kind)),
+        );
     });
     nowMs = 1;
     const writes = [

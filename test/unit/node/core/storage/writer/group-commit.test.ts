@@ -75,7 +75,11 @@ function runsOf(responses: WriterResponse[]) {
 function dotsOf(responses: WriterResponse[]): string[] {
   const merged = responses.flatMap((response) => (response.kind === "merged" ? response.merged : []));
   return merged.map(({ result }) =>
-    result.kind === "ok" ? `${result.dot.actor}:${result.dot.n}` : result.code,
+    result.kind === "ok"
+      ? `${result.dot.actor}:${result.dot.n}`
+      : result.kind === "failed"
+        ? result.code
+        : result.kind,
   );
 }
 

@@ -1,0 +1,73 @@
+import { type CoordinatorDeps, remainingMs, requestError, type RequestPlan } from "./plan.ts";
+import type { RequestError } from "./types.ts";
+
+/**
+ * Limits the total size of the large records that a coordinator writes at once, so that small writes never wait for
+ * many of them. Writer threads work in order of arrival, and admission control sees only the size of a request: a put
+ * of one byte beside 5 MB of siblings, or their renewal, makes every replica write 5 MB.
+ *
+ * Admission control bounds the number of writes that wait here.
+ */
+export class LargeWrites {
+  readonly #deps: CoordinatorDeps;
+  /** In order of arrival. */
+  readonly #waiting = new Set<{ readonly bytes: number; readonly start: () => void }>();
+  #runningBytes = 0;
+  /** Records up to this size are written at once, and are not counted. */
+  readonly maxSmallBytes: number;
+
+  constructor(deps: CoordinatorDeps) {
+    this.#deps = deps;
+    this.maxSmallBytes = deps.settings.maxLargeWriteBytes >> 5;
+  }
+
+  /**
+   * Calls `write` as soon as a record of `bytes` fits, which one of any size does alone. If that takes half of the
+   * request's remaining time, it returns `overloaded` instead.
+   */
+  run<Result>(
+    bytes: number,
+    plan: RequestPlan,
+    write: () => Promise<Result>,
+  ): Promise<Result | RequestError> {
+    if (bytes <= this.maxSmallBytes) return write();
+    if (plan.trace !== undefined) plan.trace.recordBytes = bytes;
+    const deadlineMs = Math.min(plan.deadlineMs, plan.startDeadlineMs ?? Infinity);
+    return new Promise((resolve) => {
+      const cancel = this.#deps.timers.after(Math.max(0, remainingMs({ deadlineMs }, this.#deps) / 2), () => {
+        this.#waiting.delete(waiter);
+        resolve(tooManyLargeWrites);
+        this.#dispatch();
+      });
+      const start = (): void => {
+        cancel();
+        resolve(this.#count(bytes, write));
+      };
+      const waiter = { bytes, start };
+      this.#waiting.add(waiter);
+      this.#dispatch();
+    });
+  }
+
+  async #count<Result>(bytes: number, write: () => Promise<Result>): Promise<Result> {
+    this.#runningBytes += bytes;
+    const result = await write();
+    this.#runningBytes -= bytes;
+    this.#dispatch();
+    return result;
+  }
+
+  #dispatch(): void {
+    for (const waiter of this.#waiting) {
+      const fits = this.#runningBytes + waiter.bytes <= this.#deps.settings.maxLargeWriteBytes;
+      if (!fits && this.#runningBytes > 0) return;
+      this.#waiting.delete(waiter);
+      waiter.start();
+    }
+  }
+}
+
+const tooManyLargeWrites = requestError(
+  "overloaded",
+  "node overloaded: too many writes of large values or siblings are waiting for the disk; retry, or send fewer at once",
+);

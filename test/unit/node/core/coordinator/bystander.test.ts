@@ -1,0 +1,93 @@
+import { expect } from "chai";
+import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { set } from "../version/document-writes.ts";
+import { noOptions } from "./coordinator-harness.ts";
+import { connect, type KeyClient, NONE } from "./key-client.ts";
+
+/** Requests that look cheap to admission control must not hold up the others. */
+
+const KEYS = Array.from({ length: 8 }, (_, i) => encodeUtf8(`large${i}`));
+const LARGE = JSON.stringify({ a: "x".repeat(2_000) });
+const timeToLive = { ttlMs: 60_000, maxAgeMs: 600_000 };
+
+type Send = (client: KeyClient, key: Uint8Array) => Promise<{ readonly kind: string }>;
+
+const SMALL_WRITES: readonly (readonly [name: string, bucket: string, send: Send])[] = [
+  ["puts", "values", (client, key) => client.send({ key, text: "1", context: NONE })],
+  ["retries", "values", (client, key) => client.send({ key, text: LARGE, requestId: "fill", attempt: 2 })],
+  [
+    "renewals",
+    "values",
+    (client, key) => client.owners[0].core.renew({ ...client.request(), key, ttlMs: 90_000 }),
+  ],
+  [
+    "updates",
+    "carts.doc",
+    (client, key) => client.owners[0].core.update({ ...client.request(), key, operations: [set(["b"], 1)] }),
+  ],
+  [
+    "conditional puts",
+    "values",
+    (client, key) => client.send({ key, text: "1", precondition: { kind: "present" } }),
+  ],
+];
+
+describe("a request beside a burst", () => {
+  for (const [name, bucket, send] of SMALL_WRITES)
+    it(`of ${name} of large records succeeds while those wait for each other`, async () => {
+      const client = await connect(bucket, 3, [], { maxLargeWriteBytes: 3_000 });
+      const { cluster } = client;
+      for (const key of KEYS) await client.write({ key, text: LARGE, requestId: "fill", timeToLive });
+      const held: { readonly link: string; readonly deliver: () => void }[] = [];
+      const stop = cluster.drop(({ endpoint, bytes, from, to, deliver }) => {
+        const isHeld = endpoint === "replicate" && Buffer.from(bytes).includes("large");
+        if (isHeld) held.push({ link: from.id + to.id, deliver });
+        return isHeld;
+      });
+      const burst = Promise.all(KEYS.map((key) => send(client, key)));
+      await cluster.advance(50);
+      expect(await cluster.run(client.send({ text: "{}" }))).to.include({ kind: "written" });
+      expect(held).to.have.length(new Set(held.map(({ link }) => link)).size).and.not.be.empty;
+      stop();
+      for (const { deliver } of held) deliver();
+      expect((await cluster.run(burst)).filter(({ kind }) => kind === "failed")).to.deep.equal([]);
+    });
+
+  it("of gets of large records is read before most of them", async () => {
+    const client = await connect("values", 3, [], { readCacheBytes: 0 });
+    const [large, small] = [KEYS[0]!, client.name.key];
+    await client.write({ key: large, text: "x".repeat(1_100_000) });
+    await client.write({ text: "small" });
+    const finished: Uint8Array[] = [];
+    const get = async (key: Uint8Array): Promise<void> => {
+      expect(await client.owners[0].core.get({ ...client.request(), key })).to.include({ kind: "read" });
+      finished.push(key);
+    };
+    await client.cluster.run(Promise.all([...Array<Uint8Array>(20).fill(large), small].map(get)));
+    expect(finished.indexOf(small)).to.be.below(finished.length / 2);
+  });
+
+  it("of puts with w=1 reaches the peers that have not stored those yet", async () => {
+    const client = await connect("values", 3, [], { maxCallsPerPeer: KEYS.length });
+    const stop = client.cluster.drop(({ endpoint }) => endpoint === "replicate");
+    const flood = KEYS.map((key) =>
+      client.send({ key, text: "v", context: NONE, options: { ...noOptions, w: 1 } }),
+    );
+    await client.cluster.run(Promise.all(flood));
+    await client.cluster.advance(10);
+    stop();
+    expect(await client.write({ text: "v", options: { ...noOptions, timeoutMs: 500 } })).to.equal("ok");
+  });
+
+  it("of range deletes finds about one delete in flight for each", async () => {
+    const client = await connect("values");
+    const { cluster, owners } = client;
+    for (let i = 0; i < 16; i++)
+      await client.write({ ...toStoredName({ ...client.name, sort: encodeUtf8(`${i}`) }), text: "v" });
+    owners[0].stallWriter();
+    for (let i = 0; i < 32; i++) void owners[0].core.deleteRange({ ...client.request(), limit: 16 });
+    await cluster.advance(100);
+    expect(owners[0].store.pending).to.be.within(32, 48);
+  });
+});
