@@ -392,6 +392,8 @@ function toRedisError(
       "TOOLARGE",
       `${message.split(". ")[0]}: too many clients wrote it at once; DEL it and retry`,
     );
+  // OOM promises that nothing was changed.
+  if (maybeApplied && code === "read_only") return retryableError(message);
   return new RedisError(REDIS_ERROR_CODES.get(code) ?? "LOADING", message);
 }
 

@@ -143,7 +143,7 @@ export class Admission {
       all: number,
     ): boolean => {
       const slots = Math.max(value, initial);
-      return all < value || (all < 2 * slots && own < GUARANTEED_SHARE * slots);
+      return all < value || (all < value + slots && own < GUARANTEED_SHARE * slots);
     };
     this.#limit = limit;
     this.#classes = {

@@ -1,3 +1,4 @@
+import { every } from "../scheduling.ts";
 import { type CoordinatorDeps, remainingMs, requestError, type RequestPlan } from "./plan.ts";
 import type { RequestError } from "./types.ts";
 
@@ -49,12 +50,26 @@ export class LargeWrites {
     });
   }
 
-  async #count<Result>(bytes: number, write: () => Promise<Result>): Promise<Result> {
+  /**
+   * A write counts until it ends, or until this node's disk has caught up with it. After that it only waits for a
+   * distant or stalled peer, or for a script, which must not hold up the others.
+   */
+  #count<Result>(bytes: number, write: () => Promise<Result>): Promise<Result> {
+    const { clock, timers, store } = this.#deps;
+    const startMs = clock.monotonicMs();
+    let isCounted = true;
+    const release = (): void => {
+      if (!isCounted) return;
+      isCounted = false;
+      cancelChecks();
+      this.#runningBytes -= bytes;
+      this.#dispatch();
+    };
+    const cancelChecks = every(CHECK_INTERVAL_MS, timers, () => {
+      if (store.oldestWriteAgeMs() < (clock.monotonicMs() - startMs) / 4) release();
+    });
     this.#runningBytes += bytes;
-    const result = await write();
-    this.#runningBytes -= bytes;
-    this.#dispatch();
-    return result;
+    return write().finally(release);
   }
 
   #dispatch(): void {
@@ -66,6 +81,8 @@ export class LargeWrites {
     }
   }
 }
+
+const CHECK_INTERVAL_MS = 100;
 
 const tooManyLargeWrites = requestError(
   "overloaded",

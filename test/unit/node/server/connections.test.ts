@@ -17,18 +17,28 @@ describe("the connection layer on the client port", () => {
   before(() => harness.start());
   after(() => harness.stop());
 
+  async function get(connection: RawConnection, headers: string[] = []): Promise<number> {
+    connection.write(request("GET", "/v1/kv/b/k", headers));
+    return (await connection.readResponse()).status;
+  }
+
   it("does not let unauthenticated connections evict a user's idle connection", async () => {
     harness.access = new Access({ ...rulesFor([{ name: "b", permissions: ["read"] }]), anonymous: "none" });
-    const get = async (connection: RawConnection, headers: string[] = []): Promise<number> => {
-      connection.write(request("GET", "/v1/kv/b/k", headers));
-      return (await connection.readResponse()).status;
-    };
     const credentials = [`Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`];
     const user = new RawConnection(harness);
     expect(await get(user, credentials)).to.equal(404);
     for (let i = 0; i < 20; i++) expect(await get(new RawConnection(harness))).to.equal(401);
     expect(harness.observed.filter((each) => each === "rejected max_connections")).to.have.length(13);
     expect(await get(user, credentials)).to.equal(404);
+  });
+
+  it("does not let them evict the connections of a user who has most of them", async () => {
+    harness.access = new Access({ ...rulesFor([{ name: "b", permissions: ["read"] }]), anonymous: "none" });
+    const credentials = [`Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`];
+    const pool = Array.from({ length: 6 }, () => new RawConnection(harness));
+    for (const each of pool) expect(await get(each, credentials)).to.equal(404);
+    for (let i = 0; i < 20; i++) expect(await get(new RawConnection(harness))).to.equal(401);
+    for (const each of pool) expect(await get(each, credentials)).to.equal(404);
   });
 
   it("admits another client while one user has a request running on every connection", async () => {

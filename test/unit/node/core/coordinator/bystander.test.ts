@@ -91,3 +91,43 @@ describe("a request beside a burst", () => {
     expect(owners[0].store.pending).to.be.within(32, 48);
   });
 });
+
+describe("a write of a large record", () => {
+  it("does not wait for one that needs a stalled peer", async () => {
+    const client = await connect("values", 3, [], { maxLargeWriteBytes: 3_000 });
+    const [a, b, stalled] = client.owners;
+    stalled.stallWriter();
+    const options = { ...noOptions, w: 3, timeoutMs: 10_000 };
+    for (const via of [a, b]) void client.send({ key: KEYS[0]!, text: LARGE, context: NONE, options }, via);
+    await client.cluster.advance(50);
+    expect(await client.write({ text: LARGE, context: NONE })).to.equal("ok");
+  });
+
+  it("checks its condition against a majority, although a voter reconnects while it waits", async () => {
+    const client = await connect("values", 3, [], { maxLargeWriteBytes: 3_000 });
+    const { cluster } = client;
+    const [stale, b, c] = client.owners;
+    const precondition = { kind: "absent" } as const;
+    cluster.drop(
+      ({ to, isResponse, bytes }) => to === stale && !isResponse && Buffer.from(bytes).includes("xxx"),
+    );
+    await cluster.partition(stale);
+    expect(await client.write({ text: LARGE, precondition }, b)).to.equal("ok");
+    await cluster.heal();
+    await cluster.advance(3_000);
+    // A node's first promise needs its disk.
+    await client.write({ key: KEYS[1]!, text: "v", precondition });
+
+    const stop = cluster.drop(({ to, endpoint }) => to === c && endpoint === "conditional.prepare");
+    const resume = stale.stallWriter();
+    void client.send({ key: KEYS[0]!, text: "y".repeat(2_500), context: NONE });
+    await cluster.advance(5);
+    const second = client.send({ text: "second", precondition });
+    await cluster.advance(30);
+    await cluster.partition(stale, [b]);
+    await cluster.heal();
+    stop();
+    resume();
+    expect(await cluster.run(second)).to.include({ code: "precondition_failed" });
+  });
+});
