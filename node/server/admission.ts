@@ -90,6 +90,7 @@ const MAX_REQUESTS_PER_KEY = 64;
  */
 const [MAX_WRITE_BYTES, MAX_SHARED_WRITE_BYTES] = [4 * 1024 * 1024, 1024 * 1024];
 const SHARED_MS = 10_000;
+const MAX_PAUSE_MS = 1_000;
 /** Storage reads one page at a time, so a higher limit would only add latency. */
 const MAX_SCANS = 2;
 /** A parallel scan keeps its queue occupied by design, so it is never taken for overload. */
@@ -238,7 +239,7 @@ export class Admission {
       record: (returned) => (result = returned),
       release: () => {
         const durationMs = performance.now() - arrivedMs;
-        const holdMs = result?.maybeApplied === true ? MIN_UNFINISHED_WRITE_MS - (durationMs - queuedMs) : 0;
+        const holdMs = this.#holdMs(result, trace, durationMs - queuedMs);
         this.#limit.finished();
         if (OPERATIONS[operation] === "write")
           this.#addRecordSize(user, Math.max(request.bytes, trace.recordBytes));
@@ -279,12 +280,21 @@ export class Admission {
     return { requests: running + queued, queued, limit: this.#limit.value, inflightBytes };
   }
 
+  /** How long a request that has run for `ranMs` keeps its slot after its response. */
+  #holdMs(result: RequestResult | undefined, { recordBytes }: RequestTrace, ranMs: number): number {
+    if (result?.maybeApplied === true) return MIN_UNFINISHED_WRITE_MS - ranMs;
+    // Even one record of 4 MiB after another keeps all replicas busy, so beside other users a pause follows each.
+    const isOverShare = recordBytes > MAX_SHARED_WRITE_BYTES && this.#isShared && result?.kind !== "failed";
+    return isOverShare ? Math.min(MAX_PAUSE_MS, (ranMs * recordBytes) / MAX_SHARED_WRITE_BYTES) : 0;
+  }
+
+  get #isShared(): boolean {
+    return performance.now() <= this.#sharedMs + SHARED_MS;
+  }
+
   #hasDiskShare(user: string, running: number): boolean {
     const bytes = running * (this.#recordBytes.get(user) ?? 0);
-    return (
-      bytes < MAX_SHARED_WRITE_BYTES ||
-      (bytes < MAX_WRITE_BYTES && performance.now() > this.#sharedMs + SHARED_MS)
-    );
+    return bytes < (this.#isShared ? MAX_SHARED_WRITE_BYTES : MAX_WRITE_BYTES);
   }
 
   #writeArrived({ user, bytes }: ClientRequest, nowMs: number): void {

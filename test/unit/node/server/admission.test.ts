@@ -170,7 +170,10 @@ describe("admission control", () => {
     expect(tally(large)["running"]).to.be.within(4, 5);
     const small = await send(100, { operation: "put", user: "b" });
     for (const { slot } of small) if (slot !== undefined) slot.trace.recordBytes = 5 * 1024 * 1024;
+    await clock.advance(100);
     await finish(small);
+    expect(tally(small), "during the pause").to.not.have.property("running");
+    await clock.advance(501);
     expect(tally(small)["running"]).to.equal(1);
     expect(tally(await send(30, { operation: "put", user: "c" }))).to.deep.equal({ running: 30 });
     await finish(large);
