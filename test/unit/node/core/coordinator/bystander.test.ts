@@ -122,7 +122,11 @@ describe("a write of a large record", () => {
     const resume = stale.stallWriter();
     void client.send({ key: KEYS[0]!, text: "y".repeat(2_500), context: NONE });
     await cluster.advance(5);
-    const second = client.send({ text: "second", precondition });
+    const second = client.send({
+      text: "second",
+      precondition,
+      options: { ...noOptions, timeoutMs: 20_000 },
+    });
     await cluster.advance(30);
     await cluster.partition(stale, [b]);
     await cluster.heal();
