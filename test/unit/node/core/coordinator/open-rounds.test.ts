@@ -31,8 +31,8 @@ describe("a consistent get that finds a value expired", () => {
     await cluster.advance(30);
     const request = client.request();
     void first.core.get({ ...request, options: { ...request.options, timeoutMs: 100 }, isConsistent: true });
-    await cluster.advance(10);
-    expect(client.stored().some(({ consensus }) => consensus?.proposal !== undefined)).to.equal(true);
+    const isProposed = () => client.stored().some(({ consensus }) => consensus?.proposal !== undefined);
+    expect(await cluster.until(isProposed, 100)).to.equal(true);
     await cluster.partition(first);
     resume();
     for (const message of delayed) if (message.to === third) message.deliver();

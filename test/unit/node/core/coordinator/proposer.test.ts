@@ -217,6 +217,20 @@ describe("conditional requests", () => {
     expect(client.recordOn(client.owners[1])?.siblings).to.have.length(1);
   });
 
+  it("ask only a majority to vote on a write, and the other owner if one is silent", async () => {
+    const client = await connect(SIBLINGS);
+    const [first] = client.owners;
+    await client.put("a", { precondition: ABSENT }, first);
+    const asked: TestNode[] = [];
+    client.cluster.observe(({ to, endpoint, isResponse }) => {
+      if (endpoint.startsWith("conditional.") && !isResponse) asked.push(to);
+    });
+    expect(await client.put("b", { precondition: PRESENT }, first)).to.equal("ok");
+    expect(asked.map(({ id }) => id)).to.deep.equal([asked[0]!.id, asked[0]!.id]);
+    asked[0]!.pause(MINUTE_MS);
+    expect(await client.put("c", { precondition: PRESENT }, first)).to.equal("ok");
+  });
+
   it("do not take a corrupt row for a missing key", async () => {
     const client = await connect(SIBLINGS, { readCacheBytes: 0 });
     const [first, second, third] = client.owners;
