@@ -114,7 +114,10 @@ export class SqliteDatabase implements Database {
     this.#commit = connection.prepare(options.role === "write" ? "COMMIT" : "ROLLBACK");
     this.#rollback = connection.prepare("ROLLBACK");
     const columns = "position, digest, local_actor, hint_for, record";
-    this.#read = connection.prepare(`SELECT ${columns} FROM record WHERE position = ?`).raw(true);
+    // The caller knows the position, and each blob in a result costs an allocation outside the heap.
+    this.#read = connection
+      .prepare("SELECT NULL, digest, local_actor, hint_for, record FROM record WHERE position = ?")
+      .raw(true);
     // Reads the row by rowid, because SQLite would serve a query by position from the index rather than the
     // row.
     this.#positionInRow = connection
