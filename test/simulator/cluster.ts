@@ -15,6 +15,7 @@ import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/message
 import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
+import { CachedDigestChecker } from "./checkers/cached-digests.ts";
 import { ClockReadings } from "./checkers/clock-readings.ts";
 import { Exemptions } from "./checkers/exemptions.ts";
 import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
@@ -118,6 +119,8 @@ export class Cluster {
         onSend(host: SimulatedHost, message: Uint8Array): void;
       }
     | undefined;
+  /** For the latest process of each node. */
+  readonly cachedDigests = new Map<NodeId, CachedDigestChecker>();
   readonly mergeLaws = new MergeLawChecker();
   readonly rings = new RingChecker();
   readonly ringChanges: RingChangeChecker;
@@ -519,6 +522,10 @@ export class Cluster {
       ports.quarantineData(parts, reason);
     };
     const node = new DynamoNode({ ...ports, quarantineData });
+    const digests = new CachedDigestChecker(node.cache, ports.store, this.host(ports.self).disk, (detail) =>
+      this.reportViolation("cached_digest_wrong", `${ports.self.slice(-2)} ${detail}`),
+    );
+    this.cachedDigests.set(ports.self, digests);
     this.writeObserver?.observe(node, ports);
     this.#observeClock(node, this.#clockOffsets.get(ports.self)!);
     return node;
@@ -578,6 +585,7 @@ export class Cluster {
   #onEvent(id: NodeId, event: CoreEvent): void {
     this.trace.line(this.loop.nowMs, `${id.slice(-2)} ${event.kind}`);
     this.expiry.poll();
+    this.cachedDigests.get(id)?.onEvent(event);
     markEvent(event, this.marks, this.scenario);
     if (event.kind === "rows_expired") this.combinations.record("expiry_sweep");
     if (event.kind === "tombstone_gc_round_finished" && event.collected > 0)

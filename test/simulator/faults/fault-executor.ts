@@ -225,6 +225,7 @@ export class FaultExecutor {
     this.#cluster.marks.hit(isCorrupt ? "row corrupted" : "row lost");
     this.#cluster.losses.onRowLoss(host.id, rowKey, isCorrupt && database === "data");
     if (database === "data") this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
+    if (database === "data") this.#cluster.cachedDigests.get(host.id)?.unnoticedDamage.add(rowKey);
     if (isCorrupt) return file.flipBit(rowKey, random);
     file.loseRow(rowKey);
     this.#cluster.corruptTrees.add(host.id);

@@ -28,6 +28,7 @@ const batch = {
   rowsDisplaced: { data: undefined, hints: undefined },
   dataRowsCorrupt: 0,
   hintRowsCorrupt: 0,
+  validRows: [],
   partialRows: [],
   areRowsRestored: false,
   retriesDropped: 0,
