@@ -2,8 +2,8 @@ import { defaultSettings } from "../core/settings.ts";
 
 /**
  * Default sizes of buffers, caches and connection limits, scaled to the available memory. Code, stacks, the
- * heap and peer messages need a roughly fixed amount, and the remainder is divided proportionally. Memory
- * beyond `FULL_MEMORY_BYTES` would not make the node faster.
+ * heap and peer messages need a roughly fixed amount, and the remainder is divided proportionally. Beyond
+ * `FULL_MEMORY_BYTES`, only the read cache grows, and most memory is left to the page cache.
  */
 export interface MemoryLimits {
   readonly maxInflightBytes: number;
@@ -27,7 +27,9 @@ const MEBIBYTE = 1024 * 1024;
 export const MIN_MEMORY_BYTES = 384 * MEBIBYTE;
 /** Code, heaps, peer send queues, and buffers that the threads have not garbage-collected yet. */
 const FIXED_BYTES = 256 * MEBIBYTE;
-const FULL_MEMORY_BYTES = 1024 * MEBIBYTE;
+export const FULL_MEMORY_BYTES = 1024 * MEBIBYTE;
+/** To 512 MiB. Small records are mostly on the heap, which is limited to 2 GiB (common/heap.ts). */
+const MAX_CACHE_GROWTH = 16;
 
 const FULL_LIMITS: MemoryLimits = {
   maxInflightBytes: defaultSettings.maxInflightBytes,
@@ -46,9 +48,10 @@ export function computeMemoryLimits(memoryBytes = FULL_MEMORY_BYTES): MemoryLimi
   const variableBytes = Math.max(memoryBytes, MIN_MEMORY_BYTES) - FIXED_BYTES;
   const ratio = Math.min(1, variableBytes / (FULL_MEMORY_BYTES - FIXED_BYTES));
   const scale = (max: number): number => Math.floor(max * ratio);
+  const cacheGrowth = Math.min(MAX_CACHE_GROWTH, Math.max(1, memoryBytes / FULL_MEMORY_BYTES));
   return {
     maxInflightBytes: scale(FULL_LIMITS.maxInflightBytes),
-    readCacheBytes: scale(FULL_LIMITS.readCacheBytes),
+    readCacheBytes: scale(FULL_LIMITS.readCacheBytes * cacheGrowth),
     maxWriteQueueBytes: scale(FULL_LIMITS.maxWriteQueueBytes),
     writerCacheBytes: scale(FULL_LIMITS.writerCacheBytes),
     readerCacheBytes: scale(FULL_LIMITS.readerCacheBytes),

@@ -207,8 +207,9 @@ describe("node config", () => {
     expect(settingsAt(640)).to.include({ maxInflightBytes: 32 * 1024 ** 2, readCacheBytes: 16 * 1024 ** 2 });
     expect(settingsAt(4_096)).to.include({
       maxInflightBytes: 64 * 1024 ** 2,
-      readCacheBytes: 32 * 1024 ** 2,
+      readCacheBytes: 128 * 1024 ** 2,
     });
+    expect(settingsAt(65_536)).to.include({ readCacheBytes: 512 * 1024 ** 2 });
     expect(settingsAt(512, { DYNAMOKV_MAX_INFLIGHT_BYTES: "5000000" })).to.include({
       maxInflightBytes: 5_000_000,
     });
