@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { nodeId } from "../reconfig/ring-fixtures.ts";
 import { keyNamed, writeOf } from "./sample-writes.ts";
@@ -37,6 +38,13 @@ describe("RecordCache's digests", () => {
     await put("k", "v");
     node.loseRow("k");
     await read("k", "record");
+    expect(await read("k")).to.deep.equal({ status: "not_found" });
+  });
+
+  it("do not vouch for a lost row once its leaf is being rebuilt", async () => {
+    await put("k", "v");
+    node.loseRow("k");
+    void node.store.rebuildLeaves([leafOf(keyNamed("k").position)]);
     expect(await read("k")).to.deep.equal({ status: "not_found" });
   });
 
