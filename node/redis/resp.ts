@@ -286,6 +286,7 @@ export function encodeReply(
     if (typeof value === "string") text += `+${value}\r\n`;
     else if (typeof value === "number" || typeof value === "bigint") text += `:${value}\r\n`;
     else if (value === null) text += version === 3 ? "_\r\n" : "$-1\r\n";
+    else if (value instanceof ScriptError) text += `-${value.line.replaceAll(/[\r\n]/g, " ")}\r\n`;
     else if (value instanceof RedisError) text += `-${oneLine(value.line)}\r\n`;
     else if (value instanceof Uint8Array) addBytes(value);
     else if (value instanceof Map) addMap(value as ReadonlyMap<string | Uint8Array, Reply>);

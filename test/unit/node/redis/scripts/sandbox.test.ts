@@ -37,6 +37,12 @@ const HOSTILE: readonly (readonly [source: string, result: RegExp])[] = [
   ['pcall(string.format, "%x", 2^40)', UNSUPPORTED],
   ['tonumber("ffffffffff", 16)', UNSUPPORTED],
   ['struct.pack(">i8", 2^40)', UNSUPPORTED],
+  ['struct.pack(">dI4", 1, 2^40)', UNSUPPORTED],
+  ['string.format("%d", 1/0)', UNSUPPORTED],
+  ["math.random(1e12)", UNSUPPORTED],
+  ["redis.set_repl(redis.REPL_NONE)", UNSUPPORTED],
+  ['pcall(redis.acl_check_cmd, "get", "k")', UNSUPPORTED],
+  ['return {err = "A b\\r\\n+c"}', /^-A b {2}\+c$/],
   ["redis.setresp(3)", UNSUPPORTED],
   ["return {{double = 1.5}}", UNSUPPORTED],
 ];
