@@ -497,13 +497,19 @@ const EMPTY_LOG: DecisionLog = { requests: [], trimmedMs: 0, trimmedRetryMs: 0 }
 
 /** For each operation of a request, on average. */
 const MAX_LOGGED_OUTCOME_BYTES = 128;
+/** Enough for a script that returns its state as JSON, or fails with a Lua error after a write. */
+const MAX_LOGGED_SCRIPT_BYTES = 4 * 1024;
 /** The whole log is written in every round, so its long results share this space. */
 const MAX_LONG_RESULTS_BYTES = 64 * 1024;
-/** The result of a put, a delete or a single operation is never longer. */
+/** The result of a put, a delete or a single operation other than a script is never longer. */
 const MAX_SHORT_RESULT_BYTES = 256;
 
 function fitsInLog(result: AppliedOperations): boolean {
-  const maxBytes = Math.min(result.outcomes.length * MAX_LOGGED_OUTCOME_BYTES, MAX_LONG_RESULTS_BYTES / 2);
+  const allowedBytes = result.outcomes.reduce(
+    (sum, { reply }) => sum + (reply === undefined ? MAX_LOGGED_OUTCOME_BYTES : MAX_LOGGED_SCRIPT_BYTES),
+    0,
+  );
+  const maxBytes = Math.min(allowedBytes, MAX_LONG_RESULTS_BYTES / 2);
   // The first test only avoids encoding what is certainly too large.
   return appliedCodec.maxBytes(result) <= 32 * maxBytes && encode(appliedCodec, result).length <= maxBytes;
 }

@@ -628,6 +628,18 @@ describe("scripts", () => {
     expect((await client.get(true, owners[1])).text).to.equal("200");
   });
 
+  it("keep a reply of 4,000 bytes through a failover", async () => {
+    const client = await connect(REDIS);
+    const { cluster, owners, other } = client;
+    const text = "x".repeat(4_000);
+    cluster.drop(({ from, to }) => from === owners[0] && to === other);
+    const operations = [toScript("acquire", [text, Infinity]), toScript("get", [])];
+    const result = await cluster.run(other.core.conditionalWrite({ ...client.request(), operations }));
+    expect(result.kind === "applied" && result.outcomes.map(({ reply }) => decodeUtf8(reply!))).to.deep.equal(
+      ["true", text],
+    );
+  });
+
   it("are not applied again after the log has dropped their long result", async () => {
     const client = await connect(REDIS);
     const operations = Array.from({ length: 1_000 }, () => add());
