@@ -440,13 +440,18 @@ export class ReplySizeLimit {
   /**
    * Adds the reply of one command in an EXEC. Nothing is sent until the last command has run, so a reply that
    * exhausted the memory budget would starve its own remaining commands, and all other clients too.
+   *
+   * The command has run by now, so if it `mayHaveWritten`, the error must not look like a refusal.
    */
-  addReply(reply: Reply, { node }: Keyspace): void {
+  addReply(reply: Reply, { node }: Keyspace, mayHaveWritten: boolean): void {
     const bytes = countValueBytes(reply);
     if (bytes === 0) return;
-    if (this.#bytes > MAX_SMALL_REPLY_BYTES && node.admission.isUnderPressure)
-      throw noMemoryForReplyError("TOOLARGE");
-    this.grow(bytes);
+    const isShortOfMemory = this.#bytes > MAX_SMALL_REPLY_BYTES && node.admission.isUnderPressure;
+    if (!isShortOfMemory && (this.#bytes += bytes) <= MAX_REPLY_BYTES) return;
+    const error = isShortOfMemory ? noMemoryForReplyError("TOOLARGE") : replyTooLargeError();
+    throw mayHaveWritten
+      ? new RedisError("UNCERTAIN", `the command may have been applied: ${error.message}`)
+      : error;
   }
 }
 

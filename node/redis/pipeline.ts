@@ -85,7 +85,7 @@ export class KeyCommands {
       let isInReply = false;
       try {
         const reply = await task();
-        execReplySize?.addReply(reply, request.keyspace);
+        execReplySize?.addReply(reply, request.keyspace, request.command.permissions.includes("write"));
         isInReply = countValueBytes(reply) > 0;
         return reply;
       } finally {

@@ -99,6 +99,17 @@ describe("Redis scripts", () => {
     await until("all memory is released", () => harness.inflightBytes === 0);
   });
 
+  it("get UNCERTAIN if they have run, but their transaction has no room for the reply", async () => {
+    await harness.stop();
+    await (harness = new RedisHarness({ keyTimeoutMs: 20_000, maxInflightBytes: 2 ** 30 })).start();
+    await send(["SET", "large", "x".repeat(1024 * 1024)]);
+    const reads = Array.from({ length: 64 }, () => ["GET", "large"]);
+    const script = onKey("return {redis.call('INCR', 'k')}");
+    // DBSIZE makes the script wait for the reads.
+    const replies = await send(["MULTI"], ...reads, ["DBSIZE"], script, ["EXEC"], ["GET", "k"]);
+    expect(replies.slice(-200)).to.match(/-UNCERTAIN .* \$1 1$/);
+  });
+
   it("are charged for an unsent reply that has no bulk strings", async () => {
     harness.http.service.get = () => new Promise(() => undefined);
     const client = await harness.connect();
