@@ -16,7 +16,7 @@ import {
   type Step,
   toOperationError,
 } from "./commands/command.ts";
-import { NO_SCRIPT, withSources } from "./commands/scripts.ts";
+import { withSources } from "./commands/scripts.ts";
 import {
   countValueBytes,
   type Keyspace,
@@ -212,9 +212,7 @@ class Batcher {
   }
 
   #addAll(steps: readonly Step[], keyspace: Keyspace, isInTransaction: boolean): Entry[] {
-    // Otherwise a transaction could delete a value, and its script then fail to write the new one.
-    const added = isInTransaction ? steps.map((step) => ({ ...step, ifFull: undefined })) : steps;
-    return added.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
+    return steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
   }
 
   /** Returns the replies of one command's steps. */
@@ -291,52 +289,52 @@ class Batcher {
       const outcomes = await longSteps.run(bytes, () => applyOperations([operation], value, nowMs, Infinity));
       return toReplies(steps, outcomes, nowMs, keyspace);
     }
+    const resolved = steps.some(({ sha1 }) => sha1 !== undefined)
+      ? await withSources(steps, keyspace)
+      : steps;
     try {
-      return await applySteps(steps, keyspace);
+      return await applySteps(resolved, keyspace);
     } catch (error) {
-      if (!(error instanceof RedisError) || error.code !== "OOM") throw error;
-      return applyRemovals(batch, error, keyspace);
+      // If that attempt may have had an effect that must not be repeated, its error is UNCERTAIN.
+      const isFull = error instanceof RedisError && error.code === "OOM";
+      if (!isFull || !steps.some((step) => addsData(step.operation))) throw error;
+      return applySteps(keepRemovals(batch, resolved, error), keyspace);
     }
   }
 }
 
-async function applySteps(steps: readonly Step[], keyspace: Keyspace): Promise<Reply[]> {
-  const resolved = steps.some(({ sha1 }) => sha1 !== undefined) ? await withSources(steps, keyspace) : steps;
-  const known = resolved.filter((step) => step !== undefined);
-  if (known.length === 0) return steps.map(() => NO_SCRIPT);
-  const apply = (operations: readonly Step["operation"][]) =>
-    keyspace.apply(steps[0]!.key, operations, isNonIdempotent(known));
-  const { outcomes, nowMs } = await apply(known.map((step) => step.operation)).catch((error: unknown) => {
-    // That attempt has had no effect, or its error would be UNCERTAIN.
-    if (!(error instanceof RedisError) || error.code !== "OOM" || !known.some((step) => step.ifFull))
-      throw error;
-    return apply(known.map(({ operation, ifFull }) => ({ ...operation, ...ifFull })));
-  });
-  const replies = await toReplies(known, outcomes, nowMs, keyspace);
+/** An error in place of a step is its reply. */
+async function applySteps(
+  steps: readonly (Step | RedisError)[],
+  keyspace: Keyspace,
+): Promise<readonly Reply[]> {
+  if (steps.every((step) => step instanceof RedisError)) return steps;
+  const runnable = steps.filter((step): step is Step => !(step instanceof RedisError));
+  const operations = runnable.map((step) => step.operation);
+  const { outcomes, nowMs } = await keyspace.apply(runnable[0]!.key, operations, isNonIdempotent(runnable));
+  const replies = await toReplies(runnable, outcomes, nowMs, keyspace);
   let next = 0;
-  return resolved.map((step) => (step === undefined ? NO_SCRIPT : replies[next++]!));
+  return steps.map((step) => (step instanceof RedisError ? step : replies[next++]!));
 }
 
 /**
- * A full disk refuses a batch as a whole, but an HDEL must not fail because an HSET was pipelined with it. This applies
- * the steps that add no data, and scripts, which fail by themselves if they do. A transaction stays all or nothing.
+ * A full disk or quota refuses a batch as a whole, but an HDEL must not fail because an HSET was pipelined with it. This
+ * replaces the steps that add data with `full`. Nobody knows in advance whether a script only releases a lock, so it
+ * runs until it adds data. A transaction stays all or nothing, or it could delete a value and not write the new one.
  */
-async function applyRemovals(
+function keepRemovals(
   { steps, transaction }: Batch,
+  resolved: readonly (Step | RedisError)[],
   full: RedisError,
-  keyspace: Keyspace,
-): Promise<Reply[]> {
-  const adding = steps.filter(({ operation }) => operation.kind !== "script" && addsData(operation));
-  const refused = new Set(
-    adding.some((step) => transaction.has(step)) ? [...adding, ...transaction] : adding,
-  );
-  if (refused.size === 0 || refused.size === steps.length) throw full;
-  const replies = await applySteps(
-    steps.filter((step) => !refused.has(step)),
-    keyspace,
-  );
-  let next = 0;
-  return steps.map((step) => (refused.has(step) ? full : replies[next++]!));
+): (Step | RedisError)[] {
+  const isTransactionRefused = [...transaction].some(({ operation }) => addsData(operation));
+  return resolved.map((step, i) => {
+    if (isTransactionRefused && transaction.has(steps[i]!)) return full;
+    if (step instanceof RedisError || !addsData(step.operation)) return step;
+    return step.operation.kind === "script"
+      ? { ...step, operation: { ...step.operation, access: "remove" } }
+      : full;
+  });
 }
 
 type StepCommand = Extract<Command, { toSteps: unknown }>;

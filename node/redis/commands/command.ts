@@ -53,8 +53,6 @@ export interface Step {
   readonly copiesValue?: boolean;
   /** Set for a script whose source has yet to be looked up. */
   readonly sha1?: string;
-  /** How a script is restricted if there is no space. Nobody knows in advance whether it only releases a lock. */
-  readonly ifFull?: { readonly access: "remove" } | undefined;
 }
 
 /** A step that only reads. With a `type`, it fails if the key has another. */

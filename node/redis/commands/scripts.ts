@@ -35,7 +35,7 @@ export const SCRIPTS_DISABLED = new RedisError(
   "UNSUPPORTED",
   "scripts are turned off by DYNAMOKV_REDIS_SCRIPTS=false",
 );
-export const NO_SCRIPT = new RedisError("NOSCRIPT", "No matching script. Please use EVAL.");
+const NO_SCRIPT = new RedisError("NOSCRIPT", "No matching script. Please use EVAL.");
 
 function evaluate(given: "source" | "sha1", access: "read" | "write"): Command {
   return {
@@ -52,8 +52,7 @@ function evaluate(given: "source" | "sha1", access: "read" | "write"): Command {
         key: keys[0] ?? EMPTY,
         operation,
         reply: scriptReply,
-        ...(operation.access === "write" &&
-          ({ isNonIdempotent: true, ifFull: { access: "remove" } } as const)),
+        isNonIdempotent: operation.access === "write",
       };
       return [given === "source" ? step : { ...step, sha1: toSha1(args[0]!) }];
     },
@@ -96,15 +95,18 @@ function scriptReply({ reply }: { readonly reply?: Uint8Array }): Reply {
   return decode(replyCodec, reply!);
 }
 
-/** Gives each EVALSHA its source. A step whose script no node has becomes undefined. */
-export function withSources(steps: readonly Step[], { node, user }: Keyspace): Promise<(Step | undefined)[]> {
+/** Gives each EVALSHA its source. A step whose script no node has becomes its error. */
+export function withSources(
+  steps: readonly Step[],
+  { node, user }: Keyspace,
+): Promise<(Step | RedisError)[]> {
   const hashes = new Set(steps.flatMap(({ sha1 }) => sha1 ?? []));
   const sources = new Map([...hashes].map((sha1) => [sha1, node.scripts!.find(user, sha1)]));
   return Promise.all(
     steps.map(async (step) => {
       if (step.sha1 === undefined) return step;
       const source = await sources.get(step.sha1);
-      return source && { ...step, operation: { ...step.operation, source } };
+      return source === undefined ? NO_SCRIPT : { ...step, operation: { ...step.operation, source } };
     }),
   );
 }

@@ -125,7 +125,10 @@ describe("Redis scripts", () => {
       store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
     expect(await send(onKey(`redis.call('DEL', 'k') ${INCR}`))).to.match(/^-OOM .*nothing was changed/);
     expect(await send(["MULTI"], ["DEL", "k"], onKey(INCR), ["EXEC"])).to.match(/\*2 -OOM .* -OOM/);
-    expect(await send(onKey("return redis.call('DEL', 'k')"))).to.equal(":1");
+    const release = onKey("return redis.call('DEL', 'k')");
+    expect(await send(["MULTI"], onKey(INCR), ["EXEC"], ["INCR", "k"], release)).to.match(
+      /\*1 -OOM .* -OOM .* :1$/,
+    );
   });
 
   it("get UNCERTAIN and are not repeated if they may have written", async () => {
