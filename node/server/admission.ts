@@ -241,7 +241,8 @@ export class Admission {
         const durationMs = performance.now() - arrivedMs;
         const holdMs = this.#holdMs(result, trace, durationMs - queuedMs);
         this.#limit.finished();
-        if (OPERATIONS[operation] === "write")
+        // A write that has failed without seeing its record must not make the next ones look small.
+        if (OPERATIONS[operation] === "write" && (result?.kind !== "failed" || trace.recordBytes > 0))
           this.#addRecordSize(user, Math.max(request.bytes, trace.recordBytes));
         if (holdMs > 0) setTimeout(releasePermits, Math.ceil(holdMs));
         else releasePermits();

@@ -55,6 +55,13 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     );
   }
 
+  function readPeaksMib(): number[] {
+    return cluster.nodes.map(({ pidFile }) => {
+      const status = readFileSync(`/proc/${Number(readFileSync(pidFile, "utf8"))}/status`, "utf8");
+      return Math.ceil(Number(/^VmHWM:\s+(\d+) kB$/m.exec(status)![1]) / 1_024);
+    });
+  }
+
   it(`fails no request of another user in ${SECONDS} s, and no node exceeds its memory`, async () => {
     const attackers = await addUser("mallory", 1, ATTACKERS_PER_NODE);
     const bystanders = await addUser("shop", 2, 1);
@@ -100,10 +107,7 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     }
 
     await Promise.all([...attackers.map(attack), ...bystanders.map(work)]);
-    const peaksMib = cluster.nodes.map(({ pidFile }) => {
-      const status = readFileSync(`/proc/${Number(readFileSync(pidFile, "utf8"))}/status`, "utf8");
-      return Math.ceil(Number(/^VmHWM:\s+(\d+) kB$/m.exec(status)![1]) / 1_024);
-    });
+    const peaksMib = readPeaksMib();
     report("replies to hostile scripts", replies);
     report("peak resident MiB", peaksMib);
     for (const [name, times] of Object.entries(latenciesMs))
@@ -111,5 +115,18 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     expect(failures).to.deep.equal([]);
     expect(Math.max(...peaksMib)).to.be.below(MIN_MEMORY_BYTES / 2 ** 20);
     expect([...stopped], "the scripts that ran and were stopped").to.have.members(HOSTILE_SCRIPTS);
+  });
+
+  it("takes no node beyond its memory with small commands on large values either", async () => {
+    const attackers = await addUser("trudy", 3, 40);
+    for (const i of attackers.keys()) await attackers[0]!.set(`${i}`, Buffer.alloc(1e6));
+    const endMs = performance.now() + SECONDS * 1_000;
+    const attack = async (client: Redis, index: number): Promise<void> => {
+      for (let i = 0; performance.now() < endMs; i++)
+        await client.expire(`${index}`, 1_000 + i).catch(() => pause(20));
+    };
+    await Promise.all(attackers.map(attack));
+    report("peak resident MiB", readPeaksMib());
+    expect(Math.max(...readPeaksMib())).to.be.below(MIN_MEMORY_BYTES / 2 ** 20);
   });
 });

@@ -2,7 +2,13 @@ import type { NodeId } from "../node-id.ts";
 import { type EncodedRecord, type RecordView, viewRecord } from "../version/context.ts";
 import { kindOf } from "../version/kind.ts";
 import { compareBytes, emptyRecord } from "../version/record.ts";
-import { type CoordinatorDeps, requestError, memoryBudgetExceeded, type RequestPlan } from "./plan.ts";
+import {
+  type CoordinatorDeps,
+  requestError,
+  memoryBudgetExceeded,
+  type RequestPlan,
+  traceRecordBytes,
+} from "./plan.ts";
 import { explainFailures } from "./quorum-failure.ts";
 import { type KeyQuery, readReplicas, type ReadRoundResult } from "./quorum-read.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
@@ -74,7 +80,10 @@ export async function readMerged(
     plan = round.replanned;
     round = await readReplicas(request, plan, deps);
   }
-  if (round.isOverBudget) return memoryBudgetExceeded;
+  if (round.isOverBudget) {
+    traceRecordBytes(plan, plan.reservation!.bytes);
+    return memoryBudgetExceeded;
+  }
   if (!round.reached) {
     const { r, pr } = plan.quorum;
     return requestError(

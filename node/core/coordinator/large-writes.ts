@@ -1,5 +1,11 @@
 import { every } from "../scheduling.ts";
-import { type CoordinatorDeps, remainingMs, requestError, type RequestPlan } from "./plan.ts";
+import {
+  type CoordinatorDeps,
+  remainingMs,
+  requestError,
+  type RequestPlan,
+  traceRecordBytes,
+} from "./plan.ts";
 import type { RequestError } from "./types.ts";
 
 /**
@@ -32,7 +38,7 @@ export class LargeWrites {
     write: () => Promise<Result>,
   ): Promise<Result | RequestError> {
     if (bytes <= this.maxSmallBytes) return write();
-    if (plan.trace !== undefined) plan.trace.recordBytes = bytes;
+    traceRecordBytes(plan, bytes);
     const deadlineMs = Math.min(plan.deadlineMs, plan.startDeadlineMs ?? Infinity);
     return new Promise((resolve) => {
       const cancel = this.#deps.timers.after(Math.max(0, remainingMs({ deadlineMs }, this.#deps) / 2), () => {

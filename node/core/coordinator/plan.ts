@@ -357,3 +357,8 @@ export const ttlMissing = requestError(
   "invalid_ttl",
   "a renewal requires a positive TTL, from the request or the bucket",
 );
+
+/** Tells admission control the size of a request's record. Call it as soon as that is known, since the request may fail. */
+export function traceRecordBytes({ trace }: RequestPlan, bytes: number): void {
+  if (trace !== undefined) trace.recordBytes = Math.max(trace.recordBytes, bytes);
+}

@@ -51,7 +51,7 @@ export interface RequestTrace {
   coordinator: NodeId | undefined;
   /** The peer of each call that has had no response. */
   readonly unanswered: NodeId[];
-  /** The size of the record that this node has written or tried to write for it, or 0. */
+  /** The size of the record that its coordinator has written or tried to write, or 0 if that is unknown. */
   recordBytes: number;
 }
 

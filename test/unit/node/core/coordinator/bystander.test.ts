@@ -93,6 +93,14 @@ describe("a request beside a burst", () => {
 });
 
 describe("a write of a large record", () => {
+  it("reports its size to the node that has forwarded it", async () => {
+    const client = await connect("values", 5);
+    await client.write({ text: "x".repeat(200_000) });
+    const trace = { coordinator: undefined, unanswered: [], recordBytes: 0 };
+    await client.write({ text: "1", context: NONE, trace }, client.fallbacks[0]);
+    expect(trace.recordBytes).to.be.above(200_000);
+  });
+
   it("does not wait for one that needs a stalled peer", async () => {
     const client = await connect("values", 3, [], { maxLargeWriteBytes: 3_000 });
     const [a, b, stalled] = client.owners;
