@@ -72,7 +72,7 @@ function findUnadmittedRingStore(cluster: Cluster): string | undefined {
 
 /**
  * Whether faults have cost half of the voters the ring stores with which the ring lists them, which breaks an assumption
- * in docs/concepts/guarantees.md. A store that its node has given up without cause does not count.
+ * in docs/reference/guarantees.md. A store that its node has given up without cause does not count.
  */
 export function hasLostMajority(cluster: Cluster, ring: Ring): boolean {
   const voters = votersOf(ring);

@@ -3,7 +3,7 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
 import { rowKeyFor } from "./durable-records.ts";
 import type { Excuse } from "./excuses.ts";
 
-/** The events after which a read can miss a write although their quorums overlap (docs/concepts/guarantees.md). */
+/** The events after which a read can miss a write although their quorums overlap (docs/reference/guarantees.md). */
 type Exemption = Extract<Excuse, "ring recovery" | "two lost disks" | "undetected rollback" | "damaged row">;
 
 interface ExemptionsDeps {
