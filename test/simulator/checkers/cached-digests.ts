@@ -20,7 +20,7 @@ export class CachedDigestChecker {
     this.#cache = cache;
     const cachedDigest = cache.cachedDigest.bind(cache);
     const sweep = cache.sweep.bind(cache);
-    const rebuildLeaves = store.rebuildLeaves.bind(store);
+    const verifyRows = store.verifyRows.bind(store);
     // The cache learns only from a sweep's result which expired rows it has removed.
     let sweeps = 0;
     cache.sweep = (request) => {
@@ -34,10 +34,10 @@ export class CachedDigestChecker {
       if (problem !== undefined) report(`has a digest in memory for a row that ${problem}`);
       return digest;
     };
-    store.rebuildLeaves = (leaves) => {
-      const result = rebuildLeaves(leaves);
-      if (leaves.length > 0) this.#onDamageNoticed();
-      return result;
+    store.verifyRows = async (query) => {
+      const read = await verifyRows(query);
+      if (read.status === "read" && read.invalidLeaves.length > 0) this.#onDamageNoticed();
+      return read;
     };
   }
 

@@ -31,6 +31,6 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
     name: "digest_of_lost_row",
     breaks: "a replica vouches for a row that its Merkle tree shows to be lost",
     needs: ["registers", "lost_row"],
-    edits: [{ file: client, search: "if (leaves.length > 0) this.#onRowsSuspect();", replace: "" }],
+    edits: [{ file: client, search: "read.invalidLeaves.length > 0", replace: "false" }],
   },
 ];

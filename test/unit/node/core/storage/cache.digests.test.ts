@@ -41,10 +41,21 @@ describe("RecordCache's digests", () => {
     expect(await read("k")).to.deep.equal({ status: "not_found" });
   });
 
-  it("do not vouch for a lost row once its leaf is being rebuilt", async () => {
+  it("do not vouch for a lost row once the scrub has verified its leaf", async () => {
     await put("k", "v");
     node.loseRow("k");
-    void node.store.rebuildLeaves([leafOf(keyNamed("k").position)]);
+    await cluster.run(node.store.verifyRows({ after: undefined, maxRows: 256 }));
+    expect(await read("k")).to.deep.equal({ status: "not_found" });
+  });
+
+  it("outlast the rebuild of a leaf, unless it has lost a row", async () => {
+    const rebuild = () => cluster.run(node.store.rebuildLeaves([leafOf(keyNamed("k").position)]));
+    await put("k", "v");
+    await rebuild();
+    await read("k");
+    expect(node.core.cache.counts()).to.include({ hits: 1, misses: 0 });
+    node.loseRow("k");
+    await rebuild();
     expect(await read("k")).to.deep.equal({ status: "not_found" });
   });
 
