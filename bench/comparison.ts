@@ -7,10 +7,13 @@ import {
   type SentRequest,
   STORED_KEYS,
 } from "./generator.ts";
+import { type JitWarmup, warmUpJit } from "./jit.ts";
 import {
+  compilerSecondsOf,
   anonymousMibOf,
   cpuSecondsOf,
   describeMachine,
+  hasAllNodes,
   majorFaultsOf,
   stolenMs,
   type SystemUnderTest,
@@ -25,6 +28,8 @@ import { loadOf, supports, type Workload, WORKLOADS } from "./workloads.ts";
 
 /** The fixed rate, as a share of the slowest system's capacity. */
 const LATENCY_LOAD = 0.3;
+/** Keeps a system that hardly responds from holding up the run. */
+const MAX_WARMUP_SECONDS = 60;
 
 /** Per system, whatever its size. */
 const REQUESTS_IN_FLIGHT = 66;
@@ -32,16 +37,16 @@ const REQUESTS_IN_FLIGHT = 66;
 const OPEN_LOOP_CONNECTIONS = 1_024;
 
 export interface Plan {
-  /** What is compared, such as "etcd" or "Cluster size". It identifies a stored result. */
-  readonly title: string;
   readonly workloads: readonly Workload[];
   /** How many keys are written to each system before the first workload, unless it was preloaded. */
   readonly keys: number;
   /** Unmeasured requests per node before each workload. Caches fill and compilers optimize by requests, not time. */
   readonly warmupRequests: number;
+  /** The limit for the warm-up of a system on the JVM. */
+  readonly jitSeconds: number;
   readonly hasLatency: boolean;
   readonly rounds: number;
-  /** The length of a round. Those at the fixed rate take twice as long. */
+  /** The length of a round. */
   readonly seconds: number;
 }
 
@@ -54,15 +59,19 @@ export interface Comparison {
   /** The first is the baseline for the others. */
   readonly systems: readonly Pick<SystemUnderTest, "name" | "version" | "settings" | "preloadedKeys">[];
   readonly plan: Plan;
+  readonly jitWarmups: readonly JitWarmup[];
+  /** Fewer than planned if the run has not finished. */
   readonly results: readonly WorkloadResult[];
+  /** The steps that failed, and why. */
+  readonly problems: readonly string[];
 }
 
 export interface WorkloadResult {
   readonly workload: Workload;
-  /** Each round has a sample per system. */
-  readonly rounds: readonly (readonly Sample[])[];
+  /** Each round has a sample per system, which is null if it has no such workload or the step failed. */
+  readonly rounds: readonly (readonly (Sample | null)[])[];
   /** One per system, if it was measured. */
-  readonly latencies?: readonly Latency[] | undefined;
+  readonly latencies?: readonly (Latency | null)[] | undefined;
 }
 
 /** How quickly one system responded while the others were idle. */
@@ -75,7 +84,7 @@ export interface Latency {
   readonly rate: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  readonly p999Ms: number;
+  readonly maxMs: number;
   readonly failed: number;
   readonly majorFaults: number;
   readonly stolenMs: number;
@@ -88,60 +97,30 @@ export interface Sample {
   readonly failed: number;
   /** Summed over the nodes, without the load generator. */
   readonly cpuSeconds: number;
+  /** The part of it that JVMs spent compiling. */
+  readonly compilerSeconds: number;
   /** The anonymous memory of the largest node at the end of the round. */
   readonly memoryMib: number;
 }
 
-export const cpuUsPerRequest = ({ cpuSeconds, succeeded }: Sample): number => (cpuSeconds / succeeded) * 1e6;
+/** Leaves out what a JVM spent compiling, which it would no longer do after running for days. */
+export const cpuUsPerRequest = ({ cpuSeconds, compilerSeconds, succeeded }: Sample): number =>
+  ((cpuSeconds - compilerSeconds) / succeeded) * 1e6;
 
-/** Prints its progress to stderr. Rejects if no request to a system succeeds in a round. */
+/**
+ * Prints its progress to stderr, and passes the results so far to `save` after each workload. Once the keys are
+ * stored, a step that fails is listed in `problems`, and the run continues.
+ */
 export async function compare(
   systems: readonly SystemUnderTest[],
   plan: Plan,
   interrupted: AbortSignal,
+  save: (comparison: Comparison) => void,
 ): Promise<Comparison> {
-  const onAll = <T>(work: (system: SystemUnderTest) => Promise<T>): Promise<T[]> =>
-    Promise.all(systems.map(work));
-  await onAll(async (system) => {
-    if (system.preloadedKeys !== undefined) return;
-    console.error(`writing ${plan.keys} keys to ${system.name}`);
-    const load = { ...STORED_KEYS, keys: plan.keys };
-    await runGenerator(system, { mode: "fill", ...load, connections: REQUESTS_IN_FLIGHT }, interrupted);
-  });
-
+  const run = new Run(systems, plan, interrupted);
+  await run.storeKeys();
   const results: WorkloadResult[] = [];
-  for (const workload of plan.workloads) {
-    if (!systems.every(({ client }) => supports(client, workload))) {
-      console.error(`${workload}: skipped, because a system has no equivalent`);
-      continue;
-    }
-    const run: RunWorkload = (system, pace) => {
-      const load = loadOf(workload, system.preloadedKeys ?? plan.keys);
-      return runLoad(system, { ...load, connections: REQUESTS_IN_FLIGHT, ...pace }, interrupted);
-    };
-    console.error(`${workload}: warming up`);
-    const perNode = plan.warmupRequests * WORKLOADS[workload].warmupShare;
-    await onAll((system) =>
-      run(system, { requests: Math.ceil(perNode * system.pids.length * (system.warmupFactor ?? 1)) }),
-    );
-    const rounds: Sample[][] = [];
-    for (let round = 1; round <= plan.rounds; round += 1) {
-      const samples = await onAll((system) => measureCost(system, run, plan));
-      const costs = samples.map(
-        (sample, i) => `${systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`,
-      );
-      console.error(`${workload}: round ${round} of ${plan.rounds}: ${costs.join(", ")}`);
-      rounds.push(samples);
-    }
-    const hasLatency = plan.hasLatency && workload !== "large-put";
-    if (hasLatency) console.error(`${workload}: measuring latency`);
-    results.push({
-      workload,
-      rounds,
-      latencies: hasLatency ? await measureLatency(systems, run, plan) : undefined,
-    });
-  }
-  return {
+  const comparison: Comparison = {
     date: new Date().toISOString().slice(0, 10),
     machine: describeMachine(),
     nodeVersion: process.versions.node,
@@ -152,57 +131,174 @@ export async function compare(
       preloadedKeys,
     })),
     plan,
+    jitWarmups: await run.warmUpJvms(),
     results,
+    problems: run.problems,
   };
+  for (const workload of plan.workloads) {
+    const rounds = await run.measureCost(workload);
+    const hasLatency = plan.hasLatency && workload !== "large-put";
+    results.push({
+      workload,
+      rounds,
+      latencies: hasLatency ? await run.measureLatency(workload) : undefined,
+    });
+    save(comparison);
+  }
+  return comparison;
 }
 
-type RunWorkload = (system: SystemUnderTest, load: Partial<Load>) => Promise<SentRequest[]>;
+const showProgress = (text: string): void => console.error(`[${Math.round(process.uptime())} s] ${text}`);
 
-async function measureCost(system: SystemUnderTest, run: RunWorkload, { seconds }: Plan): Promise<Sample> {
-  const before = cpuSecondsOf(system);
-  const { succeeded, failed } = countOutcomes(await run(system, { seconds }));
-  if (succeeded === 0) throw new Error(`all ${failed} requests to ${system.name} failed`);
+/** Sends one workload to one system. Rejects if no request succeeds. */
+type Send = (pace: Partial<Load>) => Promise<SentRequest[]>;
+
+class Run {
+  readonly problems: string[] = [];
+  readonly #systems: readonly SystemUnderTest[];
+  readonly #plan: Plan;
+  readonly #interrupted: AbortSignal;
+
+  constructor(systems: readonly SystemUnderTest[], plan: Plan, interrupted: AbortSignal) {
+    this.#systems = systems;
+    this.#plan = plan;
+    this.#interrupted = interrupted;
+  }
+
+  async storeKeys(): Promise<void> {
+    const load = {
+      mode: "fill",
+      ...STORED_KEYS,
+      keys: this.#plan.keys,
+      connections: REQUESTS_IN_FLIGHT,
+    } as const;
+    const empty = this.#systems.filter(({ preloadedKeys }) => preloadedKeys === undefined);
+    for (const { name } of empty) showProgress(`writing ${load.keys} keys to ${name}`);
+    await Promise.all(empty.map((system) => runGenerator(system, load, this.#interrupted)));
+  }
+
+  async warmUpJvms(): Promise<JitWarmup[]> {
+    // Large values would leave gigabytes to compact during the measurements.
+    const workloads = this.#plan.workloads.filter((workload) => workload !== "large-put");
+    const warmups = [];
+    for (const system of this.#systems.filter(({ compilerThreads = [] }) => compilerThreads.length > 0)) {
+      const sendBurst = async (workload: Workload, burst: Partial<Load>): Promise<boolean> =>
+        (await this.#step(system, workload, (send) => send(burst))) !== null;
+      warmups.push(await warmUpJit(system, workloads, this.#plan.jitSeconds, sendBurst));
+    }
+    return warmups;
+  }
+
+  async measureCost(workload: Workload): Promise<(Sample | null)[][]> {
+    const plan = this.#plan;
+    const onAll = <T>(work: (send: Send, system: SystemUnderTest) => Promise<T>): Promise<(T | null)[]> =>
+      Promise.all(this.#systems.map((system) => this.#step(system, workload, (send) => work(send, system))));
+    showProgress(`${workload}: warming up`);
+    const perNode = plan.warmupRequests * WORKLOADS[workload].warmupShare;
+    await onAll((send, { pids, warmupFactor = 1 }) =>
+      send({ requests: Math.ceil(perNode * pids.length * warmupFactor), seconds: MAX_WARMUP_SECONDS }),
+    );
+    const rounds = [];
+    for (let round = 1; round <= plan.rounds; round += 1) {
+      const samples = await onAll((send, system) => takeSample(system, send, plan.seconds));
+      const costs = samples.flatMap((sample, i) =>
+        sample ? [`${this.#systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`] : [],
+      );
+      showProgress(`${workload}: round ${round} of ${plan.rounds}: ${costs.join(", ")}`);
+      rounds.push(samples);
+    }
+    return rounds;
+  }
+
+  async measureLatency(workload: Workload): Promise<(Latency | null)[]> {
+    showProgress(`${workload}: measuring latency`);
+    const { rounds, seconds } = this.#plan;
+    const half = Math.ceil(seconds / 2);
+    const turns: Turn[] = [];
+    for (const system of this.#systems) {
+      await this.#step(system, workload, async (send) => {
+        const capacity = Math.ceil(countOutcomes(await send({ seconds: half })).succeeded / half);
+        const oneClientMs = percentileMs(await send({ seconds: 1, connections: 1 }), 50);
+        turns.push({ system, capacity, oneClientMs, requests: [], majorFaults: 0, stolenMs: 0 });
+      });
+    }
+    const rate = Number((LATENCY_LOAD * Math.min(...turns.map(({ capacity }) => capacity))).toPrecision(2));
+    const openLoop = { rates: `${rate}`, seconds, connections: OPEN_LOOP_CONNECTIONS };
+    // Code that runs once per batch is rarely called at saturation, so it is compiled only now.
+    for (const { system } of turns)
+      await this.#step(system, workload, (send) => send({ ...openLoop, seconds: half }));
+    for (let round = 1; round <= rounds; round += 1) {
+      for (const turn of turns) {
+        await this.#step(turn.system, workload, async (send) => {
+          const [faultsBefore, stolenBefore] = [majorFaultsOf(turn.system), stolenMs()];
+          turn.requests = turn.requests.concat(await send(openLoop));
+          turn.majorFaults += majorFaultsOf(turn.system) - faultsBefore;
+          turn.stolenMs += stolenMs() - stolenBefore;
+        });
+      }
+    }
+    return this.#systems.map((system) => {
+      const turn = turns.find((candidate) => candidate.system === system);
+      return turn && turn.requests.length > 0 ? summarizeTurn(turn, rate) : null;
+    });
+  }
+
+  /** Returns null if the system has no such workload, or if the step fails. */
+  async #step<T>(
+    system: SystemUnderTest,
+    workload: Workload,
+    work: (send: Send) => Promise<T>,
+  ): Promise<T | null> {
+    if (!supports(system.client, workload)) return null;
+    const load = {
+      ...loadOf(workload, system.preloadedKeys ?? this.#plan.keys),
+      connections: REQUESTS_IN_FLIGHT,
+    };
+    try {
+      return await work(async (pace) => {
+        // Otherwise every later step would wait for its requests to time out.
+        if (!hasAllNodes(system)) throw new Error("a node has exited");
+        const requests = await runLoad(system, { ...load, ...pace }, this.#interrupted);
+        if (countOutcomes(requests).succeeded === 0) throw new Error("all requests failed");
+        return requests;
+      });
+    } catch (error) {
+      this.#interrupted.throwIfAborted();
+      const problem = `${system.name}, ${workload}: ${error instanceof Error ? error.message : String(error)}`;
+      showProgress(`a step failed: ${problem}`);
+      this.problems.push(problem);
+      return null;
+    }
+  }
+}
+
+async function takeSample(system: SystemUnderTest, send: Send, seconds: number): Promise<Sample> {
+  const [cpuBefore, compilerBefore] = [cpuSecondsOf(system), compilerSecondsOf(system)];
+  const requests = await send({ seconds });
   return {
-    succeeded,
-    failed,
-    cpuSeconds: Number((cpuSecondsOf(system) - before).toFixed(2)),
+    ...countOutcomes(requests),
+    cpuSeconds: Number((cpuSecondsOf(system) - cpuBefore).toFixed(2)),
+    compilerSeconds: Number((compilerSecondsOf(system) - compilerBefore).toFixed(2)),
     memoryMib: Math.round(Math.max(...system.pids.map(anonymousMibOf))),
   };
 }
 
-async function measureLatency(
-  systems: readonly SystemUnderTest[],
-  run: RunWorkload,
-  plan: Plan,
-): Promise<Latency[]> {
-  const seconds = Math.ceil(plan.seconds / 2);
-  const turns = [];
-  for (const system of systems) {
-    const capacity = Math.round(countOutcomes(await run(system, { seconds })).succeeded / seconds);
-    const oneClientMs = percentileMs(await run(system, { seconds, connections: 1 }), 50);
-    turns.push({ capacity, oneClientMs, rounds: [] as SentRequest[][], majorFaults: 0, stolenMs: 0 });
-  }
-  const rate = Number((LATENCY_LOAD * Math.min(...turns.map(({ capacity }) => capacity))).toPrecision(2));
-  const openLoop = { rates: `${rate}`, seconds: 2 * plan.seconds, connections: OPEN_LOOP_CONNECTIONS };
-  // Code that runs once per batch is rarely called at saturation, so V8 compiles it only now.
-  for (const system of systems) await run(system, openLoop);
-  for (let round = 1; round <= plan.rounds; round += 1) {
-    for (const [i, turn] of turns.entries()) {
-      const system = systems[i]!;
-      const [faultsBefore, stolenBefore] = [majorFaultsOf(system), stolenMs()];
-      turn.rounds.push(await run(system, openLoop));
-      turn.majorFaults += majorFaultsOf(system) - faultsBefore;
-      turn.stolenMs += stolenMs() - stolenBefore;
-    }
-  }
-  // The rounds are pooled, because a median over them would hide a stall that only one has.
-  return turns.map(({ rounds, ...turn }) => {
-    const requests = rounds.flat();
-    const [p50Ms, p99Ms, p999Ms] = [
-      percentileMs(requests, 50),
-      percentileMs(requests, 99),
-      percentileMs(requests, 99.9),
-    ];
-    return { ...turn, rate, p50Ms, p99Ms, p999Ms, failed: countOutcomes(requests).failed };
-  });
+/** What is known so far about one system's latency. */
+interface Turn extends Pick<Latency, "capacity" | "oneClientMs"> {
+  readonly system: SystemUnderTest;
+  /** The rounds are pooled, because a median over them would hide a stall that only one has. */
+  requests: SentRequest[];
+  majorFaults: number;
+  stolenMs: number;
+}
+
+function summarizeTurn({ system: _system, requests, ...turn }: Turn, rate: number): Latency {
+  return {
+    ...turn,
+    rate,
+    p50Ms: percentileMs(requests, 50),
+    p99Ms: percentileMs(requests, 99),
+    maxMs: percentileMs(requests, 100),
+    failed: countOutcomes(requests).failed,
+  };
 }

@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { text } from "node:stream/consumers";
 import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
 
@@ -95,6 +95,7 @@ export async function runProgram(
   const child = spawn(file, args, { signal, stdio: ["pipe", "pipe", "inherit"] });
   void Promise.allSettled([until]).then(() => child.stdin.destroy());
   const [output] = await Promise.all([text(child.stdout), once(child, "close")]);
-  if (child.exitCode !== 0) throw new Error(`${file} exited with ${child.exitCode ?? child.signalCode}`);
+  if (child.exitCode !== 0)
+    throw new Error(`${basename(file)} exited with ${child.exitCode ?? child.signalCode}`);
   return output.trim();
 }

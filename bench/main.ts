@@ -10,7 +10,7 @@ import { garage } from "./peers/garage.ts";
 import { mongodb } from "./peers/mongodb.ts";
 import { startPeer } from "./peers/peer.ts";
 import { redis, valkey } from "./peers/redis.ts";
-import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
+import { assertImageNodeVersion, PAGE, RESULTS, storeResults, writeGeneratedFiles } from "./publish.ts";
 import { formatInteger, markdownReport } from "./report.ts";
 import { type StartSystem, withSystems } from "./system.ts";
 import { type Workload, WORKLOADS } from "./workloads.ts";
@@ -21,13 +21,14 @@ const PEERS = { etcd, redis, valkey, mongodb, cassandra, garage };
 const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
 
 interface Options {
-  readonly peer: keyof typeof PEERS;
+  readonly peer: readonly (keyof typeof PEERS)[];
   readonly commit?: string;
   readonly nodes?: readonly number[];
   readonly preload?: readonly number[];
   readonly workloads: readonly Workload[];
   readonly keys: number;
   readonly warmup: number;
+  readonly jitSeconds: number;
   readonly rounds: number;
   readonly seconds: number;
   readonly latency: boolean;
@@ -45,7 +46,9 @@ const program = new Command("npm run bench --")
       `and its latency. ${PAGE} describes the method.`,
   )
   .addOption(
-    new Option("--peer <name>", "the database to compare with").choices(Object.keys(PEERS)).default("etcd"),
+    new Option("--peer <name...>", "the databases to compare with")
+      .choices(Object.keys(PEERS))
+      .default(["etcd"], "etcd"),
   )
   .addOption(
     new Option("--commit <revision>", "compare with this commit of DynamoKV instead").conflicts("peer"),
@@ -72,24 +75,35 @@ const program = new Command("npm run bench --")
     parseCount,
     WARMUP_REQUESTS_PER_NODE,
   )
+  .option(
+    "--jit-seconds <n>",
+    "the longest that Cassandra is warmed up while it still compiles",
+    parseCount,
+    3_600,
+  )
   .option("--rounds <n>", "measurements per workload", parseCount, 3)
-  .option("--seconds <n>", "length of a round, which is doubled for latency", parseCount, 5)
+  .option("--seconds <n>", "length of a round", parseCount, 5)
   .option("--no-latency", "measure only CPU time")
   .addOption(
     new Option("--output <format>", "a table, or every round").choices(["text", "json"]).default("text"),
   )
   .addOption(
-    new Option("--publish", `store the result in ${RESULTS}, and update the charts and tables`).conflicts(
-      "commit",
-    ),
+    new Option(
+      "--publish",
+      `compare with etcd and Cassandra, write ${RESULTS} after each workload, and update the chart and tables`,
+    )
+      .conflicts(["commit", "nodes", "preload"])
+      .implies({ peer: ["etcd", "cassandra"] }),
   )
-  .option("--render", "only regenerate the charts and tables from the stored results")
+  .option("--render", "only regenerate the chart and tables from the stored results")
   .addHelpText(
     "after",
     `
 Requires Linux and Go. A database is installed under .local/peers on first use: etcd is built from source,
 Cassandra requires Java 17, Maven and 6 GiB of memory, and the others require micromamba. A million
-preloaded keys take 4 GiB of disk.`,
+preloaded keys take 4 GiB of disk.
+
+If a step fails, the run continues, lists it in the report, and exits with 1.`,
   );
 
 async function main(options: Options): Promise<void> {
@@ -98,17 +112,18 @@ async function main(options: Options): Promise<void> {
   const comparison = await startAndCompare(options);
   if (options.output === "json") console.log(JSON.stringify(comparison));
   else process.stdout.write(await format(markdownReport(comparison), { parser: "markdown" }));
-  if (options.publish) await publish(comparison);
+  if (options.publish) await writeGeneratedFiles();
+  if (comparison.problems.length > 0) process.exitCode = 1;
 }
 
 async function startAndCompare(options: Options): Promise<Comparison> {
-  const { keys, rounds, seconds } = options;
-  const { title, starts } = await chooseSystems(options);
+  const { keys, jitSeconds, rounds, seconds } = options;
+  const starts = await chooseSystems(options);
   const plan: Plan = {
-    title,
     workloads: WORKLOAD_NAMES.filter((name) => options.workloads.includes(name)),
     keys,
     warmupRequests: options.warmup,
+    jitSeconds,
     hasLatency: options.latency,
     rounds,
     seconds,
@@ -116,34 +131,28 @@ async function startAndCompare(options: Options): Promise<Comparison> {
   console.error("building the load generator");
   await buildGenerator();
   console.error("starting the systems");
-  return withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted));
+  const save = options.publish ? storeResults : () => {};
+  return withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted, save));
 }
 
 /** The baseline comes first. It also starts first, because installing a peer can take minutes or fail. */
-async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise<{
-  title: string;
-  starts: StartSystem[];
-}> {
+async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise<StartSystem[]> {
   const checkout = await prepareCheckout();
   if (nodes !== undefined)
-    return {
-      title: "Cluster size",
-      starts: nodes.map((size, i) => cluster(i, { name: `${size} nodes`, checkout, size })),
-    };
-  if (preload !== undefined) {
-    const starts = preload.map((keys, i) =>
+    return nodes.map((size, i) => cluster(i, { name: `${size} nodes`, checkout, size }));
+  if (preload !== undefined)
+    return preload.map((keys, i) =>
       cluster(i, { name: `${formatInteger(keys)} keys`, checkout, preloadedKeys: keys }),
     );
-    return { title: "Data size", starts };
-  }
   const own = cluster(0, { name: "DynamoKV", checkout });
   if (commit !== undefined)
-    return {
-      title: commit,
-      starts: [cluster(1, { name: commit, checkout: await prepareCheckout(commit) }), own],
-    };
-  const other: StartSystem = (directory, interrupted) => startPeer(PEERS[peer], directory, interrupted);
-  return { title: PEERS[peer].name, starts: [other, own] };
+    return [cluster(1, { name: commit, checkout: await prepareCheckout(commit) }), own];
+  const others = peer.map(
+    (name): StartSystem =>
+      (directory, interrupted) =>
+        startPeer(PEERS[name], directory, interrupted),
+  );
+  return [...others, own];
 }
 
 /** `index` gives the cluster a directory and ports of its own. */

@@ -1,4 +1,5 @@
 import { type Comparison, cpuUsPerRequest, type WorkloadResult } from "./comparison.ts";
+import { type JitWarmup, WARM_SHARE } from "./jit.ts";
 import { median } from "./median.ts";
 import { WORKLOADS } from "./workloads.ts";
 
@@ -15,26 +16,75 @@ interface Summary {
   readonly failed: number;
 }
 
+/** Leaves out the systems that have no sample. */
 function summarize({ rounds }: WorkloadResult, systems: Comparison["systems"]): Summary[] {
-  return systems.map(({ name }, i) => {
-    const samples = rounds.map((round) => round[i]!);
+  return systems.flatMap(({ name }, i) => {
+    const samples = rounds.flatMap((round) => round[i] ?? []);
+    if (samples.length === 0) return [];
     return {
       name,
       cpuUs: median(samples.map(cpuUsPerRequest)),
-      ratios: rounds.map((round) => cpuUsPerRequest(round[i]!) / cpuUsPerRequest(round[0]!)),
+      ratios: rounds.flatMap(({ 0: baseline, [i]: own }) =>
+        i > 0 && baseline && own ? cpuUsPerRequest(own) / cpuUsPerRequest(baseline) : [],
+      ),
       memoryMib: Math.max(...samples.map(({ memoryMib }) => memoryMib)),
       failed: samples.reduce((sum, { failed }) => sum + failed, 0),
     };
   });
 }
 
+/** A row per workload with small values and a column per system, from the last to the first. */
+export function markdownOverview(comparison: Comparison): string {
+  const { date, machine, systems, jitWarmups } = comparison;
+  const results = comparison.results.filter(({ workload }) => workload !== "large-put");
+  const summaries = results.map((result) => summarize(result, systems));
+  const rows = results.map(({ workload, latencies = [] }, row) => {
+    const cells = systems.map(({ name }, i) => {
+      const [cost, latency] = [summaries[row]!.find((summary) => summary.name === name), latencies[i]];
+      const failed = (cost?.failed ?? 0) + (latency?.failed ?? 0);
+      const parts = [
+        cost ? `${formatInteger(cost.cpuUs)} µs` : [],
+        latency ? `${formatMs(latency.p99Ms)} ms` : [],
+        failed > 0 ? `${formatInteger(failed)} failed` : [],
+      ];
+      return parts.flat().join(" · ") || "–";
+    });
+    const rate = latencies.find((latency) => latency !== null)?.rate;
+    return [WORKLOADS[workload].title, ...cells.toReversed(), rate ? `${formatInteger(rate)}/s` : ""];
+  });
+  const columns = systems.toReversed();
+  const memory = columns.map(({ name }) => {
+    const own = summaries.flat().filter((summary) => summary.name === name);
+    return own.length === 0
+      ? "–"
+      : `${formatInteger(Math.max(...own.map(({ memoryMib }) => memoryMib)))} MiB`;
+  });
+  const headings = ["CPU time per request · p99", ...columns.map(({ name }) => name), "Rate for p99"];
+  return [
+    markdownTable(headings, [...rows, ["Most memory of a node", ...memory, ""]], 1),
+    "",
+    `One run on ${date} on ${machine}: ${columns.map(({ name, version }) => `${name} \`${version}\``).join(", ")}.`,
+    ...jitWarmups.map((warmup) => describeJitWarmup(warmup, comparison)),
+  ].join("\n");
+}
+
+function describeJitWarmup({ system, seconds, shares }: JitWarmup, { plan }: Comparison): string {
+  const workloads = plan.workloads.filter((workload) => workload !== "large-put");
+  const cold = workloads.filter((workload) => (shares[workload] ?? 1) >= WARM_SHARE);
+  const [start, limit] = [`After a warm-up of ${seconds} s, ${system}`, formatPercent(WARM_SHARE)];
+  return cold.length === 0
+    ? `${start} spent under ${limit} of its CPU time compiling.`
+    : `${start} still spent over ${limit} of its CPU time compiling in ${cold.length} of ${workloads.length} workloads, so it may yet get faster.`;
+}
+
 /** Tables of cost and latency with a row per workload and system, followed by the conditions of the measurement. */
-export function markdownReport({ date, machine, nodeVersion, systems, plan, results }: Comparison): string {
+export function markdownReport(comparison: Comparison): string {
+  const { systems, results } = comparison;
   const rows = results.flatMap((result) =>
     summarize(result, systems).map(({ name, cpuUs, ratios, memoryMib, failed }, i) => {
       const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
       const title = i === 0 ? WORKLOADS[result.workload].title : "";
-      const ratio = i === 0 ? "" : `${median(ratios).toFixed(2)} (${range})`;
+      const ratio = ratios.length === 0 ? "" : `${median(ratios).toFixed(2)} (${range})`;
       return [title, name, formatInteger(cpuUs), ratio, formatInteger(memoryMib), formatInteger(failed)];
     }),
   );
@@ -42,30 +92,55 @@ export function markdownReport({ date, machine, nodeVersion, systems, plan, resu
     "Workload",
     "System",
     "CPU µs per request",
-    "Ratio (range)",
+    `Ratio to ${systems[0]!.name} (range)`,
     "MiB per node",
     "Failed requests",
   ];
   const latencyRows = results.flatMap((result) => formatLatencies(result, systems));
-  const latencies = results.flatMap((result) => result.latencies ?? []);
-  const total = (field: "stolenMs" | "majorFaults"): string =>
-    formatInteger(latencies.reduce((sum, latency) => sum + latency[field], 0));
-  const latencyConditions =
-    `- ${plan.rounds} rounds of ${2 * plan.seconds} s per system at each fixed rate, with ` +
-    `${total("stolenMs")} ms of stolen time and ${total("majorFaults")} major page faults in all.`;
   return [
     markdownTable(headings, rows, 2),
     "",
-    ...(latencies.length === 0 ? [] : [markdownTable(LATENCY_HEADINGS, latencyRows, 2), ""]),
-    `- Measured on ${date} with Node.js ${nodeVersion} on ${machine}.`,
-    `- ${plan.rounds} rounds of ${plan.seconds} s per workload.`,
+    ...(latencyRows.length === 0 ? [] : [markdownTable(LATENCY_HEADINGS, latencyRows, 2), ""]),
+    ...listConditions(comparison).map((condition) => `- ${condition}.`),
+  ].join("\n");
+}
+
+function listConditions({
+  date,
+  machine,
+  nodeVersion,
+  systems,
+  plan,
+  jitWarmups,
+  results,
+  problems,
+}: Comparison): string[] {
+  const latencies = results.flatMap((result) => result.latencies ?? []);
+  const total = (field: "stolenMs" | "majorFaults"): string =>
+    formatInteger(latencies.reduce((sum, latency) => sum + (latency?.[field] ?? 0), 0));
+  const latencyConditions =
+    `As many per system at each fixed rate, with ${total("stolenMs")} ms of stolen time and ` +
+    `${total("majorFaults")} major page faults in all`;
+  const missing = plan.workloads.slice(results.length);
+  return [
+    `Measured on ${date} with Node.js ${nodeVersion} on ${machine}`,
+    `${plan.rounds} rounds of ${plan.seconds} s per workload, after a warm-up of up to ${formatInteger(plan.warmupRequests)} requests per node`,
     ...(latencies.length === 0 ? [] : [latencyConditions]),
     ...systems.map(
       ({ name, version, settings, preloadedKeys = plan.keys }) =>
-        `- ${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} stored keys.`,
+        `${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} stored keys`,
     ),
-  ].join("\n");
+    ...jitWarmups.map(({ system, seconds, shares }) => {
+      const list = Object.entries(shares).map(([workload, share]) => `${workload} ${formatPercent(share)}`);
+      return `The compiler's share of ${system}'s CPU time after its own warm-up of ${seconds} s: ${list.join(", ")}`;
+    }),
+    ...[...new Set(problems)].map((problem) => `**A step failed** and is left out: ${problem}`),
+    ...(missing.length === 0 ? [] : [`**The run ended early**, before ${missing.join(", ")}`]),
+  ];
 }
+
+const formatMs = (ms: number): string => ms.toFixed(ms < 1 ? 2 : 1);
+const formatPercent = (share: number): string => `${Number((100 * share).toFixed(1))} %`;
 
 const LATENCY_HEADINGS = [
   "Workload",
@@ -75,7 +150,7 @@ const LATENCY_HEADINGS = [
   "Fixed rate/s",
   "p50, ms",
   "p99, ms",
-  "p99.9, ms",
+  "Slowest, ms",
   "Failed",
 ];
 
@@ -83,19 +158,19 @@ function formatLatencies(
   { workload, latencies = [] }: WorkloadResult,
   systems: Comparison["systems"],
 ): string[][] {
-  const formatMs = (ms: number): string => ms.toFixed(ms < 1 ? 2 : 1);
-  return latencies.map(({ oneClientMs, capacity, rate, p50Ms, p99Ms, p999Ms, failed }, i) => [
+  const measured = latencies.flatMap((latency, i) => (latency ? { ...latency, name: systems[i]!.name } : []));
+  return measured.map(({ name, oneClientMs, capacity, rate, p50Ms, p99Ms, maxMs, failed }, i) => [
     i === 0 ? WORKLOADS[workload].title : "",
-    systems[i]!.name,
+    name,
     formatMs(oneClientMs),
     ...[capacity, rate].map(formatInteger),
-    ...[p50Ms, p99Ms, p999Ms].map(formatMs),
+    ...[p50Ms, p99Ms, maxMs].map(formatMs),
     formatInteger(failed),
   ]);
 }
 
 /** In pixels. */
-const CHART = { width: 640, top: 46, barLeft: 226, barWidth: 330, barHeight: 16, barGap: 2, groupGap: 12 };
+const CHART = { width: 720, top: 46, barLeft: 290, barWidth: 345, barHeight: 15, barGap: 2, groupGap: 12 };
 
 /** The chart has its own background, so it stays readable on a page whose theme is not the browser's. */
 const CHART_STYLE = `
@@ -119,13 +194,13 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
   const height = top + results.length * groupHeight + 22;
   const groups = results.flatMap((result, group) => {
     const groupTop = top + group * groupHeight;
-    const summaries = summarize(result, systems);
+    const summaries = summarize(result, systems).toReversed();
     const maxUs = Math.max(...summaries.map(({ cpuUs }) => cpuUs));
     const bars = summaries.flatMap(({ name, cpuUs }, i) => {
       const [y, length] = [groupTop + i * (barHeight + barGap), Math.round((barWidth * cpuUs) / maxUs)];
       return [
         `<text x="${barLeft - 8}" y="${y + 13}" text-anchor="end">${name}</text>`,
-        `<rect class="${i === 0 ? "baseline" : "bar"}" x="${barLeft}" y="${y}" width="${length}" height="${barHeight}" rx="2"/>`,
+        `<rect class="${name === systems.at(-1)!.name ? "bar" : "baseline"}" x="${barLeft}" y="${y}" width="${length}" height="${barHeight}" rx="2"/>`,
         `<text x="${barLeft + length + 6}" y="${y + 13}">${formatInteger(cpuUs)} µs</text>`,
       ];
     });

@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { availableParallelism, cpus, totalmem } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -22,20 +22,42 @@ export interface SystemUnderTest {
   readonly preloadedKeys?: number | undefined;
   /** Scales its warm-up, if it needs more or fewer requests than DynamoKV to reach its full speed. */
   readonly warmupFactor?: number | undefined;
+  /** The /proc entries of its JVMs' compiler threads, if it has any. */
+  readonly compilerThreads?: readonly string[];
   stop(): Promise<void>;
 }
 
+export const hasAllNodes = ({ pids }: SystemUnderTest): boolean =>
+  pids.every((pid) => existsSync(`/proc/${pid}/exe`));
+
 /** The user and system time of all nodes so far, including their threads and their exited children. */
 export const cpuSecondsOf = (system: SystemUnderTest): number =>
-  sumStatFields(system, [14, 15, 16, 17]) / 100;
+  sumStatFields(system.pids, [14, 15, 16, 17]) / 100;
+
+/** The part of `cpuSecondsOf` that JVMs have spent compiling. */
+export const compilerSecondsOf = ({ compilerThreads = [] }: SystemUnderTest): number =>
+  sumStatFields(compilerThreads, [14, 15]) / 100;
+
+/** Returns entries of /proc, such as "70/task/82". A process that is not a JVM has none. */
+export function findCompilerThreads(pid: number): string[] {
+  const threads = readdirSync(`/proc/${pid}/task`).map((id) => `${pid}/task/${id}`);
+  return threads.filter((thread) => {
+    try {
+      return /^C[12] Compiler/.test(readFileSync(`/proc/${thread}/comm`, "utf8"));
+    } catch {
+      // It has exited since the listing, which compiler threads are configured not to do.
+      return false;
+    }
+  });
+}
 
 /** How often the nodes have waited for the disk to read a page of their code or of a mapped file. */
-export const majorFaultsOf = (system: SystemUnderTest): number => sumStatFields(system, [12]);
+export const majorFaultsOf = (system: SystemUnderTest): number => sumStatFields(system.pids, [12]);
 
 /** Fields are numbered as in proc_pid_stat(5). The second is the command, which may contain spaces. */
-function sumStatFields({ pids }: SystemUnderTest, fields: readonly number[]): number {
-  const values = pids.flatMap((pid) => {
-    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
+function sumStatFields(entries: readonly (number | string)[], fields: readonly number[]): number {
+  const values = entries.flatMap((entry) => {
+    const stat = readFileSync(`/proc/${entry}/stat`, "utf8");
     const fromThird = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     return fields.map((field) => Number(fromThird[field - 3]));
   });

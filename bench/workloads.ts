@@ -31,9 +31,9 @@ export const WORKLOADS = {
     warmupShare: 0.3,
     load: { mode: "increment", bucket: "bench.doc", prefix: "document", keys: 5_000 },
   },
-  put: { title: "Put, 1 KiB", warmupShare: 0.5, load: { mode: "put", prefix: "put" } },
+  put: { title: "New key", warmupShare: 0.5, load: { mode: "put", prefix: "put" } },
   "large-put": {
-    title: "Put, 64 KiB",
+    title: "New key, 64 KiB",
     // A full warm-up would write gigabytes.
     warmupShare: 0.05,
     load: { mode: "put", prefix: "large-put", "value-bytes": 65_536 },

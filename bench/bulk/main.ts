@@ -1,14 +1,13 @@
-import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Command, Option } from "commander";
 import { format } from "prettier";
 import { parseCount } from "../../cli/global-options.ts";
 import { BENCH_PORT_OFFSET, prepareCheckout, startCluster } from "../cluster.ts";
 import { buildGenerator, countOutcomes, percentileMs, runGenerator, runLoad } from "../generator.ts";
-import { assertImageNodeVersion, formatFile, PAGE, writeGeneratedFiles } from "../publish.ts";
-import { describeMachine, ROOT, type SystemUnderTest, withSystems } from "../system.ts";
+import { PAGE } from "../publish.ts";
+import { describeMachine, type SystemUnderTest, withSystems } from "../system.ts";
 import { type BulkCluster, bulkOperations, fill, type Operation } from "./operations.ts";
-import { BULK_RESULTS, bulkReport, type BulkResult, type OperationResult } from "./report.ts";
+import { bulkReport, type BulkResult, type OperationResult } from "./report.ts";
 
 /** `make bench-bulk`: measures bulk operations, and what they cost the clients of the same cluster. */
 
@@ -16,7 +15,6 @@ interface Options {
   readonly commit?: string;
   readonly keys: number;
   readonly output: "text" | "json";
-  readonly publish?: true;
 }
 
 const CLIENT_LOAD = { prefix: "client", keys: 1_000, connections: 64 };
@@ -29,13 +27,9 @@ const program = new Command("npm run bench:bulk --")
   )
   .option("--commit <revision>", "measure this commit instead of the working tree")
   .option("--keys <n>", "keys to store", (text) => parseCount(text, { min: 1, max: 10_000_000 }), 30_000)
-  .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"))
-  .addOption(
-    new Option("--publish", `store the result in ${BULK_RESULTS}, and update the table`).conflicts("commit"),
-  );
+  .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"));
 
-async function main({ commit, keys, output, publish }: Options): Promise<void> {
-  if (publish) assertImageNodeVersion();
+async function main({ commit, keys, output }: Options): Promise<void> {
   const checkout = await prepareCheckout(commit);
   console.error("building the load generator and starting the cluster");
   await buildGenerator();
@@ -54,9 +48,6 @@ async function main({ commit, keys, output, publish }: Options): Promise<void> {
   if (output === "json") console.log(JSON.stringify(result));
   else process.stdout.write(await format(bulkReport(result), { parser: "markdown" }));
   if (result.operations.some(({ clients }) => clients.failed > 0)) process.exitCode = 1;
-  if (!publish) return;
-  writeFileSync(join(ROOT, BULK_RESULTS), await formatFile(BULK_RESULTS, JSON.stringify(result)));
-  await writeGeneratedFiles();
 }
 
 async function measureAll(system: SystemUnderTest, cluster: BulkCluster): Promise<BulkResult> {

@@ -2,8 +2,6 @@ import { formatInteger, markdownTable } from "../report.ts";
 
 /** The result of the bulk benchmark, and its table. */
 
-export const BULK_RESULTS = "bench/bulk/results.json";
-
 export interface BulkResult {
   readonly date: string;
   readonly machine: string;

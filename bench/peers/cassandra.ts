@@ -16,10 +16,10 @@ const LOGGING = `<configuration>
 export const cassandra: Peer = {
   name: "Cassandra",
   client: "cassandra",
-  settings: "commitlog_sync batch; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps",
+  settings: "commitlog_sync batch, Paxos v2; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps",
   endpoints: ADDRESSES,
-  // The JVM compiles for much longer than V8.
-  warmupFactor: 4,
+  // It has had a longer warm-up of its own: see jit.ts.
+  warmupFactor: 0.2,
   servers: (installDir, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);
@@ -46,6 +46,8 @@ const buildConfig = (address: string): object => ({
   cluster_name: "bench",
   num_tokens: 16,
   commitlog_sync: "batch",
+  // It needs fewer round trips than the default, and is recommended for new clusters.
+  paxos_variant: "v2",
   partitioner: "org.apache.cassandra.dht.Murmur3Partitioner",
   endpoint_snitch: "SimpleSnitch",
   seed_provider: [

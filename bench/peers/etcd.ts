@@ -10,6 +10,8 @@ export const etcd: Peer = {
   client: "etcd",
   settings: "defaults with a quota of 8 GiB; 3 members, linearizable gets",
   endpoints: MEMBERS.map((member) => `127.0.0.1:2237${member}`),
+  // It is compiled ahead of time.
+  warmupFactor: 0.2,
   servers: (installDir, directory) =>
     MEMBERS.map((member) => ({
       dataDir: join(directory, `etcd-${member}`),

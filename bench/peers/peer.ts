@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { runGenerator, runProgram } from "../generator.ts";
 import { type ServerCommand, startServers } from "../servers.ts";
-import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "../system.ts";
+import { BENCH_DIRECTORY, findCompilerThreads, ROOT, type SystemUnderTest } from "../system.ts";
 
 /**
  * A database to compare DynamoKV with. Like DynamoKV, it runs as three nodes, and has a write on the disks of
@@ -33,5 +33,6 @@ export async function startPeer(
     await peer.join?.(installDir, directory);
     await runGenerator(peer, { mode: "ready", seconds: READY_SECONDS }, interrupted);
   });
-  return { name, version, settings, client, endpoints, warmupFactor, ...servers };
+  const compilerThreads = servers.pids.flatMap(findCompilerThreads);
+  return { name, version, settings, client, endpoints, warmupFactor, compilerThreads, ...servers };
 }

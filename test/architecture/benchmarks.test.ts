@@ -5,7 +5,7 @@ import { projectFiles } from "./source-tree.ts";
 
 describe("architecture: benchmark results", () => {
   it("the charts and tables match bench/results.json (npm run bench -- --render)", async () => {
-    const files = projectFiles((path) => /^docs\/(?:concepts|pictures)\/benchmark/.test(path));
+    const files = projectFiles((path) => /^README\.md$|^docs\/(?:concepts|pictures)\/benchmark/.test(path));
     expect(Object.fromEntries(files.map(({ path, text }) => [path, text]))).to.deep.equal(
       await generateFiles(),
     );

@@ -1,9 +1,10 @@
 import { expect } from "chai";
 import type { Comparison, Sample } from "../../../bench/comparison.ts";
-import { markdownReport, svgChart } from "../../../bench/report.ts";
+import { markdownOverview, markdownReport, svgChart } from "../../../bench/report.ts";
 
 const sample = (cpuSeconds: number, succeeded: number, failed = 0): Sample => ({
   cpuSeconds,
+  compilerSeconds: 0,
   succeeded,
   failed,
   memoryMib: 100 * cpuSeconds,
@@ -18,7 +19,7 @@ const COMPARISON: Comparison = {
     { name: "DynamoKV", version: "abc", settings: "defaults" },
   ],
   plan: {
-    title: "etcd",
+    jitSeconds: 1,
     workloads: ["put"],
     keys: 10,
     warmupRequests: 1,
@@ -26,6 +27,8 @@ const COMPARISON: Comparison = {
     rounds: 3,
     seconds: 1,
   },
+  jitWarmups: [],
+  problems: [],
   results: [
     {
       workload: "put",
@@ -41,13 +44,23 @@ const COMPARISON: Comparison = {
 describe("benchmark report", () => {
   it("divides CPU time by the successful requests, and takes ratios within each round", () => {
     expect(markdownReport(COMPARISON)).to.include(
-      "| Put, 1 KiB | etcd | 800 |  | 400 | 0 |\n|  | DynamoKV | 2,000 | 2.00 (1.50 to 2.50) | 600 | 507 |",
+      "| New key | etcd | 800 |  | 400 | 0 |\n|  | DynamoKV | 2,000 | 2.00 (1.50 to 2.50) | 600 | 507 |",
     );
+  });
+
+  it("leaves out missing samples and the time that a JVM spent compiling", () => {
+    const rounds = [
+      [null, { ...sample(3, 1_000, 2), compilerSeconds: 1 }],
+      [null, null],
+    ];
+    const partial: Comparison = { ...COMPARISON, results: [{ workload: "put", rounds }] };
+    expect(markdownReport(partial)).to.include("| New key | DynamoKV | 2,000 |  | 300 | 2 |");
+    expect(markdownOverview(partial)).to.include("| New key | 2,000 µs · 2 failed | – |");
   });
 
   it("draws bars in proportion to the CPU times", () => {
     const bars = svgChart(COMPARISON).matchAll(/width="(\d+)"[^>]*>\s*<text[^>]*>([\d,]+) µs/g);
-    const [other, own] = [...bars].map(([, width, label]) => ({ width: Number(width), label }));
+    const [own, other] = [...bars].map(([, width, label]) => ({ width: Number(width), label }));
     expect([own!.label, other!.label, own!.width / other!.width]).to.deep.equal(["2,000", "800", 2.5]);
   });
 });
