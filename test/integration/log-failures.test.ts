@@ -47,8 +47,13 @@ describe("cluster: a node that cannot write its log", () => {
     await node.waitUntilServing();
     await until(async () => (await node.metric("dynamokv_log_lines_dropped_total")) > 1_000);
     expect(await node.roundTrips("still")).to.equal(true);
-    const notice = await waitForEvent(stdout!, "log_lines_dropped");
-    expect(notice["lines"]).to.be.greaterThan(1_000);
+    // Lines can also be dropped while the node starts and the pipe still has room. Those get a notice of their own.
+    let reported = 0;
+    const notice = await waitForEvent(
+      stdout!,
+      "log_lines_dropped",
+      ({ lines }) => (reported += Number(lines)) > 1_000,
+    );
     expect(notice["level"]).to.equal("warn");
   });
 });
@@ -70,10 +75,14 @@ describe("cluster: a node at log level debug", () => {
   });
 });
 
-async function waitForEvent(stream: Readable, event: string): Promise<Record<string, unknown>> {
+async function waitForEvent(
+  stream: Readable,
+  event: string,
+  isLast = (_fields: Record<string, unknown>) => true,
+): Promise<Record<string, unknown>> {
   for await (const line of createInterface({ input: stream })) {
     const fields = JSON.parse(line === "" ? "{}" : line) as Record<string, unknown>;
-    if (fields["event"] === event) return fields;
+    if (fields["event"] === event && isLast(fields)) return fields;
   }
   throw new Error(`the log ended without ${event}`);
 }
