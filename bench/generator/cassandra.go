@@ -11,11 +11,15 @@ type cassandra struct{ session *gocql.Session }
 
 // The driver balances requests over all nodes that it discovers, so a host filter pins each client to one
 // node. The mode ready creates the tables.
-func openCassandra(endpoint string, _ int) (store, error) {
+func openCassandra(endpoint string, connections int) (store, error) {
 	cluster := gocql.NewCluster(endpoint)
 	cluster.Consistency = gocql.Quorum
 	cluster.HostFilter = gocql.WhiteListHostFilter(endpoint)
 	cluster.Timeout = 10 * time.Second
+	// By default, the driver holds each request for 200 µs to send several at once, which would count as latency.
+	if connections == 1 || *rates != "" {
+		cluster.WriteCoalesceWaitTime = 0
+	}
 	session, err := cluster.CreateSession()
 	if err != nil {
 		return nil, err

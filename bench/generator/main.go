@@ -60,6 +60,8 @@ var errNoSuchKey = errors.New("no such key")
 
 var mode = flag.String("mode", "", "ready, fill, put, get, mixed, overwrite, get-put, conditional or increment")
 
+var rates = flag.String("rates", "", "requests per second for each step of an open loop, separated by spaces")
+
 var deadline = flag.Duration("deadline", 0, "the timeout of a request, which DynamoKV is also told; 10s if not set")
 
 type openStore func(endpoint string, connections int) (store, error)
@@ -79,7 +81,6 @@ func main() {
 	endpoints := flag.String("endpoints", "", "the nodes to send requests to, separated by spaces")
 	gets := flag.Float64("gets", 0, "the share of requests that are gets, in a mode that changes keys")
 	isZipfian := flag.Bool("zipfian", false, "choose keys with YCSB's skew instead of uniformly")
-	rates := flag.String("rates", "", "requests per second for each step of an open loop, separated by spaces")
 	seconds := flag.Int("seconds", 0, "how long to wait (ready) or to run each step; 0 is until standard input is closed")
 	requests := flag.Int64("requests", 0, "ends a closed loop after this many requests, unless -seconds ends it first")
 	flag.IntVar(&l.valueBytes, "value-bytes", 1024, "the size of values")
