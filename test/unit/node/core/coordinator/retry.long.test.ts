@@ -70,7 +70,8 @@ class HotKey {
       this.#acknowledged.delete(value);
       if (!this.#replacedAtMs.has(value)) this.#replacedAtMs.set(value, cluster.nowMs);
     }
-    if (write.text !== undefined) this.#acknowledged.add(write.text);
+    // Only fallback nodes may have the value then. A plain write that reads the owners misses it, and becomes its sibling.
+    if (write.text !== undefined && !this.mayBeStale) this.#acknowledged.add(write.text);
   }
 
   /** Returns undefined if the node does not respond in time. */

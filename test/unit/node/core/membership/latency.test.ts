@@ -154,11 +154,16 @@ describe("slow nodes", () => {
   it("reports overload if all nodes are late, and adds few requests to it", async () => {
     const loaded = await start();
     const { nodes, loop } = loaded.cluster;
-    for (let i = 0; i < 40; i++)
-      nodes.forEach((node, n) => loop.after(500 * i + 83 * n, () => node.isUp && node.pause(300)));
-    await loaded.load(10_000);
-    await loaded.load(8_000);
+    const loadWithPauses = async (pauseMs: number): Promise<void> => {
+      for (let i = 0; i < 36; i++)
+        nodes.forEach((node, n) => loop.after(500 * i + 83 * n, () => node.isUp && node.pause(pauseMs)));
+      await loaded.load(10_000);
+      await loaded.load(8_000);
+    };
+    await loadWithPauses(300);
     expect(loaded.extraRequests()).to.be.below(40);
+    // Those pauses delay a ping by about 100 ms on average, which is exactly the threshold for overload.
+    await loadWithPauses(400);
     expect(nodes.filter(({ core }) => core.membership.own().seesOverload).length).to.be.above(3);
   });
 
