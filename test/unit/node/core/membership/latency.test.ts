@@ -151,7 +151,7 @@ describe("slow nodes", () => {
     expect(loaded.cluster.nodes.flatMap((node) => loaded.verdictsOn(node)).filter(Boolean)).to.deep.equal([]);
   });
 
-  it("reports overload if all nodes are late, and adds few requests to it", async () => {
+  it("adds few requests while all nodes are late, and reports overload when that gets worse", async () => {
     const loaded = await start();
     const { nodes, loop } = loaded.cluster;
     const loadWithPauses = async (pauseMs: number): Promise<void> => {
@@ -164,6 +164,7 @@ describe("slow nodes", () => {
     expect(loaded.extraRequests()).to.be.below(40);
     // Those pauses delay a ping by about 100 ms on average, which is exactly the threshold for overload.
     await loadWithPauses(400);
+    expect(loaded.extraRequests()).to.be.below(250);
     expect(nodes.filter(({ core }) => core.membership.own().seesOverload).length).to.be.above(3);
   });
 
