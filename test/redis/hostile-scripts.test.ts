@@ -34,7 +34,11 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     // A cgroup would need root. This sizes the heap and the buffers in the same way, but enforces nothing.
     process.constrainedMemory = () => MIN_MEMORY_BYTES;
     const preload = `process.constrainedMemory=()=>${MIN_MEMORY_BYTES}`;
-    return cluster.start({ NODE_OPTIONS: `--import=data:text/javascript,${preload}` });
+    // The operator sets this threshold for such a limit.
+    return cluster.start({
+      MALLOC_MMAP_THRESHOLD_: "262144",
+      NODE_OPTIONS: `--import=data:text/javascript,${preload}`,
+    });
   });
   after(() => cluster.remove());
 

@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { TestNode } from "../cluster-harness.ts";
 import { noOptions } from "./coordinator-harness.ts";
 import { connect, type KeyClient, textsOf, type Write } from "./key-client.ts";
+import { kindOf } from "../../../../../node/core/version/kind.ts";
 import { recordLimits } from "../../../../../node/core/version/limits.ts";
 
 const WRITE_INTERVAL_MS = 4;
@@ -71,7 +72,8 @@ class HotKey {
       if (!this.#replacedAtMs.has(value)) this.#replacedAtMs.set(value, cluster.nowMs);
     }
     // Only fallback nodes may have the value then. A plain write that reads the owners misses it, and becomes its sibling.
-    if (write.text !== undefined && !this.mayBeStale) this.#acknowledged.add(write.text);
+    const mayBeMissed = this.mayBeStale && kindOf(this.client.name) === "values";
+    if (write.text !== undefined && !mayBeMissed) this.#acknowledged.add(write.text);
   }
 
   /** Returns undefined if the node does not respond in time. */
