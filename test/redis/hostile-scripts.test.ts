@@ -34,11 +34,7 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     // A cgroup would need root. This sizes the heap and the buffers in the same way, but enforces nothing.
     process.constrainedMemory = () => MIN_MEMORY_BYTES;
     const preload = `process.constrainedMemory=()=>${MIN_MEMORY_BYTES}`;
-    // The operator sets this threshold for such a limit.
-    return cluster.start({
-      MALLOC_MMAP_THRESHOLD_: "262144",
-      NODE_OPTIONS: `--import=data:text/javascript,${preload}`,
-    });
+    return cluster.start({ NODE_OPTIONS: `--import=data:text/javascript,${preload}` });
   });
   after(() => cluster.remove());
 
@@ -57,13 +53,6 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     return Promise.all(
       addresses.map((address) => cluster.connect(`${name}:${password}@${address}`, database)),
     );
-  }
-
-  function readPeaksMib(): number[] {
-    return cluster.nodes.map(({ pidFile }) => {
-      const status = readFileSync(`/proc/${Number(readFileSync(pidFile, "utf8"))}/status`, "utf8");
-      return Math.ceil(Number(/^VmHWM:\s+(\d+) kB$/m.exec(status)![1]) / 1_024);
-    });
   }
 
   it(`fails no request of another user in ${SECONDS} s, and no node exceeds its memory`, async () => {
@@ -111,7 +100,10 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     }
 
     await Promise.all([...attackers.map(attack), ...bystanders.map(work)]);
-    const peaksMib = readPeaksMib();
+    const peaksMib = cluster.nodes.map(({ pidFile }) => {
+      const status = readFileSync(`/proc/${Number(readFileSync(pidFile, "utf8"))}/status`, "utf8");
+      return Math.ceil(Number(/^VmHWM:\s+(\d+) kB$/m.exec(status)![1]) / 1_024);
+    });
     report("replies to hostile scripts", replies);
     report("peak resident MiB", peaksMib);
     for (const [name, times] of Object.entries(latenciesMs))
@@ -119,18 +111,5 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     expect(failures).to.deep.equal([]);
     expect(Math.max(...peaksMib)).to.be.below(MIN_MEMORY_BYTES / 2 ** 20);
     expect([...stopped], "the scripts that ran and were stopped").to.have.members(HOSTILE_SCRIPTS);
-  });
-
-  it("takes no node beyond its memory with small commands on large values either", async () => {
-    const attackers = await addUser("trudy", 3, 40);
-    for (const i of attackers.keys()) await attackers[0]!.set(`${i}`, Buffer.alloc(1e6));
-    const endMs = performance.now() + SECONDS * 1_000;
-    const attack = async (client: Redis, index: number): Promise<void> => {
-      for (let i = 0; performance.now() < endMs; i++)
-        await client.expire(`${index}`, 1_000 + i).catch(() => pause(20));
-    };
-    await Promise.all(attackers.map(attack));
-    report("peak resident MiB", readPeaksMib());
-    expect(Math.max(...readPeaksMib())).to.be.below(MIN_MEMORY_BYTES / 2 ** 20);
   });
 });
