@@ -22,9 +22,9 @@ usage() { sed -n '2,15s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
 fail() { echo "$*" >&2 && exit 1; }
 has() { command -v "$1" >/dev/null; }
 
-# 22.18 is the first version that runs TypeScript files without a flag.
+# The same versions as `engines` in package.json.
 has_recent_node() {
-  node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 23 || (a == 22 && b >= 18) ? 0 : 1)'
+  node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 23 || (a == 22 && b >= 19) ? 0 : 1)'
 }
 
 install_node() {

@@ -12,7 +12,7 @@ type ProcessWithExecve = NodeJS.Process & {
 
 // npm only warns about `engines`, and on Node.js 20 better-sqlite3 crashes without a message.
 const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-if (major < 24 && !(major === 22 && minor >= 18)) {
+if (major < 24 && !(major === 22 && minor >= 19)) {
   process.stderr.write(
     `dynamokv node: cannot run on Node.js ${process.versions.node}; install Node.js 24 or later\n`,
   );

@@ -160,27 +160,22 @@ function toApiError(status: number, text: string, request: string): ApiError {
 }
 
 /**
- * The library creates an agent, and therefore a TLS connection, per request. This patches it to reuse one
- * agent per set of credentials.
+ * The library's agent closes its connection after each request, and keeps the certificates that it was created
+ * with, even after the files have changed. This patches it to use one keep-alive agent per set of credentials.
  */
 function reuseAgents(config: KubeConfig): void {
   type CreateAgent = (cluster: unknown, options: Record<string, unknown>) => unknown;
-  const inner = config as unknown as { createAgent: CreateAgent };
+  const inner = config as unknown as { createAgent: CreateAgent; agentCache: Map<string, unknown> };
   const create = inner.createAgent.bind(config);
-  const agents = new Map<string, unknown>();
+  let previous: string | undefined;
   inner.createAgent = (cluster, options) => {
     const credentials = JSON.stringify(
       [options["ca"], options["cert"], options["key"], options["servername"]].map(String),
     );
-    let agent = agents.get(credentials);
-    if (agent === undefined) {
-      // Rotated credentials need a new agent, and the previous one can be dropped.
-      agents.clear();
-      // Each watch occupies a connection, so a limit on active ones would starve all other requests.
-      agent = create(cluster, { ...options, keepAlive: true, maxFreeSockets: 16 });
-      agents.set(credentials, agent);
-    }
-    return agent;
+    if (credentials !== previous) inner.agentCache.clear();
+    previous = credentials;
+    // Each watch occupies a connection, so a limit on active ones would starve all other requests.
+    return create(cluster, { ...options, keepAlive: true, maxFreeSockets: 16 });
   };
 }
 

@@ -70,7 +70,7 @@ describe("architecture: licenses", () => {
     "BSD-3-Clause",
     "ISC",
     "MIT",
-    "Python-2.0",
+    "PSF-2.0",
     "Unlicense",
   ];
 

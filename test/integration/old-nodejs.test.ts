@@ -5,7 +5,7 @@ import { expect } from "chai";
 const NODE_MAIN = fileURLToPath(new URL("../../node/main.ts", import.meta.url));
 
 describe("a node on an unsupported Node.js", () => {
-  for (const version of ["20.20.2", "22.17.1", "23.11.0"])
+  for (const version of ["20.20.2", "22.18.0", "23.11.0"])
     it(`refuses to start on ${version}, and says what to install`, () => {
       const pretend = `Object.defineProperty(process.versions, "node", { value: "${version}" })`;
       const args = [`--import=data:text/javascript,${encodeURIComponent(pretend)}`, NODE_MAIN, "--help"];

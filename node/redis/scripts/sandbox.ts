@@ -226,9 +226,8 @@ function fail(error: Error): never {
   throw error;
 }
 
-/** Before Node.js 22.19, it includes the other threads. */
 function cpuMs(): number {
-  const { user, system } = process.threadCpuUsage?.() ?? process.cpuUsage();
+  const { user, system } = process.threadCpuUsage();
   return (user + system) / 1_000;
 }
 
