@@ -1,4 +1,5 @@
 import { Gauge, type Registry } from "prom-client";
+import { memoryLimitBytes } from "../../common/heap.ts";
 import { ScrapeTimeMetrics } from "../../common/metrics.ts";
 import type { TransportCounters } from "../adapters/peers/connection.ts";
 import type { PeerTransport } from "../adapters/peers/transport.ts";
@@ -34,6 +35,10 @@ type MetricTable<Source> = Readonly<
 
 const GAUGES: MetricTable<GaugeDeps> = {
   dynamokv_node_ready: ["1 if /readyz reports ready", ({ status }) => Number(status.ready().ready)],
+  dynamokv_node_memory_limit_bytes: [
+    "memory limit of the container, or else the machine's memory",
+    memoryLimitBytes,
+  ],
   dynamokv_certificate_expiry_timestamp_seconds: [
     "expiry of the certificate on the client port, in Unix seconds; 0 if there is none",
     ({ certificate }) => (certificate?.expiresAtMs ?? 0) / 1_000,

@@ -176,9 +176,6 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     label: { name: "method", values: METHODS },
   });
   const shed = counter("dynamokv_http_requests_shed_total", "requests shed because of overload", "reason");
-  // `rate()` misses the first increase of a series that did not exist before, and with it a short burst of errors.
-  for (const method of METHODS) for (const status of [500, 503]) responses.inc({ method, status }, 0);
-  for (const reason of Object.keys(SHED_MESSAGES)) shed.inc({ reason }, 0);
   const anonymous = counter(
     "dynamokv_http_anonymous_requests_total",
     "unauthenticated requests that were allowed, including Redis commands",
@@ -188,6 +185,10 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     "requests denied by authentication or authorization",
     "code",
   );
+  // `rate()` misses the first increase of a series that did not exist before, and with it a short burst of errors.
+  for (const method of METHODS) for (const status of [500, 503]) responses.inc({ method, status }, 0);
+  for (const reason of Object.keys(SHED_MESSAGES)) shed.inc({ reason }, 0);
+  for (const code of ["unauthenticated", "forbidden"]) denied.inc({ code }, 0);
   const connections = counter(
     "dynamokv_http_connections_rejected_total",
     "connections closed by the node, on both ports",

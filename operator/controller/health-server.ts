@@ -3,6 +3,7 @@ import type { Server } from "node:http";
 import express from "express";
 import { Gauge, type Registry } from "prom-client";
 import { createRegistry, ScrapeTimeMetrics, cachedMetrics } from "../../common/metrics.ts";
+import type { DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 
 /** Serves the operator's liveness, readiness and metrics endpoints. */
 
@@ -10,6 +11,7 @@ import { createRegistry, ScrapeTimeMetrics, cachedMetrics } from "../../common/m
 interface ObservedCluster {
   readonly metadata: { readonly namespace: string; readonly name: string };
   readonly status?: {
+    readonly backup?: DynamoClusterStatus["backup"];
     readonly backupDeadline?: string | undefined;
     readonly conditions?: readonly { readonly type: string; readonly status: string }[] | undefined;
   };
@@ -30,6 +32,25 @@ export interface HealthSources {
 
 /** Watches are reopened every five minutes, so twice that time without contact means they are broken. */
 const MAX_STALE_MS = 600_000;
+
+/** Keyed by metric name. A cluster has no series while its value is undefined. */
+const BACKUP_GAUGES: Record<
+  string,
+  [help: string, read: (status: ObservedCluster["status"]) => number | undefined]
+> = {
+  dynamokv_cluster_backup_deadline_timestamp_seconds: [
+    "Unix time at which the next backup of the DynamoCluster is overdue",
+    (status) => unixSeconds(status?.backupDeadline),
+  ],
+  dynamokv_cluster_backup_timestamp_seconds: [
+    "Unix time at which the latest backup of the DynamoCluster was stored",
+    (status) => unixSeconds(status?.backup?.completionTime),
+  ],
+  dynamokv_cluster_backup_bytes: [
+    "stored size of the latest backup of the DynamoCluster",
+    (status) => status?.backup?.bytes,
+  ],
+};
 
 export async function startHealthServer(port: number, sources: HealthSources): Promise<Server> {
   const metrics = cachedMetrics(createOperatorMetrics(sources));
@@ -97,19 +118,23 @@ export function createOperatorMetrics(sources: HealthSources): Registry {
         }
     },
   });
-  new Gauge({
-    name: "dynamokv_cluster_backup_deadline_timestamp_seconds",
-    help: "Unix time at which the next backup of the DynamoCluster is overdue",
-    labelNames: ["namespace", "cluster"],
-    registers: [registry],
-    collect() {
-      this.reset();
-      for (const { metadata, status } of sources.clusters()) {
-        if (status?.backupDeadline === undefined) continue;
-        const labels = { namespace: metadata.namespace, cluster: metadata.name };
-        this.set(labels, Date.parse(status.backupDeadline) / 1_000);
-      }
-    },
-  });
+  for (const [name, [help, read]] of Object.entries(BACKUP_GAUGES))
+    new Gauge({
+      name,
+      help,
+      labelNames: ["namespace", "cluster"],
+      registers: [registry],
+      collect() {
+        this.reset();
+        for (const { metadata, status } of sources.clusters()) {
+          const value = read(status);
+          if (value !== undefined) this.set({ namespace: metadata.namespace, cluster: metadata.name }, value);
+        }
+      },
+    });
   return registry;
+}
+
+function unixSeconds(time: string | undefined): number | undefined {
+  return time === undefined ? undefined : Date.parse(time) / 1_000;
 }

@@ -1,14 +1,18 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
+import type { Server } from "node:http";
+import { connect, type AddressInfo } from "node:net";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { dump } from "js-yaml";
 import type { LocalNode } from "../../cli/local/layout.ts";
+import { startHealthServer } from "../../operator/controller/health-server.ts";
 import { DASHBOARD, expandVariables } from "../architecture/chart-queries.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { OperatorHarness } from "../unit/operator/double/operator-harness.ts";
 
 const WAIT_MS = 60_000;
 const RATE_INTERVAL = "10s";
@@ -25,9 +29,12 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
   const names = members.map(({ name }) => name);
   /** Free, because the harness reserves the ports of nine nodes. */
   const address = harness.nodes(9)[8]!.admin;
-  const checkedPanels = new Set<string>();
+  /** The real controller. Its Kubernetes is a double, so `runBackupJob` does the work of the kubelet. */
+  const operator = new OperatorHarness();
+  const queriesWithSeries = new Set<string>();
   const stopLoad = new AbortController();
   let prometheus: ChildProcess | undefined;
+  let operatorMetrics: Server | undefined;
   let load: Promise<void> | undefined;
 
   before(async () => {
@@ -39,7 +46,23 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
     }));
     const config = path.join(harness.directory, "prometheus.yaml");
     const scrape = { job_name: "nodes", scrape_interval: "2s", static_configs };
-    writeFileSync(config, dump({ scrape_configs: [scrape] }));
+    operatorMetrics = await startHealthServer(0, {
+      leading: () => true,
+      crdProblem: () => undefined,
+      staleMs: () => 0,
+      queueDepth: () => 0,
+      clusters: () => [{ metadata: { namespace: "default", name: "shop" }, status: operator.status ?? {} }],
+      requestsSent: () => new Map(),
+      logLinesDropped: () => 0,
+    });
+    const targets = [`127.0.0.1:${(operatorMetrics.address() as AddressInfo).port}`];
+    const scrapeOperator = {
+      ...scrape,
+      job_name: "operator",
+      honor_labels: true,
+      static_configs: [{ targets, labels: { namespace: "dynamokv" } }],
+    };
+    writeFileSync(config, dump({ scrape_configs: [scrape, scrapeOperator] }));
     const flags = [
       `--config.file=${config}`,
       `--storage.tsdb.path=${path.join(harness.directory, "prometheus")}`,
@@ -54,6 +77,8 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
     await load;
     if (prometheus?.kill("SIGKILL") === true) await once(prometheus, "exit");
     await harness.remove();
+    operatorMetrics?.close();
+    await operator.stop();
   });
 
   it("shows the requests and the storage of a healthy cluster", async () => {
@@ -70,6 +95,54 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
       expect(new Set(Object.values(readings))).to.have.keys([0]),
     );
     await expectPanel("Nodes marked down", equals({}));
+  });
+
+  it("shows the CPU and memory of the nodes, and of no other process", async () => {
+    await expectPanel("CPU (cores)", only(names, 0.001, 4));
+    await expectPanel("Memory", only(names, 3e7, 2e9));
+    await expectPanel("Memory limit used", only(names, 1e-5, 1));
+  });
+
+  it("shows a single request with wrong credentials", async () => {
+    const headers = { authorization: `Basic ${btoa("nobody:wrong")}` };
+    expect((await fetch(`http://${first.client}/v1/kv/b/k`, { headers })).status).to.equal(401);
+    await expectPanel("Rejected by access control", inRange(["unauthenticated"], 0.01, 1));
+  });
+
+  it("shows a bucket that reaches its quota, counting each key once", async () => {
+    const put = (key: string) =>
+      fetch(`http://${first.client}/v1/kv/uploads/${key}?w=3`, { method: "PUT", body: VALUE });
+    await Promise.all([put("a"), put("b")]);
+    expectCode(await harness.cli(3, ["bucket", "set", "uploads", "--quota-keys", "2"]), 0);
+    await expectPanel("Quota used", equals({ "shop uploads": 1 }));
+    await expectPanel("Bucket keys", equals({ "shop uploads": 2 }));
+    await expectPanel("Bucket size", only(["shop uploads"], 2 * VALUE.length, 3 * VALUE.length));
+    // Each node learns of the usage in its own time, so the first of these may still succeed.
+    const writes = setInterval(() => void put("c"), 500);
+    await expectPanel("Rejected by quota", only(["shop uploads"], 0.01, 10)).finally(() =>
+      clearInterval(writes),
+    );
+  });
+
+  it("shows that there is no backup yet, then a backup, then a failure", async () => {
+    operator.createClaim("nas");
+    operator.create({
+      backup: { schedule: "0 3 * * *", retentionCount: 1, destination: { volumeClaim: "nas" } },
+    });
+    await reconcileUntil("NoBackupYet");
+    await expectPanel("Backup status", equals({ "default/shop": -1 }));
+
+    const { bytes } = JSON.parse(await runBackupJob("good", path.join(harness.directory, "backups"))) as {
+      bytes: number;
+    };
+    await reconcileUntil("Complete");
+    await expectPanel("Backup status", equals({ "default/shop": 1 }));
+    await expectPanel("Backup size", equals({ "default/shop": bytes }));
+
+    await runBackupJob("bad", "/dev/null/backups");
+    await reconcileUntil("BackupFailed");
+    await expectPanel("Backup status", equals({ "default/shop": 0 }));
+    await expectPanel("Time since last backup", only(["default/shop"], 0, 600));
   });
 
   it("offers the namespace and the cluster in its variables", async () => {
@@ -95,6 +168,15 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
   it("shows a single failed request", async () => {
     expect((await fetch(`http://${first.client}/v1/kv/b/k?pr=3`)).status).to.equal(503);
     await expectPanel("Failed requests", inRange(["HTTP 503"], 0.01, 1));
+  });
+
+  it("shows requests that are shed", async () => {
+    const { hostname, port } = new URL(`http://${first.client}`);
+    const socket = connect(Number(port), hostname).resume();
+    socket.write(`GET /v1/kv/b/k HTTP/1.1\r\nHost: ${first.client}\r\n\r\n`.repeat(100));
+    await expectPanel("Rejected by overload", inRange(["pipeline"], 0.01, 100)).finally(() =>
+      socket.destroy(),
+    );
   });
 
   it("shows an outage when the quorum is lost", async () => {
@@ -123,10 +205,37 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
     expect(await readPanel("Cluster health")).to.deep.equal({ "": 0 });
   });
 
-  it("has no panel that these tests do not check", () => {
-    const titles = DASHBOARD.panels.flatMap(({ title, targets }) => (targets === undefined ? [] : [title]));
-    expect([...checkedPanels]).to.have.members(titles);
+  it("has no query that never returned a series", () => {
+    const queries = DASHBOARD.panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
+    expect(queries.filter((query) => !queriesWithSeries.has(query))).to.deep.equal([]);
   });
+
+  /** Stops the operator afterwards, because on its virtual clock it reconciles without a pause. */
+  async function reconcileUntil(backupReason: string): Promise<void> {
+    await operator.startOperator();
+    await operator.untilReason("BackedUp", backupReason);
+    await operator.stopOperator();
+  }
+
+  /** Backs up the real nodes, and records the result as Kubernetes does. Returns the command's output. */
+  async function runBackupJob(name: string, destination: string): Promise<string> {
+    const { code, out } = await harness.command(3, ["backup", "--to", destination, "--output", "json"]);
+    const labels = { "dynamokv.io/cluster": "demo", "app.kubernetes.io/component": "backup" };
+    const metadata = { name, namespace: "shop", labels };
+    const terminated = { exitCode: code, message: out, finishedAt: new Date().toISOString() };
+    operator.api.objects.create({
+      apiVersion: "v1",
+      kind: "Pod",
+      metadata: { ...metadata, ownerReferences: [{ kind: "Job", name, uid: name, controller: true }] },
+      spec: { containers: [{ name: "backup" }] },
+      status: {
+        phase: code === 0 ? "Succeeded" : "Failed",
+        containerStatuses: [{ name: "backup", state: { terminated } }],
+      },
+    });
+    operator.api.objects.create({ apiVersion: "batch/v1", kind: "Job", metadata });
+    return out;
+  }
 
   /** Sends at most ten puts, gets and Redis commands per second to the node that is never stopped. */
   async function generateLoad(): Promise<void> {
@@ -147,7 +256,6 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
     assert: (readings: Readings) => unknown,
     rateInterval?: string,
   ): Promise<void> {
-    checkedPanels.add(title);
     for (const deadlineMs = performance.now() + WAIT_MS; ; await sleep(500)) {
       let readings: Readings | undefined;
       try {
@@ -168,6 +276,7 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
       const { result } = await callApi<{
         result: readonly { metric: Record<string, string>; value: [number, string] }[];
       }>("query", { query: expandVariables(expr, rateInterval) });
+      if (result.length > 0) queriesWithSeries.add(expr);
       for (const { metric, value } of result) {
         const legend = legendFormat.replaceAll(/\{\{(\w+)\}\}/g, (_, label: string) => metric[label] ?? "");
         readings[legend || Object.values(metric).join(" ")] = Number(value[1]);
