@@ -31,7 +31,7 @@ const DEFAULTS = {
   maxRecordBytes: 5 * 1024 * 1024,
   /**
    * The total size of the large records that this node writes at once as a coordinator. A record is large above a
-   * 32nd of this (coordinator/large-writes.ts). Only tests change it.
+   * 32nd of this (coordinator/quorum/large-writes.ts). Only tests change it.
    */
   maxLargeWriteBytes: 4 * 1024 * 1024,
   /** An update cannot grow the paths and values of a document beyond this size. */
@@ -40,7 +40,7 @@ const DEFAULTS = {
   maxLoggedRequests: 128,
   /** An acceptor remembers the promises for at least this many keys, and at most twice as many. */
   maxPromises: 8_192,
-  /** How many ballots an acceptor can promise before it writes to its disk again (coordinator/acceptor.ts). */
+  /** How many ballots an acceptor can promise before it writes to its disk again (coordinator/conditional/acceptor.ts). */
   ballotBoundStep: 1_000_000,
   /**
    * The age at which a document forgets a request and compacts a counter cell. It must be the same on all nodes,
@@ -49,13 +49,13 @@ const DEFAULTS = {
   documentIdleMs: 86_400_000,
   /**
    * Bounds of the hedge delay, after which a request to an unresponsive replica is also sent to another node.
-   * The round trip to distant nodes is added (coordinator/hedging.ts).
+   * The round trip to distant nodes is added (coordinator/quorum/hedging.ts).
    */
   minHedgeDelayMs: 20,
   maxHedgeDelayMs: 250,
   /**
    * The longest that a forwarded request waits for an unresponsive node before failing over, unless that
-   * node is distant or all peers are late (coordinator/hedging.ts).
+   * node is distant or all peers are late (coordinator/quorum/hedging.ts).
    */
   maxFailoverDelayMs: 75,
   /** The limit on concurrent read repairs. Further ones are dropped and counted. */

@@ -14,6 +14,7 @@ import {
   MAX_TTL_SECONDS,
   MAX_WAIT_MS,
 } from "../../common/api/http.ts";
+import { compareBytes } from "../core/codec/bytes.ts";
 import type {
   RequestedTimeToLive,
   BucketKey,
@@ -24,7 +25,6 @@ import type {
 } from "../core/coordinator/types.ts";
 import { endOfShard } from "../core/ring/ring.ts";
 import { toStoredName } from "../core/version/item-name.ts";
-import { compareBytes } from "../core/version/record.ts";
 import { HttpError, type BadRequestCode, unsupportedPrecondition } from "./errors.ts";
 
 /**

@@ -1,13 +1,13 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_CONTENT_TYPE, MAX_KEY_BYTES } from "../../common/api/http.ts";
-import type { AppliedOperations } from "../core/coordinator/conditional-request.ts";
+import type { AppliedOperations } from "../core/coordinator/conditional/conditional-request.ts";
 import {
   type ClientKeyOperation,
   type ConditionalWriteRequest,
   isScript,
   NO_EFFECT,
-} from "../core/coordinator/key-operations.ts";
+} from "../core/coordinator/conditional/key-operations.ts";
 import type {
   Precondition,
   RequestedTimeToLive,

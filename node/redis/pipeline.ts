@@ -6,7 +6,7 @@ import {
   isRead,
   NO_EFFECT,
   type Outcome,
-} from "../core/coordinator/key-operations.ts";
+} from "../core/coordinator/conditional/key-operations.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { longSteps } from "../server/steps.ts";
 import {

@@ -1,6 +1,6 @@
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import type { Access, Principal, Authentication } from "../core/auth/acl.ts";
-import { parseInt64 } from "../core/coordinator/key-operations.ts";
+import { parseInt64 } from "../core/coordinator/conditional/key-operations.ts";
 import { REDIS_DATABASES } from "../core/ring/ring.ts";
 import { hashPassword, type Authenticator } from "../server/authenticator.ts";
 import {

@@ -1,4 +1,4 @@
-import { FORWARD } from "../../node/core/coordinator/forward.ts";
+import { FORWARD } from "../../node/core/coordinator/forward-messages.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
 import { DynamoNode, type NodePorts } from "../../node/core/node.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";

@@ -1,4 +1,5 @@
 import Sqlite from "better-sqlite3";
+import { compareBytes } from "../../core/codec/bytes.ts";
 import {
   type Database,
   DatabaseError,
@@ -11,7 +12,6 @@ import {
 } from "../../core/ports/database.ts";
 import type { RowDigest } from "../../core/ports/replica-store.ts";
 import { addTo, isTombstoneRecord, itemIndexKey } from "../../core/storage/rows.ts";
-import { compareBytes } from "../../core/version/record.ts";
 import { FileCheck, readFailure } from "./file-check.ts";
 import {
   type ConnectionOptions,

@@ -339,3 +339,13 @@ export function percentEncode(name: Uint8Array): string {
   }
   return decodeUtf8(text.subarray(0, length));
 }
+
+/** Compares two byte strings lexicographically. */
+export function compareBytes(left: Uint8Array, right: Uint8Array): number {
+  const length = Math.min(left.length, right.length);
+  for (let i = 0; i < length; i++) {
+    const difference = left[i]! - right[i]!;
+    if (difference !== 0) return difference;
+  }
+  return left.length - right.length;
+}

@@ -14,7 +14,7 @@ import { type BucketSettings, BucketTable } from "../ring/ring.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
-import { requestError } from "./plan.ts";
+import { requestError } from "./quorum/plan.ts";
 import type { BucketKey, RequestError } from "./types.ts";
 
 interface QuotasDeps extends Pick<Runtime, "self" | "clock" | "timers" | "timeoutScale"> {

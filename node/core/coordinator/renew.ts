@@ -3,11 +3,12 @@ import { encodeRecord } from "../version/codec.ts";
 import { writeDocument } from "../version/document-update.ts";
 import { readDocument } from "../version/document.ts";
 import { kindOf, visibleLifetimes } from "../version/kind.ts";
-import { type Expiry, type KeyRecord, newestTimestamp, renewRecord } from "../version/record.ts";
-import { isOnWriteQuorum, readMerged } from "./get.ts";
-import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
-import { explainFailures } from "./quorum-failure.ts";
-import { storeAndReplicate, type WriteDeps } from "./put.ts";
+import type { Expiry } from "../version/lifetime.ts";
+import { type KeyRecord, newestTimestamp, renewRecord } from "../version/record.ts";
+import { requestError, formatOwnerCount, type RequestPlan } from "./quorum/plan.ts";
+import { explainFailures } from "./quorum/quorum-failure.ts";
+import { isOnWriteQuorum, readMerged } from "./quorum/read.ts";
+import { storeAndReplicate, type WriteDeps } from "./quorum/write.ts";
 import type { RenewResult, RequestError, RenewRequest } from "./types.ts";
 
 /** A renewal request whose TTL has been resolved. */
@@ -23,7 +24,7 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
  * repeated, and several nodes may execute it.
  *
  * It fails with "not_renewable", and extends nothing, if a value needs more time and can get none. The limit must
- * be fixed by the put, because a delete keeps its tombstone only until then (version/record.ts).
+ * be fixed by the put, because a delete keeps its tombstone only until then (version/lifetime.ts).
  *
  * Nothing is written if W owners already have enough time left. Otherwise the TTL is extended by an extra
  * sixteenth, so that a session in constant use is written sixteen times per TTL rather than on every request.

@@ -307,3 +307,6 @@ export interface RequestError extends CoreError<RequestErrorCode> {
   /** With "precondition_failed", the entity tag that the key had. */
   readonly etag?: string | undefined;
 }
+
+/** A put or a delete as its client sent it. */
+export type WriteRequest = PutRequest & { readonly tombstone: boolean };

@@ -17,19 +17,16 @@ import {
 } from "../version/document-update.ts";
 import { type DocumentView, type History, readDocument } from "../version/document.ts";
 import { visibleLifetimes, visibleValues } from "../version/kind.ts";
+import { type Expiry, MAX_CLOCK_SKEW_MS, NO_EXPIRY } from "../version/lifetime.ts";
 import {
   emptyRecord,
-  type Expiry,
   type KeyRecord,
   latest,
-  MAX_CLOCK_SKEW_MS,
   newestTimestamp,
-  NO_EXPIRY,
   recordVisibleUntil,
 } from "../version/record.ts";
 import { hashRequest, type Stamp, toStamp } from "../version/request-log.ts";
-import { readMerged } from "./get.ts";
-import { KeyQueue } from "./key-queue.ts";
+import { KeyQueue } from "./quorum/key-queue.ts";
 import {
   formatOwnerCount,
   memoryBudgetExceeded,
@@ -39,11 +36,12 @@ import {
   resolveTimeToLive,
   timeToLiveCodec,
   toExpiry,
-} from "./plan.ts";
-import type { WriteRequest } from "./prepare-write.ts";
-import { checkDisk, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
-import { checkStamp } from "./retry.ts";
+} from "./quorum/plan.ts";
+import { readMerged } from "./quorum/read.ts";
+import { checkStamp } from "./quorum/retry.ts";
+import { checkDisk, storeAndReplicate, type WriteDeps, writeQuorumError } from "./quorum/write.ts";
 import type {
+  WriteRequest,
   BucketKey,
   ReadResult,
   RequestError,

@@ -9,9 +9,9 @@ import type { Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import { decodeRecordKey } from "../storage/rows.ts";
 import { toClientName } from "../version/item-name.ts";
-import type { CoordinatorDeps } from "./plan.ts";
-import { writeTargets } from "./sloppy-quorum.ts";
 import type { VisibleSibling } from "../version/kind.ts";
+import type { CoordinatorDeps } from "./quorum/plan.ts";
+import { writeTargets } from "./quorum/sloppy-quorum.ts";
 import type { BucketKey } from "./types.ts";
 
 /**

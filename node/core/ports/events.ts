@@ -57,7 +57,7 @@ export type RequestEvent =
   /** A fallback node, possibly this one, durably stored a hint for the owner `peerId`. */
   | { readonly kind: "fallback_used"; readonly peerId: string; readonly fallbackId: string }
   | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" | "range" }
-  /** "unchanged" needed no write, and "conflict" lost to another round or to a new ring (coordinator/proposer.ts). */
+  /** "unchanged" needed no write, and "conflict" lost to another round or to a new ring (coordinator/conditional/proposer.ts). */
   | {
       readonly kind: "conditional_round_finished";
       readonly result: "committed" | "unchanged" | "conflict" | "unreachable";

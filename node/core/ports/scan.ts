@@ -1,3 +1,4 @@
+import { compareBytes } from "../codec/bytes.ts";
 import {
   bool,
   byteString,
@@ -13,7 +14,6 @@ import {
 } from "../codec/codec.ts";
 import { endOfShard, partitionOf, positionOf } from "../ring/ring.ts";
 import { ITEM_BUCKET } from "../version/item-name.ts";
-import { compareBytes } from "../version/record.ts";
 import type { Digester } from "./runtime.ts";
 
 /**

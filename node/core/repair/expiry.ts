@@ -1,7 +1,7 @@
 import type { SweepStore } from "../ports/node-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { Throttle } from "../scheduling.ts";
-import { SWEEP_DELAY_MS } from "../version/record.ts";
+import { SWEEP_DELAY_MS } from "../version/lifetime.ts";
 
 /**
  * The expiry sweep, which deletes expired rows (storage/writer/gc.ts). At each full minute of cluster time,

@@ -1,11 +1,11 @@
-import { ByteReader, encodeUtf8, MalformedBytes, tryDecode } from "../codec/bytes.ts";
+import { ByteReader, encodeUtf8, MalformedBytes, tryDecode, compareBytes } from "../codec/bytes.ts";
 import { type HintCounts, type StoredRow, UNREADABLE_RECORD } from "../ports/database.ts";
 import type { HintMarker } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
 import { visibleLifetimes } from "../version/kind.ts";
-import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
+import { isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { attachSuperseded } from "../version/superseded.ts";
 
 /** Row-level logic that readers and the writer share: verification, hint markers and row counts. */

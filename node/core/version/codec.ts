@@ -13,17 +13,9 @@ import {
 import { type Cell, compareCells, type Head, type LoggedRequest, type StoredDocument } from "./cells.ts";
 import { ballotCodec, type Consensus } from "./consensus.ts";
 import { DOCUMENT_CONTENT_TYPE } from "./document.ts";
+import { NO_EXPIRY, type Lifetime, timeCodec } from "./lifetime.ts";
 import { recordLimits } from "./limits.ts";
-import {
-  type Attempt,
-  compareAttempts,
-  NO_EXPIRY,
-  type KeyRecord,
-  type Lifetime,
-  type Sibling,
-  timeCodec,
-  type UnknownField,
-} from "./record.ts";
+import { type Attempt, compareAttempts, type KeyRecord, type Sibling, type UnknownField } from "./record.ts";
 import type { Retry } from "./superseded.ts";
 import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOCH } from "./vector-clock.ts";
 

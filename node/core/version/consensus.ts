@@ -1,7 +1,7 @@
 import { type Codec, struct, varint } from "../codec/codec.ts";
 
 /**
- * The Paxos state of a key that has had a conditional write (coordinator/proposer.ts). It is a field of the record,
+ * The Paxos state of a key that has had a conditional write (coordinator/conditional/proposer.ts). It is a field of the record,
  * so replication, repair and transfers carry it like a version, and it is removed with the record.
  *
  * A replica may thus get a proposal by a merge, without having voted for it. That is safe: every proposal builds

@@ -5,7 +5,7 @@ import { type KeyRecord, withConsensus } from "./record.ts";
 import { trimLog, type TrimTimes } from "./request-log.ts";
 
 /**
- * The stored form of the conditional requests that a key has decided (coordinator/conditional-request.ts). Their results
+ * The stored form of the conditional requests that a key has decided (coordinator/conditional/conditional-request.ts). Their results
  * can contain values that have since been deleted, so the expiry sweep empties the log when no retry can need it.
  */
 

@@ -32,8 +32,9 @@ import {
   toCells,
   typeOfCells,
 } from "./document.ts";
+import { type Lifetime, NO_EXPIRY } from "./lifetime.ts";
 import { recordLimits } from "./limits.ts";
-import { built, type KeyRecord, latest, type Lifetime, NO_EXPIRY, type Sibling } from "./record.ts";
+import { built, type KeyRecord, latest, type Sibling } from "./record.ts";
 import { appendToLog } from "./request-log.ts";
 import { type Dot, onlyActors, withDot } from "./vector-clock.ts";
 

@@ -19,7 +19,8 @@ import {
   type Register,
   toPath,
 } from "./cells.ts";
-import { type Expiry, type KeyRecord, latest, type Sibling } from "./record.ts";
+import type { Expiry } from "./lifetime.ts";
+import { type KeyRecord, latest, type Sibling } from "./record.ts";
 
 /**
  * What a reader sees of a document: which heads count, and the conversion of JSON to cells (cells.ts) and back.

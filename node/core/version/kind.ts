@@ -3,9 +3,9 @@ import type { Hash } from "../ports/runtime.ts";
 import { DOCUMENT_CONTENT_TYPE, readDocument, renderCells } from "./document.ts";
 import { toClientName } from "./item-name.ts";
 import { lastWriteWins } from "./last-write-wins.ts";
+import type { Expiry } from "./lifetime.ts";
 import {
   type ConflictPolicy,
-  type Expiry,
   keepSiblings,
   type KeyRecord,
   latest,

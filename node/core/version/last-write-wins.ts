@@ -1,14 +1,12 @@
+import { type Lifetime, MAX_CLOCK_SKEW_MS, SWEEP_DELAY_MS } from "./lifetime.ts";
 import {
   type ConflictPolicy,
   isSameRequest,
   type KeyRecord,
   latest,
-  type Lifetime,
-  MAX_CLOCK_SKEW_MS,
   originOf,
   type Put,
   type Sibling,
-  SWEEP_DELAY_MS,
   withDeletedMs,
   withoutDuplicates,
 } from "./record.ts";

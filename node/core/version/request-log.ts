@@ -2,7 +2,7 @@ import { toHex } from "../codec/bytes.ts";
 import type { Digester } from "../ports/runtime.ts";
 import type { NodeSettings } from "../settings.ts";
 import type { LoggedRequest, RequestLog } from "./cells.ts";
-import { MAX_CLOCK_SKEW_MS } from "./record.ts";
+import { MAX_CLOCK_SKEW_MS } from "./lifetime.ts";
 import { compareDots } from "./vector-clock.ts";
 
 /**

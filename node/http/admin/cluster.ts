@@ -13,7 +13,7 @@ import type { AdminHistory, Sample } from "../../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../../common/api/ring.ts";
 import { ADMIN_PREFIX, findRoute, type ForwardableRoute } from "../../../common/api/routes.ts";
 import { NodeNames, sortByName } from "../../../common/format.ts";
-import { predictWrites } from "../../core/coordinator/sloppy-quorum.ts";
+import { predictWrites } from "../../core/coordinator/quorum/sloppy-quorum.ts";
 import type { BucketKey } from "../../core/coordinator/types.ts";
 import { coreError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/node-id.ts";

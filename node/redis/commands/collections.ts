@@ -1,5 +1,5 @@
 import { isUtf8 } from "node:buffer";
-import type { CollectionType, Outcome } from "../../core/coordinator/key-operations.ts";
+import type { CollectionType, Outcome } from "../../core/coordinator/conditional/key-operations.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
   type Command,

@@ -5,7 +5,7 @@ import {
   type OperationError,
   type Outcome,
   parseInt64,
-} from "../../core/coordinator/key-operations.ts";
+} from "../../core/coordinator/conditional/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import { MAX_DOCUMENT_BYTES } from "../../core/version/document.ts";
 import { recordLimits } from "../../core/version/limits.ts";

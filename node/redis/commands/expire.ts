@@ -1,4 +1,4 @@
-import type { ExpiryCondition, KeyType } from "../../core/coordinator/key-operations.ts";
+import type { ExpiryCondition, KeyType } from "../../core/coordinator/conditional/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import { RedisError } from "../resp.ts";
 import {

@@ -1,5 +1,5 @@
 import { setImmediate as turn } from "node:timers/promises";
-import { type CollectionType, parseValue } from "../../core/coordinator/key-operations.ts";
+import { type CollectionType, parseValue } from "../../core/coordinator/conditional/key-operations.ts";
 import { longSteps } from "../../server/steps.ts";
 import {
   BUCKETS,

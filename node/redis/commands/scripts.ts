@@ -1,6 +1,6 @@
 import { randomInt } from "node:crypto";
 import { type Codec, decode, list, text } from "../../core/codec/codec.ts";
-import type { ScriptOperation } from "../../core/coordinator/key-operations.ts";
+import type { ScriptOperation } from "../../core/coordinator/conditional/key-operations.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { type ErrorCode, RedisError, type Reply, ScriptError } from "../resp.ts";
 import {

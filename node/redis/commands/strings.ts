@@ -3,7 +3,7 @@ import {
   isInt64,
   type KeyType,
   parseInt64,
-} from "../../core/coordinator/key-operations.ts";
+} from "../../core/coordinator/conditional/key-operations.ts";
 import { versionTag } from "../../core/version/context.ts";
 import { type Keyspace, retryableError, toKeyName } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";

@@ -1,6 +1,6 @@
 import { encode } from "../../core/codec/codec.ts";
-import type { ScriptOperation } from "../../core/coordinator/key-operations.ts";
-import type { Interpreter, ScriptContext, ScriptResult } from "../../core/coordinator/scripts.ts";
+import type { ScriptOperation } from "../../core/coordinator/conditional/key-operations.ts";
+import type { Interpreter, ScriptContext, ScriptResult } from "../../core/coordinator/conditional/scripts.ts";
 import { checkArity, toKeyword, toOperationError } from "../commands/command.ts";
 import { replyCodec, SCRIPT_COMMANDS, SCRIPTS_DISABLED } from "../commands/scripts.ts";
 import { COMMANDS, extractKeys, lookupCommand, UNSUPPORTED_COMMANDS } from "../commands/table.ts";

@@ -1,9 +1,8 @@
-import { fromLatin1 } from "../../../node/core/codec/bytes.ts";
+import { fromLatin1, compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { CoreEvent } from "../../../node/core/ports/events.ts";
 import type { RecordCache } from "../../../node/core/storage/cache.ts";
 import type { StoreClient } from "../../../node/core/storage/client.ts";
 import { isPartial } from "../../../node/core/storage/rows.ts";
-import { compareBytes } from "../../../node/core/version/record.ts";
 import { type SimulatedDisk, toRowKey } from "../world/simulated-disk.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 

@@ -1,7 +1,7 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import { departedOf, type Ring, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/core/storage/merkle/leaves.ts";
 import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
-import { compareBytes } from "../../../node/core/version/record.ts";
 import type { Cluster } from "../cluster.ts";
 import type { DatabaseFile } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";

@@ -1,5 +1,5 @@
 import type { NodeSettings } from "../../../node/core/settings.ts";
-import { type Expiry, MAX_CLOCK_SKEW_MS } from "../../../node/core/version/record.ts";
+import { type Expiry, MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
 import { recordLimits } from "../../../node/core/version/limits.ts";
 import type { Allows } from "./excuses.ts";
 import type { Effect, Finding, Request } from "./key-history.ts";

@@ -1,5 +1,6 @@
-import { FORWARD } from "../../../node/core/coordinator/forward.ts";
-import { identifyWrite, type WriteRequest } from "../../../node/core/coordinator/prepare-write.ts";
+import { FORWARD } from "../../../node/core/coordinator/forward-messages.ts";
+import { identifyWrite } from "../../../node/core/coordinator/prepare-write.ts";
+import type { WriteRequest } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode, NodePorts } from "../../../node/core/node.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";

@@ -1,5 +1,6 @@
 import { expect } from "chai";
-import { NO_EXPIRY, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
+import { NO_EXPIRY } from "../../../node/core/version/lifetime.ts";
+import type { KeyRecord, Sibling } from "../../../node/core/version/record.ts";
 import {
   type ActorId,
   type VectorClock,

@@ -1,5 +1,6 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
-import { compareBytes, type KeyRecord, merge } from "../../../node/core/version/record.ts";
+import { type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { stripSuperseded } from "../../../node/core/version/superseded.ts";
 import { keyText } from "../workload/bucket.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";

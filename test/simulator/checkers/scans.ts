@@ -1,6 +1,7 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { RangeItem } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
-import { compareBytes, withoutDuplicates } from "../../../node/core/version/record.ts";
+import { withoutDuplicates } from "../../../node/core/version/record.ts";
 import { covers, sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, keyText } from "../workload/bucket.ts";

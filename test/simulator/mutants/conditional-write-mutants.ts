@@ -3,10 +3,10 @@ import type { Edit, Mutant } from "./mutant.ts";
 const editing =
   (file: string) =>
   (search: string, replace: string): Edit => ({ file: `node/core/${file}`, search, replace });
-const acceptor = editing("coordinator/acceptor.ts");
-const proposer = editing("coordinator/proposer.ts");
-const requests = editing("coordinator/conditional-request.ts");
-const scripts = editing("coordinator/scripts.ts");
+const acceptor = editing("coordinator/conditional/acceptor.ts");
+const proposer = editing("coordinator/conditional/proposer.ts");
+const requests = editing("coordinator/conditional/conditional-request.ts");
+const scripts = editing("coordinator/conditional/scripts.ts");
 
 /** Mutants of conditional writes. */
 export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
@@ -202,7 +202,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     breaks: "an owner vouches for all keys before it has compared them with its peers",
     needs: ["spare_owner", "owner_races"],
     edits: [
-      editing("coordinator/open-rounds.ts")(
+      editing("coordinator/conditional/open-rounds.ts")(
         "if (rounds === undefined) return true;",
         "if (rounds === undefined) return false;",
       ),

@@ -223,7 +223,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
         replace: "hasFailed || counted || partitions.length > 0",
       },
       {
-        file: "node/core/coordinator/quorum-read.ts",
+        file: "node/core/coordinator/quorum/read-round.ts",
         search:
           'const countsForQuorum = !("recovering" in read && read.recovering) && this.#countsForQuorum(node);',
         replace: "const countsForQuorum = node.length > 0;",

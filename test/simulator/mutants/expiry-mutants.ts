@@ -31,7 +31,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     breaks: "merging two replicas of a value keeps the left one's expiry time although the other was renewed",
     edits: [
       {
-        file: "node/core/version/record.ts",
+        file: "node/core/version/lifetime.ts",
         search: "  if (isWithin(right, left)) return left;\n",
         replace: "  if (left.expiresAtMs > 0) return left;\n",
       },

@@ -93,7 +93,7 @@ export const RING_MUTANTS: readonly Mutant[] = [
     breaks: "a node that stores both its own replica and a hint counts twice toward W",
     edits: [
       {
-        file: "node/core/coordinator/quorum.ts",
+        file: "node/core/coordinator/quorum/quorum.ts",
         search: " && matchCopies(set, this.#stored).length >= needed;",
         replace: ";",
       },

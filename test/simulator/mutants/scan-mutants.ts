@@ -9,7 +9,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       "earlier",
     edits: [
       {
-        file: "node/core/coordinator/page.ts",
+        file: "node/core/coordinator/scan/page.ts",
         search: "(through !== undefined && compare(through, end) < 0 ? through : end)",
         replace: "(through !== undefined && lists.length === 1 ? through : end)",
       },
@@ -20,7 +20,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     breaks: "a page returns one owner's record although the other owners returned a different one or none",
     edits: [
       {
-        file: "node/core/coordinator/page.ts",
+        file: "node/core/coordinator/scan/page.ts",
         search: "const isAgreed = same.length >= r && same.every(",
         replace: "const isAgreed = same.length > r || same.some(",
       },
@@ -32,7 +32,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     needs: ["registers", "scans", "ring_change"],
     edits: [
       {
-        file: "node/core/coordinator/scan.ts",
+        file: "node/core/coordinator/scan/scan.ts",
         search: "deps.ring.routes(partition).read;",
         replace: "{ owners: deps.ring.routes(partition).writeOwners };",
       },
@@ -44,7 +44,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     needs: ["missed_writes", "default_quorums"],
     edits: [
       {
-        file: "node/core/coordinator/page.ts",
+        file: "node/core/coordinator/scan/page.ts",
         search: "const end = findPageEnd(lists, complete, order);",
         replace:
           'const end = order.cursor === "position" || lists.length === 0 ? findPageEnd(lists, complete, order) : ' +
@@ -59,7 +59,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     needs: ["items", "default_quorums", "isolation"],
     edits: [
       {
-        file: "node/core/coordinator/page.ts",
+        file: "node/core/coordinator/scan/page.ts",
         search: "same.length >= r &&",
         replace: '(same.length >= r || cursor === "key") &&',
       },
@@ -71,7 +71,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     needs: ["items", "ring_change"],
     edits: [
       {
-        file: "node/core/coordinator/range.ts",
+        file: "node/core/coordinator/scan/range.ts",
         search: "nextOwnerFirst(plan.routes.read.owners,",
         replace: "nextOwnerFirst(plan.routes.writeOwners,",
       },
@@ -83,7 +83,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     needs: ["items"],
     edits: [
       {
-        file: "node/core/coordinator/range.ts",
+        file: "node/core/coordinator/scan/range.ts",
         search: "sendsContext ? context : undefined",
         replace: "undefined",
       },

@@ -1,8 +1,9 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { votersOf } from "../../../node/core/ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import { finalExpiry } from "../../../node/core/version/kind.ts";
-import { compareBytes, withAttempts } from "../../../node/core/version/record.ts";
+import { withAttempts } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
 import {
   findReplicaDifference,

@@ -1,4 +1,4 @@
-import { deleteRange } from "../../../node/core/coordinator/range.ts";
+import { deleteRange } from "../../../node/core/coordinator/scan/range.ts";
 import type {
   DeleteRequest,
   RangeRequest,
@@ -9,7 +9,7 @@ import type {
   TimeToLive,
   WriteResult,
 } from "../../../node/core/coordinator/types.ts";
-import { requestError } from "../../../node/core/coordinator/plan.ts";
+import { requestError } from "../../../node/core/coordinator/quorum/plan.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { toStoredName } from "../../../node/core/version/item-name.ts";
 import { emptyVectorClock, includes } from "../../../node/core/version/vector-clock.ts";

@@ -1,4 +1,7 @@
-import type { ClientKeyOperation, Outcome } from "../../../node/core/coordinator/key-operations.ts";
+import type {
+  ClientKeyOperation,
+  Outcome,
+} from "../../../node/core/coordinator/conditional/key-operations.ts";
 import type {
   BucketKey,
   Precondition,

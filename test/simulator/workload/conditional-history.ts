@@ -1,6 +1,6 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
-import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/record.ts";
+import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Forgery } from "../checkers/verdicts.ts";

@@ -1,7 +1,8 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import { type VisibleSibling, visibleValues } from "../../../node/core/version/kind.ts";
-import { compareBytes, type KeyRecord, merge } from "../../../node/core/version/record.ts";
+import { type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { covers, type Dot, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import {
   checkDocumentRead,

@@ -1,6 +1,6 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { ItemRange, StoredRow } from "../../../node/core/ports/database.ts";
 import { addTo, isMarker, isTombstoneRecord, itemIndexKey } from "../../../node/core/storage/rows.ts";
-import { compareBytes } from "../../../node/core/version/record.ts";
 
 /** Row counts and the item index of the in-memory databases. */
 

@@ -1,4 +1,4 @@
-import { compareBytes } from "../../../node/core/version/record.ts";
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { ExpiryEntry, ExpiryTable } from "../../../node/core/ports/database.ts";
 import { toRowKey } from "./simulated-disk.ts";
 import type { OverlaidTree } from "./simulated-tree.ts";

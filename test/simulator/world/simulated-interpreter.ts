@@ -1,6 +1,6 @@
 import { decodeUtf8, encodeUtf8 } from "../../../node/core/codec/bytes.ts";
-import type { ScriptOperation } from "../../../node/core/coordinator/key-operations.ts";
-import type { Interpreter, ScriptContext } from "../../../node/core/coordinator/scripts.ts";
+import type { ScriptOperation } from "../../../node/core/coordinator/conditional/key-operations.ts";
+import type { Interpreter, ScriptContext } from "../../../node/core/coordinator/conditional/scripts.ts";
 
 /** Scripts as TypeScript functions. One that returns undefined is aborted. A TTL of "Infinity" means no expiry. */
 const SCRIPTS = {

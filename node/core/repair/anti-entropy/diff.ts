@@ -1,8 +1,10 @@
+import { compareBytes } from "../../codec/bytes.ts";
 import type { NodeId } from "../../node-id.ts";
 import { LEAF_COUNT, type LeafHash, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import type { RingView } from "../../ring/preference-list.ts";
 import { compareConsensus, type ConsensusSummary } from "../../version/consensus.ts";
-import { compareBytes, isWithin, type Sibling } from "../../version/record.ts";
+import { isWithin } from "../../version/lifetime.ts";
+import type { Sibling } from "../../version/record.ts";
 import { type VectorClock, covers, includes, sameDot } from "../../version/vector-clock.ts";
 
 /** Pure functions that determine what differs between two replicas of the same range (Dynamo §4.7). */

@@ -1,4 +1,4 @@
-import { MalformedBytes } from "../../codec/bytes.ts";
+import { MalformedBytes, compareBytes } from "../../codec/bytes.ts";
 import {
   byteString,
   checked,
@@ -17,7 +17,8 @@ import {
 import { LEAF_COUNT, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import { type Endpoint, endpoint } from "../../rpc/endpoint.ts";
 import { vectorClockCodec, dotCodec, MAX_RECORD_BYTES } from "../../version/codec.ts";
-import { compareBytes, consensusSummaryCodec, lifetimeCodec } from "../../version/record.ts";
+import { lifetimeCodec } from "../../version/lifetime.ts";
+import { consensusSummaryCodec } from "../../version/record.ts";
 
 /**
  * The requests and responses of an anti-entropy exchange. Every list is bounded, and all except the lists of

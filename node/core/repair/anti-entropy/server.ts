@@ -1,4 +1,4 @@
-import { MalformedBytes } from "../../codec/bytes.ts";
+import { MalformedBytes, compareBytes } from "../../codec/bytes.ts";
 import type { Reservation } from "../../memory-budget.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore } from "../../ports/replica-store.ts";
@@ -9,7 +9,6 @@ import type { Endpoint } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { summarize } from "../../version/consensus.ts";
-import { compareBytes } from "../../version/record.ts";
 import { partitionOfLeaf, sharedPartitions, type Versions } from "./diff.ts";
 import {
   type ExchangeResponse,

@@ -1,3 +1,4 @@
+import { compareBytes } from "../../codec/bytes.ts";
 import type { NodeId } from "../../node-id.ts";
 import { type DroppedRow, type MisplacedRowStore, MAX_ROWS_PER_DROP } from "../../ports/node-store.ts";
 import {
@@ -13,7 +14,6 @@ import type { Throttle } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
 import { withWriteTimeout } from "../../storage/timeouts.ts";
-import { compareBytes } from "../../version/record.ts";
 import {
   ExchangeAborted,
   zeroCounters,

@@ -27,7 +27,7 @@ export interface RecoveryDeps
   readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"] & CorruptDatabasesDeps["store"];
   readonly ackLog: AckLogStore;
   readonly isConnected: (peer: NodeId) => boolean;
-  /** The promises of this node's acceptor, which it may have lost with its disk (coordinator/acceptor.ts). */
+  /** The promises of this node's acceptor, which it may have lost with its disk (coordinator/conditional/acceptor.ts). */
   readonly promises: { highest(): Ballot; raiseFloor(ballot: Ballot): void };
 }
 

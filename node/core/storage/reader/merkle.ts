@@ -1,4 +1,4 @@
-import { tryDecode } from "../../codec/bytes.ts";
+import { tryDecode, compareBytes } from "../../codec/bytes.ts";
 import type { Database } from "../../ports/database.ts";
 import type { CollectableQuery, CollectableRead } from "../../ports/node-store.ts";
 import type {
@@ -19,7 +19,6 @@ import { partitionOf } from "../../ring/ring.ts";
 import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { toGcCandidate, type GcCandidateRow } from "../../version/gc.ts";
-import { compareBytes } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import type { BulkResponses, ReaderRequest } from "../messages.ts";

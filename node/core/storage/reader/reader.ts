@@ -1,4 +1,4 @@
-import { MalformedBytes, tryDecode } from "../../codec/bytes.ts";
+import { MalformedBytes, tryDecode, compareBytes } from "../../codec/bytes.ts";
 import { decode, encode, type Codec } from "../../codec/codec.ts";
 import { type Database, DatabaseError, type ItemRange, type StoredRow } from "../../ports/database.ts";
 import {
@@ -16,7 +16,7 @@ import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
 import { visibleLifetimes } from "../../version/kind.ts";
-import { compareBytes, merge } from "../../version/record.ts";
+import { merge } from "../../version/record.ts";
 import { attachSuperseded, findReplacedAttempts, stripSuperseded } from "../../version/superseded.ts";
 import {
   type BulkResponses,

@@ -1,4 +1,4 @@
-import { tryDecode } from "../../codec/bytes.ts";
+import { tryDecode, compareBytes } from "../../codec/bytes.ts";
 import { type Database, DatabaseError, type StoredRow } from "../../ports/database.ts";
 import {
   type FileQuery,
@@ -12,7 +12,6 @@ import { stepTimer } from "../../scheduling.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { isCollectable } from "../../version/gc.ts";
 import { successorOf } from "../../version/item-name.ts";
-import { compareBytes } from "../../version/record.ts";
 import { blockOf, leafLowerBound, HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import { hasValidDigest, itemIndexKey } from "../rows.ts";

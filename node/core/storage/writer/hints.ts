@@ -1,9 +1,9 @@
+import { compareBytes } from "../../codec/bytes.ts";
 import { coreError } from "../../errors.ts";
 import type { Database, StoredRow } from "../../ports/database.ts";
 import { type DeliveredHint, type HintRef, NO_OWNER } from "../../ports/node-store.ts";
 import type { StoreResult, StoreError } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
-import { compareBytes } from "../../version/record.ts";
 import type { WriteCommand } from "../messages.ts";
 import { resolveHint, withOwners } from "../rows.ts";
 import { type Batch, STORED } from "./batch.ts";

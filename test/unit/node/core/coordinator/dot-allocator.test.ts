@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DotAllocator } from "../../../../../node/core/coordinator/dot-allocator.ts";
+import { DotAllocator } from "../../../../../node/core/coordinator/quorum/dot-allocator.ts";
 import {
   type VectorClock,
   covers,

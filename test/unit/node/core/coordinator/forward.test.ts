@@ -3,9 +3,9 @@ import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes
 import {
   FORWARD,
   type ForwardedRequest,
-  QueueingDelayEstimator,
   type OperationResult,
-} from "../../../../../node/core/coordinator/forward.ts";
+} from "../../../../../node/core/coordinator/forward-messages.ts";
+import { QueueingDelayEstimator } from "../../../../../node/core/coordinator/forward.ts";
 import type { AssignedWrite } from "../../../../../node/core/coordinator/put.ts";
 import type { RequestError, RequestErrorCode } from "../../../../../node/core/coordinator/types.ts";
 import { isError } from "../../../../../node/core/errors.ts";

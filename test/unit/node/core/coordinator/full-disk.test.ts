@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import type { ClientKeyOperation } from "../../../../../node/core/coordinator/key-operations.ts";
+import type { ClientKeyOperation } from "../../../../../node/core/coordinator/conditional/key-operations.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import type { TestNode } from "../cluster-harness.ts";

@@ -1,6 +1,6 @@
 import { mock } from "node:test";
 import { expect } from "chai";
-import type { ClientKeyOperation } from "../../../../../node/core/coordinator/key-operations.ts";
+import type { ClientKeyOperation } from "../../../../../node/core/coordinator/conditional/key-operations.ts";
 import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import { redisBucket } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";

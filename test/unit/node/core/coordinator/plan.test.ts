@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../common/api/http.ts";
-import { resolveTimeToLive } from "../../../../../node/core/coordinator/plan.ts";
+import { resolveTimeToLive } from "../../../../../node/core/coordinator/quorum/plan.ts";
 import type { RequestedTimeToLive, TimeToLive } from "../../../../../node/core/coordinator/types.ts";
 import { MAX_TTL_SECONDS } from "../../../../../node/core/ring/document.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import { ACCEPT, INTENT, PREPARE } from "../../../../../node/core/coordinator/acceptor.ts";
-import type { ClientKeyOperation } from "../../../../../node/core/coordinator/key-operations.ts";
+import { ACCEPT, INTENT, PREPARE } from "../../../../../node/core/coordinator/conditional/acceptor.ts";
+import type { ClientKeyOperation } from "../../../../../node/core/coordinator/conditional/key-operations.ts";
 import type { Precondition, PutRequest } from "../../../../../node/core/coordinator/types.ts";
 import { partitionOf, positionOf, redisBucket } from "../../../../../node/core/ring/ring.ts";
 import type { NodeSettings } from "../../../../../node/core/settings.ts";

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { requestError } from "../../../../../node/core/coordinator/plan.ts";
+import { requestError } from "../../../../../node/core/coordinator/quorum/plan.ts";
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { CART, CoordinatorHarness, noOptions } from "./coordinator-harness.ts";

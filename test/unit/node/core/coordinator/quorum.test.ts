@@ -4,7 +4,7 @@ import {
   ReadQuorumTracker,
   resolveQuorum,
   type ReadResponse,
-} from "../../../../../node/core/coordinator/quorum.ts";
+} from "../../../../../node/core/coordinator/quorum/quorum.ts";
 import { parseNodeId } from "../../../../../node/core/node-id.ts";
 
 const none = { r: undefined, w: undefined, pr: undefined, pw: undefined };

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { WriteQuorumTracker } from "../../../../../node/core/coordinator/quorum.ts";
+import { WriteQuorumTracker } from "../../../../../node/core/coordinator/quorum/quorum.ts";
 import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 
 const [a, b, c, fallback, joiner] = [1, 2, 3, 4, 5].map((i) =>

@@ -1,6 +1,7 @@
 import { expect } from "chai";
-import { findPageEnd, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/page.ts";
-import { POSITION_ORDER } from "../../../../../node/core/coordinator/scan.ts";
+import { compareBytes } from "../../../../../node/core/codec/bytes.ts";
+import { findPageEnd, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/scan/page.ts";
+import { POSITION_ORDER } from "../../../../../node/core/coordinator/scan/scan.ts";
 import type { PageResult, PageRequest, ReadResult } from "../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
@@ -11,7 +12,7 @@ import { PAGE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { readPage } from "../../../../../node/core/storage/reader/reader.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
-import { compareBytes, merge } from "../../../../../node/core/version/record.ts";
+import { merge } from "../../../../../node/core/version/record.ts";
 import { ActorAllocator } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";

@@ -1,6 +1,9 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { predictWrites, selectSloppyQuorum } from "../../../../../node/core/coordinator/sloppy-quorum.ts";
+import {
+  predictWrites,
+  selectSloppyQuorum,
+} from "../../../../../node/core/coordinator/quorum/sloppy-quorum.ts";
 import { preferenceLists, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import type { PreferenceList } from "../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "../reconfig/change-fixtures.ts";

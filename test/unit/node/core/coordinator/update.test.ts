@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { decodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import { requestError } from "../../../../../node/core/coordinator/plan.ts";
+import { requestError } from "../../../../../node/core/coordinator/quorum/plan.ts";
 import type { ReadResult, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";

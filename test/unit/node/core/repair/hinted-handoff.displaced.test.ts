@@ -1,9 +1,9 @@
 import { expect } from "chai";
+import { compareBytes } from "../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { withDigest } from "../../../../../node/core/ring/document.ts";
 import { writeOwnersOf, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../node/core/ring/ring.ts";
-import { compareBytes } from "../../../../../node/core/version/record.ts";
 import { join, leave } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
 import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";

@@ -1,9 +1,9 @@
 import { expect } from "chai";
+import { compareBytes } from "../../../../../node/core/codec/bytes.ts";
 import type { CollectableRead } from "../../../../../node/core/ports/node-store.ts";
 import { LEAF_COUNT, type ReadError } from "../../../../../node/core/ports/replica-store.ts";
 import { ROWS_PER_CHUNK, STEP_MS } from "../../../../../node/core/scheduling.ts";
 import { leafLowerBound, leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
-import { compareBytes } from "../../../../../node/core/version/record.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { keyNamed, OWNER_A, seenDots, writeOf } from "./sample-writes.ts";

@@ -2,13 +2,8 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
-import {
-  emptyRecord,
-  NO_EXPIRY,
-  type KeyRecord,
-  merge,
-  type Sibling,
-} from "../../../../../node/core/version/record.ts";
+import { NO_EXPIRY } from "../../../../../node/core/version/lifetime.ts";
+import { emptyRecord, type KeyRecord, merge, type Sibling } from "../../../../../node/core/version/record.ts";
 import { type ActorId, parseActorId, withDot } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { anyText } from "../codec/any-text.ts";

@@ -1,10 +1,10 @@
 import { applyGc, isCovered, toGcCandidate } from "../../../../../node/core/version/gc.ts";
+import type { Lifetime } from "../../../../../node/core/version/lifetime.ts";
 import {
   recordVisibleUntil,
   emptyRecord,
   removableAt,
   type KeyRecord,
-  type Lifetime,
   merge,
   put,
   renewRecord,

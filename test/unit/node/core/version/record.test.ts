@@ -2,14 +2,13 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { isRemovedByExpiry } from "../../../../../node/core/version/kind.ts";
+import { NO_EXPIRY, mergeLifetimes } from "../../../../../node/core/version/lifetime.ts";
 import {
   recordVisibleUntil,
   emptyRecord,
-  NO_EXPIRY,
   removableAt,
   keepSiblings,
   type KeyRecord,
-  mergeLifetimes,
   merge,
   put,
   renewRecord,

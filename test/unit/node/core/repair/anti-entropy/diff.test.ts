@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { LEAF_COUNT, MAX_LEAVES_PER_READ } from "../../../../../../node/core/ports/replica-store.ts";
 import {
   peerReplicas,
@@ -13,12 +14,8 @@ import {
 } from "../../../../../../node/core/repair/anti-entropy/diff.ts";
 import { preferenceLists, type RingView } from "../../../../../../node/core/ring/preference-list.ts";
 import { encodeRecord } from "../../../../../../node/core/version/codec.ts";
-import {
-  compareBytes,
-  NO_EXPIRY,
-  type KeyRecord,
-  merge,
-} from "../../../../../../node/core/version/record.ts";
+import { NO_EXPIRY } from "../../../../../../node/core/version/lifetime.ts";
+import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
 import { parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../../property-defaults.ts";
 import { makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";

@@ -1,11 +1,11 @@
 import { expect } from "chai";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { WRITE_TIMEOUT_MS } from "../../../../../../node/core/storage/timeouts.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
 import type { TestNode } from "../../cluster-harness.ts";
 import { requestOf } from "../../rpc/rpc-fixtures.ts";

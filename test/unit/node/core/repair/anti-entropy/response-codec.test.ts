@@ -8,7 +8,7 @@ import {
   type ResponseBodies,
   exchangeResponseCodecs,
 } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
-import { NO_EXPIRY } from "../../../../../../node/core/version/record.ts";
+import { NO_EXPIRY } from "../../../../../../node/core/version/lifetime.ts";
 import { parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 
 const bytes = (n: number): Uint8Array => new Uint8Array(16).fill(n);

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import {
   LEAF_COUNT,
@@ -6,7 +7,6 @@ import {
   type RowDigest,
 } from "../../../../../../node/core/ports/replica-store.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
-import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { computeTree } from "../merkle/tree-model.ts";
 import { keyNamed, writeOf } from "../sample-writes.ts";

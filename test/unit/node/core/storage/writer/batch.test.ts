@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
-import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { scaled } from "../../../../../property-defaults.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { readStoredTree, computeTree } from "../merkle/tree-model.ts";

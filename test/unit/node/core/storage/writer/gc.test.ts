@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import type { GcCheckResult, SweepResult } from "../../../../../../node/core/ports/node-store.ts";
 import { type CoordinatedWrite, LEAF_COUNT } from "../../../../../../node/core/ports/replica-store.ts";
@@ -9,7 +10,7 @@ import {
   type GcCandidateRow,
   type WatchMark,
 } from "../../../../../../node/core/version/gc.ts";
-import { compareBytes, renewRecord } from "../../../../../../node/core/version/record.ts";
+import { renewRecord } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";

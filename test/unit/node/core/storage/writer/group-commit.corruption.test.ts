@@ -1,6 +1,6 @@
 import { expect } from "chai";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
-import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";

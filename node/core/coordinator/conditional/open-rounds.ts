@@ -1,13 +1,13 @@
-import { bool, struct, varint } from "../codec/codec.ts";
-import type { NodeId } from "../node-id.ts";
-import type { Runtime } from "../ports/runtime.ts";
-import type { RingView } from "../ring/preference-list.ts";
-import type { RingVersion } from "../ring/ring.ts";
-import { endpoint } from "../rpc/endpoint.ts";
-import type { Rpc } from "../rpc/rpc.ts";
-import { every } from "../scheduling.ts";
-import type { NodeSettings } from "../settings.ts";
-import { type Ballot, ballotCodec, compareBallots } from "../version/consensus.ts";
+import { bool, struct, varint } from "../../codec/codec.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { Runtime } from "../../ports/runtime.ts";
+import type { RingView } from "../../ring/preference-list.ts";
+import type { RingVersion } from "../../ring/ring.ts";
+import { endpoint } from "../../rpc/endpoint.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
+import { every } from "../../scheduling.ts";
+import type { NodeSettings } from "../../settings.ts";
+import { type Ballot, ballotCodec, compareBallots } from "../../version/consensus.ts";
 
 /**
  * Tells whether an owner that is down may hold a proposal that this node has never seen. If so, a round must leave a

@@ -1,6 +1,6 @@
-import { isPlausibleStamp, mayHaveDropped, type Stamp, type TrimTimes } from "../version/request-log.ts";
+import { isPlausibleStamp, mayHaveDropped, type Stamp, type TrimTimes } from "../../version/request-log.ts";
+import type { RequestError } from "../types.ts";
 import { requestError } from "./plan.ts";
-import type { RequestError } from "./types.ts";
 
 /** What puts, updates and conditional writes share in recognizing retries (docs/contributing/decisions/0002-one-write-one-dot.md). */
 

@@ -1,6 +1,6 @@
-import { toLatin1 } from "../codec/bytes.ts";
+import { toLatin1 } from "../../codec/bytes.ts";
+import type { BucketKey } from "../types.ts";
 import { beforeDeadline, type CoordinatorDeps, type RequestPlan } from "./plan.ts";
-import type { BucketKey } from "./types.ts";
 
 export interface QueuedRequest extends BucketKey {
   readonly plan: RequestPlan;

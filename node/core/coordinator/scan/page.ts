@@ -1,13 +1,18 @@
-import { isError } from "../errors.ts";
-import type { NodeId } from "../node-id.ts";
-import type { PageStore } from "../ports/node-store.ts";
-import { type PageQuery, type PageRead, type PageRow, type RangeQuery, partitionsIn } from "../ports/scan.ts";
-import type { Endpoint } from "../rpc/endpoint.ts";
-import { type FencedRequest, isStale, type StaleRing } from "../rpc/replica-endpoints.ts";
-import { EncodedRecord } from "../version/context.ts";
-import { kindOf, visibleLifetimes } from "../version/kind.ts";
-import { compareBytes } from "../version/record.ts";
-import { readMerged, type ReadDeps } from "./get.ts";
+import { compareBytes } from "../../codec/bytes.ts";
+import { isError } from "../../errors.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { PageStore } from "../../ports/node-store.ts";
+import {
+  type PageQuery,
+  type PageRead,
+  type PageRow,
+  type RangeQuery,
+  partitionsIn,
+} from "../../ports/scan.ts";
+import type { Endpoint } from "../../rpc/endpoint.ts";
+import { type FencedRequest, isStale, type StaleRing } from "../../rpc/replica-endpoints.ts";
+import { EncodedRecord } from "../../version/context.ts";
+import { kindOf, visibleLifetimes } from "../../version/kind.ts";
 import {
   beforeDeadline,
   type CoordinatorDeps,
@@ -16,9 +21,10 @@ import {
   memoryBudgetExceeded,
   planRequest,
   type RequestPlan,
-} from "./plan.ts";
-import { explainFailures, FAILURE_CAUSES } from "./quorum-failure.ts";
-import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "./types.ts";
+} from "../quorum/plan.ts";
+import { explainFailures, FAILURE_CAUSES } from "../quorum/quorum-failure.ts";
+import { readMerged, type ReadDeps } from "../quorum/read.ts";
+import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "../types.ts";
 
 /**
  * Coordinates one page of a scan (scan.ts) or of a range read (range.ts). Any member can do this. R owners

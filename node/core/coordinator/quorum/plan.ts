@@ -8,13 +8,13 @@ import {
   struct,
   text,
   varint,
-} from "../codec/codec.ts";
-import { isError } from "../errors.ts";
-import type { Reservation } from "../memory-budget.ts";
-import type { NodeId } from "../node-id.ts";
-import type { ReplicaStore } from "../ports/replica-store.ts";
-import type { Runtime } from "../ports/runtime.ts";
-import type { PartitionRoutes, PlanningRing } from "../ring/preference-list.ts";
+} from "../../codec/codec.ts";
+import { isError } from "../../errors.ts";
+import type { Reservation } from "../../memory-budget.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { ReplicaStore } from "../../ports/replica-store.ts";
+import type { Runtime } from "../../ports/runtime.ts";
+import type { PartitionRoutes, PlanningRing } from "../../ring/preference-list.ts";
 import {
   type BucketSettings,
   compareRings,
@@ -24,14 +24,12 @@ import {
   positionOf,
   type Ring,
   type RingVersion,
-} from "../ring/ring.ts";
-import type { MeasuredKind, Rpc } from "../rpc/rpc.ts";
-import { type StepQueue, withTimeout } from "../scheduling.ts";
-import type { NodeSettings } from "../settings.ts";
-import { type CausalContext, verifyContext } from "../version/context.ts";
-import { type Expiry, expiryCodec, timeCodec } from "../version/record.ts";
-import type { HedgeBudget } from "./hedge-budget.ts";
-import { type Quorum, resolveQuorumFor } from "./quorum.ts";
+} from "../../ring/ring.ts";
+import type { MeasuredKind, Rpc } from "../../rpc/rpc.ts";
+import { type StepQueue, withTimeout } from "../../scheduling.ts";
+import type { NodeSettings } from "../../settings.ts";
+import { type CausalContext, verifyContext } from "../../version/context.ts";
+import { type Expiry, expiryCodec, timeCodec } from "../../version/lifetime.ts";
 import type {
   RequestedTimeToLive,
   RequestError,
@@ -40,7 +38,9 @@ import type {
   RequestOptions,
   RequestTrace,
   TimeToLive,
-} from "./types.ts";
+} from "../types.ts";
+import type { HedgeBudget } from "./hedge-budget.ts";
+import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 
 /**
  * Request planning: resolves a request's replicas, quorum, deadline and TTL from the ring and the settings.

@@ -1,4 +1,4 @@
-import { toLatin1 } from "../codec/bytes.ts";
+import { toLatin1 } from "../../codec/bytes.ts";
 import {
   checked,
   byteString,
@@ -11,18 +11,18 @@ import {
   text,
   type TypeOf,
   varint,
-} from "../codec/codec.ts";
-import type { Reservation } from "../memory-budget.ts";
-import type { NodeId } from "../node-id.ts";
-import type { IdentityStore } from "../ports/database.ts";
-import type { ReplicaStore } from "../ports/replica-store.ts";
-import type { PlanningRing } from "../ring/preference-list.ts";
-import { compareRings, type RingVersion } from "../ring/ring.ts";
-import { endpoint } from "../rpc/endpoint.ts";
-import type { Rpc } from "../rpc/rpc.ts";
-import type { NodeSettings } from "../settings.ts";
-import { MAX_RECORD_BYTES } from "../version/codec.ts";
-import { type Ballot, ballotCodec, compareBallots, maxBallot, NO_BALLOT } from "../version/consensus.ts";
+} from "../../codec/codec.ts";
+import type { Reservation } from "../../memory-budget.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { IdentityStore } from "../../ports/database.ts";
+import type { ReplicaStore } from "../../ports/replica-store.ts";
+import type { PlanningRing } from "../../ring/preference-list.ts";
+import { compareRings, type RingVersion } from "../../ring/ring.ts";
+import { endpoint } from "../../rpc/endpoint.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
+import type { NodeSettings } from "../../settings.ts";
+import { MAX_RECORD_BYTES } from "../../version/codec.ts";
+import { type Ballot, ballotCodec, compareBallots, maxBallot, NO_BALLOT } from "../../version/consensus.ts";
 import { FENCE, type OpenRounds } from "./open-rounds.ts";
 
 /**

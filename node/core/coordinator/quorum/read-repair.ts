@@ -1,8 +1,8 @@
-import type { NodeId } from "../node-id.ts";
-import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
-import { compareBytes } from "../version/record.ts";
+import { compareBytes } from "../../codec/bytes.ts";
+import type { NodeId } from "../../node-id.ts";
+import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { CoordinatorDeps, RequestPlan } from "./plan.ts";
-import type { ReadRoundResult } from "./quorum-read.ts";
+import type { ReadRoundResult } from "./read-round.ts";
 
 /**
  * Read repair (Dynamo §5): asynchronously updates the replicas that a read found stale or corrupt. Replicas

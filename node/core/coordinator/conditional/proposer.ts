@@ -1,18 +1,34 @@
-import { isError } from "../errors.ts";
-import type { NodeId } from "../node-id.ts";
-import { compareRings, type Ring, type RingVersion } from "../ring/ring.ts";
-import type { CallOptions } from "../rpc/rpc.ts";
-import { backoffMs, sleep, withTimeout } from "../scheduling.ts";
-import { decodeRecord, encodeRecord } from "../version/codec.ts";
-import type { Ballot, Consensus } from "../version/consensus.ts";
+import { compareBytes } from "../../codec/bytes.ts";
+import { isError } from "../../errors.ts";
+import type { NodeId } from "../../node-id.ts";
+import { compareRings, type Ring, type RingVersion } from "../../ring/ring.ts";
+import type { CallOptions } from "../../rpc/rpc.ts";
+import { backoffMs, sleep, withTimeout } from "../../scheduling.ts";
+import { decodeRecord, encodeRecord } from "../../version/codec.ts";
+import type { Ballot, Consensus } from "../../version/consensus.ts";
 import {
-  compareBytes,
   emptyRecord,
   type KeyRecord,
   merge,
   recordVisibleUntil,
   withConsensus,
-} from "../version/record.ts";
+} from "../../version/record.ts";
+import { hedgeDelayMs } from "../quorum/hedging.ts";
+import { KeyQueue } from "../quorum/key-queue.ts";
+import {
+  catchUpWithSender,
+  memoryBudgetExceeded,
+  planRequest,
+  rankNodes,
+  remainingMs,
+  requestError,
+  type RequestPlan,
+  traceRecordBytes,
+} from "../quorum/plan.ts";
+import { majorityOf } from "../quorum/quorum.ts";
+import { nextOwnerFirst } from "../quorum/read-round.ts";
+import { checkDisk, storeAndReplicate, type WriteDeps } from "../quorum/write.ts";
+import type { BucketKey, RequestError } from "../types.ts";
 import { ACCEPT, type Acceptor, INTENT, PREPARE, type Vote } from "./acceptor.ts";
 import {
   applyRequests,
@@ -23,23 +39,7 @@ import {
   type PendingRequest,
   timedOut,
 } from "./conditional-request.ts";
-import { hedgeDelayMs } from "./hedging.ts";
-import { KeyQueue } from "./key-queue.ts";
-import {
-  catchUpWithSender,
-  memoryBudgetExceeded,
-  planRequest,
-  rankNodes,
-  remainingMs,
-  requestError,
-  type RequestPlan,
-  traceRecordBytes,
-} from "./plan.ts";
-import { checkDisk, storeAndReplicate, type WriteDeps } from "./put.ts";
-import { nextOwnerFirst } from "./quorum-read.ts";
-import { majorityOf } from "./quorum.ts";
 import type { ScriptRunner } from "./scripts.ts";
-import type { BucketKey, RequestError } from "./types.ts";
 
 /**
  * Decides the conditional requests of a key by Paxos among its owners. As in CASPaxos (Rystsov, 2018), there is no

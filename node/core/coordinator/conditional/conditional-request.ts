@@ -9,23 +9,15 @@ import {
   struct,
   text,
   varint,
-} from "../codec/codec.ts";
-import { isError } from "../errors.ts";
-import type { Hash } from "../ports/runtime.ts";
-import { entityTag, NO_ENTITY_TAG, viewRecord } from "../version/context.ts";
-import { type DecidedRequest, type DecisionLog, decisionLogCodec } from "../version/decision-log.ts";
-import { policyOf, type VisibleSibling } from "../version/kind.ts";
-import { lastWriteWins } from "../version/last-write-wins.ts";
-import {
-  type ConflictPolicy,
-  type Expiry,
-  type KeyRecord,
-  MAX_CLOCK_SKEW_MS,
-  put,
-  recordVisibleUntil,
-  SWEEP_DELAY_MS,
-  timeCodec,
-} from "../version/record.ts";
+} from "../../codec/codec.ts";
+import { isError } from "../../errors.ts";
+import type { Hash } from "../../ports/runtime.ts";
+import { entityTag, NO_ENTITY_TAG, viewRecord } from "../../version/context.ts";
+import { type DecidedRequest, type DecisionLog, decisionLogCodec } from "../../version/decision-log.ts";
+import { policyOf, type VisibleSibling } from "../../version/kind.ts";
+import { lastWriteWins } from "../../version/last-write-wins.ts";
+import { type Expiry, MAX_CLOCK_SKEW_MS, SWEEP_DELAY_MS, timeCodec } from "../../version/lifetime.ts";
+import { type ConflictPolicy, type KeyRecord, put, recordVisibleUntil } from "../../version/record.ts";
 import {
   hashRequest,
   MAX_STAMP_AGE_MS,
@@ -33,8 +25,29 @@ import {
   type Stamp,
   trimLog,
   UNSTAMPED_RETRY_MS,
-} from "../version/request-log.ts";
-import { type Dot, sameDot } from "../version/vector-clock.ts";
+} from "../../version/request-log.ts";
+import { type Dot, sameDot } from "../../version/vector-clock.ts";
+import {
+  errorCodec,
+  memoryBudgetExceeded,
+  remainingMs,
+  requestError,
+  type RequestPlan,
+  timeToLiveCodec,
+  toExpiry,
+} from "../quorum/plan.ts";
+import { quorumsOverlap } from "../quorum/read.ts";
+import { checkStamp, outcomeUnknown, stampRefused } from "../quorum/retry.ts";
+import type { WriteDeps } from "../quorum/write.ts";
+import type {
+  BucketKey,
+  Precondition,
+  ReadResult,
+  RequestError,
+  RequestOptions,
+  TimeToLive,
+  WriteResult,
+} from "../types.ts";
 import {
   addsData,
   type KeyOperation,
@@ -50,28 +63,7 @@ import {
   toBriefOutcome,
   valueCodec,
 } from "./key-operations.ts";
-import {
-  errorCodec,
-  memoryBudgetExceeded,
-  remainingMs,
-  requestError,
-  type RequestPlan,
-  timeToLiveCodec,
-  toExpiry,
-} from "./plan.ts";
-import { quorumsOverlap } from "./prepare-write.ts";
-import type { WriteDeps } from "./put.ts";
-import { checkStamp, outcomeUnknown, stampRefused } from "./retry.ts";
 import { type AppliedOperation, type Execution, type ScriptRunner, toApplied } from "./scripts.ts";
-import type {
-  BucketKey,
-  Precondition,
-  ReadResult,
-  RequestError,
-  RequestOptions,
-  TimeToLive,
-  WriteResult,
-} from "./types.ts";
 
 /**
  * What conditional requests do to a record, without I/O. proposer.ts has the owners agree on the result.

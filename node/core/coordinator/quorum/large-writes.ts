@@ -1,4 +1,5 @@
-import { every } from "../scheduling.ts";
+import { every } from "../../scheduling.ts";
+import type { RequestError } from "../types.ts";
 import {
   type CoordinatorDeps,
   remainingMs,
@@ -6,7 +7,6 @@ import {
   type RequestPlan,
   traceRecordBytes,
 } from "./plan.ts";
-import type { RequestError } from "./types.ts";
 
 /**
  * Limits the total size of the large records that a coordinator writes at once, so that small writes never wait for

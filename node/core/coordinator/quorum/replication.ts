@@ -1,9 +1,9 @@
-import type { NodeId } from "../node-id.ts";
-import type { Observer } from "../ports/events.ts";
-import type { ReplicaStore, StoreResult } from "../ports/replica-store.ts";
-import type { CancelTimer } from "../ports/runtime.ts";
-import type { PreferenceList, RingVersion } from "../ring/ring.ts";
-import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { Observer } from "../../ports/events.ts";
+import type { ReplicaStore, StoreResult } from "../../ports/replica-store.ts";
+import type { CancelTimer } from "../../ports/runtime.ts";
+import type { PreferenceList, RingVersion } from "../../ring/ring.ts";
+import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import { hedgeDelayMs, mayReplace } from "./hedging.ts";
 import {
   rankNodes,

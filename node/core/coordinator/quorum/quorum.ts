@@ -1,8 +1,8 @@
-import { type CoreError, coreError } from "../errors.ts";
-import type { NodeId } from "../node-id.ts";
-import type { PartitionRoutes } from "../ring/preference-list.ts";
-import type { PreferenceList } from "../ring/ring.ts";
-import type { EncodedRecord } from "../version/context.ts";
+import { type CoreError, coreError } from "../../errors.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { PartitionRoutes } from "../../ring/preference-list.ts";
+import type { PreferenceList } from "../../ring/ring.ts";
+import type { EncodedRecord } from "../../version/context.ts";
 
 /**
  * Quorum arithmetic without I/O: resolves the quorum of a request, and counts read responses and write
@@ -88,7 +88,7 @@ function checkRange(name: string, value: number | undefined, min: number, n: num
 }
 
 /**
- * Counts the responses to one read (Dynamo §4.5), while quorum-read.ts decides which nodes to query. These
+ * Counts the responses to one read (Dynamo §4.5), while read-round.ts decides which nodes to query. These
  * responses count toward R:
  *
  * - an owner's record or not-found;

@@ -1,17 +1,16 @@
-import type { NodeId } from "../node-id.ts";
-import type { ItemRange } from "../ports/database.ts";
-import type { CancelTimer, Clock } from "../ports/runtime.ts";
-import type { PageContent, RangeQuery } from "../ports/scan.ts";
-import { RANGE } from "../rpc/replica-endpoints.ts";
-import type { NodeSettings } from "../settings.ts";
-import { successorOf, toStoredName } from "../version/item-name.ts";
-import { kindOf } from "../version/kind.ts";
-import { compareBytes } from "../version/record.ts";
-import type { ReadDeps } from "./get.ts";
-import { type OwnerList, type PageDeps, type PageSource, queryOwner, readPage } from "./page.ts";
-import { hedgeDelayMs, mayReplace } from "./hedging.ts";
-import { rankNodes, remainingMs, type RequestPlan } from "./plan.ts";
-import { nextOwnerFirst } from "./quorum-read.ts";
+import { compareBytes } from "../../codec/bytes.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { ItemRange } from "../../ports/database.ts";
+import type { CancelTimer, Clock } from "../../ports/runtime.ts";
+import type { PageContent, RangeQuery } from "../../ports/scan.ts";
+import { RANGE } from "../../rpc/replica-endpoints.ts";
+import type { NodeSettings } from "../../settings.ts";
+import { successorOf, toStoredName } from "../../version/item-name.ts";
+import { kindOf } from "../../version/kind.ts";
+import { hedgeDelayMs, mayReplace } from "../quorum/hedging.ts";
+import { rankNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
+import { nextOwnerFirst } from "../quorum/read-round.ts";
+import type { ReadDeps } from "../quorum/read.ts";
 import type {
   DeleteRequest,
   RangeDeleteRequest,
@@ -19,7 +18,8 @@ import type {
   RangeRequest,
   RangeResult,
   WriteResult,
-} from "./types.ts";
+} from "../types.ts";
+import { type OwnerList, type PageDeps, type PageSource, queryOwner, readPage } from "./page.ts";
 
 /**
  * Reads one page (page.ts) of a collection, in sort key order. The cursor is an item's stored key

@@ -1,6 +1,13 @@
-import { isError } from "../errors.ts";
-import { BucketTable } from "../ring/ring.ts";
-import { sleep, withTimeout } from "../scheduling.ts";
+import { isError } from "../../errors.ts";
+import { BucketTable } from "../../ring/ring.ts";
+import { sleep, withTimeout } from "../../scheduling.ts";
+import {
+  type CoordinatorDeps,
+  memoryBudgetExceeded,
+  requestError,
+  type RequestPlan,
+} from "../quorum/plan.ts";
+import type { BucketKey, RequestError } from "../types.ts";
 import {
   addsData,
   type ClientKeyOperation,
@@ -14,8 +21,6 @@ import {
   type ScriptOperation,
   toBriefOutcome,
 } from "./key-operations.ts";
-import { type CoordinatorDeps, memoryBudgetExceeded, requestError, type RequestPlan } from "./plan.ts";
-import type { BucketKey, RequestError } from "./types.ts";
 
 /**
  * Scripts are operations that choose other operations on their key. A script may be executed in several rounds, of

@@ -1,7 +1,7 @@
-import { invariant, isError } from "../errors.ts";
-import type { NodeId } from "../node-id.ts";
-import type { PartitionRoutes } from "../ring/preference-list.ts";
-import type { PreferenceList } from "../ring/ring.ts";
+import { invariant, isError } from "../../errors.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { PartitionRoutes } from "../../ring/preference-list.ts";
+import type { PreferenceList } from "../../ring/ring.ts";
 import {
   majorityOf,
   type QuorumDefaults,

@@ -1,5 +1,5 @@
-import type { NodeId } from "../node-id.ts";
-import type { MeasuredKind } from "../rpc/rpc.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { MeasuredKind } from "../../rpc/rpc.ts";
 import type { CoordinatorDeps, RequestPlan } from "./plan.ts";
 
 /**

@@ -1,12 +1,13 @@
-import type { NodeId } from "../node-id.ts";
-import type { ReplicaQuery, ReplicaRead } from "../ports/replica-store.ts";
-import type { CancelTimer } from "../ports/runtime.ts";
-import type { RingVersion } from "../ring/ring.ts";
-import { READ, type StaleRing } from "../rpc/replica-endpoints.ts";
-import { decodeRecord, encodeRecord } from "../version/codec.ts";
-import { EncodedRecord } from "../version/context.ts";
-import { compareBytes, merge } from "../version/record.ts";
-import { attachSuperseded, findReplacedAttempts } from "../version/superseded.ts";
+import { compareBytes } from "../../codec/bytes.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
+import type { CancelTimer } from "../../ports/runtime.ts";
+import type { RingVersion } from "../../ring/ring.ts";
+import { READ, type StaleRing } from "../../rpc/replica-endpoints.ts";
+import { decodeRecord, encodeRecord } from "../../version/codec.ts";
+import { EncodedRecord } from "../../version/context.ts";
+import { merge } from "../../version/record.ts";
+import { attachSuperseded, findReplacedAttempts } from "../../version/superseded.ts";
 import { hedgeDelayMs, mayReplace } from "./hedging.ts";
 import {
   beforeDeadline,

@@ -1,6 +1,6 @@
-import { generateId, type Random } from "../ports/runtime.ts";
-import { type ActorId, type Dot, MAX_EPOCH, type VectorClock } from "../version/vector-clock.ts";
-import type { WriteResult } from "./types.ts";
+import { generateId, type Random } from "../../ports/runtime.ts";
+import { type ActorId, type Dot, MAX_EPOCH, type VectorClock } from "../../version/vector-clock.ts";
+import type { WriteResult } from "../types.ts";
 
 /**
  * Allocates dots for the writes that this node forwards, for conditional writes and for documents. The dot of a write is

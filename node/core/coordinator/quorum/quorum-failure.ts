@@ -1,4 +1,4 @@
-import type { NodeId } from "../node-id.ts";
+import type { NodeId } from "../../node-id.ts";
 import type { CoordinatorDeps } from "./plan.ts";
 
 /**

@@ -1,4 +1,4 @@
-import { encodeUtf8, fromLatin1, toLatin1, tryDecode } from "../codec/bytes.ts";
+import { encodeUtf8, fromLatin1, toLatin1, tryDecode, compareBytes } from "../../codec/bytes.ts";
 import {
   bool,
   byteString,
@@ -11,15 +11,15 @@ import {
   struct,
   text,
   varint,
-} from "../codec/codec.ts";
-import { compactJson, parseString, quotedBytes, splitArray, splitObject } from "../codec/json-text.ts";
-import { isError } from "../errors.ts";
-import type { BucketSettings } from "../ring/ring.ts";
-import { DOCUMENT_CONTENT_TYPE, formatInteger } from "../version/document.ts";
-import { recordLimits } from "../version/limits.ts";
-import { compareBytes, type Expiry, expiryCodec, NO_EXPIRY } from "../version/record.ts";
-import { resolveTimeToLive, timeToLiveCodec, toExpiry } from "./plan.ts";
-import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "./types.ts";
+} from "../../codec/codec.ts";
+import { compactJson, parseString, quotedBytes, splitArray, splitObject } from "../../codec/json-text.ts";
+import { isError } from "../../errors.ts";
+import type { BucketSettings } from "../../ring/ring.ts";
+import { DOCUMENT_CONTENT_TYPE, formatInteger } from "../../version/document.ts";
+import { type Expiry, expiryCodec, NO_EXPIRY } from "../../version/lifetime.ts";
+import { recordLimits } from "../../version/limits.ts";
+import { resolveTimeToLive, timeToLiveCodec, toExpiry } from "../quorum/plan.ts";
+import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "../types.ts";
 
 /**
  * The operations that a conditional write (conditional-request.ts) applies to the value of one key, as a pure

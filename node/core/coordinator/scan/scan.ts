@@ -1,9 +1,11 @@
-import type { NodeId } from "../node-id.ts";
-import type { PageContent, PageQuery, PageRange } from "../ports/scan.ts";
-import { endOfShard, partitionOf } from "../ring/ring.ts";
-import { PAGE } from "../rpc/replica-endpoints.ts";
-import { compareBytes } from "../version/record.ts";
-import type { ReadDeps } from "./get.ts";
+import { compareBytes } from "../../codec/bytes.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { PageContent, PageQuery, PageRange } from "../../ports/scan.ts";
+import { endOfShard, partitionOf } from "../../ring/ring.ts";
+import { PAGE } from "../../rpc/replica-endpoints.ts";
+import { rankNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
+import type { ReadDeps } from "../quorum/read.ts";
+import type { BucketKey, PageResult, PageRequest } from "../types.ts";
 import {
   type OwnerList,
   type PageDeps,
@@ -12,8 +14,6 @@ import {
   readPage,
   type RowOrder,
 } from "./page.ts";
-import { rankNodes, remainingMs, type RequestPlan } from "./plan.ts";
-import type { BucketKey, PageResult, PageRequest } from "./types.ts";
 
 /** Reads one page of a scan (page.ts), in position order and across partitions. */
 export function readScanPage(request: PageRequest, deps: PageDeps & ReadDeps): Promise<PageResult> {

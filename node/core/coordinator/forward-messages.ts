@@ -1,0 +1,196 @@
+import {
+  bool,
+  byteString,
+  checked,
+  list,
+  literal,
+  oneOf,
+  optional,
+  type Codec,
+  struct,
+  text,
+  varint,
+} from "../codec/codec.ts";
+import { endpoint } from "../rpc/endpoint.ts";
+import { withRing } from "../rpc/replica-endpoints.ts";
+import { vectorClockCodec, dotCodec } from "../version/codec.ts";
+import { expiryCodec, timeCodec } from "../version/lifetime.ts";
+import {
+  appliedCodec,
+  commandCodec,
+  type ConditionalRequest,
+  type Decision,
+  foundCodec,
+} from "./conditional/conditional-request.ts";
+import type { AssignedWrite } from "./put.ts";
+import { errorCodec } from "./quorum/plan.ts";
+import type { Renewal } from "./renew.ts";
+import type { GetRequest, ReadResult, RenewResult, WriteResult } from "./types.ts";
+import { type Update, updateFields } from "./update.ts";
+
+/** The wire format of forwarded requests (forward.ts) and of their results. */
+
+/**
+ * A client request that is sent to another coordinator. Only the node that received it from the client
+ * forwards it, so it takes at most one hop.
+ */
+export type ForwardedRequest =
+  | { readonly operation: "get"; readonly request: GetRequest }
+  | { readonly operation: "renew"; readonly request: Renewal }
+  | { readonly operation: "write"; readonly request: AssignedWrite }
+  | { readonly operation: "update"; readonly request: Update }
+  | { readonly operation: "conditional"; readonly request: ConditionalRequest };
+
+/** Tells the receiver by when it must start, because the sender fails over after that. */
+export interface ForwardTiming {
+  /** In integer milliseconds on the sender's monotonic clock. */
+  readonly sentAtMs: number;
+  /** The sender's failover delay. A write that is older than this when it arrives is rejected. */
+  readonly failoverAfterMs: number;
+  /**
+   * For a conditional write, the deadline on the receiver's own monotonic clock. The receiver's estimate of the
+   * message's age is too low if the link has been slow from the start, and the write must never outlast its error.
+   */
+  readonly deadlineMs?: number | undefined;
+}
+
+/** `options.timeoutMs` is what remains of the client's timeout. */
+export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTiming };
+
+export type OperationResult = WriteResult | ReadResult | RenewResult | Decision;
+
+const MAX_NAME_BYTES = 64 * 1024;
+const payload = byteString(256 * 1024 * 1024);
+const optionalNumber = optional(varint);
+const timingFields = { sentAtMs: varint, failoverAfterMs: varint };
+const timingCodec = struct(timingFields);
+
+const targetFields = {
+  bucket: byteString(MAX_NAME_BYTES),
+  key: byteString(MAX_NAME_BYTES),
+  options: struct({
+    r: optionalNumber,
+    w: optionalNumber,
+    pr: optionalNumber,
+    pw: optionalNumber,
+    timeoutMs: optionalNumber,
+  }),
+};
+
+const requestFields = { ...targetFields, requestId: text(MAX_NAME_BYTES) };
+
+const stampFields = { isRetry: bool, firstSentMs: optionalNumber, receivedMs: varint, sinceMs: varint };
+
+const writeCodec = struct({
+  ...targetFields,
+  dot: dotCodec,
+  tombstone: bool,
+  requestHash: checked(text(16), (hash) => /^(?:[0-9a-f]{16})?$/.test(hash), "invalid request hash"),
+  firstSentMs: optionalNumber,
+  modifiedMs: varint,
+  replacedMs: varint,
+  originMs: optionalNumber,
+  deletedMs: optionalNumber,
+  expiry: optional(expiryCodec),
+  seen: vectorClockCodec,
+  seenUntilMs: timeCodec,
+  contentType: text(MAX_NAME_BYTES),
+  value: payload,
+});
+
+const messageCodec = oneOf(
+  {
+    get: struct({
+      operation: literal("get"),
+      timing: timingCodec,
+      request: struct(requestFields),
+    }),
+    renew: struct({
+      operation: literal("renew"),
+      timing: timingCodec,
+      request: struct({ ...requestFields, ttlMs: varint }),
+    }),
+    write: struct({ operation: literal("write"), timing: timingCodec, request: writeCodec }),
+    update: struct({
+      operation: literal("update"),
+      timing: timingCodec,
+      request: struct({ ...targetFields, ...stampFields, ...updateFields }),
+    }),
+    conditional: struct({
+      operation: literal("conditional"),
+      timing: struct({ ...timingFields, deadlineMs: optionalNumber }),
+      request: struct({ ...requestFields, ...stampFields, command: commandCodec }),
+    }),
+  },
+  ({ operation }) => operation,
+);
+
+const siblingCodec = struct({
+  dot: dotCodec,
+  contentType: text(MAX_NAME_BYTES),
+  modifiedMs: varint,
+  value: payload,
+  lifetime: expiryCodec,
+});
+
+const plainResults = {
+  failed: errorCodec,
+  written: struct({
+    kind: literal("written"),
+    context: payload,
+    expiresAtMs: optional(timeCodec),
+    etag: optional(text(MAX_NAME_BYTES)),
+  }),
+  read: struct({
+    kind: literal("read"),
+    context: optional(payload),
+    ownersResponded: varint,
+    ownersTotal: varint,
+    siblings: list(siblingCodec, Infinity),
+  }),
+};
+
+const resultCodec = oneOf(
+  {
+    ...plainResults,
+    renewed: struct({ kind: literal("renewed"), expiresAtMs: optional(timeCodec) }),
+    decided: struct({
+      kind: literal("decided"),
+      isFinal: bool,
+      result: oneOf({ ...plainResults, applied: appliedCodec, found: foundCodec }, ({ kind }) => kind),
+    }),
+    writtenAfterGap: struct({
+      kind: literal("written"),
+      gapAt: varint,
+      context: payload,
+      etag: optional(text(MAX_NAME_BYTES)),
+      expiresAtMs: optional(timeCodec),
+    }),
+  },
+  (result) => ("gapAt" in result ? "writtenAfterGap" : result.kind),
+);
+
+/** Appends `RequestTrace.recordBytes`, for the node that has admitted the request. */
+function withRecordBytes(
+  codec: Codec<OperationResult>,
+): Codec<OperationResult & { readonly recordBytes?: number }> {
+  return {
+    write: (writer, result) => {
+      codec.write(writer, result);
+      if (result.recordBytes !== undefined) writer.varint(result.recordBytes);
+    },
+    read: (reader) => {
+      const result = codec.read(reader);
+      return reader.remaining === 0 ? result : { ...result, recordBytes: reader.varint() };
+    },
+    maxBytes: (result) => codec.maxBytes(result) + 8,
+  };
+}
+
+// The casts allow optional fields to be absent: they are written as undefined or false.
+export const FORWARD = endpoint(
+  "forward",
+  withRing(messageCodec satisfies Pick<Codec<ForwardedMessage>, "read"> as Codec<ForwardedMessage>),
+  withRecordBytes(resultCodec satisfies Pick<Codec<OperationResult>, "read"> as Codec<OperationResult>),
+  "foreground",
+);

@@ -1,0 +1,102 @@
+import { toLatin1, compareBytes } from "../../codec/bytes.ts";
+import type { NodeId } from "../../node-id.ts";
+import { isRedisBucket } from "../../ring/ring.ts";
+import type { EncodedRecord } from "../../version/context.ts";
+import { toClientName } from "../../version/item-name.ts";
+import type { RequestError, BucketKey } from "../types.ts";
+import {
+  type CoordinatorDeps,
+  requestError,
+  memoryBudgetExceeded,
+  type RequestPlan,
+  traceRecordBytes,
+} from "./plan.ts";
+import { explainFailures } from "./quorum-failure.ts";
+import { WriteQuorumTracker } from "./quorum.ts";
+import type { ReadRepair } from "./read-repair.ts";
+import { type KeyQuery, readReplicas, type ReadRoundResult } from "./read-round.ts";
+
+/** The quorum read that all operations share. read-round.ts performs each of its rounds. */
+
+export type ReadDeps = CoordinatorDeps & { readonly readRepair: ReadRepair };
+
+interface Holder {
+  readonly node: NodeId;
+  /** The owners for which the node holds the record as a hint. Empty if it is the node's own replica. */
+  readonly hintFor: readonly NodeId[];
+}
+
+export type MergedRead =
+  | {
+      readonly kind: "merged";
+      /** Undefined if none of the replicas that were counted has the key. */
+      readonly found: EncodedRecord | undefined;
+      /** The nodes that returned exactly this record. The others lack part of it. */
+      readonly holders: readonly Holder[];
+      readonly ownersResponded: number;
+      /**
+       * The plan of the final round, which differs from the initial plan if the ring changed during the read.
+       */
+      readonly plan: RequestPlan;
+    }
+  | RequestError;
+
+/** Performs a quorum read with read repair. Used by gets, renewals and writes that must read first. */
+export async function readMerged(
+  request: KeyQuery,
+  initialPlan: RequestPlan,
+  deps: ReadDeps,
+): Promise<MergedRead> {
+  let plan = initialPlan;
+  let round = await readReplicas(request, plan, deps);
+  while (round.replanned !== undefined) {
+    plan = round.replanned;
+    round = await readReplicas(request, plan, deps);
+  }
+  if (round.isOverBudget) {
+    traceRecordBytes(plan, plan.reservation!.bytes);
+    return memoryBudgetExceeded;
+  }
+  if (!round.reached) {
+    const { r, pr } = plan.quorum;
+    return requestError(
+      "quorum_unreachable",
+      `read quorum not reached (r=${r}${pr === 0 ? "" : `, pr=${pr}`}). ${explainFailures(round.ownerFailures)}`,
+    );
+  }
+  deps.readRepair.repairStale(round, plan);
+  const { merged, ownersResponded } = round;
+  return { kind: "merged", found: merged?.record, holders: findHolders(round), ownersResponded, plan };
+}
+
+/**
+ * Whether W owners hold exactly the record that was read. Hints do not count, because their owner may have
+ * received a newer value since.
+ */
+export function isOnWriteQuorum(holders: readonly Holder[], { quorum, routes }: RequestPlan): boolean {
+  const tracker = new WriteQuorumTracker(quorum, routes.writeSets);
+  for (const { node, hintFor } of holders) if (hintFor.length === 0) tracker.recordAck(node);
+  return tracker.reached;
+}
+
+function findHolders({ responses, merged }: ReadRoundResult): Holder[] {
+  const holders: Holder[] = [];
+  for (const [node, response] of responses) {
+    if (
+      response.kind === "found" &&
+      merged !== undefined &&
+      compareBytes(response.digest, merged.digest) === 0
+    )
+      holders.push({ node, hintFor: response.hintFor });
+  }
+  return holders;
+}
+
+/**
+ * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
+ * earlier writers, which is known only for Redis databases: every client port sets it (node/server/service.ts).
+ */
+export function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, name: BucketKey): boolean {
+  if (ring.members.length <= n) return r + w > n;
+  return pr + pw > n && isRedisBucket(toLatin1(toClientName(name).bucket));
+}

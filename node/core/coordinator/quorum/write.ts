@@ -1,0 +1,99 @@
+import type { NodeId } from "../../node-id.ts";
+import type { RequestError } from "../types.ts";
+import type { DotAllocator } from "./dot-allocator.ts";
+import type { LargeWrites } from "./large-writes.ts";
+import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
+import { explainFailures } from "./quorum-failure.ts";
+import { WriteQuorumTracker } from "./quorum.ts";
+import type { ReadDeps } from "./read.ts";
+import { replicate, type ReplicationDeps } from "./replication.ts";
+import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
+
+/** The quorum write that all operations share. replication.ts sends the record to the other nodes. */
+
+export type WriteDeps = ReadDeps &
+  ReplicationDeps & { readonly dots: DotAllocator; readonly largeWrites: LargeWrites };
+
+/**
+ * Stores an already merged record locally and replicates it. If the ring changes in the meantime, it starts
+ * over with the new owners, and acknowledgments under the old ring do not count. A node that is an owner in
+ * both rings already has the record and simply acknowledges it again.
+ */
+export async function storeAndReplicate(
+  record: Uint8Array,
+  initialPlan: RequestPlan,
+  deps: ReplicationDeps,
+): Promise<WriteQuorumTracker> {
+  for (let plan = initialPlan; ;) {
+    const targets = selectReplicas(plan, deps);
+    const hintFor = findHintOwner(deps.self, targets, plan);
+    const { position } = plan;
+    const durable = deps.store.store({ position, record, hintFor: hintFor === undefined ? [] : [hintFor] });
+    const result = await replicate({ record, durable, targets, hintFor }, plan, deps);
+    if (result instanceof WriteQuorumTracker) return result;
+    plan = result;
+  }
+}
+
+export function writeQuorumError(
+  tracker: WriteQuorumTracker,
+  { quorum: { w, pw } }: RequestPlan,
+  context: Uint8Array,
+): RequestError {
+  return {
+    kind: "failed",
+    code: "quorum_unreachable",
+    message:
+      `write quorum not reached: ${tracker.ackedCount} of w=${w} ` +
+      `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged, so the write ` +
+      `may have been applied. ${explainFailures(tracker.ownerFailures)}`,
+    maybeApplied: true,
+    context,
+  };
+}
+
+/** The nodes that receive the write: the healthy owners, and fallback nodes for the others. */
+export function selectReplicas(
+  { routes, zoneOf }: RequestPlan,
+  { isHealthy }: ReplicationDeps,
+): QuorumMember[] {
+  return writeTargets(routes.writeSets, { zoneOf, isHealthy });
+}
+
+/** The owner for which this node stores the write as a hint, or undefined if this node is an owner itself. */
+export function findHintOwner(
+  self: NodeId,
+  targets: readonly QuorumMember[],
+  { routes: { writeOwners: owners }, unresponsive }: RequestPlan,
+): NodeId | undefined {
+  if (owners.includes(self)) return undefined;
+  const assignedOwner = targets.find(({ node }) => node === self)?.fallbackFor;
+  return assignedOwner ?? owners.find((owner) => unresponsive.has(owner)) ?? owners[0]!;
+}
+
+/**
+ * A write that would miss its start deadline in the queue is rejected immediately, so that its sender can
+ * fail over.
+ */
+export function checkDiskQueue(
+  { startDeadlineMs = Infinity }: RequestPlan,
+  deps: ReplicationDeps,
+): RequestError | undefined {
+  const maxAgeMs = Math.min(deps.settings.maxStoreQueueAgeMs, startDeadlineMs - deps.clock.monotonicMs());
+  return deps.store.oldestWriteAgeMs() > maxAgeMs ? diskOverloaded : undefined;
+}
+
+/**
+ * Returns an error if this node should not store a merged record now. That is sent to all replicas at once,
+ * after which a full disk could no longer be reported as a definite failure. A full disk still accepts removals.
+ */
+export function checkDisk(
+  addsData: boolean,
+  plan: RequestPlan,
+  deps: ReplicationDeps,
+): RequestError | undefined {
+  const error = addsData ? deps.store.writeError() : undefined;
+  return error?.code === "read_only" ? requestError(error.code, error.message) : checkDiskQueue(plan, deps);
+}
+
+const diskOverloaded = requestError("overloaded", "node overloaded: the disk write queue is too long; retry");
