@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_CONTENT_TYPE, MAX_KEY_BYTES } from "../../common/api/http.ts";
-import type { AppliedOperations } from "../core/coordinator/conditional/conditional-request.ts";
+import type { OperationOutcomes } from "../core/coordinator/conditional/conditional-request.ts";
 import {
   type ClientKeyOperation,
   type ConditionalWriteRequest,
@@ -33,7 +33,7 @@ import type { ScriptCache } from "./scripts/cache.ts";
 /** The parts of the node that the Redis listener uses. */
 export interface RedisBackend {
   readonly service: KeyValueService;
-  readonly conditionalWrite: (request: ConditionalWriteRequest) => Promise<AppliedOperations | RequestError>;
+  readonly conditionalWrite: (request: ConditionalWriteRequest) => Promise<OperationOutcomes | RequestError>;
   /** See `Quotas.check`. */
   readonly checkQuota: (bucket: Uint8Array) => RequestError | undefined;
   /** Undefined if scripts are turned off. */
@@ -221,7 +221,7 @@ export class Keyspace {
     key: Uint8Array,
     operations: readonly ClientKeyOperation[],
     isNonIdempotent: boolean,
-  ): Promise<AppliedOperations> {
+  ): Promise<OperationOutcomes> {
     if (!isStorable(key) && !operations.some(isScript)) {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }

@@ -110,7 +110,7 @@ export function updateDocument(document: AclDocument, rules: AccessRules, actor:
 }
 
 /** Commutative, associative and idempotent, so nodes converge in whatever order they exchange documents. */
-export function mergeDocuments(a: AclDocument, b: AclDocument): AclDocument {
+export function mergeAclDocuments(a: AclDocument, b: AclDocument): AclDocument {
   const isSeenBy = ({ vector }: AclDocument, { actor, counter }: Write<unknown>): boolean =>
     counter <= (vector[actor] ?? 0);
   const merge = <W extends Write<unknown>>(inA: readonly W[], inB: readonly W[]): readonly W[] =>

@@ -13,7 +13,7 @@ import {
   encodeDocument,
   findConflicts,
   isEqual,
-  mergeDocuments,
+  mergeAclDocuments,
   resolveRules,
   updateDocument,
   validateDocument,
@@ -216,7 +216,7 @@ export class AclReplicator {
   /** Merges a document into the active one, and returns the version of the result. */
   #merge(document: AclDocument): AccessVersion {
     const before = this.#active?.document ?? EMPTY_ACL;
-    const merged = mergeDocuments(before, document);
+    const merged = mergeAclDocuments(before, document);
     this.#rememberHash(computeAccessVersion(document, this.#deps.hash).hash);
     if (this.#active !== undefined && isEqual(merged.vector, before.vector)) return this.#active.version;
     const earlier = new Set(findConflicts(before));

@@ -12,7 +12,7 @@ import {
   type DocumentOperation,
   documentOperationCodec,
   type DocumentVersion,
-  type Execution,
+  type UpdateExecution,
   writeDocument,
 } from "../version/document-update.ts";
 import { type DocumentView, type History, readDocument } from "../version/document.ts";
@@ -289,7 +289,7 @@ function shouldCompact(record: KeyRecord, plan: RequestPlan, deps: WriteDeps): b
 function applyUpdate(
   record: KeyRecord,
   update: Update,
-  batch: Omit<UpdateRead, "record"> & Pick<Execution, "nowMs" | "modifiedMs">,
+  batch: Omit<UpdateRead, "record"> & Pick<UpdateExecution, "nowMs" | "modifiedMs">,
   { dots, settings }: WriteDeps,
 ): KeyRecord | RequestError {
   const { requestHash, mode, isRetry } = update;

@@ -227,7 +227,7 @@ export type RingEvent =
       readonly peerId: string;
     }
   /**
-   * This node proposed an epoch (reconfig/proposer.ts). `changeId` is empty if it is not part of a ring
+   * This node proposed an epoch (reconfig/epoch-proposer.ts). `changeId` is empty if it is not part of a ring
    * change.
    */
   | {

@@ -1,5 +1,5 @@
 import type { NodeId } from "../node-id.ts";
-import type { GcCandidateRow, SurveyedKeys, WatchMark } from "../version/gc.ts";
+import type { GcCandidateRow, SurveyedKeys, TrackingMark } from "../version/gc.ts";
 import type { IdentityStore } from "./database.ts";
 import type { CacheableStore, MerkleStore, ReadError, RowDigest, StoreResult } from "./replica-store.ts";
 import type { PageQuery, PageRead, RangeQuery } from "./scan.ts";
@@ -148,13 +148,13 @@ export interface TombstoneGcStore {
   collectableRows(query: CollectableQuery): Promise<CollectableRead>;
   /**
    * Checks for each candidate that neither data.db nor hints.db holds any other version of its key. The
-   * result reflects all writes submitted earlier and only durable state. The writer watches the rows from
+   * result reflects all writes submitted earlier and only durable state. The writer tracks the rows from
    * then on.
    */
   checkCandidates(request: GcCheckRequest): Promise<GcCheckResult>;
   /**
    * Reports which keys data.db and hints.db have held in these partitions since the mark. Without a mark, the
-   * writer starts to watch the partitions. The result reflects all writes submitted earlier.
+   * writer starts to track the partitions. The result reflects all writes submitted earlier.
    */
   surveyPartitions(request: SurveyRequest): Promise<SurveyResult>;
   /**
@@ -222,9 +222,9 @@ export type CollectableRead =
 export interface GcCheckRequest {
   readonly rows: readonly GcCandidateRow[];
   /**
-   * The mark from the first check. If set, a row is covered only if it has been watched and unmodified since.
+   * The mark from the first check. If set, a row is covered only if it has been tracked and unmodified since.
    */
-  readonly since: WatchMark | undefined;
+  readonly since: TrackingMark | undefined;
 }
 
 export type GcCheckResult =
@@ -232,7 +232,7 @@ export type GcCheckResult =
       readonly status: "checked";
       /** One entry per row, in request order. */
       readonly covered: readonly boolean[];
-      readonly mark: WatchMark;
+      readonly mark: TrackingMark;
     }
   | ReadError;
 
@@ -240,12 +240,12 @@ export interface SurveyRequest {
   readonly partitions: readonly number[];
   /** The number of partitions of the ring. */
   readonly partitionCount: number;
-  readonly since: WatchMark | undefined;
+  readonly since: TrackingMark | undefined;
 }
 
 /** `mark` is the writer's current one, so its `writerId` shows whether the writer has restarted. */
 export type SurveyResult =
-  { readonly status: "surveyed"; readonly keys: SurveyedKeys; readonly mark: WatchMark } | ReadError;
+  { readonly status: "surveyed"; readonly keys: SurveyedKeys; readonly mark: TrackingMark } | ReadError;
 
 export type PurgeResult =
   | {

@@ -14,7 +14,7 @@ import {
   votersOf,
 } from "../ring/ring.ts";
 import { type ChangeError, planChange } from "./plan.ts";
-import type { Decision, EpochProposer } from "./proposer.ts";
+import type { EpochDecision, EpochProposer } from "./epoch-proposer.ts";
 import type { ServingRing } from "./ring-state.ts";
 import { type Step, type StepErrorCode, applyStep } from "./transitions.ts";
 
@@ -221,7 +221,7 @@ function checkForStaleData(ring: Ring, id: NodeId, node: ReportedNode): string |
         "few seconds.";
 }
 
-function toChangeResult(decision: Decision, subject: string): ChangeResult {
+function toChangeResult(decision: EpochDecision, subject: string): ChangeResult {
   switch (decision.kind) {
     case "decided":
       return { kind: "decided", decided: toDecidedRing(decision.ring) };

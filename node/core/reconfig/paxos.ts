@@ -5,32 +5,32 @@ import { stepBetween } from "./transitions.ts";
 /**
  * Single-decree Paxos (Lamport, "Paxos Made Simple", 2001), with one instance per ring epoch. This module has
  * the acceptor and proposer state machines and does no I/O: ring-store.ts persists the acceptor state, and
- * proposer.ts sends the messages.
+ * epoch-proposer.ts sends the messages.
  */
 
 /**
  * A Paxos proposal number. Ballots are totally ordered and unique to a node. A node never reuses one, because
  * it persists a ballot before sending it.
  */
-export interface Ballot {
+export interface EpochBallot {
   /** Starts at 1. */
   readonly round: number;
   readonly node: NodeId;
 }
 
 /** Negative if `a` is lower. */
-export function compareBallots(a: Ballot, b: Ballot): number {
+export function compareEpochBallots(a: EpochBallot, b: EpochBallot): number {
   return a.round - b.round || (a.node < b.node ? -1 : a.node > b.node ? 1 : 0);
 }
 
 /** Returns this node's ballot for the round after the highest one seen. */
-function ballotAbove(highestSeen: Ballot | undefined, node: NodeId): Ballot {
+function ballotAbove(highestSeen: EpochBallot | undefined, node: NodeId): EpochBallot {
   return { round: (highestSeen?.round ?? 0) + 1, node };
 }
 
-function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | undefined {
+function higherBallot(a: EpochBallot | undefined, b: EpochBallot | undefined): EpochBallot | undefined {
   if (a === undefined || b === undefined) return a ?? b;
-  return compareBallots(a, b) < 0 ? b : a;
+  return compareEpochBallots(a, b) < 0 ? b : a;
 }
 
 /**
@@ -42,11 +42,11 @@ type BaseRing = RingVersion & { readonly digest: string };
 export type PaxosMessage = PaxosRequest | PaxosResponse;
 
 export type PaxosRequest =
-  | { readonly kind: "prepare"; readonly base: BaseRing; readonly ballot: Ballot }
+  | { readonly kind: "prepare"; readonly base: BaseRing; readonly ballot: EpochBallot }
   | {
       readonly kind: "accept";
       readonly base: BaseRing;
-      readonly ballot: Ballot;
+      readonly ballot: EpochBallot;
       readonly value: RingWithDigest;
     };
 
@@ -55,25 +55,30 @@ export type PaxosResponse =
   | {
       readonly kind: "promised";
       readonly base: BaseRing;
-      readonly ballot: Ballot;
+      readonly ballot: EpochBallot;
       readonly accepted: Acceptance | undefined;
     }
-  | { readonly kind: "accepted"; readonly base: BaseRing; readonly ballot: Ballot }
+  | { readonly kind: "accepted"; readonly base: BaseRing; readonly ballot: EpochBallot }
   /** The acceptor has promised a higher ballot. */
   | {
       readonly kind: "preempted";
       readonly base: BaseRing;
-      readonly ballot: Ballot;
-      readonly promised: Ballot;
+      readonly ballot: EpochBallot;
+      readonly promised: EpochBallot;
     }
   /** The acceptor does not vote in this instance. `reason` is for the proposer's log. */
-  | { readonly kind: "abstained"; readonly base: BaseRing; readonly ballot: Ballot; readonly reason: string }
+  | {
+      readonly kind: "abstained";
+      readonly base: BaseRing;
+      readonly ballot: EpochBallot;
+      readonly reason: string;
+    }
   /** A later ring has already been decided. */
   | { readonly kind: "decided"; readonly ring: RingWithDigest };
 
 /** A vote. Of all accepted values, the one with the highest ballot may already have been decided. */
 export interface Acceptance {
-  readonly ballot: Ballot;
+  readonly ballot: EpochBallot;
   readonly value: RingWithDigest;
 }
 
@@ -103,7 +108,7 @@ export interface AcceptorState {
   /** The ID of this node's ring store (`RingMember` in ring/ring.ts). */
   readonly store: string;
   /** For epoch e + 1, no lower ballot gets a vote. This node's own ballots never exceed it. */
-  readonly promised: Ballot | undefined;
+  readonly promised: EpochBallot | undefined;
   readonly accepted: Acceptance | undefined;
   /**
    * A higher-generation ring that this node has accepted as a survivor but not activated (force-recover.ts).
@@ -130,7 +135,7 @@ export function handlePaxosRequest(
   const reason = reasonToAbstain(acceptor, message, self);
   if (reason !== undefined) return unchanged({ kind: "abstained", base, ballot, reason });
   const { promised, accepted } = acceptor;
-  if (promised !== undefined && compareBallots(ballot, promised) < 0)
+  if (promised !== undefined && compareEpochBallots(ballot, promised) < 0)
     return unchanged({ kind: "preempted", base, ballot, promised });
   if (message.kind === "prepare") {
     return { next: withPromise(acceptor, ballot), response: { kind: "promised", base, ballot, accepted } };
@@ -160,9 +165,9 @@ function reasonToAbstain(
 /**
  * Returns the same object if the promise already exists, so that a duplicate message causes no disk write.
  */
-function withPromise(acceptor: AcceptorState, ballot: Ballot): AcceptorState {
+function withPromise(acceptor: AcceptorState, ballot: EpochBallot): AcceptorState {
   const { promised } = acceptor;
-  return promised !== undefined && compareBallots(promised, ballot) === 0
+  return promised !== undefined && compareEpochBallots(promised, ballot) === 0
     ? acceptor
     : { ...acceptor, promised: ballot };
 }
@@ -173,12 +178,12 @@ function withPromise(acceptor: AcceptorState, ballot: Ballot): AcceptorState {
  */
 export function allocateBallot(
   acceptor: AcceptorState,
-  highestSeen: Ballot | undefined,
+  highestSeen: EpochBallot | undefined,
   self: NodeId,
-): { next: AcceptorState; ballot: Ballot } {
+): { next: AcceptorState; ballot: EpochBallot } {
   const { promised } = acceptor;
   const highest =
-    promised === undefined || (highestSeen !== undefined && compareBallots(highestSeen, promised) > 0)
+    promised === undefined || (highestSeen !== undefined && compareEpochBallots(highestSeen, promised) > 0)
       ? highestSeen
       : promised;
   const ballot = ballotAbove(highest, self);
@@ -212,7 +217,7 @@ export function applyDecided(acceptor: AcceptorState, ring: RingWithDigest): Acc
  * that value, and its client receives it instead of the requested one.
  *
  * If a proposer fails, it or any other member can complete the instance later. Dueling proposers can preempt
- * each other indefinitely, so proposer.ts waits for a random time before each retry.
+ * each other indefinitely, so epoch-proposer.ts waits for a random time before each retry.
  */
 export class Proposal {
   /** The ring whose successor is being decided. */
@@ -221,8 +226,8 @@ export class Proposal {
   readonly #base: BaseRing;
   readonly #proposed: RingWithDigest;
   readonly #voters: readonly NodeId[];
-  #ballot: Ballot | undefined;
-  #highestSeen: Ballot | undefined;
+  #ballot: EpochBallot | undefined;
+  #highestSeen: EpochBallot | undefined;
   /** Undefined during the prepare phase. */
   #value: RingWithDigest | undefined;
   readonly #promises = new Map<NodeId, Acceptance | undefined>();
@@ -287,7 +292,7 @@ export class Proposal {
     const ballot = this.#ballot;
     if (ballot === undefined || !this.#voters.includes(from) || !sameBase(response.base, this.#base))
       return undefined;
-    if (compareBallots(response.ballot, ballot) !== 0) return undefined;
+    if (compareEpochBallots(response.ballot, ballot) !== 0) return undefined;
     switch (response.kind) {
       case "promised":
         this.#promises.set(from, response.accepted);
@@ -346,7 +351,8 @@ export class Proposal {
     let highest: Acceptance | undefined;
     for (const accepted of this.#promises.values()) {
       if (accepted === undefined) continue;
-      if (highest === undefined || compareBallots(accepted.ballot, highest.ballot) > 0) highest = accepted;
+      if (highest === undefined || compareEpochBallots(accepted.ballot, highest.ballot) > 0)
+        highest = accepted;
     }
     return highest?.value;
   }

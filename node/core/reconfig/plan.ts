@@ -181,7 +181,7 @@ function findDuplicate(ids: readonly NodeId[]): NodeId | undefined {
  */
 export interface ChangePreview {
   /** One entry per new replica, in partition order. */
-  readonly transfers: readonly Transfer[];
+  readonly transfers: readonly PlannedTransfer[];
   readonly minReplicasMoved: number;
   /** The partitions that change owner, and the lower bound for any plan with these loads. */
   readonly ownersMoved: number;
@@ -192,7 +192,7 @@ export interface ChangePreview {
   readonly bytesMoved: number | undefined;
 }
 
-export interface Transfer {
+export interface PlannedTransfer {
   readonly partition: number;
   /** The node whose replica is replaced, or undefined if the partition gains an additional replica. */
   readonly from: NodeId | undefined;
@@ -239,7 +239,7 @@ export function previewChange(
   };
 }
 
-function findTransfers(before: PreferenceList, after: PreferenceList): Transfer[] {
+function findTransfers(before: PreferenceList, after: PreferenceList): PlannedTransfer[] {
   const lost = before.owners.filter((id) => !after.owners.includes(id));
   const gained = after.owners.filter((id) => !before.owners.includes(id));
   return gained.map((to, index) => ({ partition: before.partition, from: lost[index], to }));

@@ -12,7 +12,7 @@ import {
   type SubmittedSettings,
 } from "./changes.ts";
 import { ForcedRecovery } from "./force-recover.ts";
-import { type Decision, EpochProposer } from "./proposer.ts";
+import { type EpochDecision, EpochProposer } from "./epoch-proposer.ts";
 import type { RingManager } from "./ring-manager.ts";
 import type { ServingRing } from "./ring-state.ts";
 import type { Step } from "./transitions.ts";
@@ -76,7 +76,7 @@ export class RingChanges {
   }
 
   /** Proposes this step as the successor of the active ring. Never rejects. */
-  propose(step: Step): Promise<Decision> {
+  propose(step: Step): Promise<EpochDecision> {
     return this.#proposer.propose(step);
   }
 

@@ -2,14 +2,14 @@ import { bool, list, literal, oneOf, optional, struct, text, type TypeOf, varint
 import { MAX_PARTITIONS } from "../ring/ring.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import type { NodeSettings } from "../settings.ts";
-import { gcCandidateRowCodec, gcEpochCodec, surveyedKeysCodec, watchMarkCodec } from "../version/gc.ts";
+import { gcCandidateRowCodec, gcEpochCodec, surveyedKeysCodec, trackingMarkCodec } from "../version/gc.ts";
 
 /**
  * The tombstone GC protocol, which decides which records can be purged (version/gc.ts). A tombstone must stay
  * while an older version of its key exists: in a row, in a hint, or in flight, which means in a message or in
  * the memory of a request. The first owner of a partition runs a round:
  *
- * 1. It has the owners of each candidate _check_ that they hold nothing older. They start to watch its row.
+ * 1. It has the owners of each candidate _check_ that they hold nothing older. They start to track its row.
  * 2. It _surveys_ all members. Each starts to collect the keys that it holds, or comes to hold, in those of the
  *    round's partitions that it does not own. These are hints and misplaced rows, and usually there are none.
  * 3. It waits for the grace period.
@@ -17,17 +17,17 @@ import { gcCandidateRowCodec, gcEpochCodec, surveyedKeysCodec, watchMarkCodec } 
  *    stalled since step 2, it waits that much longer and repeats this step.
  * 5. It has the owners check that the rows are unchanged since step 1, and then purge them.
  *
- * Why nothing older is left: from the end of step 2 to the start of step 4, every member has watched every
+ * Why nothing older is left: from the end of step 2 to the start of step 4, every member has tracked every
  * remaining key, so no row anywhere has held an older version. One that was in flight at the beginning of that
  * time arrives or is dropped within the grace period, provided that the nodes that handle it are running. A
  * stall holds it up by no more than its length, so the sum of all members' stalls bounds the delay on any path.
- * Had it arrived, a watch would have seen it. Nothing is left to send it from.
+ * Had it arrived, a tracker would have seen it. Nothing is left to send it from.
  *
  * Only the owners get the candidates, so a key costs the same in a cluster of any size. The other members are
  * needed because a fallback node may hold a hint with the value that a tombstone deletes, and they cost four
  * small requests per round.
  *
- * Watches are kept in memory, so a round is aborted if a member restarts. It is also aborted if the ring is
+ * Trackers are kept in memory, so a round is aborted if a member restarts. It is also aborted if the ring is
  * changing, or if a member is down, has a different ring or has lost data.
  *
  * This is based on Garage's tombstone collection, which has a gap for partitions that are moving. Checking
@@ -59,13 +59,13 @@ export const gcRequestCodec = oneOf(
     check: struct({
       kind: literal("check"),
       ring: ringDigestCodec,
-      since: optional(watchMarkCodec),
+      since: optional(trackingMarkCodec),
       rows: gcRowsCodec,
     }),
     survey: struct({
       kind: literal("survey"),
       ring: ringDigestCodec,
-      since: optional(watchMarkCodec),
+      since: optional(trackingMarkCodec),
       partitions: list(varint, MAX_PARTITIONS),
     }),
     purge: struct({ kind: literal("purge"), rows: gcRowsCodec }),
@@ -80,13 +80,13 @@ export const gcResponseCodec = oneOf(
   {
     check: struct({
       status: literal("check"),
-      mark: watchMarkCodec,
+      mark: trackingMarkCodec,
       // Per row, in order: true if no row, hint or queued write has anything else for that key.
       covered: list(bool, MAX_GC_BATCH_ROWS),
     }),
     survey: struct({
       status: literal("survey"),
-      mark: watchMarkCodec,
+      mark: trackingMarkCodec,
       // The grace period that the member requires, and the total of its stalls since it started.
       graceMs: varint,
       stalledMs: varint,

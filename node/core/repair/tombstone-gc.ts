@@ -12,8 +12,8 @@ import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { leafLowerBound } from "../storage/merkle/leaves.ts";
 import { WRITE_TIMEOUT_MS } from "../storage/timeouts.ts";
-import { MAX_WATCHED_ROWS, tagOf } from "../storage/writer/row-watch.ts";
-import { type GcCandidateRow, gcCandidateRowCodec, type WatchMark } from "../version/gc.ts";
+import { MAX_TRACKED_ROWS, tagOf } from "../storage/writer/row-tracker.ts";
+import { type GcCandidateRow, gcCandidateRowCodec, type TrackingMark } from "../version/gc.ts";
 import {
   type GcRequest,
   type GcResponse,
@@ -161,7 +161,7 @@ const RETRY_MS = 500;
 interface Group {
   /** Encoded, because a decoded row takes about ten times as much memory. */
   readonly rows: Uint8Array;
-  readonly marks: ReadonlyMap<NodeId, WatchMark>;
+  readonly marks: ReadonlyMap<NodeId, TrackingMark>;
 }
 
 type ResponseTo<K extends GcRequest["kind"]> = Extract<GcResponse, { status: K }>;
@@ -227,8 +227,8 @@ class Round {
 
   /** Step 1. */
   async #checkCandidates(scan: CollectableScan): Promise<Group[]> {
-    // All members may be running a round, and the rows of each are watched by N owners.
-    const maxRows = MAX_WATCHED_ROWS / this.#ring.parameters.replicas;
+    // All members may be running a round, and the rows of each are tracked by N owners.
+    const maxRows = MAX_TRACKED_ROWS / this.#ring.parameters.replicas;
     const groups: Group[] = [];
     let bytes = 0;
     do {
@@ -345,7 +345,7 @@ class Round {
       rows: byOwner.get(id)!,
     }));
     const covered = new Set(rows);
-    const marks = new Map<NodeId, WatchMark>();
+    const marks = new Map<NodeId, TrackingMark>();
     for (const [id, response] of responses) {
       marks.set(id, response.mark);
       for (const [i, row] of byOwner.get(id)!.entries())
@@ -435,7 +435,7 @@ const MAX_REQUESTS_PER_MEMBER = 2;
 const REJECTED = { status: "rejected" } as const;
 
 /**
- * Handles GC requests, including this node's own. Its only state between them is in the writer's watches. It
+ * Handles GC requests, including this node's own. Its only state between them is in the writer's `RowTracker`. It
  * limits concurrent requests and rejects the excess.
  */
 class GcServer {

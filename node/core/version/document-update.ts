@@ -64,7 +64,7 @@ export type DocumentSettings = Pick<
   "maxDocumentBytes" | "maxLoggedRequests" | "documentIdleMs"
 >;
 
-export interface Execution {
+export interface UpdateExecution {
   /**
    * Must be new, and may continue an actor only if the cells were read from a record that covers that actor's
    * latest dot (`DotAllocator`). Otherwise a counter cell could be continued from an outdated total.
@@ -87,7 +87,7 @@ export interface ChangedCells extends Pick<DocumentView, "cells" | "markers"> {
 }
 
 /** What the operations of one request change in place. */
-interface Draft extends Execution {
+interface Draft extends UpdateExecution {
   /** Sorted and live. */
   readonly cells: Cell[];
   readonly markers: Counter[];
@@ -106,7 +106,7 @@ interface Draft extends Execution {
 export function applyDocumentOperations(
   found: Cells,
   operations: readonly DocumentOperation[],
-  execution: Execution,
+  execution: UpdateExecution,
   limitFactor = 1,
 ): ChangedCells | DocumentError {
   const { maxDocumentBytes } = execution.settings;
@@ -453,7 +453,11 @@ export interface DocumentVersion extends DocumentView {
 }
 
 /** Returns the record with these cells, and one new head in place of all that it had. */
-export function writeDocument(record: KeyRecord, version: DocumentVersion, execution: Execution): KeyRecord {
+export function writeDocument(
+  record: KeyRecord,
+  version: DocumentVersion,
+  execution: UpdateExecution,
+): KeyRecord {
   const { request, history, ended } = version;
   const { dot, nowMs, modifiedMs, settings } = execution;
   const cells = [
@@ -508,7 +512,7 @@ function headLifetime(
  * A marker goes at three quarters of `documentIdleMs`. Its actor has stopped continuing the cell at one half, so by
  * default a concurrent increment has six hours to arrive. The limits of the document ignore markers, so they have their own.
  */
-function recentMarkers(markers: readonly Counter[], { nowMs, settings }: Execution): Counter[] {
+function recentMarkers(markers: readonly Counter[], { nowMs, settings }: UpdateExecution): Counter[] {
   let pathLength = 0;
   return markers
     .filter((marker) => !isCanceled(marker) && marker.modifiedMs > nowMs - 0.75 * settings.documentIdleMs)

@@ -17,7 +17,7 @@ import {
   type ChangePreview,
   planChange,
   previewChange,
-  type Transfer,
+  type PlannedTransfer,
 } from "../../core/reconfig/plan.ts";
 import type { RingChanges } from "../../core/reconfig/reconfig.ts";
 import { type Blocker, countReplicasMoved } from "../../core/reconfig/transitions.ts";
@@ -117,7 +117,7 @@ function describePlan({
   known: ReadonlyMap<NodeId, PeerDescription>;
 }): RingPlan {
   const zones = new Map([...ring.members, ...plan.members].map(({ id, zone }) => [id, zone]));
-  const incomingBytes = (id: NodeId, transfers: readonly Transfer[]): number | null =>
+  const incomingBytes = (id: NodeId, transfers: readonly PlannedTransfer[]): number | null =>
     bytes === undefined
       ? null
       : transfers.reduce((sum, { to, partition }) => (to === id ? sum + bytes[partition]! : sum), 0);

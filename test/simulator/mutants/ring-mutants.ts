@@ -116,9 +116,9 @@ export const RING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/reconfig/paxos.ts",
-        search: "if (promised !== undefined && compareBallots(ballot, promised) < 0)",
+        search: "if (promised !== undefined && compareEpochBallots(ballot, promised) < 0)",
         replace:
-          'if (promised !== undefined && message.kind === "prepare" && compareBallots(ballot, promised) < 0)',
+          'if (promised !== undefined && message.kind === "prepare" && compareEpochBallots(ballot, promised) < 0)',
       },
     ],
   },

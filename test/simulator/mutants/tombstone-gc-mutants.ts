@@ -23,19 +23,19 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     needs: RACES,
     edits: [
       {
-        file: "node/core/storage/writer/row-watch.ts",
+        file: "node/core/storage/writer/row-tracker.ts",
         search: "    this.#collect(partitionOf(position, this.#partitionCount), position);\n",
         replace: "",
       },
       {
-        file: "node/core/storage/writer/row-watch.ts",
+        file: "node/core/storage/writer/row-tracker.ts",
         search: "const rows = listRows(limit);",
         replace: "const rows = since === undefined ? listRows(limit) : [];",
       },
     ],
   },
   {
-    name: "gc_trusts_lost_watch",
+    name: "gc_trusts_lost_tracking",
     breaks: "a GC round assumes that a node that has restarted has held no hints",
     needs: RACES,
     edits: [

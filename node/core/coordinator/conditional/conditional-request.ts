@@ -107,10 +107,10 @@ export interface Decision {
   /** False if another attempt of the request could still have a different result. */
   readonly isFinal: boolean;
   /** An error means that no attempt has changed anything. */
-  readonly result: ReadResult | WriteResult | AppliedOperations | FoundValue;
+  readonly result: ReadResult | WriteResult | OperationOutcomes | FoundValue;
 }
 
-export interface AppliedOperations {
+export interface OperationOutcomes {
   readonly kind: "applied";
   /** The cluster time at which all operations were applied. */
   readonly nowMs: number;
@@ -380,7 +380,7 @@ class KeyVersions {
   #applyOperations(
     operations: readonly KeyOperation[],
     found: VisibleSibling | undefined,
-  ): AppliedOperations | FoundValue {
+  ): OperationOutcomes | FoundValue {
     const { nowMs } = this.#round;
     const { maxDocumentBytes } = this.#deps.settings;
     const state = this.#parse(found);
@@ -401,7 +401,7 @@ class KeyVersions {
   }
 
   /** Writes what operations have made of the value `found`. */
-  #adopt({ state, outcomes, applied }: Execution, found: VisibleSibling | undefined): AppliedOperations {
+  #adopt({ state, outcomes, applied }: Execution, found: VisibleSibling | undefined): OperationOutcomes {
     if (applied.length > 0) {
       const { lifetime } = state;
       const expiry = lifetime?.expiresAtMs === Infinity ? undefined : lifetime;
@@ -496,7 +496,7 @@ const MAX_LONG_RESULTS_BYTES = 64 * 1024;
 /** The result of a put, a delete or a single operation other than a script is never longer. */
 const MAX_SHORT_RESULT_BYTES = 256;
 
-function fitsInLog(result: AppliedOperations): boolean {
+function fitsInLog(result: OperationOutcomes): boolean {
   const allowedBytes = result.outcomes.reduce(
     (sum, { reply }) => sum + (reply === undefined ? MAX_LOGGED_OUTCOME_BYTES : MAX_LOGGED_SCRIPT_BYTES),
     0,
@@ -576,7 +576,7 @@ export const commandCodec: Codec<Command> = oneOf(
   ({ kind }) => kind,
 );
 
-export const appliedCodec: Codec<AppliedOperations> = struct({
+export const appliedCodec: Codec<OperationOutcomes> = struct({
   kind: literal("applied"),
   nowMs: varint,
   outcomes: list(outcomeCodec, Infinity),

@@ -36,7 +36,7 @@ export function intersect(first: readonly number[], second: readonly number[]): 
 }
 
 /** A record's version metadata, without its values. */
-export interface Versions {
+export interface VersionSummary {
   readonly vectorClock: VectorClock;
   /** In any order. */
   readonly siblings: readonly Pick<Sibling, "dot" | "lifetime">[];
@@ -53,7 +53,7 @@ export type Direction = "pull" | "push" | "both";
  * - "both": otherwise. This includes records with the same versions, whose bytes can differ in fields that
  *   only one side knows.
  */
-export function chooseDirection(ours: Versions, theirs: Versions): Direction {
+export function chooseDirection(ours: VersionSummary, theirs: VersionSummary): Direction {
   const localSubsumes = subsumes(ours, theirs);
   const remoteSubsumes = subsumes(theirs, ours);
   if (localSubsumes === remoteSubsumes) return "both";
@@ -61,7 +61,7 @@ export function chooseDirection(ours: Versions, theirs: Versions): Direction {
 }
 
 /** Whether merging `other` into `record` would change nothing. */
-function subsumes(record: Versions, other: Versions): boolean {
+function subsumes(record: VersionSummary, other: VersionSummary): boolean {
   if (!includes(record.vectorClock, other.vectorClock)) return false;
   if (compareConsensus(record.consensus, other.consensus) < 0) return false;
   if ((record.consensus?.retainUntilMs ?? 0) < (other.consensus?.retainUntilMs ?? 0)) return false;

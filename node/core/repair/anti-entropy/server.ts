@@ -9,7 +9,7 @@ import type { Endpoint } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { summarize } from "../../version/consensus.ts";
-import { partitionOfLeaf, sharedPartitions, type Versions } from "./diff.ts";
+import { partitionOfLeaf, sharedPartitions, type VersionSummary } from "./diff.ts";
 import {
   type ExchangeResponse,
   type RequestKind,
@@ -242,7 +242,7 @@ export class ExchangeServer {
     for (const position of read.corrupt) this.#deps.onCorrupt(position);
     const indexOf = indexIn(positions);
     const corrupt = read.corrupt.map(indexOf);
-    const found: (Versions & { readonly index: number })[] = [];
+    const found: (VersionSummary & { readonly index: number })[] = [];
     for (const { position, record } of read.rows) {
       const versions = decodeVersions(record);
       if (versions === undefined) corrupt.push(indexOf(position));
@@ -273,7 +273,7 @@ export class ExchangeServer {
 }
 
 /** Extracts a record's version metadata, or returns undefined if the record cannot be decoded. */
-export function decodeVersions(bytes: Uint8Array): Versions | undefined {
+export function decodeVersions(bytes: Uint8Array): VersionSummary | undefined {
   try {
     const { vectorClock, siblings, consensus } = decodeRecord(bytes);
     return {

@@ -9,7 +9,7 @@ import { ROWS_PER_CHUNK, stepTimer } from "../../scheduling.ts";
  * cache, and suits only a few leaves. File order reads each page once, but has to pass over all partitions.
  */
 
-export interface ReadDeps {
+export interface ListingDeps {
   readonly data: Database;
   readonly hash: Digester;
   readonly clock: Pick<Clock, "monotonicMs">;
@@ -22,7 +22,7 @@ export interface ReadDeps {
 export function listByPosition(
   ranges: readonly { readonly after: Uint8Array; readonly before: Uint8Array }[],
   maxRows: number,
-  { data, clock }: ReadDeps,
+  { data, clock }: ListingDeps,
 ): { rows: RowDigest[]; next: Uint8Array | undefined } {
   const isOver = stepTimer(clock);
   const rows: RowDigest[] = [];
@@ -43,7 +43,7 @@ export function listByPosition(
 export function listInFileOrder(
   { afterId, maxRows }: FileQuery,
   isWanted: (row: RowDigest) => boolean,
-  { data, clock }: ReadDeps,
+  { data, clock }: ListingDeps,
 ): FileCursor & { rows: FileRow[] } {
   const isOver = stepTimer(clock);
   const lastId = data.lastRowId();

@@ -23,7 +23,7 @@ import { leafLowerBound } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import type { BulkResponses, ReaderRequest } from "../messages.ts";
 import { hasValidDigest, isPartial, verifiedDigest } from "../rows.ts";
-import { listByPosition, listInFileOrder, type ReadDeps } from "./listing.ts";
+import { listByPosition, listInFileOrder, type ListingDeps } from "./listing.ts";
 import { verifyFileRows, verifyRows } from "./verify.ts";
 
 type MerkleRequest = Exclude<ReaderRequest, { kind: "gets" | "hints" | "page" | "range" }>;
@@ -33,7 +33,7 @@ type MerkleResponse = BulkResponses[MerkleRequest["kind"]];
  * Serves one request from anti-entropy, the scrub or tombstone GC. Must be called in a transaction, so that
  * the tree and the rows are read from the same snapshot.
  */
-export function handleMerkleRequest(request: MerkleRequest, deps: ReadDeps): MerkleResponse {
+export function handleMerkleRequest(request: MerkleRequest, deps: ListingDeps): MerkleResponse {
   const { data } = deps;
   switch (request.kind) {
     case "roots":
@@ -71,7 +71,7 @@ function readRoots(partitions: number, data: Database): RootsRead {
   return { status: "read", partitions: clamped };
 }
 
-function readRows({ leaves, after, maxRows }: LeafRowsQuery, deps: ReadDeps): LeafRowsRead {
+function readRows({ leaves, after, maxRows }: LeafRowsQuery, deps: ListingDeps): LeafRowsRead {
   const ranges = coalesceLeaves(leaves).map(({ first, end }) => {
     const start = leafLowerBound(first);
     const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
@@ -80,13 +80,16 @@ function readRows({ leaves, after, maxRows }: LeafRowsQuery, deps: ReadDeps): Le
   return { status: "read", ...listByPosition(ranges, maxRows, deps) };
 }
 
-function readFileRows({ partitions, partitionCount, ...query }: FileRowsQuery, deps: ReadDeps): FileRowsRead {
+function readFileRows(
+  { partitions, partitionCount, ...query }: FileRowsQuery,
+  deps: ListingDeps,
+): FileRowsRead {
   const wanted = new Set(partitions);
   const isWanted = ({ position }: RowDigest): boolean => wanted.has(partitionOf(position, partitionCount));
   return { status: "read", ...listInFileOrder(query, isWanted, deps) };
 }
 
-function readDigests(positions: readonly Uint8Array[], { data, clock }: ReadDeps): DigestsRead {
+function readDigests(positions: readonly Uint8Array[], { data, clock }: ListingDeps): DigestsRead {
   const isOver = stepTimer(clock);
   const digests: (Uint8Array | undefined)[] = [];
   for (const position of positions) {
@@ -107,7 +110,7 @@ function coalesceLeaves(leaves: readonly number[]): { first: number; end: number
   return ranges;
 }
 
-function readRecords({ positions, maxBytes }: RecordsQuery, { data, hash, clock }: ReadDeps): RecordsRead {
+function readRecords({ positions, maxBytes }: RecordsQuery, { data, hash, clock }: ListingDeps): RecordsRead {
   const isOver = stepTimer(clock);
   const rows: RecordRow[] = [];
   const corrupt: Uint8Array[] = [];
@@ -134,7 +137,7 @@ const BYTES_PER_STEP = 4 * 1024 * 1024;
 /** Reads the GC candidates in a range. Corrupt rows are skipped and left to the scrub. */
 function readCollectableRows(
   { after, before, maxRows, expiredBeforeMs }: CollectableQuery,
-  { data, hash, clock }: ReadDeps,
+  { data, hash, clock }: ListingDeps,
 ): CollectableRead {
   const isOver = stepTimer(clock);
   const positions = data.expiry.gcCandidates(after, before, maxRows + 1);

@@ -98,7 +98,7 @@ export class ReplicaReader {
 
   #handleBulk(request: Exclude<ReaderRequest, { kind: "gets" }>): BulkResponses[BulkKind] {
     if (request.kind === "hints") return readHints(request.query, this.#deps, this.#deps);
-    if (request.kind === "page") return readPage(request.query, this.#deps, this.#deps);
+    if (request.kind === "page") return readLocalPage(request.query, this.#deps, this.#deps);
     if (request.kind === "range") return this.#readRange(request.query);
     return handleMerkleRequest(request, this.#deps);
   }
@@ -322,7 +322,7 @@ const POSITIONS_PER_READ = 256;
  * size, because gets may be waiting for this thread. It always reads at least one row, so every scan makes
  * progress.
  */
-export function readPage(
+export function readLocalPage(
   query: PageQuery,
   tables: Tables,
   { hash, clock }: Pick<ReplicaReaderDeps, "hash" | "clock">,

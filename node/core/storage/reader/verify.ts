@@ -17,7 +17,7 @@ import { TreeReader } from "../merkle/tree.ts";
 import { hasValidDigest, itemIndexKey } from "../rows.ts";
 import { isAtWrongPosition, expectedPosition } from "../writer/batch.ts";
 import { expiryMinutes } from "../writer/gc.ts";
-import { listByPosition, listInFileOrder, type ReadDeps } from "./listing.ts";
+import { listByPosition, listInFileOrder, type ListingDeps } from "./listing.ts";
 
 /**
  * Performs one step of the scrub. It verifies rows against their digests, leaves against their rows, blocks
@@ -27,7 +27,7 @@ import { listByPosition, listInFileOrder, type ReadDeps } from "./listing.ts";
  * A leaf is verified by the step that passes its end, so each pass verifies every leaf once regardless of
  * step size.
  */
-export function verifyRows({ after, maxRows }: VerifyQuery, deps: ReadDeps): VerifyRead {
+export function verifyRows({ after, maxRows }: VerifyQuery, deps: ListingDeps): VerifyRead {
   const { data } = deps;
   const [from, end] = [after ?? leafLowerBound(0), leafLowerBound(LEAF_COUNT)];
   const listed = listByPosition([{ after: from, before: end }], maxRows, deps);
@@ -51,7 +51,7 @@ export function verifyRows({ after, maxRows }: VerifyQuery, deps: ReadDeps): Ver
 }
 
 /** Verifies rows in file order: against their digests, and that the indexes list them. */
-export function verifyFileRows(query: FileQuery, deps: ReadDeps): VerifyFileRead {
+export function verifyFileRows(query: FileQuery, deps: ListingDeps): VerifyFileRead {
   const { rows, nextId, lastId } = listInFileOrder(query, () => true, deps);
   const indexCheck = new IndexCheck(deps.data);
   const { rowsChecked, corrupt, misplaced } = checkRecords(rows, indexCheck, deps);
@@ -73,7 +73,7 @@ const ROWS_PER_READ = 1_024;
 function checkRecords(
   rows: readonly RowDigest[],
   indexCheck: IndexCheck,
-  { data, hash, clock }: ReadDeps,
+  { data, hash, clock }: ListingDeps,
 ): { rowsChecked: number; corrupt: Uint8Array[]; misplaced: number[] } {
   const isOver = stepTimer(clock);
   const corrupt: Uint8Array[] = [];

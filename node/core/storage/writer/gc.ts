@@ -13,7 +13,7 @@ import { leafLowerBound } from "../merkle/leaves.ts";
 import { gcCheckResultCodec, purgeResultCodec, surveyResultCodec, sweepResultCodec } from "../messages.ts";
 import { type CheckedRow, isMarker, itemIndexKey, sameKey } from "../rows.ts";
 import type { BatchTable } from "./batch.ts";
-import type { RowWatch } from "./row-watch.ts";
+import type { RowTracker } from "./row-tracker.ts";
 
 /**
  * The writer's side of garbage collection: the commands of tombstone GC, and the expiry index with its
@@ -29,7 +29,7 @@ export interface GcDeps {
   readonly hints: BatchTable;
   /** Verifies a row, and reports it if it is corrupt. */
   readonly check: (table: BatchTable, row: StoredRow | undefined) => CheckedRow;
-  readonly watch: RowWatch;
+  readonly tracker: RowTracker;
   readonly expiry: ExpiryIndex;
   readonly hash: Digester;
   readonly clock: Clock;
@@ -44,27 +44,31 @@ function* withinStep<T>(rows: readonly T[], clock: Clock): Generator<T, void, un
   }
 }
 
-/** Runs one check of a GC round. Returns the encoded result, with the mark from which the rows are watched. */
+/** Runs one check of a GC round. Returns the encoded result, with the mark from which the rows are tracked. */
 export function checkCandidates({ rows, since }: GcCheckRequest, deps: GcDeps): Uint8Array {
-  const { watch } = deps;
+  const { tracker } = deps;
   const covered = Array.from(
     withinStep(rows, deps.clock),
     (row) =>
-      (since === undefined || watch.isUnchangedSince(row.position, since)) && subsumesLocalCopies(row, deps),
+      (since === undefined || tracker.isUnchangedSince(row.position, since)) &&
+      subsumesLocalCopies(row, deps),
   );
   const positions = rows.slice(0, covered.length).map(({ position }) => position);
-  return encode(gcCheckResultCodec, { covered, mark: since ?? watch.begin(positions) });
+  return encode(gcCheckResultCodec, { covered, mark: since ?? tracker.begin(positions) });
 }
 
 /** Runs one survey of a GC round, for as many of the partitions as there is time. Returns the encoded result. */
-export function surveyPartitions(request: SurveyRequest, { watch, data, hints, clock }: GcDeps): Uint8Array {
+export function surveyPartitions(
+  request: SurveyRequest,
+  { tracker, data, hints, clock }: GcDeps,
+): Uint8Array {
   const startOf = (partition: number) => leafLowerBound((partition * LEAF_COUNT) / request.partitionCount);
   const keys = Array.from(withinStep(request.partitions, clock), (partition) =>
-    watch.survey(partition, request, (limit) =>
+    tracker.survey(partition, request, (limit) =>
       [data, hints].flatMap((table) => table.positions(startOf(partition), startOf(partition + 1), limit)),
     ),
   );
-  return encode(surveyResultCodec, { keys, mark: watch.mark() });
+  return encode(surveyResultCodec, { keys, mark: tracker.mark() });
 }
 
 /** Purges or prunes the rows that a GC round found collectable. Returns the encoded counts. */
@@ -72,7 +76,7 @@ export function purgeRows(rows: readonly GcCandidateRow[], deps: GcDeps): Uint8A
   const totals = { rowsRead: 0, dropped: 0, pruned: 0 };
   for (const row of withinStep(rows, deps.clock)) {
     totals.rowsRead += 1;
-    deps.watch.release(row.position);
+    deps.tracker.release(row.position);
     const { dropped, pruned } = purgeRow(row, deps);
     totals.dropped += dropped;
     totals.pruned += pruned;

@@ -6,7 +6,7 @@ import {
   EMPTY_ACL,
   encodeDocument,
   findConflicts,
-  mergeDocuments,
+  mergeAclDocuments,
   resolveRules,
   updateDocument,
 } from "../../../../../node/core/auth/acl-document.ts";
@@ -111,7 +111,7 @@ describe("ACL document", () => {
       const [a, b] = [one, other].map((updates, i) =>
         updates.reduce((document, rules) => updateDocument(document, rules, actor(i + 1)), base),
       );
-      const merged = mergeDocuments(a!, b!);
+      const merged = mergeAclDocuments(a!, b!);
       expect(resolveRules(merged)).to.deep.equal(expected);
       expect(findConflicts(merged)).to.have.length(isConflict ? 1 : 0);
     });
@@ -135,14 +135,14 @@ describe("ACL document", () => {
         const nodes: AclDocument[] = [EMPTY_ACL, EMPTY_ACL, EMPTY_ACL];
         for (const [i, step] of history) {
           if (typeof step === "number") {
-            nodes[i] = mergeDocuments(nodes[i]!, nodes[step]!);
+            nodes[i] = mergeAclDocuments(nodes[i]!, nodes[step]!);
           } else {
             nodes[i] = decodeDocument(encodeDocument(updateDocument(nodes[i]!, step, actor(i))));
             expect(resolveRules(nodes[i])).to.deep.equal(step);
           }
         }
         const mergeAll = (order: number[]): string =>
-          JSON.stringify(order.map((i) => nodes[i]!).reduce(mergeDocuments));
+          JSON.stringify(order.map((i) => nodes[i]!).reduce(mergeAclDocuments));
         expect([mergeAll([2, 1, 0]), mergeAll([1, 2, 0, 1])]).to.deep.equal(
           Array(2).fill(mergeAll([0, 1, 2])),
         );

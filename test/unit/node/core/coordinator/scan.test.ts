@@ -9,7 +9,7 @@ import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-st
 import type { PageRow } from "../../../../../node/core/ports/scan.ts";
 import { positionOf as positionOfKey } from "../../../../../node/core/ring/ring.ts";
 import { PAGE } from "../../../../../node/core/rpc/replica-endpoints.ts";
-import { readPage } from "../../../../../node/core/storage/reader/reader.ts";
+import { readLocalPage } from "../../../../../node/core/storage/reader/reader.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { merge } from "../../../../../node/core/version/record.ts";
@@ -97,8 +97,12 @@ class PageHarness extends CoordinatorHarness {
     } else await this.ack(sent);
   }
 
-  #list(node: NodeId, query: Parameters<typeof readPage>[0]) {
-    return readPage(query, { data: this.disks.get(node)!, hints: new MemoryDatabase() }, { hash, clock });
+  #list(node: NodeId, query: Parameters<typeof readLocalPage>[0]) {
+    return readLocalPage(
+      query,
+      { data: this.disks.get(node)!, hints: new MemoryDatabase() },
+      { hash, clock },
+    );
   }
 
   #found(node: NodeId, position: Uint8Array) {

@@ -30,7 +30,7 @@ describe("randomized Paxos schedules", () => {
   const mutants: Readonly<Record<string, Mutation>> = {
     "an acceptor ignores its promise": {
       file: "reconfig/paxos",
-      search: "promised !== undefined && compareBallots(ballot, promised) < 0",
+      search: "promised !== undefined && compareEpochBallots(ballot, promised) < 0",
       replace: "false",
     },
     "a promise omits the accepted value": {
@@ -45,8 +45,8 @@ describe("randomized Paxos schedules", () => {
     },
     "a proposer adopts the value of the lowest ballot": {
       file: "reconfig/paxos",
-      search: "compareBallots(accepted.ballot, highest.ballot) > 0",
-      replace: "compareBallots(accepted.ballot, highest.ballot) < 0",
+      search: "compareEpochBallots(accepted.ballot, highest.ballot) > 0",
+      replace: "compareEpochBallots(accepted.ballot, highest.ballot) < 0",
     },
     "a majority is one vote too small": {
       file: "reconfig/paxos",
@@ -55,7 +55,7 @@ describe("randomized Paxos schedules", () => {
     },
     "a response to an earlier ballot counts": {
       file: "reconfig/paxos",
-      search: "compareBallots(response.ballot, ballot) !== 0",
+      search: "compareEpochBallots(response.ballot, ballot) !== 0",
       replace: "false",
     },
     "a member that has lost its ring store votes": {

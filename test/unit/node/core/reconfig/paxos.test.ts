@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import {
   handlePaxosRequest,
-  type Ballot,
+  type EpochBallot,
   type AcceptorState,
   baseRingOf,
   type PaxosMessage,
@@ -20,16 +20,16 @@ const withDigest = (ring: Ring): RingWithDigest => ({ ring, digest: ringDigest(r
 const stable = makeRing({ members: makeMembers(3), partitions: 8 });
 const epochs = applyChange(stable, join(member(3)));
 const [self, other] = [nodeId(0), nodeId(1)];
-const ballot = (round: number, node = other): Ballot => ({ round, node });
+const ballot = (round: number, node = other): EpochBallot => ({ round, node });
 const stateFor = (ring: Ring, n = 0): AcceptorState => ({
   active: withDigest(ring),
   store: ringStoreId(self, n),
   promised: undefined,
   accepted: undefined,
 });
-const prepare = (ring: Ring, by: Ballot) =>
+const prepare = (ring: Ring, by: EpochBallot) =>
   ({ kind: "prepare", base: baseRingOf(withDigest(ring)), ballot: by }) satisfies PaxosMessage;
-const accept = (ring: Ring, by: Ballot, next: Ring = epochs.transfer) =>
+const accept = (ring: Ring, by: EpochBallot, next: Ring = epochs.transfer) =>
   ({
     kind: "accept",
     base: baseRingOf(withDigest(ring)),

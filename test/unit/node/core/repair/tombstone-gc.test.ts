@@ -7,7 +7,7 @@ import {
 import { RowGroups } from "../../../../../node/core/repair/tombstone-gc.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
-import { MAX_PARTITION_TAGS } from "../../../../../node/core/storage/writer/row-watch.ts";
+import { MAX_PARTITION_TAGS } from "../../../../../node/core/storage/writer/row-tracker.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";

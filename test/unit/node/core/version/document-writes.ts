@@ -7,7 +7,7 @@ import {
   applyDocumentOperations,
   compactCounters,
   type DocumentOperation,
-  type Execution,
+  type UpdateExecution,
   writeDocument,
 } from "../../../../../node/core/version/document-update.ts";
 import { type DocumentView, readDocument } from "../../../../../node/core/version/document.ts";
@@ -51,7 +51,7 @@ export interface Options {
   readonly startsOver?: boolean;
 }
 
-export function executionOn(record: KeyRecord, { node = 1, nowMs = 1 }: Options): Execution {
+export function executionOn(record: KeyRecord, { node = 1, nowMs = 1 }: Options): UpdateExecution {
   const actor = parseActorId(`${String(node).padStart(16, "0")}#1`);
   const dot = { actor, n: maxCounter(record.vectorClock, actor) + 1 };
   return { dot, nowMs, modifiedMs: Math.max(nowMs, newestTimestamp(record) + 1), settings: defaultSettings };

@@ -10,7 +10,7 @@ import {
   leafGroups,
   partitionOfLeaf,
   sharedPartitions,
-  type Versions,
+  type VersionSummary,
 } from "../../../../../../node/core/repair/anti-entropy/diff.ts";
 import { preferenceLists, type RingView } from "../../../../../../node/core/ring/preference-list.ts";
 import { encodeRecord } from "../../../../../../node/core/version/codec.ts";
@@ -53,7 +53,7 @@ describe("replica diff", () => {
 
   it("detects a renewal that only one replica has, even if that replica is behind", () => {
     const actor = parseActorId("00000000000000aa#1");
-    const makeVersions = (counters: number, expiresAtMs: number): Versions => {
+    const makeVersions = (counters: number, expiresAtMs: number): VersionSummary => {
       const lifetime = { expiresAtMs, renewableUntilMs: 99, retainUntilMs: expiresAtMs };
       const siblings = Array.from({ length: counters }, (_, i) => ({ dot: { actor, n: i + 1 }, lifetime }));
       return {
@@ -90,7 +90,7 @@ describe("replica diff", () => {
   });
 });
 
-function versions({ vectorClock, siblings }: KeyRecord): Versions {
+function versions({ vectorClock, siblings }: KeyRecord): VersionSummary {
   return { vectorClock, siblings, consensus: undefined };
 }
 

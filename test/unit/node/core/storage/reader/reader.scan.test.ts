@@ -3,7 +3,7 @@ import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts"
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import type { PageQuery } from "../../../../../../node/core/ports/scan.ts";
 import { endOfShard, positionOf } from "../../../../../../node/core/ring/ring.ts";
-import { readPage } from "../../../../../../node/core/storage/reader/reader.ts";
+import { readLocalPage } from "../../../../../../node/core/storage/reader/reader.ts";
 import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
@@ -33,7 +33,7 @@ function rowOf(
   return result.row!;
 }
 
-describe("readPage", () => {
+describe("readLocalPage", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
   let nowMs: number;
@@ -55,7 +55,7 @@ describe("readPage", () => {
       maxRows: 99,
       maxBytes: 1e6,
     };
-    const result = readPage({ ...defaults, ...query }, { data, hints }, { hash, clock });
+    const result = readLocalPage({ ...defaults, ...query }, { data, hints }, { hash, clock });
     if (result.status === "failed") throw new Error(result.message);
     return { ...result, keys: result.rows.map(({ key }) => text(key)) };
   }

@@ -8,7 +8,7 @@ import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/
 import {
   toGcCandidate,
   type GcCandidateRow,
-  type WatchMark,
+  type TrackingMark,
 } from "../../../../../../node/core/version/gc.ts";
 import { renewRecord } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
@@ -50,7 +50,7 @@ describe("tombstone GC in the writer", () => {
     await harness.run();
   }
 
-  async function check(rows: readonly GcCandidateRow[], since?: WatchMark): Promise<readonly boolean[]> {
+  async function check(rows: readonly GcCandidateRow[], since?: TrackingMark): Promise<readonly boolean[]> {
     return coveredOf(await harness.until(harness.store.checkCandidates({ rows, since })));
   }
 
@@ -59,15 +59,15 @@ describe("tombstone GC in the writer", () => {
     return result.covered;
   }
 
-  async function beginWatch(rows: readonly GcCandidateRow[]): Promise<WatchMark> {
+  async function beginTracking(rows: readonly GcCandidateRow[]): Promise<TrackingMark> {
     const result = await harness.until(harness.store.checkCandidates({ rows, since: undefined }));
     if (result.status === "failed") throw new Error(result.message);
     return result.mark;
   }
 
-  it("stops watching a purged row on a member that does not store it", async () => {
+  it("stops tracking a purged row on a member that does not store it", async () => {
     const row = { ...(await putAndDelete("a")).row, ...keyNamed("absent") };
-    const mark = await beginWatch([row]);
+    const mark = await beginTracking([row]);
     expect(await check([row], mark)).to.deep.equal([true]);
     await harness.until(harness.store.purge([row]));
     expect(await check([row], mark)).to.deep.equal([false]);
@@ -119,16 +119,16 @@ describe("tombstone GC in the writer", () => {
   it("fails the second check for a row that was written after the first, even if that write is gone again", async () => {
     const { row, value } = await putAndDelete("a");
     const { row: other } = await putAndDelete("b");
-    const mark = await beginWatch([row, other]);
+    const mark = await beginTracking([row, other]);
     expect(await check([row, other], mark)).to.deep.equal([true, true]);
     await storeHint("a", value);
     hints.loseRow(row.position);
     expect(await check([row, other], mark)).to.deep.equal([false, true]);
   });
 
-  it("accepts a watch mark only from the current process", async () => {
+  it("accepts a tracking mark only from the current process", async () => {
     const { row } = await putAndDelete("a");
-    const mark = await beginWatch([row]);
+    const mark = await beginTracking([row]);
     harness = new StoreHarness({ data, hints });
     expect(await check([row], mark)).to.deep.equal([false]);
   });

@@ -26,7 +26,7 @@ interface EpochProposerDeps extends Runtime {
   readonly activate: (ring: RingWithDigest, from: NodeId) => Promise<RingResult>;
 }
 
-export type Decision =
+export type EpochDecision =
   /** The proposed step was decided. */
   | { readonly kind: "decided"; readonly ring: RingWithDigest }
   /** A different ring was decided and is now active. The client must review it before retrying. */
@@ -41,7 +41,7 @@ export type Decision =
    */
   | { readonly kind: "consensus_timeout"; readonly message: string; readonly maybeApplied: boolean };
 
-type ProposalResult = Exclude<Decision, { kind: "failed" }>;
+type ProposalResult = Exclude<EpochDecision, { kind: "failed" }>;
 
 const RESPONSE_TIMEOUT_MS = 1_000;
 const MIN_BACKOFF_MS = 50;
@@ -56,7 +56,10 @@ export class EpochProposer {
   }
 
   /** Never rejects. May exceed `timeoutMs` by slightly more than one ballot. */
-  async propose(step: Step, timeoutMs = PROPOSAL_TIMEOUT_MS * this.#deps.timeoutScale): Promise<Decision> {
+  async propose(
+    step: Step,
+    timeoutMs = PROPOSAL_TIMEOUT_MS * this.#deps.timeoutScale,
+  ): Promise<EpochDecision> {
     const { self, hash, serving } = this.#deps;
     const active = serving();
     if (active === undefined) return { kind: "ineligible", message: `${nodeName(self)} has no ring` };

@@ -1,31 +1,31 @@
 import type { SurveyRequest } from "../../ports/node-store.ts";
 import { partitionOf } from "../../ring/ring.ts";
-import type { WatchMark } from "../../version/gc.ts";
+import type { TrackingMark } from "../../version/gc.ts";
 
 /**
  * Detects writes to the rows that a GC round has checked. An old version that is in flight during the first
  * check could reach a row, be sent on from there, and be gone again before the second. A row must
  * therefore not only be covered in both checks, but also unmodified in between.
  *
- * Invariant: `isUnchangedSince(position, mark)` is true only if the position has been watched since the mark
+ * Invariant: `isUnchangedSince(position, mark)` is true only if the position has been tracked since the mark
  * and has had no write in either database, committed or not. The state is kept only in memory, so after a
  * restart, or if its entry was evicted, a row counts as changed.
  *
- * A node watches all its rows that are collected in one grace period, so the table must be compact.
+ * A node tracks all its rows that are collected in one grace period, so the table must be compact.
  * It is set-associative, like a CPU cache: the position, which is a hash, selects a set and provides a 32-bit
- * tag. An entry is a tag and the time since which it has been watched. A write removes the entry, so two
+ * tag. An entry is a tag and the time since which it has been tracked. A write removes the entry, so two
  * positions with the same set and tag can only make each other count as changed.
  *
- * A node does not learn the candidates of the partitions that it does not own. It watches such a partition as a
+ * A node does not learn the candidates of the partitions that it does not own. It tracks such a partition as a
  * whole, by collecting the tags of the few rows that it has or gets there.
  */
-export class RowWatch {
+export class RowTracker {
   readonly #generateWriterId: () => string;
   #writerId: string | undefined;
   #at = 0;
   /** By the last byte of the position, and allocated on first use. 16 MiB in total. */
   readonly #shards = new Map<number, Shard>();
-  /** Oldest first. A watch outlasts its round, until it is started again or evicted. */
+  /** Oldest first. Tracking outlasts its round, until it is started again or evicted. */
   readonly #partitions = new Map<number, { readonly since: number; readonly tags: Set<number> }>();
   #tagCount = 0;
   #partitionCount = 1;
@@ -34,8 +34,8 @@ export class RowWatch {
     this.#generateWriterId = generateWriterId;
   }
 
-  /** Starts watching these positions. A full set evicts its oldest entry, such as one of an aborted round. */
-  begin(positions: readonly Uint8Array[]): WatchMark {
+  /** Starts tracking these positions. A full set evicts its oldest entry, such as one of an aborted round. */
+  begin(positions: readonly Uint8Array[]): TrackingMark {
     this.#at += 1;
     for (const position of positions) {
       const shard = this.#shards.get(position[15]!) ?? this.#allocate(position[15]!);
@@ -51,7 +51,7 @@ export class RowWatch {
 
   /**
    * Returns the tags of all rows that a partition has had since the mark, or undefined if that is not known.
-   * Without a mark, it starts to watch the partition, which ends any earlier watch on it.
+   * Without a mark, it starts to track the partition, which ends any earlier tracking of it.
    * @param listRows returns the positions of the present rows, or at least `limit` of them. They are listed every
    * time, because the repair of an index can reveal a row without writing it.
    */
@@ -60,29 +60,29 @@ export class RowWatch {
     { partitionCount, since }: Pick<SurveyRequest, "partitionCount" | "since">,
     listRows: (limit: number) => Uint8Array[],
   ): number[] | undefined {
-    if (partitionCount !== this.#partitionCount) this.#endWatches();
+    if (partitionCount !== this.#partitionCount) this.#untrackAll();
     this.#partitionCount = partitionCount;
     if (since === undefined) {
-      this.#endWatch(partition);
+      this.#untrack(partition);
       this.#partitions.set(partition, { since: ++this.#at, tags: new Set() });
     }
     // The list omits corrupt index entries, so one that was cut off can be shorter than the limit.
     const limit = 2 * MAX_PARTITION_TAGS;
     const rows = listRows(limit);
-    if (rows.length >= MAX_PARTITION_TAGS) this.#endWatch(partition);
+    if (rows.length >= MAX_PARTITION_TAGS) this.#untrack(partition);
     for (const position of rows) this.#collect(partition, position);
-    const watched = this.#partitions.get(partition);
-    if (watched === undefined || since === undefined) return undefined;
-    return since.writerId === this.#writerId && watched.since <= since.at ? [...watched.tags] : undefined;
+    const tracked = this.#partitions.get(partition);
+    if (tracked === undefined || since === undefined) return undefined;
+    return since.writerId === this.#writerId && tracked.since <= since.at ? [...tracked.tags] : undefined;
   }
 
   /** The present time. */
-  mark(): WatchMark {
+  mark(): TrackingMark {
     this.#writerId ??= this.#generateWriterId();
     return { writerId: this.#writerId, at: this.#at };
   }
 
-  isUnchangedSince(position: Uint8Array, { writerId, at }: WatchMark): boolean {
+  isUnchangedSince(position: Uint8Array, { writerId, at }: TrackingMark): boolean {
     const shard = this.#shards.get(position[15]!);
     if (shard === undefined || writerId !== this.#writerId) return false;
     const entry = findEntry(shard, position);
@@ -100,21 +100,21 @@ export class RowWatch {
     if (tags === undefined || tags.has(tagOf(position))) return;
     tags.add(tagOf(position));
     this.#tagCount += 1;
-    if (tags.size >= MAX_PARTITION_TAGS) this.#endWatch(partition);
-    while (this.#tagCount > MAX_TAGS) this.#endWatch(this.#partitions.keys().next().value!);
+    if (tags.size >= MAX_PARTITION_TAGS) this.#untrack(partition);
+    while (this.#tagCount > MAX_TAGS) this.#untrack(this.#partitions.keys().next().value!);
   }
 
-  #endWatch(partition: number): void {
+  #untrack(partition: number): void {
     this.#tagCount -= this.#partitions.get(partition)?.tags.size ?? 0;
     this.#partitions.delete(partition);
   }
 
-  #endWatches(): void {
+  #untrackAll(): void {
     this.#partitions.clear();
     this.#tagCount = 0;
   }
 
-  /** Stops watching a row. Call this when its round has finished. */
+  /** Stops tracking a row. Call this when its round has finished. */
   release(position: Uint8Array): void {
     const shard = this.#shards.get(position[15]!);
     if (shard === undefined) return;
@@ -125,7 +125,7 @@ export class RowWatch {
   /** Treats all rows as changed. Call this when rows may have changed without a write. */
   clear(): void {
     this.#shards.clear();
-    this.#endWatches();
+    this.#untrackAll();
   }
 
   #allocate(index: number): Shard {
@@ -150,8 +150,8 @@ const FREE = 0;
 const WAYS = 16;
 const SETS_PER_SHARD = 512;
 
-/** How many rows a node may watch at once. At this load, about 1% of them are evicted. */
-export const MAX_WATCHED_ROWS = 0.7 * 256 * SETS_PER_SHARD * WAYS;
+/** How many rows a node may track at once. At this load, about 1% of them are evicted. */
+export const MAX_TRACKED_ROWS = 0.7 * 256 * SETS_PER_SHARD * WAYS;
 
 function findEntry({ tags, since }: Shard, position: Uint8Array): number | undefined {
   const first = firstEntryOfSet(position);
