@@ -146,7 +146,7 @@ export class Quotas {
       const step = await store.countUsage(
         isStarted ? undefined : { buckets, partitions, nowMs: Math.floor(clusterTimeMs()) },
       );
-      if (step.status === "failed") {
+      if (step.kind === "failed") {
         await sleep(REFRESH_INTERVAL_MS, timers);
         continue;
       }

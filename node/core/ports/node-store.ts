@@ -81,7 +81,7 @@ export interface HintBatchLimits {
 
 export type HintBatch =
   | {
-      readonly status: "read";
+      readonly kind: "read";
       readonly hints: readonly PendingHint[];
       /**
        * Corrupt rows, and indexed positions that have no row. Pass them to `repairHint` instead of delivering
@@ -187,7 +187,7 @@ export interface SweepRequest {
 
 export type SweepResult =
   | {
-      readonly status: "swept";
+      readonly kind: "swept";
       /** The positions of the rows deleted from data.db. */
       readonly removed: readonly Uint8Array[];
       /** Those of the rows whose log of conditional requests was emptied. */
@@ -209,7 +209,7 @@ export interface CollectableQuery {
 
 export type CollectableRead =
   | {
-      readonly status: "read";
+      readonly kind: "read";
       /** In ascending order of position. */
       readonly rows: readonly GcCandidateRow[];
       /** The total size of the records that were read. */
@@ -229,7 +229,7 @@ export interface GcCheckRequest {
 
 export type GcCheckResult =
   | {
-      readonly status: "checked";
+      readonly kind: "checked";
       /** One entry per row, in request order. */
       readonly covered: readonly boolean[];
       readonly mark: TrackingMark;
@@ -245,11 +245,11 @@ export interface SurveyRequest {
 
 /** `mark` is the writer's current one, so its `writerId` shows whether the writer has restarted. */
 export type SurveyResult =
-  { readonly status: "surveyed"; readonly keys: SurveyedKeys; readonly mark: TrackingMark } | ReadError;
+  { readonly kind: "surveyed"; readonly keys: SurveyedKeys; readonly mark: TrackingMark } | ReadError;
 
 export type PurgeResult =
   | {
-      readonly status: "purged";
+      readonly kind: "purged";
       /** The number of tombstones deleted from data.db, plus the hints for them deleted from hints.db. */
       readonly dropped: number;
       /** The number of rows in data.db whose vector clock was pruned. */

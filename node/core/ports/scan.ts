@@ -7,13 +7,13 @@ import {
   md5,
   oneOf,
   optional,
-  messageText,
   struct,
   type TypeOf,
   varint,
 } from "../codec/codec.ts";
 import { endOfShard, partitionOf, positionOf } from "../ring/ring.ts";
 import { ITEM_BUCKET } from "../version/item-name.ts";
+import { readErrorCodec } from "./replica-store.ts";
 import type { Digester } from "./runtime.ts";
 
 /**
@@ -91,7 +91,7 @@ export type PageRow = TypeOf<typeof rowCodec>;
 export const pageReadCodec = oneOf(
   {
     read: struct({
-      status: literal("read"),
+      kind: literal("read"),
       // In the order of the query. A scan includes deleted and expired records.
       rows: list(rowCodec, Infinity),
       // If the result is truncated, the position or stored key up to which it is complete.
@@ -99,8 +99,8 @@ export const pageReadCodec = oneOf(
       // The positions of the rows that failed verification.
       corrupt: list(md5, Infinity),
     }),
-    failed: struct({ status: literal("failed"), message: messageText }),
+    failed: readErrorCodec,
   },
-  ({ status }) => status,
+  ({ kind }) => kind,
 );
 export type PageRead = TypeOf<typeof pageReadCodec>;

@@ -42,7 +42,7 @@ export interface UsageStore {
    * Runs one short step of a count of data.db. Once that is done, it replaces the previous count.
    * @param start begins a new count, or ends all measuring if it has no buckets; undefined continues the current one
    */
-  countUsage(start: UsageCount | undefined): Promise<{ status: "counted"; isDone: boolean } | ReadError>;
+  countUsage(start: UsageCount | undefined): Promise<{ kind: "counted"; isDone: boolean } | ReadError>;
   /**
    * The current usage in the given partitions. Reads no rows. A read-only node reports nothing, because it
    * misses writes and deletes.

@@ -65,7 +65,7 @@ export class ExpirySweeper {
       const expiredBeforeMs = this.#currentCutoffMs();
       const result = await store.sweep({ expiredBeforeMs, maxRows: ROWS_PER_SWEEP });
       // After a storage error, the sweep is retried in the next minute.
-      if (result.status === "failed") return;
+      if (result.kind === "failed") return;
       this.#expiredBeforeMs = expiredBeforeMs;
       ({ isDone } = result);
       if (result.removed.length > 0) observer.event({ kind: "rows_expired", rows: result.removed.length });

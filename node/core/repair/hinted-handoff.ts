@@ -99,7 +99,7 @@ interface Round {
   readonly waitingFor: Set<NodeId>;
 }
 
-type HintsRead = Extract<HintBatch, { status: "read" }>;
+type HintsRead = Extract<HintBatch, { kind: "read" }>;
 
 export class HintedHandoff {
   readonly #deps: HintedHandoffDeps;
@@ -188,7 +188,7 @@ export class HintedHandoff {
       const startMs = this.#deps.clock.monotonicMs();
       const limits = { rows: settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
       const batch = await store.hintsFor({ owner, after: state.after, limits });
-      if (batch.status === "failed") return this.#onRoundInterrupted(owner, state, round);
+      if (batch.kind === "failed") return this.#onRoundInterrupted(owner, state, round);
       await this.#repairHints(batch.corruptHints, owner);
       if (state.after === undefined) await this.#checkIndex(owner, state, batch);
       if (state.after === undefined) state.displacedSoFar = false;
@@ -220,7 +220,7 @@ export class HintedHandoff {
   async #repairUnreadable(): Promise<void> {
     const limits = { rows: this.#deps.settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
     const batch = await this.#deps.store.hintsFor({ owner: NO_OWNER, after: undefined, limits });
-    if (batch.status === "read") await this.#repairHints(batch.corruptHints, NO_OWNER);
+    if (batch.kind === "read") await this.#repairHints(batch.corruptHints, NO_OWNER);
   }
 
   /**

@@ -465,14 +465,16 @@ class GcServer {
     switch (request.kind) {
       case "check": {
         const result = await store.checkCandidates(request);
-        return result.status === "failed" ? REJECTED : { ...result, status: "check" };
+        if (result.kind === "failed") return REJECTED;
+        return { status: "check", covered: result.covered, mark: result.mark };
       }
       case "survey": {
         const partitionCount = ring.current()!.parameters.partitions;
         const result = await store.surveyPartitions({ ...request, partitionCount });
-        if (result.status === "failed") return REJECTED;
+        if (result.kind === "failed") return REJECTED;
         const graceMs = Math.ceil(tombstoneGcGraceMs(settings));
-        return { ...result, status: "survey", graceMs, stalledMs: Math.ceil(this.#deps.stalledMs()) };
+        const { keys, mark } = result;
+        return { status: "survey", keys, mark, graceMs, stalledMs: Math.ceil(this.#deps.stalledMs()) };
       }
       case "advance": {
         const reachedBefore = await this.#deps.advanceEpoch(request.clock);
@@ -480,7 +482,7 @@ class GcServer {
       }
       case "purge": {
         const result = await this.#deps.purge(request.rows);
-        if (result.status === "failed") return REJECTED;
+        if (result.kind === "failed") return REJECTED;
         observer.event({ kind: "tombstones_purged", dropped: result.dropped, pruned: result.pruned });
         return { status: "purge" };
       }
@@ -527,7 +529,7 @@ class CollectableScan {
       const range = this.#ranges[0]!;
       const query = { ...range, maxRows: ROWS_PER_STEP, expiredBeforeMs: this.#expiredBeforeMs };
       const read = await store.collectableRows(query);
-      if (read.status === "failed") {
+      if (read.kind === "failed") {
         this.#ranges.length = 0;
         break;
       }

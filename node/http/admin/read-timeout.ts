@@ -1,4 +1,4 @@
-import type { ReadError } from "../../core/ports/replica-store.ts";
+import { readError, type ReadError } from "../../core/ports/replica-store.ts";
 import type { Timers } from "../../core/ports/runtime.ts";
 import { withTimeout } from "../../core/scheduling.ts";
 
@@ -13,8 +13,6 @@ export function withReadTimeout<T>(
   { timers, timeoutScale }: { readonly timers: Pick<Timers, "after">; readonly timeoutScale: number },
 ): Promise<T | ReadError> {
   const timeoutMs = READ_TIMEOUT_MS * timeoutScale;
-  return withTimeout(read, timeoutMs, timers, {
-    status: "failed",
-    message: `storage read timed out after ${timeoutMs / 1_000} s: check whether this node's disk is hung, then retry`,
-  } as const);
+  const message = `storage read timed out after ${timeoutMs / 1_000} s: check whether this node's disk is hung, then retry`;
+  return withTimeout(read, timeoutMs, timers, readError(message));
 }

@@ -97,7 +97,7 @@ export class RingAdmin {
   async #partitionBytes(partitions: number): Promise<number[] | undefined> {
     const { store, storage } = this.#deps;
     const read = await withReadTimeout(store.partitionRoots(partitions), this.#deps);
-    return read.status === "read" ? partitionBytes(read.partitions, storage()) : undefined;
+    return read.kind === "read" ? partitionBytes(read.partitions, storage()) : undefined;
   }
 }
 

@@ -35,7 +35,7 @@ export class CachedDigestChecker {
     };
     store.verifyRows = async (query) => {
       const read = await verifyRows(query);
-      if (read.status === "read" && read.invalidLeaves.length > 0) this.#onDamageNoticed();
+      if (read.kind === "read" && read.invalidLeaves.length > 0) this.#onDamageNoticed();
       return read;
     };
   }

@@ -167,12 +167,12 @@ export class Acceptor {
     // This precedes the read, which would miss the proposal of a round that is closed in the meantime.
     const replica = this.#deps.openRounds.hasOther(toLatin1(position), ballot) ? "replica" : "complete";
     const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
-    if (read.status === "failed") return ABSTAINED;
-    const { record, hintFor = [] } = read.status === "found" ? read : {};
+    if (read.kind === "failed") return ABSTAINED;
+    const { record, hintFor = [] } = read.kind === "found" ? read : {};
     reservation?.grow(record?.length ?? 0);
     if (reservation?.isExceeded === true) return ABSTAINED;
     const at = this.#deps.identity.commitPoint();
-    const isLost = read.status === "corrupt" || read.recovering === true;
+    const isLost = read.kind === "corrupt" || read.recovering === true;
     const source = isLost ? "corrupt" : hintFor.length > 0 ? "hint" : replica;
     return this.#checkRing(ballot) ?? { status: "granted", at, record, source };
   }

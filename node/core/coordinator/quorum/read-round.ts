@@ -1,6 +1,6 @@
 import { compareBytes } from "../../codec/bytes.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
+import { readError, type ReplicaQuery, type ReplicaRead } from "../../ports/replica-store.ts";
 import type { CancelTimer } from "../../ports/runtime.ts";
 import type { RingVersion } from "../../ring/ring.ts";
 import { READ, type StaleRing } from "../../rpc/replica-endpoints.ts";
@@ -140,11 +140,11 @@ class ReadRound {
 
   /** Counts the response. Returns a promise if a newer ring has to be fetched first. */
   #onResponse(node: NodeId, read: ReplicaRead | StaleRing): Promise<void> | undefined {
-    if (read.status === "stale") return this.#onStaleRing(node, read.replicaRing);
+    if (read.kind === "stale") return this.#onStaleRing(node, read.replicaRing);
     if (node === this.#deps.self && isFencedLocally(this.#plan, this.#deps))
       return this.#onStaleRing(node, this.#plan.ring);
     const { reservation } = this.#plan;
-    if (read.status === "found" && read.record !== undefined) reservation?.grow(read.record.length);
+    if (read.kind === "found" && read.record !== undefined) reservation?.grow(read.record.length);
     this.#count(node, read);
     return undefined;
   }
@@ -153,30 +153,30 @@ class ReadRound {
   async #onStaleRing(node: NodeId, peerRing: RingVersion): Promise<void> {
     await this.#deps.ring.catchUp(node, peerRing);
     this.#replanned ??= replan(this.#plan, this.#deps);
-    this.#count(node, { status: "failed", message: FAILURE_CAUSES.ringChange });
+    this.#count(node, readError(FAILURE_CAUSES.ringChange));
     this.#check();
   }
 
   #count(node: NodeId, read: ReplicaRead): void {
     const countsForQuorum = !("recovering" in read && read.recovering) && this.#countsForQuorum(node);
-    if (read.status === "found") {
+    if (read.kind === "found") {
       const { digest, record, cached, hintFor } = read;
       const found = { kind: "found", digest, record, cached, hintFor: hintFor as NodeId[] } as const;
       if (countsForQuorum) this.#tracker.recordResponse(node, found);
       else this.#tracker.recordRecovering(node, found);
-    } else if (read.status === "not_found") {
+    } else if (read.kind === "not_found") {
       if (countsForQuorum) this.#tracker.recordResponse(node, { kind: "not_found" });
       else this.#tracker.recordRecovering(node, undefined);
     } else {
       this.#tracker.recordFailure(node);
       this.#tracker.dropUnhealthyOwners(this.#deps.isHealthy);
     }
-    if (read.status === "corrupt") this.#corrupt.add(node);
+    if (read.kind === "corrupt") this.#corrupt.add(node);
     if (this.#tracker.responses.has(node)) return;
     const cause =
-      read.status === "failed"
+      read.kind === "failed"
         ? read.message
-        : FAILURE_CAUSES[read.status === "corrupt" ? "corrupt" : "recovering"];
+        : FAILURE_CAUSES[read.kind === "corrupt" ? "corrupt" : "recovering"];
     (this.#failures ??= new Map()).set(node, cause);
   }
 
@@ -204,18 +204,17 @@ class ReadRound {
     );
     if (read === undefined) {
       const isBusy = status === "not_sent" && timeoutMs > 0 && this.#deps.isHealthy(node);
-      return { status: "failed", message: isBusy ? FAILURE_CAUSES.busy : causeOfSilence(node, this.#deps) };
+      return readError(isBusy ? FAILURE_CAUSES.busy : causeOfSilence(node, this.#deps));
     }
-    if (read.status !== "found") return read;
-    if ((read.record === undefined) !== (body.want === "digest"))
-      return { status: "failed", message: FAILURE_CAUSES.corrupt };
+    if (read.kind !== "found") return read;
+    if ((read.record === undefined) !== (body.want === "digest")) return readError(FAILURE_CAUSES.corrupt);
     if (read.record === undefined || compareBytes(hash.md5(read.record), read.digest) === 0) return read;
     observer.event({
       kind: "peer_message_rejected",
       peerId: node,
       reason: "record does not match its digest",
     });
-    return { status: "failed", message: FAILURE_CAUSES.corrupt };
+    return readError(FAILURE_CAUSES.corrupt);
   }
 
   #check(): void {

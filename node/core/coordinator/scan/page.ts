@@ -2,6 +2,7 @@ import { compareBytes } from "../../codec/bytes.ts";
 import { isError } from "../../errors.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { PageStore } from "../../ports/node-store.ts";
+import { readError } from "../../ports/replica-store.ts";
 import {
   type PageQuery,
   type PageRead,
@@ -254,11 +255,11 @@ export async function queryOwner<Query extends PageQuery | RangeQuery>(
       { ringVersion: plan.ring, body: query },
       { timeoutMs, unanswered: plan.trace?.unanswered },
     );
-    if (response === undefined) return { status: "failed", message: status };
+    if (response === undefined) return readError(status);
     if (!isStale(response)) return response;
     // The failure is reported once this node has the owner's ring, so that the next attempt uses it.
     await deps.ring.catchUp(node, response.replicaRing);
-    return { status: "failed", message: response.status };
+    return readError(response.kind);
   };
   const pending = isLocal ? readLocally() : readFromPeer();
   const read = await beforeDeadline(pending, { deadlineMs }, deps);
@@ -268,10 +269,10 @@ export async function queryOwner<Query extends PageQuery | RangeQuery>(
   return isFencedLocally(plan, deps) || !deps.countsForQuorum(node, partitions) ? unavailable : read;
 }
 
-const unavailable = { status: "failed", message: "this node cannot serve the page right now" } as const;
+const unavailable = readError("this node cannot serve the page right now");
 
 /** The rows that one owner returned. Each partition of a page is listed by R owners. */
-export type OwnerList = Pick<Extract<PageRead, { status: "read" }>, "rows" | "through">;
+export type OwnerList = Pick<Extract<PageRead, { kind: "read" }>, "rows" | "through">;
 
 /** A record that at least one owner returned. */
 interface MergedRow extends Pick<PageRow, "position" | "bucket" | "key"> {

@@ -128,7 +128,7 @@ function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Prom
       );
       waiting.delete(node);
       if (isDone) return;
-      if (read.status === "read") lists.push(read);
+      if (read.kind === "read") lists.push(read);
       else if (remainingMs(plan, deps) > 0) void send(query.content);
       isDone = lists.length === r || waiting.size === 0;
       if (!isDone) return;

@@ -95,7 +95,7 @@ async function queryOwners(
       const timeoutMs = remainingMs(plan, deps) / 2;
       const readLocally = () => deps.pages.readPage(query);
       const read = await queryOwner(node, { endpoint: PAGE, query, readLocally, timeoutMs }, plan, deps);
-      if (read.status !== "read") return;
+      if (read.kind !== "read") return;
       lists.push(read);
       for (const { partition, content } of assignment) {
         partition.responded += 1;

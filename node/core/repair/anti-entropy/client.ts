@@ -1,4 +1,5 @@
 import type { NodeId } from "../../node-id.ts";
+import type { ReadError } from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
@@ -83,10 +84,8 @@ export class ExchangeAborted extends Error {
 }
 
 /** Unwraps a read from the local store. Throws ExchangeAborted if it failed. */
-export function readOrAbort<T extends { readonly status: "read" }>(
-  read: T | { readonly status: "failed"; readonly message: string },
-): T {
-  if (read.status === "failed")
+export function readOrAbort<T extends { readonly kind: "read" }>(read: T | ReadError): T {
+  if (read.kind === "failed")
     throw new ExchangeAborted("failed", `failed to read the local store: ${read.message}`);
   return read;
 }
@@ -165,11 +164,11 @@ export class ExchangeClient {
     const request = { ...body, ring: this.ring } as unknown as ExchangeRequest;
     for (let attempt = 1; ; attempt++) {
       const response = await this.#sendOnce(request, body.kind, attempt);
-      if (response.status === "ok") return response.body;
+      if (response.kind === "ok") return response.body;
       abortUnlessRetryable(response, body.kind);
       if (attempt === MAX_ATTEMPTS || !this.#deps.isReachable(this.peer))
         throw new ExchangeAborted("failed", response.message);
-      if (response.status !== "lost")
+      if (response.kind !== "lost")
         await sleep(BUSY_BACKOFF_MS * attempt + this.#deps.random.below(BUSY_BACKOFF_MS), this.#deps.timers);
     }
   }
@@ -189,10 +188,10 @@ export class ExchangeClient {
       },
     );
     if (result.status === "not_sent")
-      return { status: "not_sent", message: "the send queue to the peer is full" };
+      return { kind: "not_sent", message: "the send queue to the peer is full" };
     this.counters.bytesSent += result.requestBytes;
     if (result.status === "lost")
-      return { status: "lost", message: `the ${kind} request to the peer timed out` };
+      return { kind: "lost", message: `the ${kind} request to the peer timed out` };
     if (result.status === "invalid") throw invalidResponse(result.reason);
     this.counters.bytesReceived += result.responseBytes;
     const reason = findMismatch(request, result.response);
@@ -204,7 +203,7 @@ export class ExchangeClient {
 
 /** The indexes in a response refer to the request. Returns an error message if one could be out of range. */
 function findMismatch(request: ExchangeRequest, response: ExchangeResponse<RequestKind>): string | undefined {
-  if (!("positions" in request) || response.status !== "ok" || !("positionsRead" in response.body))
+  if (!("positions" in request) || response.kind !== "ok" || !("positionsRead" in response.body))
     return undefined;
   const { positionsRead } = response.body;
   const { length } = request.positions;
@@ -216,13 +215,13 @@ function invalidResponse(reason: string): ExchangeAborted {
 }
 
 interface NoResponse {
-  readonly status: "lost" | "not_sent";
+  readonly kind: "lost" | "not_sent";
   readonly message: string;
 }
 
 /** Throws unless a retry could help. If the peer is busy on the first request, the exchange is deferred. */
-function abortUnlessRetryable({ status, message }: ExchangeRejection | NoResponse, kind: RequestKind): void {
-  if (status === "ring_mismatch" || (status === "busy" && kind === "roots"))
+function abortUnlessRetryable({ kind, message }: ExchangeRejection | NoResponse, request: RequestKind): void {
+  if (kind === "ring_mismatch" || (kind === "busy" && request === "roots"))
     throw new ExchangeAborted("deferred", message);
-  if (status === "rejected" || status === "failed") throw new ExchangeAborted("failed", message);
+  if (kind === "rejected" || kind === "failed") throw new ExchangeAborted("failed", message);
 }

@@ -14,7 +14,13 @@ import {
   type TypeOf,
   varint,
 } from "../../codec/codec.ts";
-import { LEAF_COUNT, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
+import {
+  LEAF_COUNT,
+  type LeafRange,
+  MAX_LEAVES_PER_READ,
+  type ReadError,
+  readErrorCodec,
+} from "../../ports/replica-store.ts";
 import { type Endpoint, endpoint } from "../../rpc/endpoint.ts";
 import { vectorClockCodec, dotCodec, MAX_RECORD_BYTES } from "../../version/codec.ts";
 import { lifetimeCodec } from "../../version/lifetime.ts";
@@ -140,13 +146,11 @@ export type RequestKind = keyof typeof bodies;
 export type ResponseBodies = { readonly [K in RequestKind]: TypeOf<(typeof bodies)[K]> };
 
 /** After "ring_mismatch" or "busy", retry later. "rejected" is permanent, and "failed" is a storage error. */
-export interface ExchangeRejection {
-  readonly status: "ring_mismatch" | "busy" | "rejected" | "failed";
-  readonly message: string;
-}
+export type ExchangeRejection =
+  { readonly kind: "ring_mismatch" | "busy" | "rejected"; readonly message: string } | ReadError;
 
 export type ExchangeResponse<K extends RequestKind> =
-  { readonly status: "ok"; readonly body: ResponseBodies[K] } | ExchangeRejection;
+  { readonly kind: "ok"; readonly body: ResponseBodies[K] } | ExchangeRejection;
 export const exchangeResponseCodecs: { readonly [K in RequestKind]: Codec<ExchangeResponse<K>> } = {
   roots: orRejection(bodies.roots),
   leaves: orRejection(bodies.leaves),
@@ -184,16 +188,16 @@ function endpointFor<K extends RequestKind>(kind: K): Endpoint<ExchangeRequest, 
 
 function orRejection<T>(
   body: Codec<T>,
-): Codec<{ readonly status: "ok"; readonly body: T } | ExchangeRejection> {
+): Codec<{ readonly kind: "ok"; readonly body: T } | ExchangeRejection> {
   return oneOf(
     {
-      ok: struct({ status: literal("ok"), body }),
-      ring_mismatch: struct({ status: literal("ring_mismatch"), message: messageText }),
-      busy: struct({ status: literal("busy"), message: messageText }),
-      rejected: struct({ status: literal("rejected"), message: messageText }),
-      failed: struct({ status: literal("failed"), message: messageText }),
+      ok: struct({ kind: literal("ok"), body }),
+      ring_mismatch: struct({ kind: literal("ring_mismatch"), message: messageText }),
+      busy: struct({ kind: literal("busy"), message: messageText }),
+      rejected: struct({ kind: literal("rejected"), message: messageText }),
+      failed: readErrorCodec,
     },
-    ({ status }) => status,
+    ({ kind }) => kind,
   );
 }
 

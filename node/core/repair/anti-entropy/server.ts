@@ -70,7 +70,7 @@ export class ExchangeServer {
       deps.rpc.handle(
         endpoint,
         (request, from, reservation) => this.#handle(from, request, reservation),
-        ({ kind: request }, { status: result }, peerId, bytes) =>
+        ({ kind: request }, { kind: result }, peerId, bytes) =>
           deps.observer.event({ kind: "anti_entropy_request_served", peerId, request, result, bytes }),
       );
     }
@@ -98,30 +98,30 @@ export class ExchangeServer {
       const message =
         `ring mismatch: ${nodeName(self)} is at epoch ${current?.epoch ?? 0} and ${nodeName(from)} is at ` +
         `epoch ${request.ring.epoch}`;
-      return { status: "ring_mismatch", message };
+      return { kind: "ring_mismatch", message };
     }
     if (!this.#isAllowed(from, request, current.parameters.partitions))
       return {
-        status: "rejected",
+        kind: "rejected",
         message: `${nodeName(from)} requested partitions from ${nodeName(self)} that it does not own`,
       };
     const peerInFlight = this.#inFlight.filter((peer) => peer === from).length;
     if (this.#inFlight.length >= MAX_CONCURRENT_REQUESTS || peerInFlight >= MAX_CONCURRENT_REQUESTS_PER_PEER)
       return {
-        status: "busy",
+        kind: "busy",
         message: `${nodeName(self)} is busy with ${this.#inFlight.length} anti-entropy requests`,
       };
     const nowMs = this.#deps.clock.monotonicMs();
     if (request.kind === "roots" && request.partitions !== undefined) {
-      if (lacksOwnedData()) return { status: "busy", message: `${nodeName(self)} is recovering lost data` };
+      if (lacksOwnedData()) return { kind: "busy", message: `${nodeName(self)} is recovering lost data` };
       if (!this.#transfers.admit(from, nowMs))
         return {
-          status: "busy",
+          kind: "busy",
           message: `${nodeName(self)} is busy transferring data to ${MAX_TRANSFERS_OUT} other nodes`,
         };
     } else if (request.kind === "roots" && !mayBegin(from)) {
       return {
-        status: "busy",
+        kind: "busy",
         message: `${nodeName(self)} is busy with an anti-entropy exchange with another node`,
       };
     }
@@ -189,7 +189,7 @@ export class ExchangeServer {
     const { roots: theirs, partitions } = request;
     const shared = partitions ?? sharedPartitions(ring, self, from);
     const read = await merkle.partitionRoots(ring.current()?.parameters.partitions ?? 0);
-    if (read.status === "failed") return read;
+    if (read.kind === "failed") return read;
     const differing = [...shared.keys()].filter((i) => {
       const ours = read.partitions[shared[i]!];
       return ours === undefined || compareBytes(ours.root, theirs[i]!) !== 0;
@@ -200,18 +200,18 @@ export class ExchangeServer {
       differing: differing.map((index) => ({ index, keys: read.partitions[shared[index]!]?.keys ?? 0 })),
       totalKeys: read.partitions.reduce((sum, { keys }) => sum + keys, 0),
     };
-    return { status: "ok", body };
+    return { kind: "ok", body };
   }
 
   async #leaves(ranges: readonly LeafRange[]): Promise<ExchangeResponse<RequestKind>> {
     const leaves: LeafHash[] = [];
     for (const range of ranges) {
       const read = await this.#deps.merkle.leafHashes(range);
-      if (read.status === "failed") return read;
+      if (read.kind === "failed") return read;
       leaves.push(...read.leaves);
       if (read.invalidRoots.length > 0) this.#deps.onRootsWrong(read.invalidRoots);
     }
-    return { status: "ok", body: { leaves } };
+    return { kind: "ok", body: { leaves } };
   }
 
   async #rows(
@@ -219,26 +219,26 @@ export class ExchangeServer {
     after: Uint8Array | undefined,
   ): Promise<ExchangeResponse<RequestKind>> {
     const read = await this.#deps.merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_RESPONSE });
-    return read.status === "failed" ? read : { status: "ok", body: read };
+    return read.kind === "failed" ? read : { kind: "ok", body: read };
   }
 
   async #fileRows(partitions: readonly number[], afterId: number): Promise<ExchangeResponse<RequestKind>> {
     const { ring, merkle } = this.#deps;
     const partitionCount = ring.current()!.parameters.partitions;
     const read = await merkle.fileRows({ partitions, partitionCount, afterId, maxRows: MAX_FILE_ROWS });
-    return read.status === "failed" ? read : { status: "ok", body: read };
+    return read.kind === "failed" ? read : { kind: "ok", body: read };
   }
 
   async #digests(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {
     const read = await this.#deps.merkle.digestsAt(positions);
-    if (read.status === "failed") return read;
+    if (read.kind === "failed") return read;
     const found = read.digests.flatMap((digest, index) => (digest === undefined ? [] : [{ index, digest }]));
-    return { status: "ok", body: { positionsRead: read.digests.length, corrupt: [], found } };
+    return { kind: "ok", body: { positionsRead: read.digests.length, corrupt: [], found } };
   }
 
   async #versions(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {
     const read = await this.#deps.merkle.recordsAt({ positions, maxBytes: MAX_RESPONSE_BYTES });
-    if (read.status === "failed") return read;
+    if (read.kind === "failed") return read;
     for (const position of read.corrupt) this.#deps.onCorrupt(position);
     const indexOf = indexIn(positions);
     const corrupt = read.corrupt.map(indexOf);
@@ -249,7 +249,7 @@ export class ExchangeServer {
       else found.push({ index: indexOf(position), ...versions });
     }
     corrupt.sort((a, b) => a - b);
-    return { status: "ok", body: { positionsRead: read.positionsRead, corrupt, found } };
+    return { kind: "ok", body: { positionsRead: read.positionsRead, corrupt, found } };
   }
 
   async #records(
@@ -257,18 +257,18 @@ export class ExchangeServer {
     reservation: Reservation,
   ): Promise<ExchangeResponse<RequestKind>> {
     const read = await this.#deps.merkle.recordsAt({ positions, maxBytes: MAX_RESPONSE_BYTES });
-    if (read.status === "failed") return read;
+    if (read.kind === "failed") return read;
     for (const position of read.corrupt) this.#deps.onCorrupt(position);
     for (const { record } of read.rows) reservation.grow(record.length);
     if (reservation.isExceeded)
       return {
-        status: "busy",
+        kind: "busy",
         message: `${nodeName(this.#deps.self)} has no memory to spare for these records`,
       };
     const indexOf = indexIn(positions);
     const corrupt = read.corrupt.map(indexOf);
     const found = read.rows.map((row) => ({ ...row, index: indexOf(row.position) }));
-    return { status: "ok", body: { positionsRead: read.positionsRead, corrupt, found } };
+    return { kind: "ok", body: { positionsRead: read.positionsRead, corrupt, found } };
   }
 }
 

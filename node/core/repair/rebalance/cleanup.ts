@@ -151,7 +151,7 @@ export class MisplacedCleanup {
     if ((await withWriteTimeout(this.#deps.store.dropRows([]), this.#deps.timers)).kind === "failed")
       return undefined;
     const read = await this.#deps.merkle.partitionRoots(partitions);
-    if (read.status === "failed" || ring === undefined || !this.#isCurrent(ring)) return undefined;
+    if (read.kind === "failed" || ring === undefined || !this.#isCurrent(ring)) return undefined;
     const misplaced = [...read.partitions.keys()].filter(
       (partition) => !isEmpty(read.partitions[partition]!) && !this.#isWriteOwner(partition),
     );
@@ -322,7 +322,7 @@ async function* pagesInFileOrder(
 ): Pages {
   for (let afterId = 0, endId = Infinity; afterId < endId;) {
     const read = await merkle.fileRows({ partitions, partitionCount, afterId, maxRows: MAX_ROWS_PER_DROP });
-    if (read.status === "failed") return yield undefined;
+    if (read.kind === "failed") return yield undefined;
     if (read.rows.length > 0) yield read.rows;
     afterId = read.nextId;
     endId = Math.min(endId, read.lastId);
@@ -337,7 +337,7 @@ async function* pagesByPosition(
   const occupied: number[] = [];
   for (const range of leafGroups(partitions, partitionCount).flat()) {
     const read = await merkle.leafHashes(range);
-    if (read.status === "failed") return yield undefined;
+    if (read.kind === "failed") return yield undefined;
     occupied.push(...read.leaves.map(({ leaf }) => leaf));
   }
   for (let at = 0; at < occupied.length; at += MAX_LEAVES_PER_READ) {
@@ -345,7 +345,7 @@ async function* pagesByPosition(
     let after: Uint8Array | undefined;
     do {
       const read = await merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_DROP });
-      if (read.status === "failed") return yield undefined;
+      if (read.kind === "failed") return yield undefined;
       if (read.rows.length > 0) yield read.rows;
       after = read.next;
     } while (after !== undefined);

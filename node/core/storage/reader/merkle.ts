@@ -55,20 +55,20 @@ export function handleMerkleRequest(request: MerkleRequest, deps: ListingDeps): 
     case "collectable":
       return readCollectableRows(request.query, deps);
     case "tombstones":
-      return { status: "read", count: data.countTombstones() };
+      return { kind: "read", count: data.countTombstones() };
   }
 }
 
 function readLeaves(range: LeafRange, data: Database): LeavesRead {
   const tree = new TreeReader(data.tree);
-  return { status: "read", leaves: tree.leaves(range), invalidRoots: tree.invalidRoots(range) };
+  return { kind: "read", leaves: tree.leaves(range), invalidRoots: tree.invalidRoots(range) };
 }
 
 function readRoots(partitions: number, data: Database): RootsRead {
   const summaries = new TreeReader(data.tree).partitions(partitions);
   // A corrupt tree can have a negative key count.
   const clamped = summaries.map(({ root, keys }) => ({ root, keys: Math.max(0, keys) }));
-  return { status: "read", partitions: clamped };
+  return { kind: "read", partitions: clamped };
 }
 
 function readRows({ leaves, after, maxRows }: LeafRowsQuery, deps: ListingDeps): LeafRowsRead {
@@ -77,7 +77,7 @@ function readRows({ leaves, after, maxRows }: LeafRowsQuery, deps: ListingDeps):
     const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
     return { after: from, before: leafLowerBound(end) };
   });
-  return { status: "read", ...listByPosition(ranges, maxRows, deps) };
+  return { kind: "read", ...listByPosition(ranges, maxRows, deps) };
 }
 
 function readFileRows(
@@ -86,7 +86,7 @@ function readFileRows(
 ): FileRowsRead {
   const wanted = new Set(partitions);
   const isWanted = ({ position }: RowDigest): boolean => wanted.has(partitionOf(position, partitionCount));
-  return { status: "read", ...listInFileOrder(query, isWanted, deps) };
+  return { kind: "read", ...listInFileOrder(query, isWanted, deps) };
 }
 
 function readDigests(positions: readonly Uint8Array[], { data, clock }: ListingDeps): DigestsRead {
@@ -96,7 +96,7 @@ function readDigests(positions: readonly Uint8Array[], { data, clock }: ListingD
     digests.push(data.locate(position)?.digest);
     if (isOver()) break;
   }
-  return { status: "read", digests };
+  return { kind: "read", digests };
 }
 
 /** Coalesces adjacent leaves into ranges with an exclusive `end`. */
@@ -128,7 +128,7 @@ function readRecords({ positions, maxBytes }: RecordsQuery, { data, hash, clock 
     bytes += row.record.length;
     rows.push({ position, digest, record: row.record });
   }
-  return { status: "read", rows, positionsRead, corrupt };
+  return { kind: "read", rows, positionsRead, corrupt };
 }
 
 /** A batch ends with the row that exceeds this size. */
@@ -154,5 +154,5 @@ function readCollectableRows(
     if (candidate !== undefined) rows.push({ ...candidate, position });
   }
   const next = rowsRead < positions.length ? positions[rowsRead - 1] : undefined;
-  return { status: "read", rows, storedBytes: bytes, next };
+  return { kind: "read", rows, storedBytes: bytes, next };
 }

@@ -8,7 +8,7 @@ import {
   type PendingHint,
   type CorruptHint,
 } from "../../ports/node-store.ts";
-import type { ReadError, ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
+import { readError, type ReadError, type ReplicaQuery, type ReplicaRead } from "../../ports/replica-store.ts";
 import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow, RangeQuery } from "../../ports/scan.ts";
 import { positionOf } from "../../ring/ring.ts";
@@ -55,10 +55,9 @@ const MAX_MESSAGE_BYTES = 1024 * 1024;
 const MAX_SMALL_RECORD_BYTES = 16 * 1024;
 /** A query fails if this much is waiting ahead of it, because its client would have given up. */
 const MAX_SKIPPED_BYTES = 128 * 1024 * 1024;
-const TOO_MANY_LARGE_READS: ReadError = {
-  status: "failed",
-  message: "node overloaded: too many reads of large values or siblings are waiting for the disk; retry",
-};
+const TOO_MANY_LARGE_READS = readError(
+  "node overloaded: too many reads of large values or siblings are waiting for the disk; retry",
+);
 /** Limits the work of one range query, including the expired items that it skips. Gets may be waiting. */
 const [MAX_ITEMS_READ, MAX_ITEM_BYTES_READ] = [2_500, 2 * 1024 * 1024];
 
@@ -161,21 +160,21 @@ export class ReplicaReader {
     for (const key of itemKeysIn(query, this.#deps)) {
       const isFull = rows.length >= query.maxRows || bytes >= MAX_MESSAGE_BYTES;
       const isExhausted = rowsRead >= MAX_ITEMS_READ || this.#bytesRead >= MAX_ITEM_BYTES_READ;
-      if (rowsRead > 0 && (isFull || isExhausted)) return { status: "read", rows, through, corrupt };
+      if (rowsRead > 0 && (isFull || isExhausted)) return { kind: "read", rows, through, corrupt };
       rowsRead += 1;
       through = key;
       const name = { bucket: ITEM_BUCKET, key };
       const position = positionOf(name, hash);
       const read = this.#read({ ...name, position, want: "record" }, anyHints);
-      if (read.status === "corrupt") corrupt.push(position);
+      if (read.kind === "corrupt") corrupt.push(position);
       // An unreadable or partial item is still listed, so that the coordinator reads it from other replicas.
-      const isValid = read.status === "found" && !read.recovering;
+      const isValid = read.kind === "found" && !read.recovering;
       const { digest, record } = isValid ? read : { digest: NO_DIGEST, record: undefined };
       if (record !== undefined && hasNoValue(record, query)) continue;
       bytes += record?.length ?? 0;
       rows.push({ ...name, position, digest, record: record && projectRecord(record, query.content) });
     }
-    return { status: "read", rows, through: undefined, corrupt };
+    return { kind: "read", rows, through: undefined, corrupt };
   }
 
   #read(query: ReplicaQuery, anyHints: boolean): ReplicaRead {
@@ -183,15 +182,15 @@ export class ReplicaReader {
     const hint = anyHints ? this.#find(this.#deps.hints, query) : "absent";
     if (own === "corrupt") this.#dataRowsCorrupt += 1;
     if (hint === "corrupt") this.#hintRowsCorrupt += 1;
-    if (own === "collision" || hint === "collision") return { status: "failed", message: COLLISION };
+    if (own === "collision" || hint === "collision") return readError(COLLISION);
     // A corrupt hint does not affect this node's own replica, but a hint cannot substitute for a corrupt
     // replica.
-    if (own === "corrupt" || (own === "absent" && hint === "corrupt")) return { status: "corrupt" };
-    if (own === "absent" && hint === "absent") return { status: "not_found" };
+    if (own === "corrupt" || (own === "absent" && hint === "corrupt")) return { kind: "corrupt" };
+    if (own === "absent" && hint === "absent") return { kind: "not_found" };
     const rows = [own, hint].filter((row) => typeof row !== "string");
     const isAsStored = typeof hint === "string" && query.retry === undefined;
     const read = isAsStored ? toReplicaRead(rows[0]!, query) : this.#combine(rows, query);
-    if (read.status !== "found" || own === "absent" || !isPartial(own)) return read;
+    if (read.kind !== "found" || own === "absent" || !isPartial(own)) return read;
     const digest = isPartial(read) ? this.#deps.hash.md5(own.record) : read.digest;
     return { ...read, digest, recovering: true };
   }
@@ -211,7 +210,7 @@ export class ReplicaReader {
    */
   #combine(rows: readonly StoredRow[], query: ReplicaQuery): ReplicaRead {
     const copies = tryDecode(() => rows.map(({ record }) => decodeRecord(record)));
-    if (copies === undefined) return { status: "corrupt" };
+    if (copies === undefined) return { kind: "corrupt" };
     let merged = stripSuperseded(copies.reduce(merge));
     const { position, retry } = query;
     if (retry !== undefined) {
@@ -235,7 +234,7 @@ function inTransaction<T>(databases: readonly Database[], read: () => T): T | Re
   } catch (error) {
     for (const database of databases) database.rollback();
     if (!(error instanceof DatabaseError)) throw error;
-    return { status: "failed", message: error.message };
+    return readError(error.message);
   }
 }
 
@@ -250,7 +249,7 @@ function mayHoldRows(database: Database): boolean {
 }
 
 function toReplicaRead({ record, digest, hintFor }: StoredRow, { want }: ReplicaQuery): ReplicaRead {
-  return { status: "found", record: want === "record" ? record : undefined, digest, hintFor };
+  return { kind: "found", record: want === "record" ? record : undefined, digest, hintFor };
 }
 
 /**
@@ -273,7 +272,7 @@ export function readHints(
   // The writer rebuilds the index only if there is no row at the reported position, and `after` may have one.
   if (positions === "corrupt") {
     const corruptHints = [{ position: CORRUPT_INDEX_POSITION, database: "hints" }] as const;
-    return { status: "read", hints: [], corruptHints, next: undefined };
+    return { kind: "read", hints: [], corruptHints, next: undefined };
   }
   const hints: PendingHint[] = [];
   const corruptHints: CorruptHint[] = [];
@@ -301,7 +300,7 @@ export function readHints(
     }
     hints.push({ position, record, digest: pending.digest });
   }
-  return { status: "read", hints, corruptHints, next };
+  return { kind: "read", hints, corruptHints, next };
 }
 
 function readHintPositions({ owner, after, limits }: HintQuery, hints: Database): Uint8Array[] | "corrupt" {
@@ -338,7 +337,7 @@ export function readLocalPage(
     for (const entry of mergePositions(range, tables)) {
       const isFull = rows.length >= query.maxRows || bytes >= maxBytes;
       if (rowsRead > 0 && (isFull || rowsRead >= MAX_ROWS_READ || isOver()))
-        return { status: "read", rows, through, corrupt };
+        return { kind: "read", rows, through, corrupt };
       rowsRead += 1;
       through = entry.position;
       const row = readPageRow(entry, query, { ...tables, hash, content: range.content });
@@ -349,7 +348,7 @@ export function readLocalPage(
       }
     }
   }
-  return { status: "read", rows, through: undefined, corrupt };
+  return { kind: "read", rows, through: undefined, corrupt };
 }
 
 interface ScanPosition {

@@ -47,7 +47,7 @@ export function verifyRows({ after, maxRows }: VerifyQuery, deps: ListingDeps): 
   const invalidLeaves = [...invalid].sort((a, b) => a - b);
   const spurious = indexCheck.spuriousCandidates(from, next ?? end, maxRows);
   const misindexed = [...indexCheck.misindexed, ...spurious];
-  return { status: "read", rowsChecked, corrupt, invalidLeaves, misindexed, next };
+  return { kind: "read", rowsChecked, corrupt, invalidLeaves, misindexed, next };
 }
 
 /** Verifies rows in file order: against their digests, and that the indexes list them. */
@@ -56,7 +56,7 @@ export function verifyFileRows(query: FileQuery, deps: ListingDeps): VerifyFileR
   const indexCheck = new IndexCheck(deps.data);
   const { rowsChecked, corrupt, misplaced } = checkRecords(rows, indexCheck, deps);
   return {
-    status: "read",
+    kind: "read",
     rowsChecked,
     corrupt,
     invalidLeaves: [...new Set(misplaced)].sort((a, b) => a - b),

@@ -35,7 +35,7 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   countsForQuorum = true;
   onDiskAccess: () => void = () => undefined;
   ring: Ring | undefined;
-  readResult: ReplicaRead = { status: "not_found" };
+  readResult: ReplicaRead = { kind: "not_found" };
   readonly rpc = new DirectRpc(undefined, { budget: new MemoryBudget(1_000) });
 
   constructor(ring: Ring | undefined) {
@@ -85,10 +85,10 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   }
 }
 
-const SERVED = [{ kind: "ok" }, { status: "not_found" }];
+const SERVED = [{ kind: "ok" }, { kind: "not_found" }];
 
 function stale({ generation, epoch }: RingVersion): unknown[] {
-  const response = { status: "stale", replicaRing: { generation, epoch } };
+  const response = { kind: "stale", replicaRing: { generation, epoch } };
   return [response, response];
 }
 
@@ -124,7 +124,7 @@ describe("Replica", () => {
     const harness = new ReplicaHarness(stable);
     const [writeResponse, readResponse] = await harness.writeAndRead(transfer);
     expect(writeResponse).to.include({ kind: "failed", code: "storage_failed" });
-    expect(readResponse).to.include({ status: "failed" });
+    expect(readResponse).to.include({ kind: "failed" });
     expect(harness.stored).to.deep.equal([]);
   });
 
@@ -151,18 +151,18 @@ describe("Replica", () => {
     expect(await readPage(stable)).to.deep.equal(stale(transfer)[0]);
     expect(await readPage(transfer)).to.deep.equal(emptyPage);
     harness.countsForQuorum = false;
-    expect(await readPage(transfer)).to.include({ status: "failed" });
+    expect(await readPage(transfer)).to.include({ kind: "failed" });
   });
 
   it("fails reads that would exceed the memory budget until earlier responses have been sent", async () => {
     const harness = new ReplicaHarness(stable);
     harness.readResult = {
-      status: "found",
+      kind: "found",
       record: new Uint8Array(300),
       digest: new Uint8Array(16),
       hintFor: [],
     };
-    const read = async () => (await harness.sendRead(FIRST_RING_VERSION))?.status;
+    const read = async () => (await harness.sendRead(FIRST_RING_VERSION))?.kind;
     const statuses = await Promise.all(Array.from({ length: 5 }, read));
     expect(statuses).to.deep.equal(["found", "found", "found", "failed", "failed"]);
     expect(await read()).to.equal("found");
@@ -183,14 +183,14 @@ describe("Replica", () => {
     expect(
       readResponse,
       "reads are still served; the coordinator is notified that the node is recovering",
-    ).to.deep.equal({ status: "not_found" });
+    ).to.deep.equal({ kind: "not_found" });
   });
 
   it("fetches its first ring before it responds", async () => {
     const harness = new ReplicaHarness(undefined);
     const [writeResponse, readResponse] = await harness.writeAndRead(stable);
     expect(writeResponse).to.include({ kind: "failed", code: "storage_failed" });
-    expect(readResponse).to.include({ status: "failed" });
+    expect(readResponse).to.include({ kind: "failed" });
     expect(harness.stored).to.deep.equal([]);
     harness.newerRing = stable;
     expect(await harness.writeAndRead(stable)).to.deep.equal(SERVED);

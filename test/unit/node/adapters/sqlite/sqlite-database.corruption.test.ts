@@ -68,12 +68,12 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   }
 
   async function readStatus(): Promise<string> {
-    return (await harness.until(harness.store.read({ ...keyNamed("cart"), want: "record" }))).status;
+    return (await harness.until(harness.store.read({ ...keyNamed("cart"), want: "record" }))).kind;
   }
 
   async function siblings(from: Pick<ReplicaStore, "read"> = harness.store): Promise<string[]> {
     const read = await harness.until(from.read({ ...keyNamed("cart"), want: "record" }));
-    if (read.status !== "found" || read.record === undefined) throw new Error(`the read was ${read.status}`);
+    if (read.kind !== "found" || read.record === undefined) throw new Error(`the read was ${read.kind}`);
     return decodeRecord(read.record).siblings.map(({ value }) => Buffer.from(value).toString());
   }
 
@@ -133,7 +133,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     reopen();
     expect(await readStatus()).to.equal("corrupt");
     const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
-    expect(verified).to.include({ status: "read", rowsChecked: 1 });
+    expect(verified).to.include({ kind: "read", rowsChecked: 1 });
     expect(await store({})).to.equal(true);
     expect(await readStatus()).to.equal("found");
   }
@@ -174,7 +174,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
 
   async function scrub(): Promise<number> {
     const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
-    if (verified.status !== "read") throw new Error(verified.message);
+    if (verified.kind !== "read") throw new Error(verified.message);
     const rebuilt = await harness.until(harness.store.rebuildLeaves(verified.invalidLeaves));
     expect(rebuilt.kind).to.equal("ok");
     return verified.invalidLeaves.length;
@@ -224,7 +224,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   }
 
   async function scrubStatus(): Promise<string> {
-    return (await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).status;
+    return (await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).kind;
   }
 
   it("is recovered when its index entry points to no row, which the writer's cache hides from writes", async () => {
@@ -276,7 +276,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     corruptPosition("index", 15);
     corrupt("somewhere");
     const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
-    if (verified.status !== "read") throw new Error(verified.message);
+    if (verified.kind !== "read") throw new Error(verified.message);
     expect(verified.corrupt).to.deep.equal([keyNamed("cart").position]);
     expect((await harness.until(harness.store.rebuildLeaves(verified.invalidLeaves))).kind).to.equal("ok");
     expect(await readStatus()).to.equal("corrupt");

@@ -83,12 +83,12 @@ describe("SqliteDatabase: corrupt indexes", () => {
   }
 
   async function readStatus(name: string): Promise<string> {
-    return (await harness.until(harness.store.read({ ...keyNamed(name), want: "record" }))).status;
+    return (await harness.until(harness.store.read({ ...keyNamed(name), want: "record" }))).kind;
   }
 
-  async function batchFor(owner: typeof OWNER_A): Promise<Extract<HintBatch, { status: "read" }>> {
+  async function batchFor(owner: typeof OWNER_A): Promise<Extract<HintBatch, { kind: "read" }>> {
     const batch = await harness.until(harness.store.hintsFor({ owner, after: undefined, limits }));
-    if (batch.status !== "read") throw new Error(batch.message);
+    if (batch.kind !== "read") throw new Error(batch.message);
     return batch;
   }
 
@@ -208,7 +208,7 @@ describe("SqliteDatabase: corrupt indexes", () => {
         expect(await put("cart", "newer", ...hintFor)).to.equal("ok");
         for (const name of NAMES) {
           const read = await harness.until(harness.store.read({ ...keyNamed(name), want: "record" }));
-          if (read.status !== "found") throw new Error(`${name}: ${read.status}`);
+          if (read.kind !== "found") throw new Error(`${name}: ${read.kind}`);
           const values = decodeRecord(read.record!).siblings.map(({ value }) =>
             Buffer.from(value).toString(),
           );
@@ -223,7 +223,7 @@ describe("SqliteDatabase: corrupt indexes", () => {
     it(`does not overwrite the wrong row when that row is corrupt too: ${rewrite ? "repair" : "put"}`, async () => {
       await putThree();
       const cart = await harness.until(harness.store.read({ ...keyNamed("cart"), want: "record" }));
-      if (cart.status !== "found") throw new Error(cart.status);
+      if (cart.kind !== "found") throw new Error(cart.kind);
       const record = cart.record!.slice();
       corrupt("data.db", "positions", 16);
       flipBitOf("value of third");

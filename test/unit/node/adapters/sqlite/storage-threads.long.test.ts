@@ -69,7 +69,7 @@ describe("startStorage under load and across restarts", () => {
     let after: Uint8Array | undefined;
     do {
       const batch = await restarted.store.hintsFor({ owner: OWNER_A, after, limits });
-      if (batch.status === "failed") throw new Error(batch.message);
+      if (batch.kind === "failed") throw new Error(batch.message);
       for (const { position, digest } of batch.hints) {
         expect(await restarted.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({
           kind: "ok",
@@ -143,7 +143,7 @@ describe("startStorage under load and across restarts", () => {
         after,
         limits: { rows: 64, bytes: MEBIBYTE },
       });
-      if (batch.status === "failed") throw new Error(batch.message);
+      if (batch.kind === "failed") throw new Error(batch.message);
       for (const { position, digest } of batch.hints) {
         expect(await storage.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({
           kind: "ok",
@@ -172,7 +172,7 @@ describe("startStorage under load and across restarts", () => {
     freeBytes = MEBIBYTE - 1;
     await waitForMode("read_only");
     expect(await storage.store.sweep({ expiredBeforeMs: 60_000, maxRows: 1 })).to.include({
-      status: "swept",
+      kind: "swept",
     });
     await waitForMode("read_write");
   });
@@ -188,7 +188,7 @@ describe("startStorage under load and across restarts", () => {
     const { store } = storage;
     const pass = async () => {
       const read = await store.verifyRows({ after: undefined, maxRows: 1_000 });
-      if (read.status === "failed") throw new Error(read.message);
+      if (read.kind === "failed") throw new Error(read.message);
       return read;
     };
     const found = await pass();
@@ -196,11 +196,11 @@ describe("startStorage under load and across restarts", () => {
     expect(await store.rebuildLeaves(found.invalidLeaves)).to.have.property("kind", "ok");
     expect((await pass()).invalidLeaves).to.deep.equal([]);
     const roots = await store.partitionRoots(256);
-    if (roots.status === "failed") throw new Error(roots.message);
+    if (roots.kind === "failed") throw new Error(roots.message);
     expect(roots.partitions.reduce((sum, { keys }) => sum + keys, 0)).to.equal(37);
     const [leaf] = found.invalidLeaves;
     const hashes = await store.leafHashes({ first: leaf!, count: 1 });
-    expect(hashes).to.deep.equal({ status: "read", leaves: [], invalidRoots: [] });
+    expect(hashes).to.deep.equal({ kind: "read", leaves: [], invalidRoots: [] });
   });
 
   it("rejects a database with a newer schema and releases the directory", async () => {

@@ -110,7 +110,7 @@ describe("SqliteDatabase with a corrupt expiry index", () => {
       const sweep = async () => harness.until(harness.store.sweep({ expiredBeforeMs: 60_000, maxRows: 256 }));
       expect(await sweep()).to.deep.include({ removed: [keyNamed("new").position] });
       const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 256 }));
-      if (verified.status === "failed") throw new Error(verified.message);
+      if (verified.kind === "failed") throw new Error(verified.message);
       expect(verified.misindexed).to.deep.equal([keyNamed("old").position]);
       expect((await harness.until(harness.store.reindexExpiry(verified.misindexed))).kind).to.equal("ok");
       expect(await sweep()).to.deep.include({ removed: [keyNamed("old").position] });
@@ -178,7 +178,7 @@ describe("SqliteDatabase Merkle tree", () => {
       expectValidTree(reader, 16);
       expect(data.tree.changes(0).length).to.be.within(1, 257);
       const read = await harness.until(harness.store.partitionRoots(64));
-      if (read.status === "failed") throw new Error(read.message);
+      if (read.kind === "failed") throw new Error(read.message);
       const roots = read.partitions.map(({ root, keys }) => ({
         root: Buffer.from(root).toString("hex"),
         keys,
@@ -284,7 +284,7 @@ describe("SqliteDatabase Merkle tree", () => {
     raw.close();
     const verify = async () => {
       const read = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10_000 }));
-      if (read.status === "failed") throw new Error(read.message);
+      if (read.kind === "failed") throw new Error(read.message);
       return read;
     };
     const found = await verify();

@@ -68,6 +68,6 @@ export async function put(storage: Storage, name: string, text: string, override
 
 export async function readValues(storage: Storage, name: string): Promise<string[] | string> {
   const read = await storage.store.read({ ...keyNamed(name), want: "record" });
-  if (read.status !== "found") return read.status;
+  if (read.kind !== "found") return read.kind;
   return decodeRecord(read.record!).siblings.map(({ value }) => new TextDecoder().decode(value));
 }

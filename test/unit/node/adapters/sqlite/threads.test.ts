@@ -26,7 +26,7 @@ describe("startStorage", () => {
     const storage = await start();
     await put(storage, "cart", "a", { hintFor: [OWNER_A] });
     const read = await storage.store.read({ ...keyNamed("cart"), want: "digest" });
-    expect(read).to.include({ status: "found", record: undefined });
+    expect(read).to.include({ kind: "found", record: undefined });
     expect(read).to.deep.include({ hintFor: [OWNER_A] });
     expect(storage.stats()).to.include({ dataRows: 0, hintRows: 1 });
   });

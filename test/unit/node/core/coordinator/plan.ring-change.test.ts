@@ -299,7 +299,7 @@ describe("a get during a ring change", () => {
       const harness = startAt(transfer);
       for (const node of [LEAVES, STAYS, FALLBACK, OTHER]) harness.unreachable.add(node);
       const get = harness.get({ pr });
-      await harness.respondToRead(sentTo(await harness.sent(), JOINS), { status: "not_found" });
+      await harness.respondToRead(sentTo(await harness.sent(), JOINS), { kind: "not_found" });
       expect(await get).to.include(pr === 0 ? { ownersResponded: 1 } : { code: "quorum_unreachable" });
     }
   });
@@ -373,7 +373,7 @@ describe("the ring version of a request", () => {
     const harness = startAt(transfer);
     harness.localRead = async ({ want }) => replicaRead({ text: "v" }, want);
     const get = harness.get();
-    await harness.respondToRead((await harness.sent())[0]!, { status: "not_found" });
+    await harness.respondToRead((await harness.sent())[0]!, { kind: "not_found" });
     expect((await get).kind).to.equal("read");
     const [repair] = await harness.sent();
     expect([repair!.to, repair!.request.kind, epochOf(repair!)]).to.deep.equal([

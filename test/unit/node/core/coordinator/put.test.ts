@@ -90,7 +90,7 @@ for (const [kind, name] of [
       const harness = new CoordinatorHarness({ at: 0, members, name });
       const writes = spyOnWrites(harness);
       const result = harness.delete("d");
-      await harness.respondToRead((await harness.sent())[0]!, { status: "not_found" });
+      await harness.respondToRead((await harness.sent())[0]!, { kind: "not_found" });
       for (const sent of await harness.sent()) await harness.ack(sent);
       expect(await result).to.include({ kind: "written" });
       expect(writes[0]).to.include({ tombstone: true });
@@ -101,7 +101,7 @@ describe("in a last-write-wins bucket", () => {
   it("every node that may execute a write gets the same timestamp", async () => {
     const harness = new CoordinatorHarness({ at: 3, members, name: SESSION });
     void harness.put("new");
-    for (const read of await harness.sent()) await harness.respondToRead(read, { status: "not_found" });
+    for (const read of await harness.sent()) await harness.respondToRead(read, { kind: "not_found" });
     const [first] = await harness.sent();
     const body = first!.request.kind === "forward" ? first!.request.body : undefined;
     expect(body?.request).to.deep.include({ modifiedMs: NOW_MS });
@@ -121,9 +121,9 @@ describe("in a last-write-wins bucket", () => {
     await harness.respondToRead((await harness.sent())[0]!, replicaRead(versions[1]!, "record"));
     const result = await conflictingGet;
     expect(result.kind === "read" && result.siblings.map(({ modifiedMs }) => modifiedMs)).to.deep.equal([2]);
-    harness.localRead = async () => ({ status: "not_found" });
+    harness.localRead = async () => ({ kind: "not_found" });
     const missingGet = harness.get();
-    for (const read of await harness.sent()) await harness.respondToRead(read, { status: "not_found" });
+    for (const read of await harness.sent()) await harness.respondToRead(read, { kind: "not_found" });
     expect((await missingGet).context).to.not.have.length(0);
   });
 });
@@ -135,7 +135,7 @@ describe("a delete without a context in a bucket with siblings", () => {
     const result = harness.delete("mine");
     const [digest] = await harness.sent();
     expect(digest).to.include({ to: harness.node(4) });
-    await harness.respondToRead(digest!, { status: "not_found" });
+    await harness.respondToRead(digest!, { kind: "not_found" });
     const error = await result;
     expect(error).to.include({ kind: "failed", code: "quorum_unreachable", maybeApplied: false });
     expect(error.kind === "failed" && error.message).to.match(/0 of r=2 owners .* Retry .* context/);
@@ -148,7 +148,7 @@ describe("a delete without a context in a bucket with siblings", () => {
     const result = harness.delete("mine");
     const [digest] = await harness.sent();
     expect(digest).to.include({ to: harness.node(3) });
-    await harness.respondToRead(digest!, { status: "not_found" });
+    await harness.respondToRead(digest!, { kind: "not_found" });
     expect(await result).to.include({ kind: "failed", code: "quorum_unreachable", maybeApplied: false });
   });
 });

@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { requestError } from "../../../../../node/core/coordinator/quorum/plan.ts";
+import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { CART, CoordinatorHarness, noOptions } from "./coordinator-harness.ts";
@@ -27,11 +28,11 @@ describe("the cause in an error", () => {
 
   it("distinguishes a corrupt copy, a recovering node and a failed disk", async () => {
     const harness = threeNodes();
-    harness.localRead = async () => ({ status: "failed", message: "disk I/O error" });
+    harness.localRead = async () => readError("disk I/O error");
     const get = harness.get({ r: 3 });
     const [first, second] = await harness.sent();
-    await harness.respondToRead(first!, { status: "corrupt" });
-    await harness.respondToRead(second!, { status: "not_found", recovering: true });
+    await harness.respondToRead(first!, { kind: "corrupt" });
+    await harness.respondToRead(second!, { kind: "not_found", recovering: true });
     expect(await messageOf(get))
       .to.include('1 reported "disk I/O error"')
       .and.include("1 had a corrupt copy")

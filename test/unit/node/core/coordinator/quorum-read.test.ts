@@ -121,7 +121,7 @@ describe("quorum read", () => {
     };
     const get = harness.get();
     const [digest] = await harness.sent();
-    await harness.respondToRead(digest!, { status: "not_found" });
+    await harness.respondToRead(digest!, { kind: "not_found" });
     expect(await get).to.include({ kind: "read", ownersResponded: 2 });
     expect([...checkedNodes]).to.have.members([harness.node(1), harness.node(2)]);
   });
@@ -148,7 +148,7 @@ describe("quorum read", () => {
       await harness.advance(50);
       for (const query of await harness.sent()) {
         queries.push(query);
-        if (query.to === harness.node(3)) await harness.respondToRead(query, { status: "not_found" });
+        if (query.to === harness.node(3)) await harness.respondToRead(query, { kind: "not_found" });
       }
     }
     expect(queries.map(({ to }) => to)).to.include(harness.node(3));
@@ -166,7 +166,7 @@ describe("quorum read", () => {
     await harness.advance(300);
     const others = await harness.sent();
     expect(others.map(({ to }) => to)).to.deep.equal([harness.node(2)]);
-    await harness.respondToRead(others[0]!, { status: "not_found" });
+    await harness.respondToRead(others[0]!, { kind: "not_found" });
     expect(await get).to.include({ kind: "read", ownersResponded: 2 });
   });
 
@@ -175,7 +175,7 @@ describe("quorum read", () => {
     const get = harness.get({ timeoutMs: 200 });
     await harness.respondToRead((await harness.sent())[0]!, replicaRead({ text: "v" }, "digest"));
     await harness.advance(150);
-    await harness.respondToRead((await harness.sent()).at(-1)!, { status: "not_found" });
+    await harness.respondToRead((await harness.sent()).at(-1)!, { kind: "not_found" });
     expect(await get).to.include({ kind: "read", ownersResponded: 2 });
   });
 
@@ -184,7 +184,7 @@ describe("quorum read", () => {
     harness.recovering.add(harness.node(1));
     const get = harness.get();
     await harness.respondToRead((await harness.sent())[0]!, replicaRead({ text: "v" }, "digest"));
-    await harness.respondToRead((await harness.sent())[0]!, { status: "not_found" });
+    await harness.respondToRead((await harness.sent())[0]!, { kind: "not_found" });
     const [record] = await harness.sent();
     await harness.advance(900);
     await harness.respondToRead(record!, replicaRead({ text: "v" }, "record"));
@@ -243,12 +243,12 @@ describe("quorum read", () => {
 
   it("does not report not found because of owners that have lost their data", async () => {
     const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
-    harness.localRead = async () => recovering({ status: "not_found" });
+    harness.localRead = async () => recovering({ kind: "not_found" });
     let isDone = false;
     const get = harness.get({ r: 1 });
     void get.then(() => (isDone = true));
     const [first] = await harness.sent();
-    await harness.respondToRead(first!, recovering({ status: "not_found" }));
+    await harness.respondToRead(first!, recovering({ kind: "not_found" }));
     const [second] = await harness.sent();
     expect(isDone).to.equal(false);
     await harness.respondToRead(second!, replicaRead({ text: "v" }, wantOf(second!)));
@@ -276,10 +276,7 @@ describe("quorum read", () => {
           const query = sent[i];
           if (query === undefined) continue;
           const response = replicaRead({ text: "v" }, wantOf(query));
-          await harness.respondToRead(
-            query,
-            query.to === harness.node(2) ? response : { status: "not_found" },
-          );
+          await harness.respondToRead(query, query.to === harness.node(2) ? response : { kind: "not_found" });
         }
         await harness.advance(25);
       }
@@ -300,7 +297,7 @@ describe("quorum read", () => {
       for (let round = 0; round < 4; round++) {
         for (const query of await harness.sent())
           await harness.respondToRead(query, {
-            status: query.to === harness.node(2) ? "corrupt" : "not_found",
+            kind: query.to === harness.node(2) ? "corrupt" : "not_found",
           });
         await harness.advance(25);
       }
@@ -314,6 +311,6 @@ describe("quorum read", () => {
 });
 
 function recovering(read: ReplicaRead): ReplicaRead {
-  if (read.status !== "found" && read.status !== "not_found") throw new Error(read.status);
+  if (read.kind !== "found" && read.kind !== "not_found") throw new Error(read.kind);
   return { ...read, recovering: true };
 }

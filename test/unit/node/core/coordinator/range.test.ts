@@ -302,7 +302,7 @@ describe("a range read", () => {
     ]);
     await cluster.on(cluster.self, async (store) => {
       const read = await store.verifyRows({ after: undefined, maxRows: 10 });
-      if (read.status === "read") await store.reindexExpiry(read.misindexed);
+      if (read.kind === "read") await store.reindexExpiry(read.misindexed);
     });
     expect(await ownList()).to.deep.equal(["a", "b", "c"]);
   });

@@ -38,11 +38,11 @@ describe("read repair", () => {
   const second = new CoordinatorHarness({ at: 0, members: makeMembers(5) }).node(1);
 
   it("sends the record to an owner that lacks it, but not to one that has it", async () => {
-    expect(await repairsAfter({ status: "not_found" })).to.deep.equal([{ to: second, hintFor: [] }]);
+    expect(await repairsAfter({ kind: "not_found" })).to.deep.equal([{ to: second, hintFor: [] }]);
     expect(await repairsAfter(replicaRead({ text: "v" }, "digest"))).to.deep.equal([]);
   });
 
   it("replaces an owner's corrupt record", async () => {
-    expect(await repairsAfter({ status: "corrupt" })).to.deep.equal([{ to: second, hintFor: [] }]);
+    expect(await repairsAfter({ kind: "corrupt" })).to.deep.equal([{ to: second, hintFor: [] }]);
   });
 });

@@ -92,7 +92,7 @@ class PageHarness extends CoordinatorHarness {
     if (request.kind === "page") await this.respond(sent, PAGE.response, this.#list(to, request.body));
     else if (request.kind === "read") {
       const found = this.#found(to, request.body.position);
-      const isDigest = found.status === "found" && request.body.want === "digest";
+      const isDigest = found.kind === "found" && request.body.want === "digest";
       await this.respondToRead(sent, isDigest ? { ...found, record: undefined } : found);
     } else await this.ack(sent);
   }
@@ -107,8 +107,8 @@ class PageHarness extends CoordinatorHarness {
 
   #found(node: NodeId, position: Uint8Array) {
     const row = this.disks.get(node)!.read(position);
-    if (row === undefined) return { status: "not_found" } as const;
-    return { status: "found", record: row.record, digest: row.digest, hintFor: [] } as const;
+    if (row === undefined) return { kind: "not_found" } as const;
+    return { kind: "found", record: row.record, digest: row.digest, hintFor: [] } as const;
   }
 }
 
@@ -190,7 +190,7 @@ describe("scan page", () => {
       const response = harness.get();
       for (const sent of await harness.sent())
         await harness.respondToRead(sent, {
-          status: "found",
+          kind: "found",
           record: undefined,
           digest: hash.md5(record),
           hintFor: [],

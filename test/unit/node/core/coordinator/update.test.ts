@@ -40,7 +40,7 @@ describe("update", () => {
     ];
     const reads = await harness.sent();
     expect(reads).to.have.length(1);
-    await harness.respondToRead(reads[0]!, { status: "not_found" });
+    await harness.respondToRead(reads[0]!, { kind: "not_found" });
     const writes = await harness.sent();
     expect(writes).to.have.length(2);
     await harness.ack(writes[0]!);
@@ -69,7 +69,7 @@ describe("update", () => {
     const [read] = await harness.sent();
     await harness.advance(10);
     expect(await late).to.include({ kind: "failed" });
-    await harness.respondToRead(read!, { status: "not_found" });
+    await harness.respondToRead(read!, { kind: "not_found" });
     await harness.ack((await harness.sent())[0]!);
     expect(summary(await patient)).to.equal("1");
   });
@@ -78,7 +78,7 @@ describe("update", () => {
     const harness = new CoordinatorHarness({ at: 0, name: DOCUMENT, members: makeMembers(5) });
     for (const i of [1, 2]) harness.unreachable.add(harness.node(i));
     const result = update(harness, "a", { op: "remove", path: ["milk"], members: undefined });
-    await harness.respondToRead((await harness.sent())[0]!, { status: "not_found" });
+    await harness.respondToRead((await harness.sent())[0]!, { kind: "not_found" });
     expect(summary(await result)).to.equal("quorum_unreachable, maybe applied: false");
     expect(harness.storedRecords).to.deep.equal([]);
   });

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { SweepRequest, SweepResult } from "../../../../../node/core/ports/node-store.ts";
+import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import { ExpirySweeper } from "../../../../../node/core/repair/expiry.ts";
 import type { Runtime } from "../../../../../node/core/ports/runtime.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
@@ -36,7 +37,7 @@ function startSweeper(startMs = 10 * MINUTE_MS + 20_000) {
         requests.push(sweep);
         harness.nowMs += harness.stepMs;
         throttle.recordRequest();
-        return harness.results.shift() ?? { status: "swept", removed: [], trimmed: [], isDone: true };
+        return harness.results.shift() ?? { kind: "swept", removed: [], trimmed: [], isDone: true };
       },
     },
   });
@@ -85,7 +86,7 @@ describe("expiry sweeper", () => {
   it("continues until no expired rows remain, and reports how many it deleted", async () => {
     const { harness, requests, events, advance } = startSweeper();
     const removed = [new Uint8Array(16), new Uint8Array(16)];
-    harness.results = [{ status: "swept", removed, trimmed: [], isDone: false }];
+    harness.results = [{ kind: "swept", removed, trimmed: [], isDone: false }];
     await advance(MINUTE_MS);
     expect(requests).to.have.length(2);
     expect(events).to.deep.equal([{ kind: "rows_expired", rows: 2 }]);
@@ -95,7 +96,7 @@ describe("expiry sweeper", () => {
     const { harness, requests, advance } = startSweeper(11 * MINUTE_MS - 1);
     harness.stepMs = 500;
     harness.results = Array.from({ length: 40 }, () => ({
-      status: "swept",
+      kind: "swept",
       removed: [],
       trimmed: [],
       isDone: false,
@@ -139,7 +140,7 @@ describe("expiry sweeper", () => {
 
   it("waits for the next minute if the disk fails", async () => {
     const { harness, requests, advance } = startSweeper();
-    harness.results = [{ status: "failed", message: "disk I/O error" }];
+    harness.results = [readError("disk I/O error")];
     await advance(MINUTE_MS);
     expect(requests).to.have.length(1);
     await advance(MINUTE_MS);

@@ -1,7 +1,12 @@
 import { expect } from "chai";
 import { nodeTimers, wallClock } from "../../../../../node/adapters/runtime.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
-import type { MerkleStore, VerifyQuery, VerifyRead } from "../../../../../node/core/ports/replica-store.ts";
+import {
+  type MerkleStore,
+  readError,
+  type VerifyQuery,
+  type VerifyRead,
+} from "../../../../../node/core/ports/replica-store.ts";
 import { Scrub } from "../../../../../node/core/repair/scrub.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
@@ -40,7 +45,7 @@ class ScrubHarness {
         const lastId = this.rowCount + this.turnover;
         const rowsChecked = Math.max(0, Math.min(maxRows, lastId - afterId));
         const findings = {
-          status: "read",
+          kind: "read",
           rowsChecked,
           corrupt: [],
           invalidLeaves: [],
@@ -92,9 +97,9 @@ class ScrubHarness {
   }
 }
 
-function read(overrides: Partial<VerifyRead & { status: "read" }>): VerifyRead {
+function read(overrides: Partial<VerifyRead & { kind: "read" }>): VerifyRead {
   return {
-    status: "read",
+    kind: "read",
     rowsChecked: 1,
     corrupt: [],
     invalidLeaves: [],
@@ -155,7 +160,7 @@ describe("scrubber", () => {
 
   it("reports a disk error and retries the same rows", async () => {
     const harness = new ScrubHarness();
-    harness.respond = () => ({ status: "failed", message: "disk" });
+    harness.respond = () => readError("disk");
     await harness.steps(2);
     expect(harness.events).to.deep.equal([
       { kind: "scrub_failed", message: "disk" },
@@ -167,7 +172,7 @@ describe("scrubber", () => {
 
   it("has the writer reread unreadable rows once an hour", async () => {
     const harness = new ScrubHarness();
-    harness.respond = () => ({ status: "failed", message: "malformed" });
+    harness.respond = () => readError("malformed");
     await harness.steps(400);
     expect(harness.reread.map(({ leaf }) => leaf)).to.deep.equal([131_586, 131_586]);
     expect(harness.reread[1]!.atMs - harness.reread[0]!.atMs).to.equal(HOUR_MS);
@@ -177,9 +182,7 @@ describe("scrubber", () => {
     const harness = new ScrubHarness();
     const isBroken = (after: Uint8Array | undefined): boolean => after?.[0] === 128;
     harness.respond = ({ after }) =>
-      isBroken(after)
-        ? { status: "failed", message: "disk" }
-        : read({ next: new Uint8Array(16).fill(128, 0, 1) });
+      isBroken(after) ? readError("disk") : read({ next: new Uint8Array(16).fill(128, 0, 1) });
     harness.random = 7;
     await harness.steps(4);
     expect(harness.queries.map(({ after }) => after)).to.deep.equal(["128", "128", "7", "128"]);

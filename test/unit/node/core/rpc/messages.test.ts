@@ -2,6 +2,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
+import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import { RING_STATE } from "../../../../../node/core/reconfig/messages.ts";
 import { FIRST_RING_VERSION, type RingVersion } from "../../../../../node/core/ring/ring.ts";
 import type { BodyCodec, Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
@@ -85,7 +86,7 @@ describe("peer requests", () => {
 });
 
 describe("replica responses", () => {
-  const stale = { status: "stale", replicaRing: { generation: 1, epoch: 300 } } as const;
+  const stale = { kind: "stale", replicaRing: { generation: 1, epoch: 300 } } as const;
   const roundTrip = <T>(codec: BodyCodec<T>, response: T): T =>
     decodeBody(codec, new ByteReader(encodeResponse(codec, 1, response), RESPONSE_HEADER_BYTES));
 
@@ -103,13 +104,13 @@ describe("replica responses", () => {
   it("round-trip every result of a read", () => {
     const digest = new Uint8Array(16).fill(7);
     for (const read of [
-      { status: "found", digest, record: new Uint8Array([1, 2, 3]), hintFor: [] },
-      { status: "found", digest, record: undefined, hintFor: [nodeId(1)] },
-      { status: "found", digest, record: undefined, hintFor: [nodeId(1)], recovering: true },
-      { status: "not_found" },
-      { status: "not_found", recovering: true },
-      { status: "corrupt" },
-      { status: "failed", message: "no such thread" },
+      { kind: "found", digest, record: new Uint8Array([1, 2, 3]), hintFor: [] },
+      { kind: "found", digest, record: undefined, hintFor: [nodeId(1)] },
+      { kind: "found", digest, record: undefined, hintFor: [nodeId(1)], recovering: true },
+      { kind: "not_found" },
+      { kind: "not_found", recovering: true },
+      { kind: "corrupt" },
+      readError("no such thread"),
       stale,
     ] as const) {
       expect(roundTrip(READ.response, read)).to.deep.equal(read);

@@ -38,14 +38,14 @@ describe("RecordCache's digests", () => {
     await put("k", "v");
     node.loseRow("k");
     await read("k", "record");
-    expect(await read("k")).to.deep.equal({ status: "not_found" });
+    expect(await read("k")).to.deep.equal({ kind: "not_found" });
   });
 
   it("do not vouch for a lost row once the scrub has verified its leaf", async () => {
     await put("k", "v");
     node.loseRow("k");
     await cluster.run(node.store.verifyRows({ after: undefined, maxRows: 256 }));
-    expect(await read("k")).to.deep.equal({ status: "not_found" });
+    expect(await read("k")).to.deep.equal({ kind: "not_found" });
   });
 
   it("outlast the rebuild of a leaf, unless it has lost a row", async () => {
@@ -56,7 +56,7 @@ describe("RecordCache's digests", () => {
     expect(node.core.cache.counts()).to.include({ hits: 1, misses: 0 });
     node.loseRow("k");
     await rebuild();
-    expect(await read("k")).to.deep.equal({ status: "not_found" });
+    expect(await read("k")).to.deep.equal({ kind: "not_found" });
   });
 
   it("do not vouch for a partial row", async () => {

@@ -17,9 +17,9 @@ describe("RecordCache with a stalled disk", () => {
     const resumeWriter = node.stallWriter();
     const purge = cache.purge([{ ...candidate, position: query.position }]);
     await cluster.advance(60_000);
-    expect((await cluster.run(cache.read(query))).status).to.equal("found");
+    expect((await cluster.run(cache.read(query))).kind).to.equal("found");
     resumeWriter();
-    expect(await cluster.run(purge)).to.deep.equal({ status: "purged", dropped: 1, pruned: 0 });
-    expect((await cluster.run(cache.read(query))).status).to.equal("not_found");
+    expect(await cluster.run(purge)).to.deep.equal({ kind: "purged", dropped: 1, pruned: 0 });
+    expect((await cluster.run(cache.read(query))).kind).to.equal("not_found");
   });
 });

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { HintQuery } from "../../../../../node/core/ports/node-store.ts";
-import type { StoreResult } from "../../../../../node/core/ports/replica-store.ts";
+import { readError, type StoreResult } from "../../../../../node/core/ports/replica-store.ts";
 import type { PageRead } from "../../../../../node/core/ports/scan.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { ThrottledPageStore, StoreClient } from "../../../../../node/core/storage/client.ts";
@@ -98,7 +98,7 @@ class Harness {
   }
 
   respond(reader: number, count: number): void {
-    const reads = Array.from({ length: count }, () => ({ status: "not_found" }) as const);
+    const reads = Array.from({ length: count }, () => ({ kind: "not_found" }) as const);
     this.readers[reader]!.worker.post(encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads }));
     this.readers[reader]!.main.deliver();
   }
@@ -195,7 +195,7 @@ describe("StoreClient", () => {
     const read = harness.read();
     harness.tick();
     harness.respond(0, 1);
-    expect(await read).to.deep.equal({ status: "not_found" });
+    expect(await read).to.deep.equal({ kind: "not_found" });
     harness.client.rejectWrites(undefined);
     const stored = harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
     harness.tick();
@@ -243,13 +243,13 @@ describe("StoreClient", () => {
     reads.push(harness.read());
     harness.tick();
     expect(harness.queries).to.deep.equal([[2], [1]]);
-    expect(await harness.read()).to.include({ status: "failed" });
+    expect(await harness.read()).to.include({ kind: "failed" });
     harness.respond(1, 1);
     harness.tick();
     expect(harness.queries).to.deep.equal([[2], [1, 1]]);
     harness.respond(0, 2);
     harness.respond(1, 1);
-    expect(await Promise.all(reads)).to.deep.equal(reads.map(() => ({ status: "not_found" })));
+    expect(await Promise.all(reads)).to.deep.equal(reads.map(() => ({ kind: "not_found" })));
     expect(harness.client.pending).to.equal(0);
   });
 
@@ -261,18 +261,18 @@ describe("StoreClient", () => {
     expect([harness.queries, harness.hintQueries]).to.deep.equal([[[1], []], [query]]);
     expect(harness.client.pending).to.equal(2);
     const corruptHints = [{ position: new Uint8Array(16), database: "hints" }] as const;
-    const response = { status: "read", hints: [], corruptHints, next: undefined } as const;
+    const response = { kind: "read", hints: [], corruptHints, next: undefined } as const;
     harness.readers[1]!.worker.post(encode(bulkResponseCodecs.hints, response));
     harness.readers[1]!.main.deliver();
     harness.respond(0, 1);
-    expect([await hintRead, await read]).to.deep.equal([response, { status: "not_found" }]);
+    expect([await hintRead, await read]).to.deep.equal([response, { kind: "not_found" }]);
     expect(harness.events).to.deep.equal([{ kind: "row_corrupt", database: "hints" }]);
     expect(harness.client.pending).to.equal(0);
     const pending = [harness.client.hintsFor(query), harness.client.hintsFor(query)];
     harness.tick();
     pending.push(harness.client.hintsFor(query));
     harness.client.fail("the reader crashed");
-    const failed = { status: "failed", message: "the reader crashed" };
+    const failed = readError("the reader crashed");
     expect(await Promise.all(pending)).to.deep.equal([failed, failed, failed]);
   });
 
@@ -299,7 +299,7 @@ describe("StoreClient", () => {
     expect(await unsent.merged, "the write was never sent to the writer").to.include({
       code: "storage_failed",
     });
-    const failed = { status: "failed", message: "the writer crashed" };
+    const failed = readError("the writer crashed");
     expect([await read, await late]).to.deep.equal([failed, failed]);
     harness.settle(0, 1);
     expect(await harness.client.coordinate(writeOf("a", "2")).durable).to.include({ code: "storage_failed" });
@@ -314,7 +314,7 @@ const query = {
   maxRows: 1,
   maxBytes: 1,
 };
-const page: PageRead = { status: "read", rows: [], through: undefined, corrupt: [] };
+const page: PageRead = { kind: "read", rows: [], through: undefined, corrupt: [] };
 
 describe("ThrottledPageStore", () => {
   const flushPromises = () => new Promise((resolve) => setImmediate(resolve));
@@ -341,7 +341,7 @@ describe("ThrottledPageStore", () => {
       },
     });
     const statuses: string[] = [];
-    for (let i = 0; i < 17; i++) void pages.readPage(query).then(({ status }) => statuses.push(status));
+    for (let i = 0; i < 17; i++) void pages.readPage(query).then(({ kind }) => statuses.push(kind));
     await flushPromises();
     expect([pageReads.length, statuses], "the last read exceeds the queue limit").to.deep.equal([
       1,

@@ -50,7 +50,7 @@ class Harness {
 
   requestTree(): void {
     const query = { positions: [], maxBytes: 1 };
-    this.queue.submitBulk(createBulkRequest("records", query, (read) => this.statuses.push(read.status)));
+    this.queue.submitBulk(createBulkRequest("records", query, (read) => this.statuses.push(read.kind)));
   }
 
   requestHints(): void {
@@ -83,8 +83,8 @@ class Harness {
     const [message] = worker.queued.splice(0, 1);
     const isTree = decode(readerRequestCodec, message!).kind === "records";
     const corrupt = [new Uint8Array(16), new Uint8Array(16)];
-    const records = { status: "read", rows: [], positionsRead: 2, corrupt } as const;
-    const gets = { dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] } as const;
+    const records = { kind: "read", rows: [], positionsRead: 2, corrupt } as const;
+    const gets = { dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ kind: "not_found" }] } as const;
     worker.post(isTree ? encode(bulkResponseCodecs.records, records) : encodeGetsResponse(gets));
     main.deliver();
     this.tick();
@@ -204,7 +204,7 @@ describe("ReadQueue", () => {
     const reader = harness.readers[0]!;
     const respondToFirst = (): void => {
       reader.worker.post(
-        encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] }),
+        encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ kind: "not_found" }] }),
       );
       reader.main.deliver();
       harness.tick();

@@ -27,9 +27,9 @@ describe("background steps on a very slow disk", () => {
     await harness.run();
   }
 
-  async function succeed<T extends { status: string }>(pending: Promise<T | ReadError>): Promise<T> {
+  async function succeed<T extends { kind: string }>(pending: Promise<T | ReadError>): Promise<T> {
     const result = await harness.until(pending);
-    if (result.status === "failed") throw new Error((result as ReadError).message);
+    if (result.kind === "failed") throw new Error((result as ReadError).message);
     return result as T;
   }
 
@@ -101,7 +101,7 @@ describe("background steps on a very slow disk", () => {
     const rows = [];
     for (let after: Uint8Array | undefined = leafLowerBound(0); after !== undefined;) {
       const query = { before: leafLowerBound(LEAF_COUNT), maxRows: 512, expiredBeforeMs: 0 };
-      const read: Extract<CollectableRead, { status: "read" }> = await succeed(
+      const read: Extract<CollectableRead, { kind: "read" }> = await succeed(
         store.collectableRows({ ...query, after }),
       );
       expect(read.rows).to.have.length(1);

@@ -2,6 +2,7 @@ import { expect } from "chai";
 import { adminToken } from "../../../../../common/api/credentials.ts";
 import type { RingChangeProgress, RingPlan } from "../../../../../common/api/ring.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
+import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import {
   type ChangeResult,
   consensusTimeout,
@@ -51,9 +52,7 @@ function createAdmin(
     blockers: () => blockers,
     store: {
       partitionRoots: () =>
-        Promise.resolve(
-          diskWorks ? { status: "read", partitions: summaries } : { status: "failed", message: "disk" },
-        ),
+        Promise.resolve(diskWorks ? { kind: "read", partitions: summaries } : readError("disk")),
     },
     storage: () => ({ keys: PARTITIONS * keys, bytes: PARTITIONS * keys * 100 }),
     timers: { after: () => () => {} },

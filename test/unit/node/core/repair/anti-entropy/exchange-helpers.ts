@@ -39,6 +39,6 @@ export async function compareNow(
 /** The Merkle roots of 256 partitions, in hex. */
 export async function roots(cluster: ClusterHarness, { store }: TestNode): Promise<string[]> {
   const read = await cluster.run(store.partitionRoots(256));
-  if (read.status === "failed") throw new Error(read.message);
+  if (read.kind === "failed") throw new Error(read.message);
   return read.partitions.map(({ root }) => Buffer.from(root).toString("hex"));
 }

@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
+import { readError } from "../../../../../../node/core/ports/replica-store.ts";
 import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
@@ -245,7 +246,7 @@ describe("an anti-entropy exchange", () => {
     const recordsAt = b.store.recordsAt.bind(b.store);
     b.store.recordsAt = (query) =>
       query.positions.some((position) => compareBytes(position, first!) === 0)
-        ? Promise.resolve({ status: "failed", message: "injected" })
+        ? Promise.resolve(readError("injected"))
         : recordsAt(query);
     for (let i = 0; i < 5; i++) await compareNow(cluster, a);
     expect(names.filter((name) => a.record(name) === undefined).length).to.be.within(1, 256);
@@ -256,7 +257,7 @@ describe("an anti-entropy exchange", () => {
     await b.put("x", "value");
     const { record, digest } = b.row("x")!;
     const body = { positionsRead: 2, corrupt: [], found: [{ index: 1, digest, record }] };
-    cluster.intercept(ANTI_ENTROPY.records, ({ respond }) => respond({ status: "ok", body }));
+    cluster.intercept(ANTI_ENTROPY.records, ({ respond }) => respond({ kind: "ok", body }));
     const [report] = await compareNow(cluster, a);
     expect(report).to.include({ status: "failed", recordsPulled: 0 });
     expect(report!.reason).to.include("invalid response from the peer");

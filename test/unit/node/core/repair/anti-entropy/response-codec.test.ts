@@ -2,6 +2,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { decode, encode, type Codec } from "../../../../../../node/core/codec/codec.ts";
+import { readError } from "../../../../../../node/core/ports/replica-store.ts";
 import {
   type ExchangeResponse,
   type RequestKind,
@@ -58,7 +59,7 @@ describe("anti-entropy responses", () => {
     const codec = exchangeResponseCodecs[kind] as Codec<ExchangeResponse<RequestKind>>;
 
     it(`round-trip: ${kind}`, () => {
-      const response = { status: "ok", body: responses[kind] } as const;
+      const response = { kind: "ok", body: responses[kind] } as const;
       expect(decode(codec, encode(codec, response))).to.deep.equal(response);
     });
 
@@ -78,11 +79,11 @@ describe("anti-entropy responses", () => {
   }
 
   it("carry a rejection with a truncated message", () => {
-    const busy = { status: "busy", message: "later" } as const;
+    const busy = { kind: "busy", message: "later" } as const;
     expect(decode(exchangeResponseCodecs.rows, encode(exchangeResponseCodecs.rows, busy))).to.deep.equal(
       busy,
     );
-    const long = { status: "failed", message: "x".repeat(10_000) } as const;
+    const long = readError("x".repeat(10_000));
     expect(encode(exchangeResponseCodecs.rows, long).length).to.be.lessThan(1_100);
   });
 
@@ -90,7 +91,7 @@ describe("anti-entropy responses", () => {
     const outOfRange = { ...responses.records, positionsRead: 255 };
     const none = { positionsRead: 0, corrupt: [], found: [] };
     for (const body of [outOfRange, none]) {
-      const response = encode(exchangeResponseCodecs.records, { status: "ok", body });
+      const response = encode(exchangeResponseCodecs.records, { kind: "ok", body });
       expect(() => decode(exchangeResponseCodecs.records, response)).to.throw(MalformedBytes);
     }
   });
@@ -98,7 +99,7 @@ describe("anti-entropy responses", () => {
   it("are rejected if their rows are out of order", () => {
     const { rows } = responses.rows;
     const body = { rows: [...rows].reverse(), next: undefined };
-    const backwards = encode(exchangeResponseCodecs.rows, { status: "ok", body });
+    const backwards = encode(exchangeResponseCodecs.rows, { kind: "ok", body });
     expect(() => decode(exchangeResponseCodecs.rows, backwards)).to.throw(MalformedBytes, "not sorted");
   });
 });

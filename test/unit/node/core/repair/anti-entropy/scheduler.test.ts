@@ -261,7 +261,7 @@ describe("anti-entropy scheduler", () => {
 describe("a manual sync with a busy peer replica", () => {
   const TIMEOUT_MS = 60_000;
   const BUSY = {
-    status: "busy",
+    kind: "busy",
     message: "node b is busy with an anti-entropy exchange with another node",
   } as const;
 

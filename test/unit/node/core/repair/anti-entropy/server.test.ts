@@ -1,7 +1,11 @@
 import { expect } from "chai";
 import { MemoryBudget } from "../../../../../../node/core/memory-budget.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
-import type { LeavesRead, MerkleStore } from "../../../../../../node/core/ports/replica-store.ts";
+import {
+  type LeavesRead,
+  type MerkleStore,
+  readError,
+} from "../../../../../../node/core/ports/replica-store.ts";
 import {
   ANTI_ENTROPY,
   type ExchangeRequest,
@@ -31,14 +35,14 @@ class ServerHarness {
   nowMs = 0;
   readonly inSync: NodeId[] = [];
   readonly budget = new MemoryBudget(1_000);
-  records: Awaited<ReturnType<MerkleStore["recordsAt"]>> = { status: "failed", message: "disk" };
+  records: Awaited<ReturnType<MerkleStore["recordsAt"]>> = readError("disk");
   readonly #rpc = new DirectRpc(undefined, { budget: this.budget });
 
   constructor() {
     const merkle: Partial<MerkleStore> = {
       partitionRoots: (partitions) =>
         Promise.resolve({
-          status: "read",
+          kind: "read",
           partitions: Array.from({ length: partitions }, () => ({ root: new Uint8Array(16), keys: 0 })),
         }),
       leafHashes: () => new Promise((resolve) => this.pendingReads.push(resolve)),
@@ -67,7 +71,7 @@ class ServerHarness {
 
   async send(from: NodeId, request: ExchangeRequest): Promise<string> {
     const endpoint = ANTI_ENTROPY[request.kind] as typeof ANTI_ENTROPY.roots;
-    return (await this.#rpc.serve(from, endpoint, request)).response!.status;
+    return (await this.#rpc.serve(from, endpoint, request)).response!.kind;
   }
 }
 
@@ -95,7 +99,7 @@ describe("anti-entropy server", () => {
       record: new Uint8Array(600),
       digest: new Uint8Array(16),
     };
-    server.records = { status: "read", rows: [row], corrupt: [], positionsRead: 1 };
+    server.records = { kind: "read", rows: [row], corrupt: [], positionsRead: 1 };
     const request: ExchangeRequest = { kind: "records", ring: ringId, positions: [row.position] };
     const clients = server.budget.createReservation();
     clients.grow(600);
@@ -180,7 +184,7 @@ describe("anti-entropy server", () => {
     harness.mayBegin = false;
     expect(await harness.send(nodeId(1), rootsRequest(2))).to.equal("busy");
     const response = harness.send(nodeId(1), leavesRequest(0));
-    harness.pendingReads.shift()!({ status: "read", leaves: [], invalidRoots: [] });
+    harness.pendingReads.shift()!({ kind: "read", leaves: [], invalidRoots: [] });
     expect(await response).to.equal("ok");
   });
 
@@ -189,10 +193,10 @@ describe("anti-entropy server", () => {
     const first = harness.send(nodeId(1), leavesRequest(0));
     const second = harness.send(nodeId(1), leavesRequest(0));
     expect(await harness.send(nodeId(1), leavesRequest(0))).to.equal("busy");
-    for (const completeRead of harness.pendingReads) completeRead({ status: "failed", message: "disk" });
+    for (const completeRead of harness.pendingReads) completeRead(readError("disk"));
     expect(await Promise.all([first, second])).to.deep.equal(["failed", "failed"]);
     const third = harness.send(nodeId(1), leavesRequest(0));
-    harness.pendingReads.at(-1)!({ status: "read", leaves: [], invalidRoots: [] });
+    harness.pendingReads.at(-1)!({ kind: "read", leaves: [], invalidRoots: [] });
     expect(await third).to.equal("ok");
   });
 });

@@ -80,7 +80,7 @@ describe("misplaced data cleanup", () => {
     const roots = store.partitionRoots.bind(store);
     store.partitionRoots = async (partitions) => {
       const read = await roots(partitions);
-      if (read.status === "failed") return read;
+      if (read.kind === "failed") return read;
       return { ...read, partitions: read.partitions.map(({ root }) => ({ root, keys: 0 })) };
     };
     await cluster.install(rings.ended);
@@ -141,7 +141,7 @@ describe("misplaced data cleanup", () => {
     const { position } = keyNamed("key-5");
     departed.store.recordsAt = async (query) => {
       const read = await recordsAt.call(departed.store, query);
-      if (read.status === "failed" || cluster.nowMs > 5_000) return read;
+      if (read.kind === "failed" || cluster.nowMs > 5_000) return read;
       const corruptRows = read.rows.filter((row) => Buffer.compare(row.position, position) === 0);
       return {
         ...read,
@@ -277,6 +277,6 @@ describe("misplaced data cleanup", () => {
     await cluster.run(departed.core.cache.read(query));
     await cluster.install(rings.ended);
     await cluster.advance(60_000);
-    expect((await cluster.run(departed.core.cache.read(query))).status).to.equal("not_found");
+    expect((await cluster.run(departed.core.cache.read(query))).kind).to.equal("not_found");
   });
 });

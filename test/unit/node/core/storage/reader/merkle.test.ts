@@ -4,6 +4,7 @@ import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import {
   LEAF_COUNT,
   type LeafRowsRead,
+  readError,
   type RowDigest,
 } from "../../../../../../node/core/ports/replica-store.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
@@ -30,9 +31,9 @@ describe("Merkle tree reads", () => {
     }
   });
 
-  function unwrap<R extends { status: string }>(read: R): Exclude<R, { status: "failed" }> {
-    if (read.status === "failed") throw new Error("the read failed");
-    return read as Exclude<R, { status: "failed" }>;
+  function unwrap<R extends { kind: string }>(read: R): Exclude<R, { kind: "failed" }> {
+    if (read.kind === "failed") throw new Error("the read failed");
+    return read as Exclude<R, { kind: "failed" }>;
   }
 
   for (const partitions of [1, 64, 256, 1_024]) {
@@ -106,9 +107,9 @@ describe("Merkle tree reads", () => {
   it("returns the error message if the disk fails", async () => {
     data.failNext = { at: "read", error: new DatabaseError("io_error", "bad sector") };
     const read = await harness.until(harness.store.recordsAt({ positions: [positions[0]!], maxBytes: 1 }));
-    expect(read).to.deep.equal({ status: "failed", message: "bad sector" });
+    expect(read).to.deep.equal(readError("bad sector"));
     const next = await harness.until(harness.store.recordsAt({ positions: [positions[0]!], maxBytes: 1 }));
-    expect(next.status).to.equal("read");
+    expect(next.kind).to.equal("read");
   });
 
   it("fails all requests after the storage threads have exited", async () => {
@@ -118,7 +119,7 @@ describe("Merkle tree reads", () => {
     ];
     harness.store.fail("the writer died");
     for (const read of await Promise.all(requests)) {
-      expect(read).to.deep.equal({ status: "failed", message: "the writer died" });
+      expect(read).to.deep.equal(readError("the writer died"));
     }
   });
 });

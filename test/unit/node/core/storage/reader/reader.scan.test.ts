@@ -56,7 +56,7 @@ describe("readLocalPage", () => {
       maxBytes: 1e6,
     };
     const result = readLocalPage({ ...defaults, ...query }, { data, hints }, { hash, clock });
-    if (result.status === "failed") throw new Error(result.message);
+    if (result.kind === "failed") throw new Error(result.message);
     return { ...result, keys: result.rows.map(({ key }) => text(key)) };
   }
 

@@ -7,7 +7,7 @@ import {
   type HintBatch,
   type HintBatchLimits,
 } from "../../../../../../node/core/ports/node-store.ts";
-import type { ReplicaQuery } from "../../../../../../node/core/ports/replica-store.ts";
+import { readError, type ReplicaQuery } from "../../../../../../node/core/ports/replica-store.ts";
 import {
   bulkResponseCodecs,
   decodeGetsResponse,
@@ -75,9 +75,9 @@ describe("ReplicaReader", () => {
     data.injectRow(row);
     const { record, digest } = row;
     expect(sendGets(query("cart"), query("none"), query("cart", "digest")).reads).to.deep.equal([
-      { status: "found", record, digest, hintFor: [] },
-      { status: "not_found" },
-      { status: "found", record: undefined, digest, hintFor: [] },
+      { kind: "found", record, digest, hintFor: [] },
+      { kind: "not_found" },
+      { kind: "found", record: undefined, digest, hintFor: [] },
     ]);
   });
 
@@ -95,7 +95,7 @@ describe("ReplicaReader", () => {
     const { record, digest } = rowOf("cart", "a");
     hints.injectRow(rowOf("cart", "a", [OWNER_A]));
     const [read] = sendGets(query("cart")).reads;
-    expect(read).to.deep.include({ status: "found", hintFor: [OWNER_A] });
+    expect(read).to.deep.include({ kind: "found", hintFor: [OWNER_A] });
     expect(read).to.not.deep.include({ record, digest });
   });
 
@@ -103,7 +103,7 @@ describe("ReplicaReader", () => {
     data.injectRow(rowOf("cart", "a"));
     hints.injectRow(rowOf("cart", "b", [OWNER_A]));
     const [read] = sendGets(query("cart")).reads;
-    if (read?.status !== "found") throw new Error("not found");
+    if (read?.kind !== "found") throw new Error("not found");
     expect(decodeRecord(read.record!).siblings).to.have.length(2);
     expect(read.digest).to.deep.equal(hash.md5(read.record!));
   });
@@ -111,7 +111,7 @@ describe("ReplicaReader", () => {
   it("never serves a corrupt row or its digest", () => {
     data.injectRow(corrupted(rowOf("cart", "a")));
     const response = sendGets(query("cart"), query("cart", "digest"));
-    expect(response.reads).to.deep.equal([{ status: "corrupt" }, { status: "corrupt" }]);
+    expect(response.reads).to.deep.equal([{ kind: "corrupt" }, { kind: "corrupt" }]);
     expect(response.dataRowsCorrupt).to.equal(2);
   });
 
@@ -123,23 +123,23 @@ describe("ReplicaReader", () => {
     hints.injectRow(corrupted(rowOf("two", "b", [OWNER_A])));
     hints.injectRow(corrupted(rowOf("three", "c", [OWNER_A])));
     const response = sendGets(query("one"), query("two"), query("three"));
-    expect(response.reads.map((read) => read?.status)).to.deep.equal(["corrupt", "found", "corrupt"]);
+    expect(response.reads.map((read) => read?.kind)).to.deep.equal(["corrupt", "found", "corrupt"]);
     expect(response.reads[1]).to.deep.include({ record: local.record });
     expect([response.dataRowsCorrupt, response.hintRowsCorrupt]).to.deep.equal([1, 2]);
   });
 
   it("fails a query whose position holds another key", () => {
     data.injectRow({ ...rowOf("other", "a"), position: keyNamed("cart").position });
-    expect(sendGets(query("cart")).reads[0]).to.include({ status: "failed" });
+    expect(sendGets(query("cart")).reads[0]).to.include({ kind: "failed" });
   });
 
   it("fails every query in a message if the disk fails", () => {
     data.failNext = { at: "read", error: new DatabaseError("io_error", "bad sector") };
     expect(sendGets(query("a"), query("b")).reads).to.deep.equal([
-      { status: "failed", message: "bad sector" },
-      { status: "failed", message: "bad sector" },
+      readError("bad sector"),
+      readError("bad sector"),
     ]);
-    expect(sendGets(query("a")).reads[0]).to.include({ status: "not_found" });
+    expect(sendGets(query("a")).reads[0]).to.include({ kind: "not_found" });
   });
 });
 
@@ -179,16 +179,16 @@ function requestHints(
 
 /** The database of each corrupt row in the batch. */
 function corruptDatabases(batch: HintBatch): string[] {
-  return batch.status === "read" ? batch.corruptHints.map(({ database }) => database) : [];
+  return batch.kind === "read" ? batch.corruptHints.map(({ database }) => database) : [];
 }
 
 function positionsOf(batch: HintBatch): (number | undefined)[] {
-  if (batch.status === "failed") throw new Error(batch.message);
+  if (batch.kind === "failed") throw new Error(batch.message);
   return batch.hints.map(({ position }) => position[0]);
 }
 
 function nextOf(batch: HintBatch): Uint8Array | undefined {
-  return batch.status === "read" ? batch.next : undefined;
+  return batch.kind === "read" ? batch.next : undefined;
 }
 
 const largeLimits = { rows: 100, bytes: 1_000_000 };
@@ -209,7 +209,7 @@ describe("readHints", () => {
     expect(nextOf(batch)).to.equal(undefined);
     expect(corruptDatabases(batch)).to.deep.equal([]);
     const record = recordOf(1, 10);
-    const first = batch.status === "read" ? batch.hints[0] : undefined;
+    const first = batch.kind === "read" ? batch.hints[0] : undefined;
     expect(first).to.deep.equal({ position: positionAt(1), record, digest: hash.md5(record) });
   });
 
@@ -248,7 +248,7 @@ describe("readHints", () => {
     addRow(local, 1, [], 20);
     for (const n of [1, 2]) addRow(database, n, [OWNER_A], 0);
     const batch = requestHints(database, undefined, largeLimits, local);
-    const hints = batch.status === "read" ? batch.hints : [];
+    const hints = batch.kind === "read" ? batch.hints : [];
     expect(hints.map(({ record }) => record?.length)).to.deep.equal([20, undefined]);
   });
 

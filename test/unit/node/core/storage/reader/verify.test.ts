@@ -47,7 +47,7 @@ function scrub(database: Database, maxRows: number) {
   const result = { rowsChecked: 0, corrupt: [] as string[], invalidLeaves: [] as number[], steps: 0 };
   for (let after: Uint8Array | undefined; ;) {
     const read = verifyRows({ after, maxRows }, readDeps(database));
-    if (read.status === "failed") throw new Error(read.message);
+    if (read.kind === "failed") throw new Error(read.message);
     result.steps += 1;
     result.rowsChecked += read.rowsChecked;
     result.corrupt.push(...read.corrupt.map(hex));

@@ -398,7 +398,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     const { merged, durable } = harness.store.coordinate(write);
     const [mergeResult] = await harness.until(Promise.all([merged, durable]));
     const read = await harness.until(harness.store.read({ ...names, position, want: "record" }));
-    if (mergeResult.kind !== "ok" || read.status !== "found") throw new Error("the write was not stored");
+    if (mergeResult.kind !== "ok" || read.kind !== "found") throw new Error("the write was not stored");
     expect(decodeRecord(mergeResult.record).superseded).to.equal(undefined);
     expect([...read.digest]).to.deep.equal([...md5Digester.md5(mergeResult.record)]);
     await storeAll(dataDb, [recordWith("other", 300, dotOf(3))]);
@@ -434,7 +434,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
       const read = await harness.until(
         harness.store.read({ ...names, position, want: "record", retry: request }),
       );
-      if (read.status !== "found") throw new Error(`the read returned ${read.status}`);
+      if (read.kind !== "found") throw new Error(`the read returned ${read.kind}`);
       expect([...read.digest]).to.deep.equal([...hash.md5(read.record!)]);
       return findAttempts(decodeRecord(read.record!), (request ?? OLD).requestHash);
     }

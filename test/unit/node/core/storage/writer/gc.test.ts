@@ -55,13 +55,13 @@ describe("tombstone GC in the writer", () => {
   }
 
   function coveredOf(result: GcCheckResult): readonly boolean[] {
-    if (result.status === "failed") throw new Error(result.message);
+    if (result.kind === "failed") throw new Error(result.message);
     return result.covered;
   }
 
   async function beginTracking(rows: readonly GcCandidateRow[]): Promise<TrackingMark> {
     const result = await harness.until(harness.store.checkCandidates({ rows, since: undefined }));
-    if (result.status === "failed") throw new Error(result.message);
+    if (result.kind === "failed") throw new Error(result.message);
     return result.mark;
   }
 
@@ -79,13 +79,13 @@ describe("tombstone GC in the writer", () => {
     const { row: other } = await putAndDelete("b");
     const all = { after: leafLowerBound(0), before: leafLowerBound(LEAF_COUNT), expiredBeforeMs: 0 };
     const read = await harness.until(harness.store.collectableRows({ ...all, maxRows: 100 }));
-    if (read.status === "failed") throw new Error(read.message);
+    if (read.kind === "failed") throw new Error(read.message);
     expect(read.next).to.equal(undefined);
     expect(read.rows).to.deep.equal(
       [row, other].sort((one, two) => Buffer.compare(one.position, two.position)),
     );
     const step = await harness.until(harness.store.collectableRows({ ...all, maxRows: 1 }));
-    if (step.status === "failed") throw new Error(step.message);
+    if (step.kind === "failed") throw new Error(step.message);
     expect(step.next).to.not.equal(undefined);
   });
 
@@ -141,7 +141,7 @@ describe("tombstone GC in the writer", () => {
     hints.failNext = { at: "commit", error: new DatabaseError("io_error", "bad sector") };
     await harness.run();
     expect((await hintWrite).kind).to.equal("failed");
-    expect((await pendingCheck).status).to.equal("failed");
+    expect((await pendingCheck).kind).to.equal("failed");
   });
 
   it("purges a tombstone along with its leaf entry, row counts, hints and hint marker", async () => {
@@ -153,11 +153,11 @@ describe("tombstone GC in the writer", () => {
     await harness.run();
     expect(harness.store.rows()).to.include({ data: 3, hints: 2, markers: 1 });
     const result = await harness.until(harness.store.purge([row, marked]));
-    expect(result).to.deep.equal({ status: "purged", dropped: 4, pruned: 0 });
+    expect(result).to.deep.equal({ kind: "purged", dropped: 4, pruned: 0 });
     expect(harness.store.rows()).to.include({ data: 1, hints: 0, markers: 0 });
     expect(harness.store.rows().hintsByOwner.size).to.equal(0);
     const leaf = await harness.until(harness.store.leafHashes({ first: leafOf(row.position), count: 1 }));
-    expect(leaf.status === "read" && leaf.leaves).to.deep.equal([]);
+    expect(leaf.kind === "read" && leaf.leaves).to.deep.equal([]);
     const verification = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 100 }));
     expect(verification).to.deep.include({ invalidLeaves: [] });
   });
@@ -168,7 +168,7 @@ describe("tombstone GC in the writer", () => {
     await put("a", "later", true);
     await storeHint("b", value);
     const result = await harness.until(harness.store.purge([row, other]));
-    expect(result).to.deep.equal({ status: "purged", dropped: 1, pruned: 0 });
+    expect(result).to.deep.equal({ kind: "purged", dropped: 1, pruned: 0 });
     expect(data.read(row.position)).to.not.equal(undefined);
   });
 
@@ -181,7 +181,7 @@ describe("tombstone GC in the writer", () => {
     const record = decodeRecord(before.record);
     const row = { ...toGcCandidate(record, 0)!, position: before.position };
     expect(await harness.until(harness.store.purge([row]))).to.deep.equal({
-      status: "purged",
+      kind: "purged",
       dropped: 0,
       pruned: 1,
     });
@@ -240,9 +240,9 @@ describe("expiry sweep", () => {
     await put(name, undefined, { ...seen(name, seenUntilMs), tombstone: true, value: new Uint8Array(0) });
   }
 
-  async function sweep(atMs: number, maxRows = 256): Promise<Extract<SweepResult, { status: "swept" }>> {
+  async function sweep(atMs: number, maxRows = 256): Promise<Extract<SweepResult, { kind: "swept" }>> {
     const result = await harness.until(harness.store.sweep({ expiredBeforeMs: NOW_MS + atMs, maxRows }));
-    if (result.status === "failed") throw new Error(result.message);
+    if (result.kind === "failed") throw new Error(result.message);
     return result;
   }
 
@@ -265,7 +265,7 @@ describe("expiry sweep", () => {
     for (const minutes of [3, 1, 2]) await put(`m${minutes}`, minutes * MINUTE_MS);
     const first = await sweep(9 * MINUTE_MS, 2);
     expect(first).to.deep.equal({
-      status: "swept",
+      kind: "swept",
       removed: [keyNamed("m1").position, keyNamed("m2").position],
       trimmed: [],
       isDone: false,
@@ -302,7 +302,7 @@ describe("expiry sweep", () => {
     await sweep(MINUTE_MS);
     expect(hints.count()).to.equal(0);
     const roots = await harness.until(harness.store.partitionRoots(8));
-    if (roots.status === "failed") throw new Error(roots.message);
+    if (roots.kind === "failed") throw new Error(roots.message);
     expect(
       roots.partitions.every(({ keys, root }) => keys === 0 && root.every((byte) => byte === 0)),
     ).to.equal(true);
@@ -359,7 +359,7 @@ describe("expiry sweep", () => {
     expect(
       await harness.until(harness.store.sweep({ expiredBeforeMs: NOW_MS + MINUTE_MS, maxRows: 9 })),
     ).to.include({
-      status: "failed",
+      kind: "failed",
     });
     expect((await sweep(MINUTE_MS)).removed).to.deep.equal([third!.position]);
   });
@@ -373,7 +373,7 @@ describe("expiry sweep", () => {
     const failed = await harness.until(
       harness.store.sweep({ expiredBeforeMs: NOW_MS + MINUTE_MS, maxRows: 9 }),
     );
-    expect(failed).to.include({ status: "failed" });
+    expect(failed).to.include({ kind: "failed" });
     data.read = read;
     expect((await sweep(MINUTE_MS)).removed).to.have.length(0);
     expect((await sweep(2 * MINUTE_MS)).removed).to.have.length(1);
@@ -387,7 +387,7 @@ describe("expiry sweep", () => {
     await remove("deleted");
     const findMisindexed = async (): Promise<readonly Uint8Array[]> => {
       const read = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 9 }));
-      if (read.status === "failed") throw new Error(read.message);
+      if (read.kind === "failed") throw new Error(read.message);
       return read.misindexed;
     };
     expect(await findMisindexed()).to.deep.equal([]);

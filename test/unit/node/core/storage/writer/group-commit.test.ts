@@ -421,7 +421,7 @@ describe("dropping rows", () => {
     const read = await harness.until(
       harness.store.leafHashes({ first: leafOf(keyNamed(name).position), count: 1 }),
     );
-    return read.status === "read" ? read.leaves : read.status;
+    return read.kind === "read" ? read.leaves : read.kind;
   }
 
   it("removes a row, and updates its leaf and the row count", async () => {
@@ -435,11 +435,11 @@ describe("dropping rows", () => {
     expect(await leafHash("stays")).to.have.length(1);
     expect(harness.store.rows().data).to.equal(1);
     const roots = await harness.until(harness.store.partitionRoots(8));
-    const keys = roots.status === "read" ? roots.partitions.map((partition) => partition.keys) : [];
+    const keys = roots.kind === "read" ? roots.partitions.map((partition) => partition.keys) : [];
     expect(keys.reduce((sum, each) => sum + each, 0)).to.equal(1);
     const verification = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 100 }));
     expect(verification)
-      .to.include({ status: "read", rowsChecked: 1 })
+      .to.include({ kind: "read", rowsChecked: 1 })
       .and.to.deep.include({ invalidLeaves: [] });
   });
 

@@ -48,7 +48,7 @@ describe("bucket usage in the writer", () => {
   async function count(nowMs = NOW_MS, betweenSteps = async (): Promise<void> => {}): Promise<void> {
     const start = { buckets: [bucket], partitions: PARTITIONS.length, nowMs };
     let step = await harness.until(harness.store.countUsage(start));
-    while (step.status === "failed" || !step.isDone) {
+    while (step.kind === "failed" || !step.isDone) {
       await betweenSteps();
       step = await harness.until(harness.store.countUsage(undefined));
     }
