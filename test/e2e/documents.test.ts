@@ -41,6 +41,8 @@ const PAGES = {
   "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
+/** Looks for a failed request, which its test must first cause. */
+const HOT_KEYS = "docs/how-to/hot-keys.md";
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** documented-ca.test.ts covers it. */
@@ -98,6 +100,7 @@ describe("the commands in the documentation run as written", function () {
     const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
     expect([
       ...Object.keys({ ...WALKTHROUGHS, ...PAGES }),
+      HOT_KEYS,
       THREE_MACHINES,
       TLS,
       ...GENERATED_CLIENTS,
@@ -127,6 +130,19 @@ describe("the commands in the documentation run as written", function () {
     expect(output.split("\n").filter((line) => /^(\[|\{[ '])/.test(line))).to.deep.equal(
       results.flatMap((lines) => [...lines, ...lines]),
     );
+  });
+
+  it(HOT_KEYS, async () => {
+    const [top, search] = readShellBlocks(HOT_KEYS);
+    const output = await shell(`./dynamokv local up
+      ${top}
+      ./dynamokv local stop node-2
+      ./dynamokv local stop node-3
+      curl -s -H 'traceparent: 00-9a8cef0b3ab624642fa4931f2fb7f075-00f067aa0ba902b7-01' \\
+        http://127.0.0.1:8081/v1/kv/sessions/ada
+      ./dynamokv local down
+      ${search}`);
+    expect(output).to.match(/"event":"request_failed".*"bucket":"sessions"/);
   });
 
   for (const [page, results] of Object.entries(WALKTHROUGHS)) {
