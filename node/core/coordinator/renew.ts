@@ -112,8 +112,8 @@ function toRenewResult(lifetimes: readonly Expiry[]): RenewResult {
 function notRenewable(remainingMs: number): RequestError {
   return requestError(
     "not_renewable",
-    `the value expires in ${Math.ceil(remainingMs / 1_000)} s and cannot be renewed, because it has no ` +
-      "maximum age or has reached it: put it again with a maximum age above its TTL",
+    `the value expires in ${Math.ceil(remainingMs / 1_000)} s and cannot be renewed beyond its maximum ` +
+      "age, which by default is its TTL: put it again with a maximum age above its TTL",
   );
 }
 
