@@ -66,9 +66,9 @@ export class ObjectApplier {
 }
 
 /**
- * Makes the apply fail with a conflict if the object has changed since it was observed, or was deleted. The desired
- * state can depend on the observed one (a StatefulSet's replica count, for example), so an unconditional apply could
- * revert newer changes.
+ * Makes the apply fail with a conflict if the object has changed since it was observed, or was deleted. Otherwise: one
+ * reconcile scales a StatefulSet from 3 to 4, and the next still finds 3 in its cache, applies that, and removes the
+ * new pod.
  */
 function withPreconditions(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
   const { uid = "", resourceVersion = "" } = metadata ?? {};

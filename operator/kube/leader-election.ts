@@ -99,8 +99,8 @@ export class LeaderElection {
     if (this.#stopped) return;
     if (isHolder) {
       const isFirstRenewal = this.#renewedMs === undefined;
-      // Measure from before the request, because other operators cannot have observed the renewal any
-      // earlier.
+      // The API server stores the renewal, a standby sees it and starts counting, and the response arrives here seconds
+      // later. Counting from then, this operator could still lead when the standby takes over.
       this.#renewedMs = startedMs;
       this.#setRenewDeadline(startedMs + RENEW_DEADLINE_MS);
       if (isFirstRenewal) this.#options.onLeading();

@@ -47,7 +47,8 @@ export function findClaimMismatch(
     metadata?.ownerReferences?.some(({ uid }) => uid === cluster.metadata.uid),
   );
   if (hasStarted || wasBootstrapped(observed)) return undefined;
-  // A pod outlives a cluster that is deleted while its StatefulSet is being recreated, and would bring back its ring.
+  // A StatefulSet is deleted to be recreated, which orphans its pods. The cluster is deleted just then, so they keep
+  // running. A new cluster of that name would adopt them, and with them the old ring.
   const leftover = pods.find(
     ({ metadata: { name, ownerReferences = [], deletionTimestamp } = {} }) =>
       ownerReferences.length === 0 &&

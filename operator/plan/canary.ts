@@ -109,7 +109,8 @@ function hasPassed(
       (node) => !node.isReady && node.problem !== undefined && unreadySince(node.object!) <= recentCutoff,
     );
   const seconds = Math.min(cluster.spec.update.canarySeconds, isOutage ? OUTAGE_CANARY_SECONDS : Infinity);
-  // The report may come from the pod's predecessor, if that was replaced while the nodes were being queried.
+  // The old pod reports a day of uptime, and is replaced while the other nodes are being queried. The canary would pass
+  // on that report, so its own age counts too.
   const isTooYoung = secondsBetween(String(canary.object!.metadata?.creationTimestamp), now) < seconds;
   return report.status.uptimeSeconds >= seconds && !isTooYoung;
 }

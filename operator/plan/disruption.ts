@@ -25,7 +25,8 @@ export interface EvictionBlocker {
 }
 
 export function planDisruptions(observed: ObservedState): BudgetLimits {
-  // A pod stays ready for a few seconds after its node has left the ring.
+  // One of four nodes leaves the ring, and its pod stays ready for a few seconds. A budget for three members would
+  // require two of the four ready pods, and so allow two evictions.
   const ready = observed.pods.filter(isPodReady).length;
   const nodes = Math.max(countBudgetedNodes(observed) ?? observed.cluster.spec.size, ready);
   return {
@@ -60,7 +61,8 @@ export function findEvictionBlocker(observed: ObservedState): EvictionBlocker | 
   if (noSpare !== undefined) return { reason: "NoSpareReplica", message: noSpare };
   const message = findRestartBlocker([], nodesWithData(nodes, ring), { keepsVolume: true });
   if (message !== undefined) return { reason: "NodesNotInSync", message };
-  // A node with an empty volume is not a member yet, but its pod becomes ready as soon as it has rejoined.
+  // A member loses its volume. When it rejoins, its pod becomes ready before it is refilled, and a drain could evict a
+  // second pod before the next reconcile. So allow no eviction while a member is missing.
   const responding = respondingIds(nodes);
   if (ring.members.every(({ id }) => responding.has(id))) return undefined;
   const empty = nodes.find(({ report }) => report?.ring === undefined);

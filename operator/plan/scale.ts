@@ -328,7 +328,8 @@ function deleteUnusedClaimStep(
   { ring, nodes }: RingView,
 ): Step | undefined {
   if (cluster.spec.storage.whenScaled !== "Delete") return undefined;
-  // A minority's ring may be stale and omit an annotated node that has joined since.
+  // A node leaves, its PVC is annotated, and it joins again. If only nodes that have missed the join respond, their
+  // ring omits it, and a member's volume would be deleted. So a majority must confirm the ring.
   if (2 * countConfirmingMembers(nodes, ring) <= ring.members.length) return undefined;
   const ringPods = unresponsiveRingPods(ring, nodes);
   for (const claim of claims) {

@@ -176,7 +176,8 @@ export class Updates {
   async #execute(batch: readonly QueuedUpdate[], last: QueuedUpdate): Promise<UpdateResult[]> {
     const deps = this.#deps;
     if (remainingMs(last.plan, deps) <= 0) return batch.map(() => timedOut);
-    // The time is taken before the read, so that a put after the read ends what this batch creates.
+    // The read finds nothing, a put arrives at another node, and this batch creates the document. With a time from
+    // after the read, its history could begin after the put, which would then not end it. So take the time first.
     const nowMs = deps.clusterTimeMs();
     const read = await readForUpdate(last, last.plan, deps);
     if (isError(read)) return batch.map(() => read);

@@ -196,8 +196,8 @@ export class RingManager implements PlanningRing {
       const decision = decideActivation(this.#stored.ringState, ring, self);
       if (decision.kind !== "install") return this.#handleNotInstalled(decision, ring, from);
       const { next } = decision;
-      // The next process takes a ring next to an existing data.db as proof that nothing was lost, so any loss
-      // must be recorded first (repair/recovery/data-loss.ts).
+      // A member loses its volume, creates an empty data.db, persists the ring and crashes. The next process finds both
+      // files, and concludes that nothing was lost. So any loss must be recorded first (repair/recovery/data-loss.ts).
       const isFirst = this.#stored.ringState.state !== "serving";
       const isLoss = showsLoss(this.#stored.ringState, next, self);
       const mayPersist = !(isFirst || isLoss) || (await beforeFirstRing(isLoss));
@@ -354,7 +354,8 @@ class RingExchange {
   /** Waits for any exchange in flight, and starts another if this node is still behind `ring`. */
   async catchUp(peer: NodeId, ring: RingVersion): Promise<void> {
     if (this.#hasRing(ring)) return;
-    // An exchange in flight may have received its response before the peer had that ring.
+    // The peer answers an exchange with epoch 4, and then moves to 5. A caller that needs 5 and only shared that
+    // exchange would still be behind, so it may take a second one.
     await this.#inFlight.get(peer);
     if (!this.#hasRing(ring)) await this.syncWith(peer);
   }

@@ -148,8 +148,8 @@ function advanceChange(
             "submit the reverse change.",
         );
       }
-      // A joining node may already have data, whose keys could be deleted and purged before it joins again.
-      // It is therefore listed as departed, like a node that has left.
+      // A joining node copies a key, and the join is canceled. The key is deleted and purged without that node, which
+      // then joins again and would bring it back. So it is listed as departed, and takes part in tombstone GC.
       return validateStep(withDeparted({ ...ringAt(ring, "before"), epoch }, idsInState(ring, "joining")));
   }
 }

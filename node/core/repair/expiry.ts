@@ -79,8 +79,9 @@ export class ExpirySweeper {
   }
 
   /**
-   * Resets the cutoff so that nothing counts as expired for good. Otherwise, after clocks that were ahead
-   * have been corrected, new values would count as expired and replicas would not store them.
+   * Resets the cutoff so that nothing counts as expired for good. Otherwise: the clocks are a day ahead during a sweep,
+   * and are then corrected. A new value with a TTL of an hour ends before the cutoff, so replicas acknowledge it
+   * without storing it.
    */
   async #resetCutoff(): Promise<void> {
     this.#expiredBeforeMs = 0;

@@ -417,7 +417,8 @@ export class HintDelivery {
   async #send(recipient: NodeId, position: Uint8Array, record: Uint8Array, attempt = 1): Promise<SendStatus> {
     const { self, storeLocally, ring, rpc } = this.#deps;
     const current = ring.current();
-    // Checked synchronously with the send. After an eviction, members may have purged this key's tombstone.
+    // The hint is read, this node is evicted, and the members purge the key's tombstone without asking it. Sent under
+    // the new ring, the hint would bring the value back. So nothing may yield between this check and the send.
     if (current === undefined || isEvicted(current, self)) return "failed";
     if (recipient === self) return toSendStatus(await storeLocally({ position, record, hintFor: [] }));
     const options = {
@@ -465,9 +466,9 @@ export class HintDelivery {
  *   then depend on a single disk.
  * - Without a ring: none.
  *
- * A node that is gaining the partition needs the hint because it may already have synced with `owner` and
- * with no other node that has the write. After the cutover, reads would then miss the write even though no
- * hint is left.
+ * A node that is gaining the partition needs the hint too. Otherwise: it syncs with `owner` and others that lack the
+ * write, and then the hint goes to `owner` and is deleted. After the cutover, reads miss the write even though no hint
+ * is left.
  */
 function findRecipients(owner: NodeId, position: Uint8Array, ring: RoutingRing): readonly NodeId[] {
   const current = ring.current();

@@ -396,7 +396,8 @@ class Round {
     nodes: readonly NodeId[],
     requestTo: (id: NodeId) => GcRequest & { readonly kind: K },
   ): Promise<Map<NodeId, ResponseTo<K>>> {
-    // A node that has joined in the meantime may not have reached the GC epoch, and would then count as stale.
+    // A node joins after the round has listed the members, so it is not asked to reach the GC epoch. If the others went
+    // on to pass that epoch, its data could count as stale.
     this.#checkRing();
     const requests = nodes.map(requestTo);
     const responses = await Promise.all(nodes.map((id, i) => this.#call(id, requests[i]!)));

@@ -151,9 +151,9 @@ export function votersOf(ring: Pick<Ring, "members" | "change">): readonly RingM
 /**
  * Whether a node may acknowledge writes even though the ring does not list its ring store (`isAdmitted`).
  *
- * Normally it must wait for an epoch that lists its new store. Before the loss it may have had a later ring
- * than it has now, and may have rejected requests that it would now accept. The epoch that lists the new
- * store is later than every ring that it had before.
+ * Normally it must wait for an epoch that lists its new store. Otherwise: it learns that a change has begun, and a new
+ * owner copies its rows. It loses its ring store, gets the earlier ring from a peer that lags, and acknowledges a write
+ * that goes to the old owners alone. The epoch that lists the new store is later than every ring that it had before.
  *
  * If too many voters have lost their stores, no such epoch can be decided. The node then stops waiting so
  * that writes remain available.

@@ -81,8 +81,9 @@ export interface Member extends Element {
 }
 
 /**
- * The sum of one or more increments by the actor of `dot`. Only that actor adds to the cell, and the cell keeps
- * its dot: under a new one, a concurrent remove would leave the entire total in place.
+ * The sum of one or more increments by the actor of `dot`. Only that actor adds to the cell, and the cell keeps its
+ * dot. Otherwise: the total is 5, and B unsets it while A adds 1. B has not seen A's new dot, so the merge keeps 6
+ * instead of 1.
  */
 export interface Counter extends CellBase {
   readonly kind: "counter";

@@ -66,8 +66,9 @@ export type DocumentSettings = Pick<
 
 export interface UpdateExecution {
   /**
-   * Must be new, and may continue an actor only if the cells were read from a record that covers that actor's
-   * latest dot (`DotAllocator`). Otherwise a counter cell could be continued from an outdated total.
+   * Must be new, and may continue an actor only if the cells were read from a record that covers that actor's latest
+   * dot (`DotAllocator`). Otherwise: the actor raises its counter cell from 5 to 6, the next read misses that, and the
+   * next increment writes 6 again.
    */
   readonly dot: Dot;
   /** The cluster time at which the record was read. */

@@ -37,7 +37,8 @@ export const lastWriteWins: ConflictPolicy = {
   },
 
   admit(proposed, write, record, unseen) {
-    // The new version must keep hidden what the versions that it supersedes have hidden.
+    // A request loads a session, the user logs out, and a new login replaces the tombstone. Then the request saves the
+    // old session, with the latest timestamp. To keep that hidden, the login inherits the time of the delete.
     const deletedMs = latest(withoutDuplicates(record), (each) =>
       unseen.includes(each) ? each.deletedMs : latestDelete(each),
     );

@@ -314,7 +314,8 @@ export function put(record: KeyRecord, write: Put): KeyRecord {
   const isUnseen = (sibling: Sibling): boolean => !covers(seen, sibling.dot);
   const current = withoutDuplicates(record);
   const { version, concurrent } = policy.admit(proposed, write, record, current.filter(isUnseen));
-  // Only a later write drops a duplicate, or two writes that have both failed over could drop each other.
+  // Writes x and y both fail over, and A and B execute them in opposite orders. If y dropped x as a duplicate on A, and
+  // x dropped y on B, the merge would keep neither. So only a later write drops a duplicate.
   const duplicates = record.siblings.filter(
     (each) => current !== record.siblings && !current.includes(each) && each.modifiedMs >= modifiedMs,
   );
@@ -443,7 +444,8 @@ export function recordVisibleUntil({
 
 /** When the record can be deleted. If another node holds a later renewal, the record correctly reappears. */
 export function removableAt({ siblings, vectorClock, consensus }: KeyRecord): number {
-  // The proposal may have been chosen.
+  // A majority stores a proposal, and its proposer crashes before the commit. It has been chosen, so the next round
+  // must find it.
   if (consensus?.proposal !== undefined) return Infinity;
   if (siblings.length === 0 && !isEmptyVectorClock(vectorClock)) return Infinity;
   return Math.max(

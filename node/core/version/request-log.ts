@@ -112,7 +112,8 @@ export function appendToLog(
     const fits =
       group.increments <= MAX_LOGGED_INCREMENTS &&
       group.pathLength <= MAX_LOGGED_PATH_LENGTH &&
-      // A request must not outlast the compaction of its cell, or its duplicate would count as removed.
+      // An increment runs twice, and compaction adds the cell of one execution into another. If both were still logged,
+      // that one would look removed, which cancels the other too. So requests go before their cells can be compacted.
       Math.min(each.stampMs, each.executedMs) >= nowMs - settings.documentIdleMs;
     return each === request || fits;
   });

@@ -78,7 +78,10 @@ export function maxCounter(vectorClock: VectorClock, actor: ActorId): number {
   return vectorClock.dotCloud.get(actor)?.at(-1) ?? vectorClock.vector.get(actor) ?? 0;
 }
 
-/** Adds exactly this dot. Covering the counters below it as well would lose those writes. */
+/**
+ * Adds exactly this dot. Two clients put through A, and get A:1 and A:2. If the second one's context also covered A:1,
+ * its next put would replace a value that it has never seen.
+ */
 export function withDot(vectorClock: VectorClock, dot: Dot): VectorClock {
   const next = (vectorClock.vector.get(dot.actor) ?? 0) + 1;
   if (dot.n === next && !vectorClock.dotCloud.has(dot.actor)) {
@@ -166,7 +169,10 @@ export class ActorAllocator {
     this.#databaseActor = databaseActor;
   }
 
-  /** Must be called after a failed commit, because peers may have seen dots that never reached the disk. */
+  /**
+   * Must be called after a failed commit. Otherwise: a put gets A:2 and is sent to the peers, but the commit fails. The
+   * row still ends at A:1, so the next put gets A:2 too, and a merge takes the two values for one.
+   */
   rotate(databaseActor: string): void {
     this.#databaseActor = databaseActor;
     this.#lastEpoch = 0;

@@ -164,7 +164,8 @@ export class Acceptor {
     const refusal = await this.promise(request);
     if (refusal !== undefined) return refusal;
     await this.#accepting.get(toLatin1(position));
-    // This precedes the read, which would miss the proposal of a round that is closed in the meantime.
+    // The row is read, and then a pass brings a peer's proposal and closes its round. A check after that would call the
+    // row complete, although it was read without that proposal. So check first.
     const replica = this.#deps.openRounds.hasOther(toLatin1(position), ballot) ? "replica" : "complete";
     const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
     if (read.kind === "failed") return ABSTAINED;
@@ -182,7 +183,8 @@ export class Acceptor {
     const name = toLatin1(position);
     const refusal = this.#promise(ballot, name);
     if (refusal !== undefined) return refusal;
-    // A prepare that arrives from now on must find the proposal, so nothing may yield before this.
+    // Ballot 1 has passed the check. If this yielded, a prepare of ballot 2 could read the row without the proposal,
+    // and both rounds could succeed from the same value. So register the write at once, for prepares to wait on.
     const accepting = Promise.all([
       this.#raiseBoundAbove(ballot),
       this.#deps.store.store({ position, record, hintFor: [] }),
@@ -196,7 +198,8 @@ export class Acceptor {
     if (!isBounded || stored.kind === "failed") return ABSTAINED;
     this.#deps.openRounds.accepted(name, ballot);
     const at = stored.at ?? this.#deps.identity.commitPoint();
-    // A transfer under a later ring may have passed this row before the proposal was in it.
+    // While the proposal waits for the disk, a ring change begins, and a new owner copies the row without it. If this
+    // vote counted, a majority of the new owners could lack a chosen proposal. So check the ring again.
     return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, source: "replica" };
   }
 

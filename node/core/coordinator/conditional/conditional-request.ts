@@ -163,7 +163,8 @@ export async function applyRequests(
   const key = new KeyVersions(before.record, round, deps);
   const log = before.log?.length ? decode(decisionLogCodec, before.log) : EMPTY_LOG;
   const requests = [...log.requests];
-  // The round may have been paused since `round.nowMs`, and the log swept.
+  // A round with a retry takes `round.nowMs` and stalls before its read. The key is swept, with the log of the first
+  // attempt. By the old time the stamp still looks recent, and the request would run again. So take the time anew.
   const nowMs = deps.clusterTimeMs();
 
   const bytes = batch.reduce(
@@ -173,7 +174,8 @@ export async function applyRequests(
   const startMs = deps.clock.monotonicMs();
   const decide = (request: PendingRequest, execution?: Execution | RequestError): Decision | RequestError => {
     const { command, plan } = request;
-    // A later request may have reported that this one did not take effect.
+    // A put times out while it waits here, and its client's consistent get, on another owner, shows that it did not
+    // take effect. Applying it now would make that answer wrong.
     if (request.isAbandoned) return timedOut;
     key.removeIfExpired();
     if (!canWrite(command)) {
@@ -192,13 +194,15 @@ export async function applyRequests(
     const isCertainlyNew = request.firstSentMs === undefined && key.hasVersionFor(command);
     const refusal = isCertainlyNew ? undefined : checkRequest(log, { ...request, isRetry }, nowMs);
     const stampMs = request.firstSentMs ?? request.receivedMs;
-    // The client will read the key to learn the outcome, after which a delayed first attempt must not change it.
+    // The first attempt is delayed, the retry gets `outcome_unknown`, and the client reads the key and finds it
+    // unchanged. Then the first attempt arrives. This entry keeps it from being executed.
     if (refusal === outcomeUnknown) requests.push({ requestHash, stampMs, isRetry, result: EMPTY });
     if (refusal !== undefined) return refusal;
 
     const { record } = key;
     const result = key.apply(command, execution);
-    // A repeat is logged even if it changed nothing, or its delayed first attempt could still succeed.
+    // The first attempt to take a lock is delayed, and the retry is told that the lock is held. The holder releases it,
+    // and the first attempt arrives and would take it. So a retry is logged even if it changed nothing.
     const isFinal = key.record !== record || isRetry;
     if (isFinal) {
       requests.push({ requestHash, stampMs, isRetry, result: toLogged(result) });
@@ -290,8 +294,9 @@ class KeyVersions {
   }
 
   /**
-   * Makes an expiry a decision, so that an owner with a slower clock cannot find the value alive afterwards. It is
-   * replaced by one that expired long ago, because a tombstone would also hide a later put that continues its history.
+   * Makes an expiry a decision. Otherwise: owner A reports that a lease has expired, and the next round runs on B,
+   * whose clock is behind, and finds it alive. The value is replaced by one that expired long ago, because a tombstone
+   * would also hide a later put that continues its history.
    */
   removeIfExpired(): void {
     const { record } = this;

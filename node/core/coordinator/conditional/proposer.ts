@@ -152,7 +152,8 @@ export class Proposer {
     const { self, acceptor, rpc } = deps;
     const { ring, position } = plan;
     const { bucket, key } = batch[0]!;
-    // The time is taken before the read, so that a plain write after the read gets a later timestamp.
+    // The round reads the key, a plain put lands, and the round writes. With a time from after the read, it could win
+    // by last-write-wins against a put that its condition never saw. So take the time first.
     const nowMs = deps.clusterTimeMs();
     const ballot: Ballot = {
       generation: ring.generation,
@@ -216,7 +217,9 @@ export class Proposer {
     const { responses } = next;
     const seesAllProposals = wasSettled && promises.isComplete();
 
-    // A silent or former owner may hold a proposal. Unless a higher ballot is written, it could win after this read.
+    // A put fails after only A has stored its proposal. B and C then answer a read with the old value. A later round
+    // that includes A would commit the put after all. So write a higher ballot, unless no silent or former owner can
+    // hold a proposal.
     const isUnchanged = next.record === before && next.log === log && proposal === undefined;
     if (isUnchanged && deps.isRingSettled(ring)) {
       // A round that could have written would stay open for as long as an owner is down.
@@ -246,7 +249,9 @@ export class Proposer {
     const notAccepted = await accepts.awaitMajority();
     if (notAccepted !== undefined) return notAccepted;
 
-    // The decision must outlast every losing proposal. If one may be unknown, only tombstone GC can tell when it is gone.
+    // A stores a proposal of v and goes down. B and C decide on w, which expires. If they sweep it, A returns with the
+    // only proposal, and v wins. So the decision must outlast every losing proposal. If one may be unknown, only
+    // tombstone GC can tell when it is gone.
     const isKnown =
       decided.retainUntilMs < Infinity &&
       (seesAllProposals || (deps.isRingSettled(ring) && (await promises.awaitAll())));
@@ -426,8 +431,8 @@ class Poll {
   }
 
   /**
-   * A node that has connected again may have lost its disk since it voted, and recovered from owners that did not
-   * have the proposal yet.
+   * B accepts a proposal, loses its disk, and recovers from A and C, which do not have it yet. Then A accepts it. That
+   * makes two votes but one copy, so a vote stops counting when its node connects again.
    */
   #counts(node: NodeId): boolean {
     const granted = this.#granted.get(node);

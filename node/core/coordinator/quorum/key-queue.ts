@@ -7,9 +7,9 @@ export interface QueuedRequest extends BucketKey {
 }
 
 /**
- * Returns one result for each request. The batch runs under the plan of `latest`, which has the latest deadline,
- * so that a request that is out of time does not fail the others. Such a request must not be applied, because its
- * client may have retried since, or written something that it must not overwrite.
+ * Returns one result for each request. The batch runs under the plan of `latest`, which has the latest deadline, so
+ * that a request that is out of time does not fail the others. Such a request must not be applied: its client gets a
+ * timeout and writes something newer, which the old request would then overwrite.
  */
 type ExecuteBatch<Request, Result> = (
   batch: readonly Request[],

@@ -299,8 +299,9 @@ export class WriteQuorumTracker {
 }
 
 /**
- * Whether the copy can count in this replica set. An owner of the set counts only with its own replica: its
- * hint for one owner and another node's hint for itself would end up on one disk during handoff.
+ * Whether the copy can count in this replica set. An owner of the set counts only with its own replica. Otherwise:
+ * owner A holds a hint for B, D holds one for A, and they count as two. D delivers its hint, and both copies are on A's
+ * disk.
  */
 export function belongsTo({ owners }: ReplicaSet, { node, owner }: Copy): boolean {
   return owners.includes(owner) && (node === owner || !owners.includes(node));

@@ -185,7 +185,7 @@ class ReadRound {
     const query = { bucket, key, position: this.#plan.position, want, retry };
     if (node !== this.#deps.self) return this.#readFromPeer(node, query);
     const pending = this.#deps.store.read(query);
-    // The read may miss a row that completes the recovery before the result is counted.
+    // The read finds nothing, the row arrives and completes the recovery, and the miss would then count toward R.
     return this.#countsForQuorum(node) ? pending : pending.then((read) => ({ ...read, recovering: true }));
   }
 

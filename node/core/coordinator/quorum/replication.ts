@@ -139,7 +139,8 @@ class Replication {
     const body = { position: plan.position, record: this.#write.record, hintFor };
     attempt.state = "pending";
     if (node === deps.self) {
-      // A node that has left the ring may already have reported that it holds no hints.
+      // While the request waits, this node leaves the ring, reports that it holds no hints, and is released. A hint
+      // that it stored now would count toward W, and never be delivered.
       if (isFencedLocally(plan, deps)) this.#onStaleRing(attempt, plan.ring);
       else this.#awaitDisk(attempt, deps.store.store(body));
       return;

@@ -147,7 +147,8 @@ export class MisplacedCleanup {
   /** The non-empty partitions that this node owns neither before nor after a change. Undefined on failure. */
   async #findMisplaced(partitions: number): Promise<readonly number[] | undefined> {
     const ring = this.#ring;
-    // Flush the writer so that the read includes earlier writes. A stalled disk may not have stored any yet.
+    // A write waits for a stalled disk, and this node leaves the ring. Readers see only what is committed, so it would
+    // report that it holds nothing, and be released before the write lands. So flush the writer first.
     if ((await withWriteTimeout(this.#deps.store.dropRows([]), this.#deps.timers)).kind === "failed")
       return undefined;
     const read = await this.#deps.merkle.partitionRoots(partitions);
@@ -270,7 +271,9 @@ export class MisplacedCleanup {
   async #drop(rows: readonly DroppedRow[], ring: Ring): Promise<boolean> {
     const { clock, store, timers, throttle } = this.#deps;
     for (let at = 0; at < rows.length;) {
-      // Must be checked synchronously with submitting the command.
+      // A new ring gives the partition back to this node, and its transfer finds these rows in place. Deleting them
+      // after that would lose them here. A transfer waits only for submitted deletes, so nothing may yield between this
+      // check and the command.
       if (!this.#isCurrent(ring)) return false;
       const startMs = clock.monotonicMs();
       const step = rows.slice(at, at + this.#rowsPerDrop);

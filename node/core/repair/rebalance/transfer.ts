@@ -217,9 +217,9 @@ export class Transfer {
  * in memory, because a new process may have a different disk and must sync again, which transfers nothing if
  * nothing is missing.
  *
- * Invariant: every entry describes this node's current data and was made after the current change began. A
- * change that is canceled and restarted with the same ID counts as a different change, because no writes were
- * sent here in between.
+ * Invariant: every entry describes this node's current data and was made after the current change began. A change that
+ * is restarted with the same ID counts as a different one: this node syncs, the change is canceled, and writes go to
+ * the old owners alone. When it begins again, the old entries would vouch for those writes.
  */
 class TransferLedger {
   #change = "";

@@ -219,8 +219,9 @@ export class Recovery {
   }
 
   #onReport(peer: NodeId, { gc, ballot }: Report): void {
-    // A proposer promises its ballot to itself first, and a recovery needs every other owner. By its end, the floor
-    // therefore covers every ballot that this node may have forgotten.
+    // This node promises B's ballot and loses its disk, after which it would accept a lower one. But B has promised
+    // that ballot to itself first, and reports it here. A recovery needs every other owner, so by its end the floor
+    // covers every ballot that this node may have forgotten.
     if (!this.#reportedPeers.has(peer)) this.#deps.promises.raiseFloor(ballot);
     this.#reportedPeers.add(peer);
     const report = parseGcEpochReport(gc);
