@@ -10,7 +10,7 @@ import { connect, type KeyClient, NONE } from "./key-client.ts";
 /** test/faults/full-cluster.test.ts fills real volumes. */
 
 const LARGE = JSON.stringify({ a: "x".repeat(1_000) });
-const GC_MS = 1_800_000;
+const GC_MS = 600_000;
 
 function fill({ store }: TestNode): void {
   store.rejectWrites({ kind: "failed", code: "read_only", message: "the disk is full" });
@@ -62,7 +62,7 @@ const DELETES: readonly (readonly [name: string, bucket: string, run: Delete])[]
 describe("a cluster whose disks are all full", () => {
   for (const [name, bucket, run] of DELETES)
     it(`is emptied by ${name} in "${bucket}", and collects what that leaves`, async () => {
-      const client = await connect(bucket, 5, ["tombstoneGc"]);
+      const client = await connect(bucket, 5, ["tombstoneGc"], { tombstoneGcIntervalMs: 60_000 });
       const contentType = bucket === "redis.0" ? DOCUMENT_CONTENT_TYPE : "application/json";
       await client.write({ text: LARGE, contentType });
       client.cluster.nodes.forEach(fill);
