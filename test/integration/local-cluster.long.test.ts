@@ -1,6 +1,8 @@
 import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { sendRequest } from "./local-nodes.ts";
+import { sendRequest, pidOf } from "./local-nodes.ts";
 
 describe("local cluster that is resized", () => {
   it("grows from 3 to 5 nodes and reports monotonically increasing progress", async () => {
@@ -21,6 +23,58 @@ describe("local cluster that is resized", () => {
       expect((await sendRequest(harness.nodes(5)[4]!, "grown-7")).body).to.have.length(10_000);
     } finally {
       await harness.remove();
+    }
+  });
+});
+
+describe("local cluster whose nodes fail", () => {
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
+  const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
+
+  before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
+  after(() => harness.remove());
+
+  it("the client sees no error when a node is killed, and up restarts only that node", async () => {
+    const client = new DynamoClient({
+      endpoints: nodes.map((node) => `http://${node.client}`),
+      timeoutMs: 30_000,
+    });
+    try {
+      const keys = Array.from({ length: 60 }, (_, i) => `k-${i}`);
+      const work = keys.map(async (key, i) => {
+        await new Promise((resolve) => setTimeout(resolve, i * 20));
+        await client.putBlind("demo", key, { i });
+        const entry = await client.update("demo", key, (value: object | undefined) => ({
+          ...value,
+          seen: true,
+        }));
+        expect(entry.json()).to.deep.equal({ i, seen: true });
+      });
+      await new Promise((resolve) => setTimeout(resolve, 200));
+      process.kill(pidOf(third), "SIGKILL");
+      await Promise.all(work);
+      for (const key of keys) expect((await client.get("demo", key)).json()).to.have.property("seen", true);
+    } finally {
+      client.close();
+    }
+    const alive = [first, second].map(pidOf);
+    const again = expectCode(await harness.up(), 0);
+    expect(again.err)
+      .to.match(/starting node-3/)
+      .and.not.match(/starting node-[12]/);
+    expect([first, second].map(pidOf)).to.deep.equal(alive);
+    expect((await sendRequest(third, "k-0")).status).to.equal(200);
+  });
+
+  it("puts and deletes with --w 1 while two nodes are stopped", async () => {
+    for (const name of ["node-2", "node-3"]) expectCode(await harness.local("stop", name), 0);
+    try {
+      expectCode(await harness.cli(1, ["put", "carts", "alone", "x", "--w", "1"]), 0);
+      expectCode(await harness.cli(1, ["delete", "carts", "alone", "--w", "1"]), 0);
+      expectCode(await harness.cli(1, ["get", "carts", "alone", "--r", "1"]), 3);
+    } finally {
+      expectCode(await harness.up(), 0);
     }
   });
 });

@@ -127,38 +127,6 @@ describe("local cluster of three nodes", () => {
     expect(nodes.map(pidOf)).to.deep.equal(before);
   });
 
-  it("the client sees no error when a node is killed, and up restarts only that node", async () => {
-    const client = new DynamoClient({
-      endpoints: nodes.map((node) => `http://${node.client}`),
-      timeoutMs: 30_000,
-    });
-    try {
-      const keys = Array.from({ length: 60 }, (_, i) => `k-${i}`);
-      const work = keys.map(async (key, i) => {
-        await new Promise((resolve) => setTimeout(resolve, i * 20));
-        await client.putBlind("demo", key, { i });
-        const entry = await client.update("demo", key, (value: object | undefined) => ({
-          ...value,
-          seen: true,
-        }));
-        expect(entry.json()).to.deep.equal({ i, seen: true });
-      });
-      await new Promise((resolve) => setTimeout(resolve, 200));
-      process.kill(pidOf(third), "SIGKILL");
-      await Promise.all(work);
-      for (const key of keys) expect((await client.get("demo", key)).json()).to.have.property("seen", true);
-    } finally {
-      client.close();
-    }
-    const alive = [first, second].map(pidOf);
-    const again = expectCode(await harness.up(), 0);
-    expect(again.err)
-      .to.match(/starting node-3/)
-      .and.not.match(/starting node-[12]/);
-    expect([first, second].map(pidOf)).to.deep.equal(alive);
-    expect((await sendRequest(third, "k-0")).status).to.equal(200);
-  });
-
   it("keeps serving while a node is stopped by name, and the node catches up after it starts", async () => {
     expectCode(await harness.local("stop", "node-2"), 0);
     expect((await sendRequest(first, "missed", { method: "PUT", body: "x" })).status).to.equal(204);
@@ -168,17 +136,6 @@ describe("local cluster of three nodes", () => {
     expect(expectCode(await harness.local("stop", "node-7"), 1).err).to.include(
       "unknown node node-7: the nodes are node-1, node-2, node-3",
     );
-  });
-
-  it("puts and deletes with --w 1 while two nodes are stopped", async () => {
-    for (const name of ["node-2", "node-3"]) expectCode(await harness.local("stop", name), 0);
-    try {
-      expectCode(await harness.cli(1, ["put", "carts", "alone", "x", "--w", "1"]), 0);
-      expectCode(await harness.cli(1, ["delete", "carts", "alone", "--w", "1"]), 0);
-      expectCode(await harness.cli(1, ["get", "carts", "alone", "--r", "1"]), 3);
-    } finally {
-      expectCode(await harness.up(), 0);
-    }
   });
 
   it("down stops all nodes, a stale PID file is ignored, and the data survives the next up", async () => {

@@ -2,8 +2,9 @@ import { availableParallelism } from "node:os";
 import { expect } from "chai";
 import { exploreInChildren } from "./child-exploration.ts";
 import { REQUIRED_MARKS } from "./coverage-marks.ts";
-import { missingMarks } from "./exploration.ts";
+import { explore, missingMarks } from "./exploration.ts";
 import { formatFailure } from "./exploration-summary.ts";
+import { WORKLOAD_NAMES } from "./scenario.ts";
 
 const SEEDS = 200;
 
@@ -15,5 +16,13 @@ describe("simulator: fixed seeds", () => {
     expect(result.failed.map(formatFailure)).to.deep.equal([]);
     expect(result.seeds).to.equal(SEEDS);
     expect(missingMarks(result, REQUIRED_MARKS)).to.deep.equal([]);
+  });
+
+  it("finds no violation with all workloads at once in seeds 2 and 3", async () => {
+    const range = { from: 2, count: 2, workloads: WORKLOAD_NAMES, stopAtFirst: false };
+    const result = await explore({ ...range, progress: () => undefined });
+    const replay = ` --only-workloads ${WORKLOAD_NAMES.join()}`;
+    expect(result.failed.map((each) => formatFailure(each) + replay)).to.deep.equal([]);
+    expect(result.acknowledged).to.be.greaterThan(0);
   });
 });

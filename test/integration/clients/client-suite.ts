@@ -134,53 +134,6 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(stamp).to.be.a("string").and.equal(sameStamp);
     });
 
-    it("a lease is not handed out if its grant arrives after its TTL", async () => {
-      const proxy = await ScriptedServer.start(async ({ method, target, headers, body }) => {
-        const init = { method, headers: headers as Record<string, string>, ...(body.length > 0 && { body }) };
-        const response = await fetch(addresses.cluster[0]! + target, init);
-        if (target.startsWith("/v1/kv/") && "if-match" in headers) await pause(3_000);
-        const { status } = response;
-        return { status, headers: Object.fromEntries(response.headers), body: await response.text() };
-      });
-      const steps = [{ do: "lease", key: "late", ttl: 3, fails: "lease_lost" }] as const;
-      await runner
-        .run({ bucket: runner.language, endpoints: [proxy.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
-        .finally(() => void proxy.stop());
-    });
-
-    const gets = (count: number) =>
-      Array.from({ length: count }, () => ({ do: "get", key: "unset" }) as const);
-    /** So long that the test would time out before an attempt does. */
-    const endless = { bucket: "b", timeoutMs: 3_600_000 };
-
-    it("one call finds a frozen node, and the others avoid it until it responds again", async () => {
-      const node = await ScriptedServer.start(() => (node.answersProbes ? "hang_up" : "no_response"));
-      node.answersProbes = false;
-      const job = { ...endless, endpoints: [node.endpoint, addresses.cluster[0]!] };
-      try {
-        await runner.run({ ...job, steps: [...gets(4), { do: "sleep", ttl: 1 }, ...gets(4)] });
-        expect(node.requests).to.have.length(1);
-        node.answersProbes = true;
-        while (node.requests.length === 1) await runner.run({ ...job, steps: gets(1) });
-      } finally {
-        await node.stop();
-      }
-    });
-
-    it("a slow request is not repeated, whether its node answers probes or no node does", async () => {
-      for (const answersProbes of [true, false]) {
-        const servers = await Promise.all(
-          [1, 2].map(() => ScriptedServer.start(() => pause(1_600, written))),
-        );
-        for (const server of servers) server.answersProbes = answersProbes;
-        const endpoints = servers.map(({ endpoint }) => endpoint);
-        await runner
-          .run({ ...endless, endpoints, steps: [{ do: "putKey", key: "k" }] })
-          .finally(() => servers.forEach((server) => void server.stop()));
-        expect(servers.flatMap(({ requests }) => requests)).to.have.length(1);
-      }
-    });
-
     it("watches that have used up their retries leave those of a write", async () => {
       const document = {
         siblings: [{ value: btoa("1"), contentType: "application/json" }],
@@ -260,8 +213,66 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
   });
 }
 
-/** Declares the conformance tests that kill the third of the three nodes of `harness`, and leave it down. */
+/** Declares the conformance tests with slow and failing nodes. They leave the third node of `harness` down. */
 export function describeClientFailover(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
+  describe("client conformance cases with a slow node", () => {
+    const healthy = `http://${harness.nodes(1)[0]!.client}`;
+    let runner: ClientRunner;
+
+    before(async () => {
+      runner = startRunner();
+      expectCode(await harness.up(), 0);
+    });
+    after(() => runner.close());
+
+    it("a lease is not handed out if its grant arrives after its TTL", async () => {
+      const proxy = await ScriptedServer.start(async ({ method, target, headers, body }) => {
+        const init = { method, headers: headers as Record<string, string>, ...(body.length > 0 && { body }) };
+        const response = await fetch(healthy + target, init);
+        if (target.startsWith("/v1/kv/") && "if-match" in headers) await pause(3_000);
+        const { status } = response;
+        return { status, headers: Object.fromEntries(response.headers), body: await response.text() };
+      });
+      const steps = [{ do: "lease", key: "late", ttl: 3, fails: "lease_lost" }] as const;
+      await runner
+        .run({ bucket: runner.language, endpoints: [proxy.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void proxy.stop());
+    });
+
+    const gets = (count: number) =>
+      Array.from({ length: count }, () => ({ do: "get", key: "unset" }) as const);
+    /** So long that the test would time out before an attempt does. */
+    const endless = { bucket: "b", timeoutMs: 3_600_000 };
+
+    it("one call finds a frozen node, and the others avoid it until it responds again", async () => {
+      const node = await ScriptedServer.start(() => (node.answersProbes ? "hang_up" : "no_response"));
+      node.answersProbes = false;
+      const job = { ...endless, endpoints: [node.endpoint, healthy] };
+      try {
+        await runner.run({ ...job, steps: [...gets(4), { do: "sleep", ttl: 1 }, ...gets(4)] });
+        expect(node.requests).to.have.length(1);
+        node.answersProbes = true;
+        while (node.requests.length === 1) await runner.run({ ...job, steps: gets(1) });
+      } finally {
+        await node.stop();
+      }
+    });
+
+    it("a slow request is not repeated, whether its node answers probes or no node does", async () => {
+      for (const answersProbes of [true, false]) {
+        const servers = await Promise.all(
+          [1, 2].map(() => ScriptedServer.start(() => pause(1_600, written))),
+        );
+        for (const server of servers) server.answersProbes = answersProbes;
+        const endpoints = servers.map(({ endpoint }) => endpoint);
+        await runner
+          .run({ ...endless, endpoints, steps: [{ do: "putKey", key: "k" }] })
+          .finally(() => servers.forEach((server) => void server.stop()));
+        expect(servers.flatMap(({ requests }) => requests)).to.have.length(1);
+      }
+    });
+  });
+
   describe("client conformance cases with a failing node", () => {
     const nodes = harness.nodes(3);
     const endpoints = nodes.map(({ client }) => `http://${client}`);

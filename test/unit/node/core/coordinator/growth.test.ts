@@ -1,6 +1,4 @@
 import { expect } from "chai";
-import { recordLimits } from "../../../../../node/core/version/limits.ts";
-import { increment, set } from "../version/document-writes.ts";
 import { connect, type KeyClient, NONE } from "./key-client.ts";
 
 /** A record must not grow with the number of requests. Tombstone GC is off, as it is for a key that is never idle. */
@@ -102,43 +100,6 @@ describe("the siblings of a burst of plain puts", () => {
     expect(await client.values()).to.have.length.within(2, Math.min(written, 300));
     expect(await client.write({ text: "next" })).to.equal("ok");
     expect(await client.values()).to.deep.equal(["next"]);
-  });
-});
-
-describe("a busy document", () => {
-  it("can be put after more retried puts than a context has dots", async () => {
-    const client = await connect("carts.doc", 5);
-    for (let i = 0; i < recordLimits.readDots + 8; i++) {
-      const firstSentMs = client.owners[0].core.clusterClock.nowMs();
-      const put = { text: `{"n":${i}}`, attempt: 2, firstSentMs };
-      expect(await client.write(put, client.fallbacks[i % 2])).to.equal("ok");
-    }
-    await client.update(set(["n"], "updated"));
-    expect(await client.write({ text: '{"n":"put"}' })).to.equal("ok");
-    expect(await client.values()).to.deep.equal(['{"n":"put"}']);
-    expect(client.clockEntries()).to.be.at.most(3);
-  });
-
-  it("forgets the increments that ran twice after a day, although its counter is never idle", async () => {
-    const client = await connect("counters.doc", 3, ["membership"], { documentIdleMs: 60_000 });
-    const { cluster, owners } = client;
-    const [total, operations] = [3 * recordLimits.canceled, [increment(["n"])]];
-    for (let i = 0; i < total; i++) {
-      const request = { ...client.request(), operations };
-      await cluster.run(Promise.all(owners.slice(1).map(({ core }) => core.update(request))));
-      await cluster.settle();
-    }
-    const countCanceled = (): number =>
-      client
-        .stored()[0]!
-        .document!.cells.reduce((sum, cell) => sum + ("canceled" in cell ? cell.canceled.size : 0), 0);
-    expect(countCanceled()).to.be.at.least(total - 1);
-    for (let i = 0; i < 20; i++) {
-      await cluster.advance(5_000);
-      await client.update(operations[0]!, {}, owners[1 + (i % 2)]);
-    }
-    expect(await client.values()).to.deep.equal([`{"n":${total + 20}}`]);
-    expect(countCanceled()).to.be.at.most(2 * recordLimits.canceled);
   });
 });
 

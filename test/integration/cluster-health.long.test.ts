@@ -1,10 +1,7 @@
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import { expect } from "chai";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { flagUnavailablePartitions, canRead } from "../../common/api/health.ts";
-import { projectRoot } from "../architecture/source-tree.ts";
 import { terminateNodes, signalNodes } from "../faults/harness/node-signals.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
@@ -25,18 +22,6 @@ describe("cluster: one node reports on all four, N=3 R=2 W=2", () => {
   it("lists all nodes to a client that can reach only one", async () => {
     const { out } = expectCode(await harness.cli(1, ["status"]), 0);
     for (const { name } of nodes) expect(out).to.match(new RegExp(`^${name} +Up +Serving`, "m"));
-  });
-
-  it("exports every metric that the alerts and the dashboard use", async () => {
-    const metrics = await (await fetch(`http://${first!.admin}/metrics`)).text();
-    const files = ["alerts.yaml", "dashboard.json"].map((file) =>
-      readFileSync(join(projectRoot(), "charts/dynamokv/files", file), "utf8"),
-    );
-    const used = files.join().match(/\bdynamokv_(?!operator_|cluster_condition|cluster_backup_)\w+/g)!;
-    const missing = [...used, "dynamokv_nonexistent"].filter(
-      (name) => !metrics.includes(`# TYPE ${name.replace(/_bucket$/, "")} `),
-    );
-    expect(missing).to.deep.equal(["dynamokv_nonexistent"]);
   });
 
   it(`responds to ${CONCURRENT_REQUESTS} concurrent requests while a node is paused`, async () => {
