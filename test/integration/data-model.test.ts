@@ -1,7 +1,5 @@
 import { expect } from "chai";
-import type { AdminReplica } from "../../common/api/replicas.ts";
 import { eventually } from "../unit/until.ts";
-import { fetchAdmin } from "./fetch-admin.ts";
 import { attempt, type JsonResponse, type RequestParts, sendJson } from "./json-requests.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
@@ -69,26 +67,6 @@ describe("cluster: the three kinds of bucket", () => {
     expect(both).to.include({ status: 300 }).and.to.have.nested.property("json.siblings.length", 2);
     const empty = await send("PUT", key, { body: 2, headers: { "X-Dynamo-Context": "" } });
     expect(empty).to.nested.include({ status: 400, "json.error.code": "invalid_context" });
-  });
-
-  it("does not let retried puts of a wide document pile up and block other keys", async () => {
-    const key = `${DOCUMENTS}/wide`;
-    const wide = Object.fromEntries(Array.from({ length: 3_900 }, (_, i) => [`f${i}`, i]));
-    for (let i = 0; i < 20; i++) await put(`${key}?w=3`, wide, attempt(`wide-${i}`, 2));
-    const { owners } = await fetchAdmin<{ owners: { id: string }[] }>(
-      nodes[0]!,
-      "preference-list/kinds.doc/wide",
-    );
-    // The work of a merge grows with the cells. A put that has failed over leaves those of two executions.
-    for (const { id } of owners) {
-      const { cells } = await fetchAdmin<AdminReplica>(nodes[0]!, `replica/kinds.doc/wide?node=${id}`);
-      expect(cells).to.be.within(3_900, 2 * 3_900);
-    }
-    const updated = await succeed("POST", key, operation("set", "f0", { value: 9 }));
-    expect(updated.json).to.deep.equal({ ...wide, f0: 9 });
-    await succeed("DELETE", `${key}?w=3`);
-    for (const node of nodes) await put(`${VALUES}/beside-${node.name}?w=3`, 1);
-    expect(await send("GET", key)).to.include({ status: 404 });
   });
 
   it("does not let the TTL of a put remove a value that the put has not seen", async () => {

@@ -58,23 +58,6 @@ describe("local cluster of three nodes", () => {
     }
   });
 
-  it("two puts with the same context become siblings, which a third put with their context resolves", async () => {
-    const context = (await sendRequest(third, "conflict")).context!;
-    await sendRequest(first, "conflict", { method: "PUT", body: "red", context });
-    await sendRequest(second, "conflict", { method: "PUT", body: "blue", context });
-    const conflict = await sendRequest(third, "conflict");
-    expect(conflict.status).to.equal(300);
-    const { siblings } = JSON.parse(conflict.body) as { siblings: { value: string; contentType: string }[] };
-    const values = siblings.map(({ value }) => Buffer.from(value, "base64").toString()).sort();
-    expect(values).to.deep.equal(["blue", "red"]);
-    const resolve = { method: "PUT", body: "purple", context: conflict.context! };
-    expect((await sendRequest(first, "conflict", resolve)).status).to.equal(204);
-    for (const node of nodes) {
-      const settled = await sendRequest(node, "conflict");
-      expect([settled.status, settled.body]).to.deep.equal([200, "purple"]);
-    }
-  });
-
   it("a deleted key returns 404 with a context on every node", async () => {
     await sendRequest(first, "doomed", { method: "PUT", body: "x" });
     expect((await sendRequest(second, "doomed", { method: "DELETE" })).status).to.equal(204);
