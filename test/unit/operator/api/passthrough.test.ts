@@ -51,7 +51,7 @@ describe("DynamoCluster fields that are passed through", () => {
       backup: { schedule: "@daily", retentionCount: 1, destination: { volumeClaim: "backups" } },
     });
     expect(podTemplate(cluster, { zone: "", image: IMAGE }).spec).to.include(cluster.spec.pod);
-    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate.spec!;
+    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec.jobTemplate.spec!;
     expect(job.template.spec).to.include({ ...shared, serviceAccountName: "demo-nodes" });
     const { metadata, spec } = claimTemplate(cluster, undefined);
     expect(spec).to.deep.include(claim);

@@ -20,7 +20,7 @@ describe("operator: permissions and CRDs", () => {
 
   function cronJob(): unknown[] {
     const { spec } = harness.api.objects.get("CronJob", "shop", "demo-backup") as unknown as V1CronJob;
-    return [spec!.suspend === true, spec!.jobTemplate.spec!.template.spec!.serviceAccountName];
+    return [spec.suspend === true, spec.jobTemplate.spec!.template.spec!.serviceAccountName];
   }
 
   it("runs backups and restores as a ServiceAccount only while it opts in", async () => {

@@ -12,7 +12,7 @@ function backupPod(destination: NonNullable<DynamoClusterSpec["backup"]>["destin
     image: IMAGE,
     isSuspended: false,
   })!;
-  const { metadata, spec } = job.spec!.jobTemplate.spec!.template;
+  const { metadata, spec } = job.spec.jobTemplate.spec!.template;
   const { args, env, envFrom, volumeMounts } = spec!.containers[0]!;
   const variables = Object.fromEntries(env!.map(({ name, value }) => [name, value]));
   return { labels: metadata!.labels!, args: args!.join(" "), variables, envFrom, volumeMounts, spec: spec! };
@@ -56,7 +56,7 @@ describe("operator: the backup CronJob", () => {
       resources: { limits: { cpu: "1" } },
     };
     const cluster = makeCluster({ pod, jobPod, backup: { ...backup, destination: { volumeClaim: "nas" } } });
-    const { metadata, spec } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate
+    const { metadata, spec } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec.jobTemplate
       .spec!.template;
     expect(metadata!.labels).to.include({ team: "shop", tier: "job" });
     expect(metadata!.annotations).to.include(pod.annotations);
@@ -74,7 +74,7 @@ describe("operator: the backup CronJob", () => {
     ] as const) {
       const jobPod = { resources: { [field]: { memory } } };
       const cluster = makeCluster({ jobPod, backup: { ...backup, destination: { volumeClaim: "nas" } } });
-      const { template } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate.spec!;
+      const { template } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec.jobTemplate.spec!;
       expect(template.spec!.containers[0]!.resources).to.deep.equal({
         requests: { cpu: "100m", memory },
         limits: { memory },
@@ -91,13 +91,13 @@ describe("operator: the backup CronJob", () => {
     const cluster = makeCluster({
       backup: { ...backup, retentionCount: 0, destination: { volumeClaim: "nas" } },
     });
-    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate.spec!;
+    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec.jobTemplate.spec!;
     expect(job.template.spec!.containers[0]!.args).to.include("--to").and.not.to.include("--keep");
   });
 
   it("does not repeat a backup that is incomplete, misconfigured or cannot delete older ones", () => {
     const cluster = makeCluster({ backup: { ...backup, destination: { volumeClaim: "nas" } } });
-    const { podFailurePolicy } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate
+    const { podFailurePolicy } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec.jobTemplate
       .spec!;
     const onExitCodes = {
       containerName: "backup",
