@@ -87,6 +87,8 @@ const NETWORK: NetworkConditions = {
 /** A commit takes up to 5 ms, saving a file up to 20 ms, and noticing a reset connection up to 30 ms. */
 const SETTLE_MS = 50;
 const MAX_WAIT_MS = 3_600_000;
+/** A node allocates a quarter of its cache when it starts, 8 MiB by default, and the tests start thousands. */
+const READ_CACHE_BYTES = 1024 * 1024;
 const { hash } = idleRuntime;
 const ignore = (): void => undefined;
 
@@ -261,7 +263,7 @@ export class TestNode {
       loop,
       network,
       random: random.fork("host", id),
-      settings: { ...defaultSettings, ...options.settings },
+      settings: { ...defaultSettings, readCacheBytes: READ_CACHE_BYTES, ...options.settings },
       changesPerFold: undefined,
       hardwareClock: { rate: 1, wallOffsetMs: 0 },
       maxPipeDelayMs: 0.01,
