@@ -152,7 +152,7 @@ export function backupRetryJob({ apiVersion, kind, metadata, spec }: V1CronJob, 
     uid: metadata!.uid!,
     controller: true,
   };
-  const { jobTemplate } = spec!;
+  const { jobTemplate } = spec;
   return {
     apiVersion: "batch/v1",
     kind: "Job",
