@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=aa996e21b9a9abe1c72877f9c7bd917a0567c13c
+pinned=6e1fb484601b357f73dbcb3b8e2a64f66de1ebe4
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
