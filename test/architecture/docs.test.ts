@@ -1,6 +1,8 @@
-/** Checks that the documentation refers to files, headings and environment variables that exist. */
+/** Checks that the documentation refers to files, headings, environment variables and fields that exist. */
 import { posix } from "node:path";
+import type { V1CustomResourceDefinition, V1JSONSchemaProps } from "@kubernetes/client-node";
 import { expect } from "chai";
+import { load, loadAll } from "js-yaml";
 import { parseSections } from "../../docs/sections.ts";
 import { settingsTable } from "../../node/config/settings.ts";
 import { projectFiles, type SourceFile } from "./source-tree.ts";
@@ -33,6 +35,24 @@ describe("architecture: documentation", () => {
 
   it("mentions only source files that exist", () => {
     expect(missingSources(files)).to.deep.equal([]);
+  });
+
+  it("shows only fields that the CRDs have", () => {
+    const crds = files
+      .filter(({ path }) => path.startsWith("crds/"))
+      .map(({ text }) => (load(text) as V1CustomResourceDefinition).spec);
+    const problems = files
+      .filter(({ path }) => path.endsWith(".md"))
+      .flatMap(({ path, text }) =>
+        [...text.matchAll(/^ *```yaml\n([^]*?)^ *```/gm)]
+          .flatMap(([, block]) => loadAll(block!) as { kind?: string; spec?: object }[])
+          .flatMap(({ spec = {}, kind = "containers" in spec ? "Pod" : "DynamoCluster" }) => {
+            const schema = crds.find(({ names }) => names.kind === kind)?.versions[0]!.schema!
+              .openAPIV3Schema;
+            return schema === undefined ? [] : unknownFields({ spec }, schema, `${path}: ${kind}`);
+          }),
+      );
+    expect(problems).to.deep.equal([]);
   });
 
   it("reports a variable that appears only in the code or only in the documentation", () => {
@@ -198,4 +218,14 @@ function listAnchors(markdown: string): Set<string> {
     anchors.add(anchor);
   }
   return anchors;
+}
+
+/** Returns the paths of the fields of `value` that the schema lacks, each appended to `path`. */
+function unknownFields(value: unknown, schema: V1JSONSchemaProps, path: string): string[] {
+  const { properties, items } = schema;
+  if (Array.isArray(value)) return value.flatMap((item) => unknownFields(item, items ?? {}, `${path}[]`));
+  if (properties === undefined || "x-kubernetes-preserve-unknown-fields" in schema) return [];
+  return Object.entries(value as object).flatMap(([name, field]) =>
+    name in properties ? unknownFields(field, properties[name]!, `${path}.${name}`) : [`${path}.${name}`],
+  );
 }

@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 
 import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { load } from "js-yaml";
+import { load, loadAll } from "js-yaml";
 
 import { readShellBlocks } from "../shell-blocks.ts";
 import { installOperator, projectFile } from "./harness/installed-operator.ts";
@@ -61,6 +61,11 @@ describe("kubernetes: applications in another namespace", function () {
       .replaceAll(/namespace: (data|dynamokv-demo)\b/g, `namespace: ${data.name}`)
       .replaceAll(/\bshop\b/g, shop.name);
     await kubectl(["apply", "-f", "-"], { input });
+    const grants = [APPLICATIONS_PAGE, REDIS_PAGE].flatMap((page) => {
+      const [cluster] = loadAll(findCodeBlock(page, "grants:").replaceAll(/\bshop\b/g, shop.name));
+      return (cluster as { spec: { access: { grants: unknown[] } } }).spec.access.grants;
+    });
+    await data.patchCluster("demo", { access: { grants } });
     await data.untilSettled("demo", 120_000);
     await pod.start(documentedMounts());
     await copyShopFiles(pod);
