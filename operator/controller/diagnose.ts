@@ -10,7 +10,7 @@ import type {
 import { ApiError, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { acceptsNewPod, hostRequirements, matchesHost } from "../observe/hosts.ts";
-import { isPastSettling, type Warnings } from "../observe/pod-problems.ts";
+import { isPastSettling, secondsBetween, type Warnings } from "../observe/pod-problems.ts";
 import {
   buildNodeViews,
   isPodReady,
@@ -255,6 +255,9 @@ function oldEnough(objects: readonly KubernetesObject[], now: string): readonly 
     .slice(0, MAX_DIAGNOSED);
 }
 
+/** The kubelet retries a mount after 0.5 s and doubles that delay, so this spans about four attempts. */
+const MOUNT_RETRY_SECONDS = 5;
+
 /**
  * The warning that keeps a scheduled pod from starting, if any. The kubelet retries what fails, and on a busy host
  * its first attempt often does, so a warning counts only if the pod has had one for a while. `now` is RFC 3339.
@@ -271,10 +274,17 @@ export function lastingWarning(events: readonly EventsV1Event[], now: string): s
   const warnings = relevant.filter(
     (event) => event.type === "Warning" && (!progress || eventTimestamp(event) >= eventTimestamp(progress)),
   );
-  const hasLasted = warnings.some(({ deprecatedFirstTimestamp, eventTime }) =>
-    isPastSettling(deprecatedFirstTimestamp ?? eventTime, now),
-  );
-  return hasLasted ? latestEvent(warnings)!.note : undefined;
+  const latest = latestEvent(warnings);
+  const hasLasted = warnings.some(({ reason, deprecatedFirstTimestamp, eventTime }) => {
+    const since = deprecatedFirstTimestamp ?? eventTime;
+    // A mount fails once, its retry succeeds without an event, and the busy host then takes a while to create
+    // the sandbox. The warning is old by then, so only a later one shows that the pod is stuck.
+    const mayBeOver =
+      reason === "FailedMount" &&
+      secondsBetween(String(since), eventTimestamp(latest!)) < MOUNT_RETRY_SECONDS;
+    return isPastSettling(since, now) && !mayBeOver;
+  });
+  return hasLasted ? latest!.note : undefined;
 }
 
 /** The API server's error for the latest attempt to create the pod. Undefined if that attempt succeeded. */

@@ -116,6 +116,13 @@ describe("operator: lastingWarning", () => {
     expect(lastingWarning([...events, ...recent], at(45))).to.equal(undefined);
   });
 
+  it("does not report a mount that has stopped failing, but a volume that another host holds", () => {
+    expect(lastingWarning([podEvent("Warning", "FailedMount", 10, 11)], at(45))).to.equal(undefined);
+    expect(lastingWarning([podEvent("Warning", "FailedAttachVolume", 10)], at(45))).to.equal(
+      "FailedAttachVolume",
+    );
+  });
+
   it("reports the failed probes of a sidecar, which block the pod, but not those of a main container", () => {
     const probed = (fieldPath: string) =>
       lastingWarning([{ ...podEvent("Warning", "Unhealthy", 11, 40), regarding: { fieldPath } }], at(45));
