@@ -115,7 +115,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     });
     const getIssue = await doctor();
     assertRecommends(getIssue("overloaded"), /add nodes or give them more CPU/i);
-    assertRecommends(getIssue("sibling_explosion"), /read, merge and write back/);
+    assertRecommends(getIssue("sibling_explosion"), /send the context of a new read/);
     expect(getIssue("config_mismatch").message).to.include("node-2 has R=3 W=2");
     expect(getIssue("clock_skew").message).to.match(/^The clock of node-3 is .* ahead\.$/);
     await terminateNodes([second, third], "SIGTERM");
