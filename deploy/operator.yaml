@@ -1184,6 +1184,10 @@ spec:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                       description: As in a pod spec.
+                    schedulingGroup:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      description: As in a pod spec.
                     shareProcessNamespace:
                       type: boolean
                       description: As in a pod spec.

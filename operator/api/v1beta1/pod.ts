@@ -191,6 +191,7 @@ export const nodePodFields = passedThrough("a pod spec", {
   resourceClaims: "objects",
   resources: "object",
   schedulingGates: "objects",
+  schedulingGroup: "object",
   shareProcessNamespace: "boolean",
 });
 

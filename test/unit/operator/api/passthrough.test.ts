@@ -19,7 +19,7 @@ describe("DynamoCluster fields that are passed through", () => {
       V1PodSpec,
       pod,
       "activeDeadlineSeconds ephemeralContainers hostNetwork hostname hostnameOverride imagePullSecrets nodeName " +
-        "overhead priority restartPolicy schedulingGroup serviceAccount setHostnameAsFQDN subdomain",
+        "overhead priority restartPolicy serviceAccount setHostnameAsFQDN subdomain",
     ],
     [
       V1PersistentVolumeClaimSpec,
