@@ -8,7 +8,7 @@
 import { Type } from "typebox";
 import { AccessVersion } from "./auth.ts";
 import { MAX_TTL_SECONDS } from "./http.ts";
-import { closed, withDescription, dictionary, nodeId, nodeIds, type Infer } from "./schema.ts";
+import { closed, withDescription, dictionary, nodeId, nodeIds, openEnum, type Infer } from "./schema.ts";
 
 const quotas = {
   quotaBytes: Type.Optional(
@@ -239,7 +239,7 @@ export const NodeAddress = Type.Object(
 );
 export type NodeAddress = Infer<typeof NodeAddress>;
 
-export const NodeState = Type.Enum(
+export const NodeState = openEnum(
   ["starting", "no_ring", "serving", "recovering", "stale", "read_only", "draining", "left"],
   {
     description:

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 import { NodeState, PeerStatus, slownessFields, TransferProgress } from "./admin.ts";
 import { ISSUE_SEVERITIES } from "./health-issues.ts";
 import { RingChangeProgress } from "./ring.ts";
-import { withDescription, dictionary, type Infer } from "./schema.ts";
+import { withDescription, dictionary, openEnum, type Infer } from "./schema.ts";
 
 /** JSON schemas of GET /admin/v1/cluster. Part of the admin API contract (see admin.ts). */
 
@@ -147,8 +147,8 @@ export const HealthStatus = Type.Enum(["ok", "degraded", "down"], { title: "Heal
 export type HealthStatus = Infer<typeof HealthStatus>;
 
 export type HealthIssueCode = keyof typeof ISSUE_SEVERITIES;
-export const HealthIssueCode = Type.Unsafe<HealthIssueCode>({
-  enum: Object.keys(ISSUE_SEVERITIES),
+export const HealthIssueCode = openEnum(Object.keys(ISSUE_SEVERITIES) as HealthIssueCode[], {
+  description: "Treat an unknown one according to the issue's `severity`.",
   title: "HealthIssueCode",
 });
 

@@ -13,6 +13,22 @@ export type Infer<Schema extends TSchema> = DeepReadonly<Static<Schema>>;
 
 type DeepReadonly<T> = T extends object ? { readonly [Key in keyof T]: DeepReadonly<T[Key]> } : T;
 
+/**
+ * A string in a response, to which a later release may add values. With `enum`, a generated client would reject the
+ * whole response as soon as a newer node sends one.
+ */
+export function openEnum<const Value extends string>(
+  values: readonly Value[],
+  { title, description }: { readonly title: string; readonly description: string },
+) {
+  const known = values.map((value) => `\`${value}\``).join(", ");
+  return Type.Unsafe<Value>({
+    type: "string",
+    title,
+    description: `One of ${known}. Later releases may add values. ${description}`,
+  });
+}
+
 /** An object with arbitrary keys. `Type.Record` emits `patternProperties`, which OpenAPI generators ignore. */
 export function dictionary<Value extends TSchema>(value: Value, options?: TSchemaOptions) {
   return Type.Unsafe<Record<string, Static<Value>>>({
