@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../common/api/http.ts";
-import { resolveTimeToLive } from "../../../../../node/core/coordinator/quorum/plan.ts";
-import type { RequestedTimeToLive, TimeToLive } from "../../../../../node/core/coordinator/types.ts";
-import { MAX_TTL_SECONDS } from "../../../../../node/core/ring/document.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, NOW_MS } from "./coordinator-harness.ts";
+import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../../common/api/http.ts";
+import { resolveTimeToLive } from "../../../../../../node/core/coordinator/quorum/plan.ts";
+import type { RequestedTimeToLive, TimeToLive } from "../../../../../../node/core/coordinator/types.ts";
+import { MAX_TTL_SECONDS } from "../../../../../../node/core/ring/document.ts";
+import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { CoordinatorHarness, NOW_MS } from "../coordinator-harness.ts";
 
 describe("TTL resolution", () => {
   const sessions = { name: "sessions", ttlSeconds: 60, maxAgeSeconds: 600 };

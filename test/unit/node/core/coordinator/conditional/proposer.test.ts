@@ -1,20 +1,20 @@
 import { expect } from "chai";
-import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import { ACCEPT, INTENT, PREPARE } from "../../../../../node/core/coordinator/conditional/acceptor.ts";
-import type { ClientKeyOperation } from "../../../../../node/core/coordinator/conditional/key-operations.ts";
-import type { Precondition, PutRequest } from "../../../../../node/core/coordinator/types.ts";
-import { partitionOf, positionOf, redisBucket } from "../../../../../node/core/ring/ring.ts";
-import type { NodeSettings } from "../../../../../node/core/settings.ts";
-import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { entityTag } from "../../../../../node/core/version/context.ts";
-import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
-import type { KeyRecord } from "../../../../../node/core/version/record.ts";
-import { MAX_STAMP_AGE_MS } from "../../../../../node/core/version/request-log.ts";
-import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
-import { toScript } from "../../../../simulator/world/simulated-interpreter.ts";
-import { type ClusterHarness, type Message, startCluster, type TestNode } from "../cluster-harness.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
-import { noOptions } from "./coordinator-harness.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
+import { ACCEPT, INTENT, PREPARE } from "../../../../../../node/core/coordinator/conditional/acceptor.ts";
+import type { ClientKeyOperation } from "../../../../../../node/core/coordinator/conditional/key-operations.ts";
+import type { Precondition, PutRequest } from "../../../../../../node/core/coordinator/types.ts";
+import { partitionOf, positionOf, redisBucket } from "../../../../../../node/core/ring/ring.ts";
+import type { NodeSettings } from "../../../../../../node/core/settings.ts";
+import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { entityTag } from "../../../../../../node/core/version/context.ts";
+import { DOCUMENT_CONTENT_TYPE } from "../../../../../../node/core/version/document.ts";
+import type { KeyRecord } from "../../../../../../node/core/version/record.ts";
+import { MAX_STAMP_AGE_MS } from "../../../../../../node/core/version/request-log.ts";
+import { toRowKey } from "../../../../../simulator/world/simulated-disk.ts";
+import { toScript } from "../../../../../simulator/world/simulated-interpreter.ts";
+import { type ClusterHarness, type Message, startCluster, type TestNode } from "../../cluster-harness.ts";
+import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { noOptions } from "../coordinator-harness.ts";
 
 /** Schedules that random faults rarely produce. The simulator checks the protocol as a whole. */
 

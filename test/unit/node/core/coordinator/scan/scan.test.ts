@@ -1,24 +1,28 @@
 import { expect } from "chai";
-import { compareBytes } from "../../../../../node/core/codec/bytes.ts";
-import { findPageEnd, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/scan/page.ts";
-import { POSITION_ORDER } from "../../../../../node/core/coordinator/scan/scan.ts";
-import type { PageResult, PageRequest, ReadResult } from "../../../../../node/core/coordinator/types.ts";
-import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { StoredRow } from "../../../../../node/core/ports/database.ts";
-import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
-import type { PageRow } from "../../../../../node/core/ports/scan.ts";
-import { positionOf as positionOfKey } from "../../../../../node/core/ring/ring.ts";
-import { PAGE } from "../../../../../node/core/rpc/replica-endpoints.ts";
-import { readLocalPage } from "../../../../../node/core/storage/reader/reader.ts";
-import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
-import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
-import { merge } from "../../../../../node/core/version/record.ts";
-import { ActorAllocator } from "../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../property-defaults.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { mulberry } from "../ring/seeded.ts";
-import { MemoryDatabase } from "../storage/memory-database.ts";
-import { keyNamed, writeOf } from "../storage/sample-writes.ts";
+import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
+import {
+  findPageEnd,
+  mergeLists,
+  type OwnerList,
+} from "../../../../../../node/core/coordinator/scan/page.ts";
+import { POSITION_ORDER } from "../../../../../../node/core/coordinator/scan/scan.ts";
+import type { PageResult, PageRequest, ReadResult } from "../../../../../../node/core/coordinator/types.ts";
+import type { NodeId } from "../../../../../../node/core/node-id.ts";
+import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
+import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
+import type { PageRow } from "../../../../../../node/core/ports/scan.ts";
+import { positionOf as positionOfKey } from "../../../../../../node/core/ring/ring.ts";
+import { PAGE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
+import { readLocalPage } from "../../../../../../node/core/storage/reader/reader.ts";
+import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply.ts";
+import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { merge } from "../../../../../../node/core/version/record.ts";
+import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
+import { scaled } from "../../../../../property-defaults.ts";
+import { makeMembers } from "../../reconfig/ring-fixtures.ts";
+import { mulberry } from "../../ring/seeded.ts";
+import { MemoryDatabase } from "../../storage/memory-database.ts";
+import { keyNamed, writeOf } from "../../storage/sample-writes.ts";
 import {
   CART,
   CoordinatorHarness,
@@ -26,7 +30,7 @@ import {
   noOptions,
   type SentRequest,
   SESSION,
-} from "./coordinator-harness.ts";
+} from "../coordinator-harness.ts";
 
 const clock = { monotonicMs: () => 0 };
 const NAMES = ["a", "b", "c", "d", "e", "f", "g", "h"];

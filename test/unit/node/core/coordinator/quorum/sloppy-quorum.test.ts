@@ -3,12 +3,12 @@ import fc from "fast-check";
 import {
   predictWrites,
   selectSloppyQuorum,
-} from "../../../../../node/core/coordinator/quorum/sloppy-quorum.ts";
-import { preferenceLists, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
-import type { PreferenceList } from "../../../../../node/core/ring/ring.ts";
-import { join, leave, replace } from "../reconfig/change-fixtures.ts";
-import { applyChange } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+} from "../../../../../../node/core/coordinator/quorum/sloppy-quorum.ts";
+import { preferenceLists, computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
+import type { PreferenceList } from "../../../../../../node/core/ring/ring.ts";
+import { join, leave, replace } from "../../reconfig/change-fixtures.ts";
+import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
 
 const list: PreferenceList = {
   partition: 0,

@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import type { RequestOptions } from "../../../../../node/core/coordinator/types.ts";
-import { startCluster, type TestNode } from "../cluster-harness.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
-import { CART, noOptions } from "./coordinator-harness.ts";
-import { connect, type KeyClient } from "./key-client.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
+import type { RequestOptions } from "../../../../../../node/core/coordinator/types.ts";
+import { startCluster, type TestNode } from "../../cluster-harness.ts";
+import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { CART, noOptions } from "../coordinator-harness.ts";
+import { connect, type KeyClient } from "../key-client.ts";
 
 /**
  * For each two pairs of nodes, puts a value while only the first pair is up, and gets it while only the second is.

@@ -4,8 +4,8 @@ import {
   ReadQuorumTracker,
   resolveQuorum,
   type ReadResponse,
-} from "../../../../../node/core/coordinator/quorum/quorum.ts";
-import { parseNodeId } from "../../../../../node/core/node-id.ts";
+} from "../../../../../../node/core/coordinator/quorum/quorum.ts";
+import { parseNodeId } from "../../../../../../node/core/node-id.ts";
 
 const none = { r: undefined, w: undefined, pr: undefined, pw: undefined };
 const defaults = { readQuorum: 2, writeQuorum: 2 };

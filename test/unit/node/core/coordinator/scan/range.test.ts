@@ -4,19 +4,19 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import fc from "fast-check";
-import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
-import type { RangeRequest } from "../../../../../node/core/coordinator/types.ts";
-import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { IncomingRecord } from "../../../../../node/core/ports/replica-store.ts";
-import { MAX_PARTITIONS, partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
-import { RANGE } from "../../../../../node/core/rpc/replica-endpoints.ts";
-import { encodeRecord } from "../../../../../node/core/version/codec.ts";
-import { toClientName, toStoredName } from "../../../../../node/core/version/item-name.ts";
-import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
-import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { StoreHarness } from "../storage/store-harness.ts";
-import { remove, set, update } from "../version/document-writes.ts";
+import { SqliteDatabase } from "../../../../../../node/adapters/sqlite/database.ts";
+import type { RangeRequest } from "../../../../../../node/core/coordinator/types.ts";
+import type { NodeId } from "../../../../../../node/core/node-id.ts";
+import type { IncomingRecord } from "../../../../../../node/core/ports/replica-store.ts";
+import { MAX_PARTITIONS, partitionOf, positionOf } from "../../../../../../node/core/ring/ring.ts";
+import { RANGE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
+import { encodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { toClientName, toStoredName } from "../../../../../../node/core/version/item-name.ts";
+import { emptyRecord, put } from "../../../../../../node/core/version/record.ts";
+import { emptyVectorClock, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
+import { makeMembers } from "../../reconfig/ring-fixtures.ts";
+import { StoreHarness } from "../../storage/store-harness.ts";
+import { remove, set, update } from "../../version/document-writes.ts";
 import {
   CART,
   CoordinatorHarness,
@@ -25,7 +25,7 @@ import {
   noOptions,
   NOW_MS,
   type SentRequest,
-} from "./coordinator-harness.ts";
+} from "../coordinator-harness.ts";
 
 const ACTOR = parseActorId("00000000000000aa#1");
 const EVERYWHERE = [0, 1, 2];

@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import type { TestNode } from "../cluster-harness.ts";
-import { noOptions } from "./coordinator-harness.ts";
-import { connect, type KeyClient, textsOf, type Write } from "./key-client.ts";
-import { kindOf } from "../../../../../node/core/version/kind.ts";
-import { recordLimits } from "../../../../../node/core/version/limits.ts";
+import type { TestNode } from "../../cluster-harness.ts";
+import { noOptions } from "../coordinator-harness.ts";
+import { connect, type KeyClient, textsOf, type Write } from "../key-client.ts";
+import { kindOf } from "../../../../../../node/core/version/kind.ts";
+import { recordLimits } from "../../../../../../node/core/version/limits.ts";
 
 const WRITE_INTERVAL_MS = 4;
 const ATTEMPT_TIMEOUT_MS = 300;

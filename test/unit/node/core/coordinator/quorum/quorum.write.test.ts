@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { WriteQuorumTracker } from "../../../../../node/core/coordinator/quorum/quorum.ts";
-import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
+import { WriteQuorumTracker } from "../../../../../../node/core/coordinator/quorum/quorum.ts";
+import { type NodeId, parseNodeId } from "../../../../../../node/core/node-id.ts";
 
 const [a, b, c, fallback, joiner] = [1, 2, 3, 4, 5].map((i) =>
   parseNodeId(`00000000-0000-4000-8000-00000000000${i}`),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DotAllocator } from "../../../../../node/core/coordinator/quorum/dot-allocator.ts";
+import { DotAllocator } from "../../../../../../node/core/coordinator/quorum/dot-allocator.ts";
 import {
   type VectorClock,
   covers,
@@ -8,7 +8,7 @@ import {
   join,
   parseActorId,
   withDot,
-} from "../../../../../node/core/version/vector-clock.ts";
+} from "../../../../../../node/core/version/vector-clock.ts";
 
 let randomCalls = 0;
 const random = { bytes: (length: number) => new Uint8Array(length).fill((randomCalls += 1)), below: () => 0 };

@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { StoreResult } from "../../../../../node/core/ports/replica-store.ts";
-import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { join, leave, replace } from "../reconfig/change-fixtures.ts";
-import { applyChange } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, forwardedPut, type SentRequest, replicaRead } from "./coordinator-harness.ts";
+import type { NodeId } from "../../../../../../node/core/node-id.ts";
+import type { StoreResult } from "../../../../../../node/core/ports/replica-store.ts";
+import type { Ring } from "../../../../../../node/core/ring/ring.ts";
+import { join, leave, replace } from "../../reconfig/change-fixtures.ts";
+import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { CoordinatorHarness, forwardedPut, type SentRequest, replicaRead } from "../coordinator-harness.ts";
 
 const members = makeMembers(5);
 const stable = makeRing({ members });

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import type { Message, TestNode } from "../cluster-harness.ts";
-import { connect } from "./key-client.ts";
+import type { Message, TestNode } from "../../cluster-harness.ts";
+import { connect } from "../key-client.ts";
 
 describe("a consistent get that finds a value expired", () => {
   it("cannot remove it after later ones have returned its renewal", async () => {
