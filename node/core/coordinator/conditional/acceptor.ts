@@ -132,7 +132,8 @@ export class Acceptor {
 
   /** Promises the ballot for all keys, because this node may have promised it before and forgotten. */
   raiseFloor(ballot: Ballot): void {
-    // A fence may have raised the floor already, without covering the rounds that this ballot tells of.
+    // This node grants a prepare, and loses its disk. A peer's fence raises the floor above that ballot, and only then
+    // is the ballot reported here. The floor is high enough, but the forgotten round may still be open.
     this.#deps.openRounds.forget();
     if (compareBallots(ballot, this.#floor) <= 0) return;
     this.#floor = ballot;
