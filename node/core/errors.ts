@@ -1,5 +1,6 @@
 /**
- * Error handling in the core: expected errors are returned as values, and only programming errors are thrown.
+ * Error handling in the core: components return expected errors as values. Apart from programming errors, throwing
+ * is for leaving a decoder, a database call or a round of repair, as with `MalformedBytes` and `DatabaseError`.
  */
 
 /**
