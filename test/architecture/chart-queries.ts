@@ -31,9 +31,12 @@ interface Dashboard {
 const DASHBOARD_FILE = join(projectRoot(), "charts/dynamokv/files/dashboard.json");
 export const DASHBOARD = JSON.parse(readFileSync(DASHBOARD_FILE, "utf8")) as Dashboard;
 
-/** Substitutes the variables as Grafana does when all namespaces and clusters are selected. */
+/** Substitutes the variables as Grafana does when the cluster `default/shop` is selected. */
 export function expandVariables(query: string, rateInterval = "5m"): string {
-  return query.replaceAll("$__rate_interval", rateInterval).replaceAll(/\$(namespace|cluster)/g, ".*");
+  return query
+    .replaceAll("$__rate_interval", rateInterval)
+    .replaceAll("$namespace", "default")
+    .replaceAll("$cluster", "shop");
 }
 
 /**

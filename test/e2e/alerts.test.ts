@@ -12,20 +12,20 @@ describe("the chart's alerts and dashboard, evaluated by promtool", () => {
     const healthQuery = dashboardQueries()[0]!;
     const members = Object.fromEntries(
       ["a", "b", "c"].flatMap((node) => [
-        [`dynamokv_ring_epoch{cluster="c",instance="${node}"}`, "4x9"],
-        [`dynamokv_node_ready{cluster="c",instance="${node}"}`, "1x9"],
+        [`dynamokv_ring_epoch{namespace="default",cluster="shop",instance="${node}"}`, "4x9"],
+        [`dynamokv_node_ready{namespace="default",cluster="shop",instance="${node}"}`, "1x9"],
       ]),
     );
     const issues = (severity: string, ...reporters: readonly string[]): Series =>
       Object.fromEntries(
         reporters.map((node) => [
-          `dynamokv_health_issue{cluster="c",severity="${severity}",instance="${node}"}`,
+          `dynamokv_health_issue{namespace="default",cluster="shop",severity="${severity}",instance="${node}"}`,
           "1x9",
         ]),
       );
     const cases: readonly (readonly [Series, number])[] = [
       [members, 0],
-      [{ 'dynamokv_ring_epoch{cluster="c",instance="a"}': "0x9" }, 2],
+      [{ 'dynamokv_ring_epoch{namespace="default",cluster="shop",instance="a"}': "0x9" }, 2],
       [{ ...members, ...issues("degraded", "a") }, 1],
       // A network partition isolates c.
       [{ ...members, ...issues("degraded", "a", "b"), ...issues("down", "c") }, 1],

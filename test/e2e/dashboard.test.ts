@@ -114,14 +114,12 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
       fetch(`http://${first.client}/v1/kv/uploads/${key}?w=3`, { method: "PUT", body: VALUE });
     await Promise.all([put("a"), put("b")]);
     expectCode(await harness.cli(3, ["bucket", "set", "uploads", "--quota-keys", "2"]), 0);
-    await expectPanel("Quota used", equals({ "shop uploads": 1 }));
-    await expectPanel("Bucket keys", equals({ "shop uploads": 2 }));
-    await expectPanel("Bucket size", only(["shop uploads"], 2 * VALUE.length, 3 * VALUE.length));
+    await expectPanel("Quota used", equals({ uploads: 1 }));
+    await expectPanel("Bucket keys", equals({ uploads: 2 }));
+    await expectPanel("Bucket size", only(["uploads"], 2 * VALUE.length, 3 * VALUE.length));
     // Each node learns of the usage in its own time, so the first of these may still succeed.
     const writes = setInterval(() => void put("c"), 500);
-    await expectPanel("Rejected by quota", only(["shop uploads"], 0.01, 10)).finally(() =>
-      clearInterval(writes),
-    );
+    await expectPanel("Rejected by quota", only(["uploads"], 0.01, 10)).finally(() => clearInterval(writes));
   });
 
   it("shows that there is no backup yet, then a backup, then a failure", async () => {
