@@ -42,7 +42,7 @@ const LEVEL = Symbol.for("level");
 const MESSAGE = Symbol.for("message");
 
 export function createLog({ level, base, stream }: LogOptions): Log {
-  const throttle = new Throttle();
+  const throttle = new LogThrottle();
   const throttled = format((line) => !throttle.shouldDrop(line as typeof line & LogLine) && line);
   const logger = winston.createLogger({
     level,
@@ -76,7 +76,7 @@ function jsonReplacer(_name: string, value: unknown): unknown {
 }
 
 /** Rate-limits repeated log lines; see `throttleBy`. */
-export class Throttle {
+export class LogThrottle {
   readonly #lastMs = new Map<string, number>();
 
   shouldDrop({ event, throttleBy }: LogLine): boolean {

@@ -364,9 +364,9 @@ const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
 /** The attempt number and stamp of a write. */
-export type Attempt = Pick<PutRequest, "attempt" | "firstSentMs">;
+export type RetryHeaders = Pick<PutRequest, "attempt" | "firstSentMs">;
 
-export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
+export function parseAttempt(headers: IncomingHttpHeaders): RetryHeaders {
   const stamp = headers["x-dynamo-first-sent-ms"] as string | undefined;
   if (stamp === undefined) return parseAttemptNumber(headers);
   const firstSentMs = parseInteger(stamp);
@@ -375,7 +375,7 @@ export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
   throw new HttpError(400, "invalid_attempt", message);
 }
 
-function parseAttemptNumber(headers: IncomingHttpHeaders): Attempt {
+function parseAttemptNumber(headers: IncomingHttpHeaders): RetryHeaders {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
   if (attempt === undefined || attempt === "1") return { attempt: 1 };
   if (!ATTEMPT.test(attempt)) {

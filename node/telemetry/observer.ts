@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import type { NodeNames } from "../../common/format.ts";
-import { type Log, type LogLine, Throttle } from "../../common/log.ts";
+import { type Log, type LogLine, LogThrottle } from "../../common/log.ts";
 import type { MetricsPage } from "../../common/metrics.ts";
 import { invariant } from "../core/errors.ts";
 import type { CoreEvent, EventsBySubject, Observer } from "../core/ports/events.ts";
@@ -83,7 +83,7 @@ function createHandlers<Event extends CoreEvent, Metrics>(
  */
 export function createNodeLog(log: Log, self: string, names: () => NodeNames): Log {
   // Resolving names iterates over all known nodes, so throttle first.
-  const throttle = new Throttle();
+  const throttle = new LogThrottle();
   return (line) => {
     if (throttle.shouldDrop(line)) return;
     const { peerId, throttleBy: _, ...fields } = line;

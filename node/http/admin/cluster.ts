@@ -8,7 +8,7 @@ import type {
   NodeTrends,
 } from "../../../common/api/cluster.ts";
 import { clusterViewCacheMs } from "../../../common/api/deployment.ts";
-import { canWrite, evaluateHealth } from "../../../common/api/health.ts";
+import { acceptsWrites, evaluateHealth } from "../../../common/api/health.ts";
 import type { AdminHistory, Sample } from "../../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../../common/api/ring.ts";
 import { ADMIN_PREFIX, findRoute, type ForwardableRoute } from "../../../common/api/routes.ts";
@@ -172,7 +172,7 @@ export class ClusterView {
     );
     const indexes = new Map(nodes.map(({ id }, index) => [id, index]));
     const owners = routes.map(({ read }) => read.owners.map((id) => indexes.get(id)!));
-    const writable = new Set(nodes.filter(canWrite).map(({ id }) => id));
+    const writable = new Set(nodes.filter(acceptsWrites).map(({ id }) => id));
     const writes = predictWrites(routes, this.#deps.settings, (id) => writable.has(id));
     const reportedBy = names.of(members.find(({ self }) => self)!.id);
     const change = this.#deps.change() ?? null;

@@ -165,7 +165,7 @@ export async function mapConcurrently<I, O>(
 }
 
 /** No expiry, regardless of the database's default TTL. */
-export const NO_EXPIRY: RequestedTimeToLive = { ttlMs: 0 };
+export const NO_TTL: RequestedTimeToLive = { ttlMs: 0 };
 
 /** Later expiry times are clamped to this, because the HTTP API reports them with a four-digit year. */
 const LATEST_EXPIRY_MS = Date.UTC(9999, 0, 1);

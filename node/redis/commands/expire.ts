@@ -3,7 +3,7 @@ import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import { RedisError } from "../resp.ts";
 import {
   type Command,
-  NO_EXPIRY,
+  NO_TTL,
   oldValue,
   ONE_KEY,
   oneIfApplied,
@@ -34,7 +34,7 @@ export const EXPIRY_COMMANDS: Readonly<Record<string, Command>> = {
     arity: 2,
     keys: ONE_KEY,
     permissions: ["write"],
-    toSteps: ([key]) => [expireStep(key!, NO_EXPIRY, ["ifExpiring"], oneIfApplied)],
+    toSteps: ([key]) => [expireStep(key!, NO_TTL, ["ifExpiring"], oneIfApplied)],
   },
   GETEX: { arity: -2, keys: ONE_KEY, permissions: ["read", "write"], toSteps: getAndExpire },
 };
@@ -91,7 +91,7 @@ function getAndExpire([key, ...options]: readonly Buffer[], nowMs: number): Step
   if (time === undefined)
     return [
       flags.has("PERSIST")
-        ? expireStep(key!, NO_EXPIRY, ["ifExpiring"], oldValue, "string")
+        ? expireStep(key!, NO_TTL, ["ifExpiring"], oldValue, "string")
         : readStep(key!, oldValue, "string"),
     ];
   if (flags.has("PERSIST")) throw syntaxError();

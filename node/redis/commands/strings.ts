@@ -12,7 +12,7 @@ import {
   type Command,
   expiryAt,
   isComparison,
-  NO_EXPIRY,
+  NO_TTL,
   okIfApplied,
   oldValue,
   ONE_KEY,
@@ -267,7 +267,7 @@ async function rename(keyspace: Keyspace, [from, to]: readonly Buffer[]): Promis
       contentType,
       lifetime: { expiresAtMs },
     } = current;
-    const timeToLive = expiresAtMs === Infinity ? NO_EXPIRY : expiryAt(expiresAtMs, scoped.node.nowMs());
+    const timeToLive = expiresAtMs === Infinity ? NO_TTL : expiryAt(expiresAtMs, scoped.node.nowMs());
     const copyIf = (kind: "absent" | "present"): Promise<boolean> =>
       scoped.writeIf(to!, { kind }, { value, contentType, timeToLive });
     if (!(await copyIf("absent")) && !(await copyIf("present"))) return false;

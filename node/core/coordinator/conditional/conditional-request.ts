@@ -266,7 +266,7 @@ const MAX_LOGGED_LEAD_MS = SWEEP_DELAY_MS - MAX_STAMP_AGE_MS - MAX_CLOCK_SKEW_MS
  * - "derived" has exactly the timestamp of the value that it was computed from. It thus loses against every later
  *   write, and a busy counter cannot overtake the clock.
  */
-type History = "new" | "continued" | "derived";
+type HistoryRule = "new" | "continued" | "derived";
 
 /**
  * The record of one key while a round applies commands to it. Each write supersedes all versions. Consecutive
@@ -419,7 +419,7 @@ class KeyVersions {
   }
 
   /** Writes a tombstone if `content` is undefined. */
-  #write(content: Content | undefined, history: History): void {
+  #write(content: Content | undefined, history: HistoryRule): void {
     const [record, policy] = [this.record, this.#policy];
     const { newestMs, originMs } = policy.timestamps(record);
     const tombstone = content === undefined;
@@ -472,7 +472,7 @@ function holds(precondition: Precondition, etag: string): boolean {
 }
 
 /** Whatever required the old value continues its history. Only a "delete" also removes what it has not read. */
-function historyOf(applied: readonly AppliedOperation[], hadValue: boolean, hasValue: boolean): History {
+function historyOf(applied: readonly AppliedOperation[], hadValue: boolean, hasValue: boolean): HistoryRule {
   const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
   if (!hasValue) return has("delete") ? "new" : "derived";
   const ignoresOldValue = applied.some((each) => each.ignoresOldValue);

@@ -41,7 +41,7 @@ interface ReplicatedWrite {
  * of W, the redundant fallback node also stores a hint for another owner, so any W writable members are
  * enough.
  *
- * An owner has missed the write if neither it nor a fallback node has the record and no attempt for it is in
+ * An owner has missed the write if neither it nor a fallback node has the record and no call for it is in
  * flight. After responding, this node records each such owner once (`MissedWrites`), whether or not the write
  * succeeded.
  *
@@ -61,7 +61,7 @@ export async function replicate(
 export type ReplicationDeps = CoordinatorDeps & { readonly missedWrites: MissedWrites };
 
 /** A request to one node to store the record for one owner. */
-interface Attempt extends Copy {
+interface ReplicaCall extends Copy {
   /**
    * - overdue: still in flight, but no longer relied on.
    * - unsent: the node's send window is full, and it may accept the record later.
@@ -72,7 +72,7 @@ interface Attempt extends Copy {
   cause?: string;
 }
 
-function isInFlight({ state }: Attempt): boolean {
+function isInFlight({ state }: ReplicaCall): boolean {
   return state === "pending" || state === "overdue";
 }
 
@@ -82,9 +82,9 @@ class Replication {
   readonly #deps: ReplicationDeps;
   readonly #tracker: WriteQuorumTracker;
   /** The local write, which was started before replication. */
-  readonly #localAttempt: Attempt;
+  readonly #localCall: ReplicaCall;
   /** At most one for each pair of node and owner. */
-  readonly #attempts: Attempt[];
+  readonly #calls: ReplicaCall[];
   #missedOwners: Set<NodeId> | undefined;
   #timer: CancelTimer | undefined;
   #finish: (() => void) | undefined;
@@ -96,8 +96,8 @@ class Replication {
     this.#plan = plan;
     this.#deps = deps;
     this.#tracker = new WriteQuorumTracker(plan.quorum, plan.routes.writeSets);
-    this.#localAttempt = { node: deps.self, owner: write.hintFor ?? deps.self, state: "pending" };
-    this.#attempts = [this.#localAttempt];
+    this.#localCall = { node: deps.self, owner: write.hintFor ?? deps.self, state: "pending" };
+    this.#calls = [this.#localCall];
   }
 
   run(): Promise<WriteQuorumTracker | RequestPlan> {
@@ -110,7 +110,7 @@ class Replication {
         resolve(this.#replanned ?? this.#tracker);
         if (this.#replanned === undefined) this.#recordMissedOwners();
       };
-      this.#awaitDisk(this.#localAttempt, this.#write.durable);
+      this.#awaitDisk(this.#localCall, this.#write.durable);
       for (const { node, fallbackFor } of this.#write.targets) this.#start(node, fallbackFor ?? node);
       const { unresponsive } = this.#plan;
       if (unresponsive.size > 0) this.#hedge((node) => unresponsive.has(node));
@@ -119,89 +119,89 @@ class Replication {
   }
 
   #failureOf(owner: NodeId): string | undefined {
-    const attempt = this.#attempts.find((each) => each.node === owner && each.owner === owner);
-    if (attempt?.state === "stored") return undefined;
-    if (attempt?.state === "unsent") return FAILURE_CAUSES.busy;
-    return attempt?.cause ?? causeOfSilence(owner, this.#deps);
+    const call = this.#calls.find((each) => each.node === owner && each.owner === owner);
+    if (call?.state === "stored") return undefined;
+    if (call?.state === "unsent") return FAILURE_CAUSES.busy;
+    return call?.cause ?? causeOfSilence(owner, this.#deps);
   }
 
   #start(node: NodeId, owner: NodeId): void {
-    if (this.#attempts.some((attempt) => attempt.node === node && attempt.owner === owner)) return;
-    const attempt: Attempt = { node, owner, state: "pending" };
-    this.#attempts.push(attempt);
-    this.#send(attempt);
+    if (this.#calls.some((call) => call.node === node && call.owner === owner)) return;
+    const call: ReplicaCall = { node, owner, state: "pending" };
+    this.#calls.push(call);
+    this.#send(call);
   }
 
-  #send(attempt: Attempt): void {
+  #send(call: ReplicaCall): void {
     const [plan, deps] = [this.#plan, this.#deps];
-    const { node, owner } = attempt;
+    const { node, owner } = call;
     const hintFor = owner === node ? [] : [owner];
     const body = { position: plan.position, record: this.#write.record, hintFor };
-    attempt.state = "pending";
+    call.state = "pending";
     if (node === deps.self) {
       // While the request waits, this node leaves the ring, reports that it holds no hints, and is released. A hint
       // that it stored now would count toward W, and never be delivered.
-      if (isFencedLocally(plan, deps)) this.#onStaleRing(attempt, plan.ring);
-      else this.#awaitDisk(attempt, deps.store.store(body));
+      if (isFencedLocally(plan, deps)) this.#onStaleRing(call, plan.ring);
+      else this.#awaitDisk(call, deps.store.store(body));
       return;
     }
     // Otherwise a client with a short timeout would cause a hint for each write, and so more work than any other.
     const timeoutMs = Math.max(remainingMs(plan, deps), deps.settings.requestTimeoutMs / 2);
     // With w=1, the client sends its next write without waiting for any peer, and could fill the window for all others.
-    const isOptional = plan.quorum.w === 1 && plan.quorum.pw <= 1 && this.#localAttempt.state === "pending";
-    const call = deps.rpc.call(
+    const isOptional = plan.quorum.w === 1 && plan.quorum.pw <= 1 && this.#localCall.state === "pending";
+    const reply = deps.rpc.call(
       node,
       REPLICATE,
       { ringVersion: plan.ring, body },
       { timeoutMs, isOptional, unanswered: plan.trace?.unanswered },
     );
-    void call.then(({ status, response: result }) => {
-      if (result !== undefined && "message" in result) attempt.cause = result.message;
+    void reply.then(({ status, response: result }) => {
+      if (result !== undefined && "message" in result) call.cause = result.message;
       if (result === undefined)
-        this.#settle(attempt, status === "not_sent" && deps.isHealthy(node) ? "unsent" : "failed");
-      else if (isStale(result)) this.#onStaleRing(attempt, result.replicaRing);
-      else this.#settle(attempt, result.kind === "ok" ? "stored" : "failed");
+        this.#settle(call, status === "not_sent" && deps.isHealthy(node) ? "unsent" : "failed");
+      else if (isStale(result)) this.#onStaleRing(call, result.replicaRing);
+      else this.#settle(call, result.kind === "ok" ? "stored" : "failed");
     });
   }
 
-  #awaitDisk(attempt: Attempt, durable: Promise<StoreResult>): void {
+  #awaitDisk(call: ReplicaCall, durable: Promise<StoreResult>): void {
     void durable.then((result) => {
-      if (result.kind === "failed") attempt.cause = result.message;
-      if (result.kind === "failed" || !this.#deps.ring.mayAcknowledge()) this.#settle(attempt, "failed");
-      else if (isFencedLocally(this.#plan, this.#deps)) this.#onStaleRing(attempt, this.#plan.ring);
-      else this.#settle(attempt, "stored");
+      if (result.kind === "failed") call.cause = result.message;
+      if (result.kind === "failed" || !this.#deps.ring.mayAcknowledge()) this.#settle(call, "failed");
+      else if (isFencedLocally(this.#plan, this.#deps)) this.#onStaleRing(call, this.#plan.ring);
+      else this.#settle(call, "stored");
     });
   }
 
   /**
-   * The attempt stays in flight while the node's ring is fetched, and permanently if the write is then
+   * The call stays in flight while the node's ring is fetched, and permanently if the write is then
    * replanned, so that no owner is recorded as having missed the abandoned plan.
    */
-  #onStaleRing(attempt: Attempt, peerRing: RingVersion): void {
-    attempt.cause = FAILURE_CAUSES.ringChange;
-    void this.#deps.ring.catchUp(attempt.node, peerRing).then(() => {
+  #onStaleRing(call: ReplicaCall, peerRing: RingVersion): void {
+    call.cause = FAILURE_CAUSES.ringChange;
+    void this.#deps.ring.catchUp(call.node, peerRing).then(() => {
       if (this.#finish !== undefined) this.#replanned = replan(this.#plan, this.#deps);
-      if (this.#replanned === undefined) this.#settle(attempt, "failed");
+      if (this.#replanned === undefined) this.#settle(call, "failed");
       else this.#finish?.();
     });
   }
 
-  #settle(attempt: Attempt, state: "stored" | "unsent" | "failed"): void {
-    const { node, owner } = attempt;
-    attempt.state = state;
+  #settle(call: ReplicaCall, state: "stored" | "unsent" | "failed"): void {
+    const { node, owner } = call;
+    call.state = state;
     if (state === "stored") {
       this.#tracker.recordAck(node, owner);
       if (node !== owner)
         this.#deps.observer.event({ kind: "fallback_used", peerId: owner, fallbackId: node });
     }
     if (this.#finish === undefined) {
-      if (!this.#attempts.some(isInFlight)) this.#recordMissedOwners();
+      if (!this.#calls.some(isInFlight)) this.#recordMissedOwners();
       return;
     }
     if (this.#tracker.reached) return this.#finish();
     if (state !== "stored") this.#addFallbacks();
     this.#reuseFallbacks();
-    if (this.#attempts.every((each) => each.state === "stored" || each.state === "failed")) this.#finish();
+    if (this.#calls.every((each) => each.state === "stored" || each.state === "failed")) this.#finish();
   }
 
   /**
@@ -209,19 +209,19 @@ class Replication {
    * set has not used yet. Returns the number of requests sent.
    */
   #addFallbacks(): number {
-    const [plan, deps, attempts] = [this.#plan, this.#deps, this.#attempts];
+    const [plan, deps, calls] = [this.#plan, this.#deps, this.#calls];
     if (remainingMs(plan, deps) <= 0) return 0;
-    const countBefore = attempts.length;
+    const countBefore = calls.length;
     for (const set of plan.routes.writeSets) {
-      const expected = attempts.filter(({ state }) => state === "stored" || state === "pending");
+      const expected = calls.filter(({ state }) => state === "stored" || state === "pending");
       const uncovered = uncoveredOwners(set, matchCopies(set, expected));
       if (uncovered.length === 0) continue;
-      const used = new Set(attempts.filter((each) => belongsTo(set, each)).map(({ node }) => node));
+      const used = new Set(calls.filter((each) => belongsTo(set, each)).map(({ node }) => node));
       const unused = set.fallbacks.filter((node) => !used.has(node));
       const fallbacks = rankNodes(unused, plan, deps).slice(0, uncovered.length);
       fallbacks.forEach((node, i) => this.#start(node, uncovered[i]!));
     }
-    return attempts.length - countBefore;
+    return calls.length - countBefore;
   }
 
   /**
@@ -229,13 +229,13 @@ class Replication {
    * still fail when all other nodes are unreachable.
    */
   #reuseFallbacks(): void {
-    const hints = this.#attempts.filter(({ node, owner, state }) => node !== owner && state === "stored");
+    const hints = this.#calls.filter(({ node, owner, state }) => node !== owner && state === "stored");
     if (hints.length === 0 || remainingMs(this.#plan, this.#deps) <= 0) return;
     for (const set of this.#plan.routes.writeSets) {
       if (this.#tracker.hasW(set)) continue;
       const holders = new Set(hints.filter((hint) => belongsTo(set, hint)).map(({ node }) => node));
       // A holder's later request counts in any state, so that it is not repeated after a failure.
-      const expected = this.#attempts.filter(({ node, state }) => state === "stored" || holders.has(node));
+      const expected = this.#calls.filter(({ node, state }) => state === "stored" || holders.has(node));
       const matched = matchCopies(set, expected);
       const uncovered = uncoveredOwners(set, matched);
       const redundant = [...holders].filter((holder) => !matched.some(({ node }) => node === holder));
@@ -246,9 +246,8 @@ class Replication {
   /** Returns whether it has sent the record to another node. */
   #hedge(isOverdue: (node: NodeId) => boolean): boolean {
     const { self, observer } = this.#deps;
-    for (const attempt of this.#attempts)
-      if (attempt.state === "pending" && attempt.node !== self && isOverdue(attempt.node))
-        attempt.state = "overdue";
+    for (const call of this.#calls)
+      if (call.state === "pending" && call.node !== self && isOverdue(call.node)) call.state = "overdue";
     const sent = this.#addFallbacks();
     for (let i = 0; i < sent; i++) observer.event({ kind: "hedge_sent", operation: "put" });
     return sent > 0;
@@ -262,28 +261,28 @@ class Replication {
       const hasHedged =
         plan.routes.writeSets.some(({ fallbacks }) => fallbacks.length > 0) &&
         this.#hedge((node) => mayReplace(node, { kind: "replicate", sinceMs }, plan, deps));
-      for (const attempt of this.#attempts) if (attempt.state === "unsent") this.#send(attempt);
+      for (const call of this.#calls) if (call.state === "unsent") this.#send(call);
       this.#scheduleHedge(hasHedged ? deps.clock.monotonicMs() : sinceMs);
     });
   }
 
   /**
-   * Runs when the response is sent, and again when all attempts have finished. Skips owners with one in
+   * Runs when the response is sent, and again when all calls have finished. Skips owners with one in
    * flight.
    */
   #recordMissedOwners(): void {
-    if (isInFlight(this.#localAttempt)) return;
+    if (isInFlight(this.#localCall)) return;
     const missed = this.#plan.routes.writeOwners.filter(
       (owner) =>
         !this.#missedOwners?.has(owner) &&
-        !this.#attempts.some((each) => each.owner === owner && (each.state === "stored" || isInFlight(each))),
+        !this.#calls.some((each) => each.owner === owner && (each.state === "stored" || isInFlight(each))),
     );
     if (missed.length === 0) return;
     this.#missedOwners ??= new Set();
     for (const owner of missed) this.#missedOwners.add(owner);
     const { record, hintFor } = this.#write;
     const localCopy = { position: this.#plan.position, record, isHint: hintFor !== undefined };
-    this.#deps.missedWrites.add(missed, this.#localAttempt.state === "stored" ? localCopy : undefined);
+    this.#deps.missedWrites.add(missed, this.#localCall.state === "stored" ? localCopy : undefined);
   }
 }
 
