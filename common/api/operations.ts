@@ -118,10 +118,12 @@ export const UpdateOperation = Type.Union([
     ),
   }),
   operation("add", "AddOperation", "Adds members to a set.", {
-    members: members("An empty list changes nothing."),
+    members: members("The strings to add. An empty list changes nothing."),
   }),
   operation("remove", "RemoveOperation", "Removes members from a set.", {
-    members: members("An empty list changes nothing. To remove everything at the path, use `unset`."),
+    members: members(
+      "The strings to remove. An empty list changes nothing. To remove everything at the path, use `unset`.",
+    ),
   }),
 ]);
 

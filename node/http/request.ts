@@ -2,7 +2,13 @@ import { randomUUID } from "node:crypto";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { isLoopback } from "../../common/api/deployment.ts";
-import { REQUEST_ID_HEADER, MAX_REQUEST_ID_LENGTH } from "../../common/api/http.ts";
+import {
+  ATTEMPT_HEADER,
+  CONTEXT_HEADER,
+  FIRST_SENT_HEADER,
+  REQUEST_ID_HEADER,
+  MAX_REQUEST_ID_LENGTH,
+} from "../../common/api/http.ts";
 import type { Access, Principal } from "../core/auth/acl.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { OverloadedError } from "../server/admission.ts";
@@ -254,14 +260,23 @@ export function requestIdFor(headers: IncomingHttpHeaders): string {
   return id !== undefined && REQUEST_ID.test(id) ? id : randomUUID();
 }
 
+const REQUEST_HEADERS = [CONTEXT_HEADER, REQUEST_ID_HEADER, ATTEMPT_HEADER, FIRST_SENT_HEADER];
+const LOWERCASE_REQUEST_HEADERS = new Set(REQUEST_HEADERS.map((name) => name.toLowerCase()));
+
 /**
- * Throws HttpError for an invalid request ID, and for HTTP features that would otherwise be ignored silently.
+ * Throws HttpError for an invalid request ID, and for headers that would otherwise be ignored silently.
  * `handled` names the conditional headers that the caller evaluates.
  */
 export function checkSupported(
   { method = "", headers }: Pick<IncomingMessage, "method" | "headers">,
   handled: readonly ("If-Match" | "If-None-Match")[] = [],
 ): void {
+  // A put with `X-Dynamo-Contxt` would have no context, and so replace values that its client has not seen.
+  for (const name in headers)
+    if (name.startsWith("x-dynamo") && !LOWERCASE_REQUEST_HEADERS.has(name)) {
+      const message = `unknown request header "${name.slice(0, 40)}"; valid ones are ${REQUEST_HEADERS.join(", ")}`;
+      throw new HttpError(400, "invalid_request", message);
+    }
   const id = headers["x-dynamo-request-id"] as string | undefined;
   if (id !== undefined && !REQUEST_ID.test(id)) {
     const rule = `1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces`;

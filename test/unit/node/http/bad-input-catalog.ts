@@ -349,6 +349,14 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
     await expectRejected(request("GET", `${KEY_PREFIX}k`, twice), 400, "invalid_request_id");
   });
 
+  it("rejects a header of its own that it would ignore", async () => {
+    for (const header of ["X-Dynamo-Contxt: none", "X-DynamoKV-Context: none", "X-Dynamo-Expires: 60"])
+      await expectRejected(request("PUT", `${KEY_PREFIX}k`, [header], "v"), 400, "invalid_request");
+    const batch = JSON.stringify({ operations: [{ op: "delete", bucket: "b", key: "k" }] });
+    const headers = ["X-Dynamo-Context: none", "Content-Type: application/json"];
+    await expectRejected(request("POST", "/v1/batch", headers, batch), 400, "invalid_context");
+  });
+
   it("rejects a malformed stamp, and the flags of an update anywhere else", async () => {
     for (const bad of ["", "0", "-1", "1.5", "1, 2"])
       await expectRejected(
