@@ -81,6 +81,8 @@ function isStoredOnOwnersOnly(
 ): boolean {
   if (ownDots.length !== 1 || cluster.hints.removedSince(rowKeyFor(key), invokedMs)) return false;
   return cluster.hosts.every((host) => {
+    // A fallback node acknowledges its hint, and loses its disk before the client gets the response.
+    if ((cluster.dataLossMs(host.id) ?? -1) >= invokedMs) return false;
     const { hint } = readDurableRecords(host, key);
     return hint === undefined || !covers(hint.vectorClock, ownDots[0]!.dot);
   });
