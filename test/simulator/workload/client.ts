@@ -45,6 +45,11 @@ type Role = keyof typeof ROLES;
 /** A scan takes several requests, so its client pauses this many times as long as the others. */
 const SCAN_PACE = 4;
 const MAX_PAGES = 20;
+/**
+ * A client begins no operation after this time. While all nodes are sick, each page of a scan can time out after 6 s, so
+ * a dozen scans would be taken for a hang (`Cluster.complete`).
+ */
+const LAST_OPERATION_MS = 450_000;
 const TTL_RATIOS = [1 / 3, 1] as const;
 const NO_OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const utf8 = new TextEncoder();
@@ -140,7 +145,7 @@ export class Client {
       idleMs !== undefined &&
       role !== "scans" &&
       (expiry === undefined || this.#cluster.random.fork("cleanup").chance(0.5));
-    for (let n = 1; n <= count; n++) {
+    for (let n = 1; n <= count && this.#cluster.loop.nowMs < LAST_OPERATION_MS; n++) {
       const random = this.#random.fork(n);
       // One event per operation, as in a replay.
       await this.#cluster.sleep((n === half ? (idleMs ?? 0) : 0) + random.between(0, maxThinkMs * pace));
