@@ -48,6 +48,7 @@ const PHASE_ODDS = {
   wrong_clocks: [undefined, 0.1],
   storage_bounds: [undefined, 0.15],
   unconfirmed_quarantine: [undefined, 0.1],
+  clocks_set_back: [undefined, 0.1],
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
 export const PHASE_NAMES = Object.keys(PHASE_ODDS) as readonly PhaseName[];

@@ -13,7 +13,7 @@ import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.t
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
-import { checkExpiry, checkWrongClocks } from "./phases/expire.ts";
+import { checkClocksSetBack, checkExpiry, checkWrongClocks } from "./phases/expire.ts";
 import { checkGarbageRemoved } from "./phases/garbage.ts";
 import { checkGcRaces } from "./phases/gc-races.ts";
 import { checkLateRetries } from "./phases/late-retry.ts";
@@ -75,6 +75,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   wrong_clocks: checkWrongClocks,
   storage_bounds: checkStorageBounds,
   unconfirmed_quarantine: checkCorruptDatabase,
+  clocks_set_back: checkClocksSetBack,
 };
 
 export interface RunReport {

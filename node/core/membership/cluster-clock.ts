@@ -13,6 +13,8 @@ import { sleep } from "../scheduling.ts";
 
 interface ClusterClockDeps extends Runtime {
   readonly ring: Pick<RingView, "current">;
+  /** Called with cluster time whenever the median has been computed anew, before anyone else can read it. */
+  readonly onMeasured: (nowMs: number) => void;
 }
 
 interface ClockSample {
@@ -50,8 +52,11 @@ export class ClusterClock {
   /** Records a sample of another node's current wall clock. */
   recordSample(node: NodeId, wallMs: number): void {
     const receivedAtMs = this.#deps.clock.monotonicMs();
-    this.#samples.set(node, { differenceMs: wallMs - receivedAtMs, receivedAtMs });
+    const differenceMs = wallMs - receivedAtMs;
+    this.#samples.set(node, { differenceMs, receivedAtMs });
     this.#measuredMs = Number.NEGATIVE_INFINITY;
+    // A node that only stores what others coordinate rarely reads the time, but must notice that it has gone back.
+    if (differenceMs < this.#differenceMs - MAX_JUMP_MS) this.#measure(receivedAtMs);
   }
 
   /**
@@ -118,6 +123,7 @@ export class ClusterClock {
     const isSkewed = Math.abs(offsetMs) > MAX_SKEW_MS;
     if (isSkewed && !this.#isSkewed) this.#deps.observer.event({ kind: "clock_skew_detected", offsetMs });
     this.#isSkewed = isSkewed;
+    this.#deps.onMeasured(monotonicMs + this.#differenceMs);
     const lastMs = this.#history.at(-1)?.atMs ?? Number.NEGATIVE_INFINITY;
     if (monotonicMs - lastMs < MINUTE_MS || !this.#hasEnoughSamples(monotonicMs)) return;
     const recent = this.#history.filter(({ atMs }) => monotonicMs - atMs <= HOUR_MS);

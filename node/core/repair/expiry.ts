@@ -55,6 +55,15 @@ export class ExpirySweeper {
     });
   }
 
+  /**
+   * Keeps the cutoff behind cluster time. Otherwise: the clocks are a day ahead during a sweep, and are then corrected.
+   * A new value with a TTL of an hour ends before the cutoff, so replicas acknowledge it without storing it, and a
+   * concurrent write drops it. The reset reaches the writer before any write that has read the corrected time here.
+   */
+  checkCutoff(nowMs: number): void {
+    if (this.#expiredBeforeMs > Math.max(0, nowMs - SWEEP_DELAY_MS / 2)) void this.#resetCutoff();
+  }
+
   async #sweep(): Promise<void> {
     const { clusterClock, clock, throttle, store, observer } = this.#deps;
     const throttledUntilMs = clock.monotonicMs() + THROTTLED_FOR_MS;
@@ -63,10 +72,11 @@ export class ExpirySweeper {
       if (!clusterClock.isReliable()) return this.#resetCutoff();
       const startMs = clock.monotonicMs();
       const expiredBeforeMs = this.#currentCutoffMs();
+      // The writer adopts the cutoff even if its commit then fails.
+      this.#expiredBeforeMs = expiredBeforeMs;
       const result = await store.sweep({ expiredBeforeMs, maxRows: ROWS_PER_SWEEP });
       // After a storage error, the sweep is retried in the next minute.
       if (result.kind === "failed") return;
-      this.#expiredBeforeMs = expiredBeforeMs;
       ({ isDone } = result);
       if (result.removed.length > 0) observer.event({ kind: "rows_expired", rows: result.removed.length });
       if (clock.monotonicMs() < throttledUntilMs) await throttle.afterStep(startMs);
@@ -78,13 +88,11 @@ export class ExpirySweeper {
     return Math.max(0, nowMs - (nowMs % MINUTE_MS) - SWEEP_DELAY_MS);
   }
 
-  /**
-   * Resets the cutoff so that nothing counts as expired for good. Otherwise: the clocks are a day ahead during a sweep,
-   * and are then corrected. A new value with a TTL of an hour ends before the cutoff, so replicas acknowledge it
-   * without storing it.
-   */
+  /** Afterward, nothing counts as expired for good. If the writer cannot be told, `checkCutoff` tries again. */
   async #resetCutoff(): Promise<void> {
+    const previousMs = this.#expiredBeforeMs;
     this.#expiredBeforeMs = 0;
-    await this.#deps.store.sweep({ expiredBeforeMs: 0, maxRows: 1 });
+    const { kind } = await this.#deps.store.sweep({ expiredBeforeMs: 0, maxRows: 1 });
+    if (kind === "failed") this.#expiredBeforeMs ||= previousMs;
   }
 }

@@ -27,6 +27,12 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "cutoff_stays_ahead_of_cluster_time",
+    breaks: "after the clocks were set back, a node treats new values as expired until its next sweep",
+    needs: ["clocks_set_back"],
+    edits: [{ file: "node/core/node.ts", search: "this.sweeps.checkCutoff(nowMs)", replace: "void nowMs" }],
+  },
+  {
     name: "merge_keeps_one_expiry",
     breaks: "merging two replicas of a value keeps the left one's expiry time although the other was renewed",
     edits: [

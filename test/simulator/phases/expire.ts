@@ -192,6 +192,40 @@ export async function checkWrongClocks(cluster: Cluster): Promise<void> {
   await awaitConvergence(cluster, "after the clocks were corrected");
 }
 
+/**
+ * After a sweep, all clocks are set back by a day. Two concurrent values with an hour to live then end before the time
+ * of that sweep, and must both stay. This is the last phase, because the nodes sweep nothing for an hour afterward.
+ */
+export async function checkClocksSetBack(cluster: Cluster): Promise<void> {
+  const { hosts, loop } = cluster;
+  const key = "set-back";
+  const { owners } = cluster.preferenceList(key);
+  // `checkCorruptDatabase` can leave a node stopped.
+  const { node } = cluster.host(owners[0]!);
+  if (node === undefined || hosts.some(hasClockJumped)) return;
+  await reconnect(cluster);
+  await loop.runUntil(loop.nowMs + MINUTE_MS);
+  const faults = new FaultExecutor(cluster);
+  for (const { id } of hosts) faults.inject({ kind: "wall_jump", node: id, byMs: -DAY_MS });
+  await loop.runUntil(loop.nowMs + HEAL_WAIT_MS);
+
+  const options = { ...SESSION.options, w: owners.length, pw: owners.length, r: 1, pr: 1 };
+  const request = { ...SESSION, ...bucketAndKey(key), options };
+  const timeToLive = { ttlMs: 60 * MINUTE_MS, maxAgeMs: undefined };
+  for (let i = 0; i < 2; i++) {
+    const result = await cluster.complete("a put", node.put({ ...NEW_SESSION, ...request, timeToLive }));
+    if (result?.kind !== "written") return;
+  }
+  const read = await cluster.complete("a get", node.get(request));
+  if (read?.kind === "read" && read.siblings.length < 2)
+    cluster.reportViolation(
+      "acknowledged_write_lost",
+      `${key}: ${read.siblings.length} of 2 values are left`,
+    );
+  for (const id of owners.filter((owner) => !cluster.host(owner).disk.data.rows.has(rowKeyFor(key))))
+    cluster.reportViolation("acknowledged_before_durable", `${id.slice(-2)} has not stored ${key}`);
+}
+
 function allRows({ data, hints }: Cluster["hosts"][number]["disk"]): StoredRow[] {
   return [...data.rows.values(), ...hints.rows.values()];
 }

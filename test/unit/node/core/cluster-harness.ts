@@ -236,6 +236,7 @@ export class ClusterHarness {
 export class TestNode {
   readonly id: NodeId;
   readonly disk: SimulatedDisk;
+  readonly hardwareClock = { rate: 1, wallOffsetMs: 0 };
   readonly events: CoreEvent[] = [];
   /**
    * The files that the node requested to quarantine, one entry per request. The harness does not move them.
@@ -265,7 +266,7 @@ export class TestNode {
       random: random.fork("host", id),
       settings: { ...defaultSettings, readCacheBytes: READ_CACHE_BYTES, ...options.settings },
       changesPerFold: undefined,
-      hardwareClock: { rate: 1, wallOffsetMs: 0 },
+      hardwareClock: this.hardwareClock,
       maxPipeDelayMs: 0.01,
       observer: { event: (event) => void this.events.push(event) },
       hooks: { onWrite: ignore, onCommitStart: ignore, onCommitFailed: ignore },

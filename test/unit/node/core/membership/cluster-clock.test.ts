@@ -20,6 +20,7 @@ function createClock(count: number, timeoutScale = 1) {
     clock: { monotonicMs: () => local.monotonicMs, wallMs: () => local.wallMs },
     observer: { event: (event) => void events.push(event) },
     ring: { current: () => ({ members }) as unknown as Ring },
+    onMeasured: () => undefined,
   });
   const sample = (n: number, aheadMs = 0): void =>
     clock.recordSample(nodeId(n), START_MS + elapsedMs + aheadMs);

@@ -5,6 +5,7 @@ import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import { ExpirySweeper } from "../../../../../node/core/repair/expiry.ts";
 import type { Runtime } from "../../../../../node/core/ports/runtime.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
+import { connect, NONE } from "../coordinator/key-client.ts";
 import { idleRuntime } from "../rpc/rpc-fixtures.ts";
 
 const MINUTE_MS = 60_000;
@@ -132,6 +133,17 @@ describe("expiry sweeper", () => {
     expect(sweeper.expiredBeforeMs).to.equal(13 * MINUTE_MS);
   });
 
+  it("repeats a reset of its cutoff that the writer has refused", async () => {
+    const { harness, sweeper, requests, advance } = startSweeper();
+    await advance(MINUTE_MS);
+    harness.results = [readError("the write queue is full")];
+    for (let i = 0; i < 3; i++) {
+      sweeper.checkCutoff(MINUTE_MS);
+      await advance(0);
+    }
+    expect(requests.map(({ expiredBeforeMs }) => expiredBeforeMs)).to.deep.equal([10 * MINUTE_MS, 0, 0]);
+  });
+
   it("works with a clock that starts in 1970, as on a machine without a clock battery", async () => {
     const { requests, advance } = startSweeper(1_000);
     await advance(2 * MINUTE_MS);
@@ -145,5 +157,21 @@ describe("expiry sweeper", () => {
     expect(requests).to.have.length(1);
     await advance(MINUTE_MS);
     expect(requests).to.have.length(2);
+  });
+});
+
+describe("a value with a TTL that is put soon after all clocks were set back by a day", () => {
+  it("is stored by every owner, and survives a concurrent put", async () => {
+    const client = await connect("sessions", 3, ["membership"]);
+    const { cluster } = client;
+    await cluster.advance(MINUTE_MS);
+    for (const { hardwareClock } of cluster.nodes) hardwareClock.wallOffsetMs -= 24 * 60 * MINUTE_MS;
+    await cluster.advance(5_000);
+
+    const write = { context: NONE, timeToLive: { ttlMs: 60 * MINUTE_MS } };
+    expect(await client.write({ ...write, text: "a" })).to.equal("ok");
+    expect(client.stored()).to.have.length(3);
+    expect(await client.write({ ...write, text: "b" })).to.equal("ok");
+    expect(await client.values()).to.deep.equal(["a", "b"]);
   });
 });
