@@ -198,17 +198,17 @@ export async function checkWrongClocks(cluster: Cluster): Promise<void> {
  */
 export async function checkClocksSetBack(cluster: Cluster): Promise<void> {
   const { hosts, loop } = cluster;
-  const key = "set-back";
-  const { owners } = cluster.preferenceList(key);
-  // `checkCorruptDatabase` can leave a node stopped.
-  const { node } = cluster.host(owners[0]!);
-  if (node === undefined || hosts.some(hasClockJumped)) return;
+  // That phase has left the cluster degraded.
+  if (cluster.scenario.phases.includes("unconfirmed_quarantine") || hosts.some(hasClockJumped)) return;
   await reconnect(cluster);
   await loop.runUntil(loop.nowMs + MINUTE_MS);
   const faults = new FaultExecutor(cluster);
   for (const { id } of hosts) faults.inject({ kind: "wall_jump", node: id, byMs: -DAY_MS });
   await loop.runUntil(loop.nowMs + HEAL_WAIT_MS);
 
+  const key = "set-back";
+  const { owners } = cluster.preferenceList(key);
+  const node = cluster.host(owners[0]!).node!;
   const options = { ...SESSION.options, w: owners.length, pw: owners.length, r: 1, pr: 1 };
   const request = { ...SESSION, ...bucketAndKey(key), options };
   const timeToLive = { ttlMs: 60 * MINUTE_MS, maxAgeMs: undefined };

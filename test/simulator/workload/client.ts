@@ -46,10 +46,10 @@ type Role = keyof typeof ROLES;
 const SCAN_PACE = 4;
 const MAX_PAGES = 20;
 /**
- * A client begins no operation after this time. While all nodes are sick, each page of a scan can time out after 6 s, so
+ * A client begins no scan after this time. While all nodes are sick, each page of a scan can time out after 6 s, so
  * a dozen scans would be taken for a hang (`Cluster.complete`).
  */
-const LAST_OPERATION_MS = 450_000;
+const LAST_SCAN_MS = 450_000;
 const TTL_RATIOS = [1 / 3, 1] as const;
 const NO_OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const utf8 = new TextEncoder();
@@ -145,10 +145,11 @@ export class Client {
       idleMs !== undefined &&
       role !== "scans" &&
       (expiry === undefined || this.#cluster.random.fork("cleanup").chance(0.5));
-    for (let n = 1; n <= count && this.#cluster.loop.nowMs < LAST_OPERATION_MS; n++) {
+    for (let n = 1; n <= count; n++) {
       const random = this.#random.fork(n);
       // One event per operation, as in a replay.
       await this.#cluster.sleep((n === half ? (idleMs ?? 0) : 0) + random.between(0, maxThinkMs * pace));
+      if (role === "scans" && this.#cluster.loop.nowMs > LAST_SCAN_MS) return;
       const remaining = (n < half ? half - 1 : count) - n;
       if (cleansUp && remaining < Math.min(2 * keys.length, half - 4)) {
         const key = keys[(this.#index + (remaining >> 1)) % keys.length]!;
