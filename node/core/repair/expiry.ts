@@ -1,6 +1,6 @@
 import type { SweepStore } from "../ports/node-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { Throttle } from "../scheduling.ts";
+import { sleep, type Throttle } from "../scheduling.ts";
 import { SWEEP_DELAY_MS } from "../version/lifetime.ts";
 
 /**
@@ -27,6 +27,7 @@ const MINUTE_MS = 60_000;
 /** About 8 ms of writer time for small records. */
 const ROWS_PER_SWEEP = 256;
 const THROTTLED_FOR_MS = 15_000;
+const RESET_RETRY_MS = 10;
 
 export class ExpirySweeper {
   readonly #deps: ExpirySweeperDeps;
@@ -58,7 +59,7 @@ export class ExpirySweeper {
   /**
    * Keeps the cutoff behind cluster time. Otherwise: the clocks are a day ahead during a sweep, and are then corrected.
    * A new value with a TTL of an hour ends before the cutoff, so replicas acknowledge it without storing it, and a
-   * concurrent write drops it. The reset reaches the writer before any write that has read the corrected time here.
+   * concurrent write drops it.
    */
   checkCutoff(nowMs: number): void {
     if (this.#expiredBeforeMs > Math.max(0, nowMs - SWEEP_DELAY_MS / 2)) void this.#resetCutoff();
@@ -88,11 +89,14 @@ export class ExpirySweeper {
     return Math.max(0, nowMs - (nowMs % MINUTE_MS) - SWEEP_DELAY_MS);
   }
 
-  /** Afterward, nothing counts as expired for good. If the writer cannot be told, `checkCutoff` tries again. */
+  /** Afterward, nothing counts as expired for good. */
   async #resetCutoff(): Promise<void> {
-    const previousMs = this.#expiredBeforeMs;
+    const { store, timers } = this.#deps;
     this.#expiredBeforeMs = 0;
-    const { kind } = await this.#deps.store.sweep({ expiredBeforeMs: 0, maxRows: 1 });
-    if (kind === "failed") this.#expiredBeforeMs ||= previousMs;
+    // The write queue may be full. After about a minute, the next sweep takes over.
+    for (let delayMs = RESET_RETRY_MS; delayMs < MINUTE_MS && this.#expiredBeforeMs === 0; delayMs *= 2) {
+      if ((await store.sweep({ expiredBeforeMs: 0, maxRows: 1 })).kind === "swept") return;
+      await sleep(delayMs, timers);
+    }
   }
 }

@@ -137,10 +137,8 @@ describe("expiry sweeper", () => {
     const { harness, sweeper, requests, advance } = startSweeper();
     await advance(MINUTE_MS);
     harness.results = [readError("the write queue is full")];
-    for (let i = 0; i < 3; i++) {
-      sweeper.checkCutoff(MINUTE_MS);
-      await advance(0);
-    }
+    sweeper.checkCutoff(MINUTE_MS);
+    await advance(1_000);
     expect(requests.map(({ expiredBeforeMs }) => expiredBeforeMs)).to.deep.equal([10 * MINUTE_MS, 0, 0]);
   });
 
