@@ -44,6 +44,8 @@ interface Sent {
   /** The steps of its first and last attempt. */
   readonly firstStep: number;
   lastStep: number;
+  /** The step of its second attempt. */
+  retryStep?: number;
 }
 
 class FaultyKey extends TestKey {
@@ -92,6 +94,7 @@ class FaultyKey extends TestKey {
     if (sendsContext) sent.request.context = before.context;
     await this.send(sent.request, node);
     sent.lastStep = step;
+    if (sent.request.attempts === 2) sent.retryStep = step;
     this.lastValues = (await this.get(node)).values;
     const after = tokensOf(this.lastValues);
     for (const token of tokensOf(before.values))
@@ -164,17 +167,35 @@ function onlyRetriesComeBack(key: FaultyKey): string | false {
 }
 
 /** Without a network partition, the faulty node has nothing but first attempts of requests that succeeded elsewhere. */
-function staysAfterTheFault({
-  fault,
-  sent,
-  acknowledged,
-  lastValues,
-  finalValues,
-}: FaultyKey): string | false {
-  const applies = !fault.isPartition && acknowledged.length === sent.length;
-  return (
-    applies && !isDeepStrictEqual(lastValues, finalValues) && "the value has changed when the fault ended"
-  );
+function staysAfterTheFault(key: FaultyKey): string | false {
+  const { fault, sent, acknowledged, lastValues, finalValues } = key;
+  if (fault.isPartition || acknowledged.length < sent.length) return false;
+  const gone = tokensOf(lastValues).filter((token) => isRemovedByFirstAttempt(key, token));
+  const expected = lastValues.map((fields) => gone.reduce(withoutToken, fields));
+  return !isDeepStrictEqual(expected, finalValues) && "the value has changed when the fault ended";
+}
+
+/** Takes a member out of `tags`, or else an increment out of `n`. */
+function withoutToken({ tags, n, ...others }: Fields, token: string): Fields {
+  if (Array.isArray(tags))
+    return tags.length === 1 ? others : { ...others, tags: tags.filter((each) => each !== token) };
+  const rest = Number(n) - 4 ** Number(token.slice(1));
+  return rest === 0 ? others : { ...others, n: rest };
+}
+
+/**
+ * A node executes an add and then a remove, and crashes. They are retried in the opposite order, so the member shows
+ * until that node returns. A remove that ran twice removes what it found both times (the first exception).
+ */
+function isRemovedByFirstAttempt({ sent }: FaultyKey, token: string): boolean {
+  const beforeCrash = sent.filter(({ firstStep }) => firstStep < 0);
+  const index = beforeCrash.findIndex((each) => each.token === token);
+  if (index < 0) return false;
+  return beforeCrash
+    .slice(index + 1)
+    .filter(({ retryStep }) => retryStep! < beforeCrash[index]!.retryStep!)
+    .flatMap(({ request }) => request.update ?? [])
+    .some((each) => each.op === "remove" && (each.members?.includes(token) ?? true));
 }
 
 const ALWAYS = [countsOnce, staysAfterTheFault];
