@@ -16,7 +16,7 @@ interface Target {
 }
 
 /** A node runs 256 writes at once. On a slow machine, it sheds those that have to queue. */
-const BATCHES_PER_NODE = 2;
+export const BATCHES_PER_NODE = 2;
 const MAX_ATTEMPTS = 20;
 const RETRY_MS = 500;
 
@@ -55,9 +55,12 @@ export class BulkClient {
         },
       });
       const { results } = JSON.parse(text) as { results?: Result[] };
-      if (results?.every((result) => result.status !== 503) === true) return results;
+      const refused = results?.find((result) => result.status === 503);
+      if (results !== undefined && refused === undefined) return results;
       if (attempt === MAX_ATTEMPTS)
-        throw new Error(`batch failed with status ${status}: ${text.slice(0, 500)}`);
+        throw new Error(
+          `${id} on ${node.client}, status ${status}: ${refused ? JSON.stringify(refused) : text}`,
+        );
       await pause(RETRY_MS);
     }
   }

@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { FaultCluster } from "../faults/harness/fault-cluster.ts";
 import type { FaultNode } from "../faults/harness/fault-node.ts";
 import { countStoredRows } from "../faults/stored-rows.ts";
-import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
+import { BATCH_OPERATIONS, BATCHES_PER_NODE, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
 const SESSIONS = 1_000_000;
 const PER_SECOND = 1_500;
@@ -22,6 +22,7 @@ describe(`volume: ${SESSIONS} sessions with a ${TTL_S} s TTL on three nodes, one
   const cluster = new FaultCluster({ members: 3, unjoined: 0 });
   const http = new BulkClient();
   const stats = { readAfterExpiry: 0, visibleAfterExpiry: 0, renewed: 0, expiredEarly: 0 };
+  const lanes = new Map<string, Promise<unknown>>();
   let serving = cluster.nodes;
   let lastExpiryMs = 0;
   let nextNode = 0;
@@ -31,11 +32,23 @@ describe(`volume: ${SESSIONS} sessions with a ${TTL_S} s TTL on three nodes, one
 
   const session = (index: number) => ({ bucket: "sessions", key: `s${index}` });
   const put = { op: "put", value, context: "none", ttlSeconds: TTL_S, maxAgeSeconds: 10 * TTL_S };
-  const send = (batch: number, operation: object) =>
-    http.batch(
-      serving[nextNode++ % serving.length]!,
-      indexesOf(batch).map((index) => ({ ...session(index), ...operation })),
+
+  /**
+   * Batches take turns in `BATCHES_PER_NODE` lanes for each node. Otherwise a client that has fallen behind sends 2,400
+   * puts at once. The nodes shed some of most batches, and the retries of those batches keep them overloaded.
+   */
+  function send(batch: number, operation: object) {
+    const turn = nextNode++;
+    const node = serving[turn % serving.length]!;
+    const lane = `${node.client} ${Math.floor(turn / serving.length) % BATCHES_PER_NODE}`;
+    const operations = indexesOf(batch).map((index) => ({ ...session(index), ...operation }));
+    const results = Promise.allSettled([lanes.get(lane) ?? Promise.resolve()]).then(() =>
+      http.batch(node, operations),
     );
+    lanes.set(lane, results);
+    return results;
+  }
+
   const countVisible = async (batch: number): Promise<number> =>
     (await send(batch, { op: "get" })).filter(({ siblings }) => siblings!.length > 0).length;
 
