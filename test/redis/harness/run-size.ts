@@ -1,4 +1,4 @@
-/** Returns `full` if FULL_SIZE=true, which gives the sizes reported in docs/concepts/reliability.md. */
+/** Returns `full` if FULL_SIZE=true. */
 export function sized(short: number, full: number): number {
   return process.env["FULL_SIZE"] === "true" ? full : short;
 }
