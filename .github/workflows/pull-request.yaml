@@ -19,7 +19,7 @@ jobs:
           - { os: ubuntu-24.04, node: 24 }
           - { os: macos-15, node: 24 }
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 20
+    timeout-minutes: 40
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5

@@ -62,7 +62,7 @@ class Writer {
 
 /**
  * Four nodes, so that requests are forwarded and hints are stored between the two releases. Ring changes and
- * tombstone collection do not run here; test/integration/compatibility.test.ts replays their messages.
+ * tombstone collection do not run here; test/integration/compatibility.long.test.ts replays their messages.
  */
 describe("faults: a rolling upgrade from the previous release", function () {
   this.timeout(900_000);

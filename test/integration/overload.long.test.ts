@@ -9,7 +9,7 @@ import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 const CLIENTS = 1_500;
 const PROBES = 10;
 
-/** test/unit/node/http/overload.test.ts covers the individual limits. */
+/** test/unit/node/http/overload.long.test.ts covers the individual limits. */
 describe("cluster: a node with more clients than it admits", () => {
   const harness = new LocalClusterHarness();
   before(async () => expectCode(await harness.up(), 0));
