@@ -1,4 +1,6 @@
+import { setTimeout as pause } from "node:timers/promises";
 import type { LocalNode } from "../../cli/local/layout.ts";
+import { until } from "../unit/until.ts";
 
 export interface RequestParts {
   /** Sent as JSON. */
@@ -29,7 +31,10 @@ export async function sendJson(
     headers: { "Content-Type": "application/json", ...headers },
     ...(body !== undefined && { body: JSON.stringify(body) }),
   });
-  const text = await response.text();
+  return toJsonResponse(response, await response.text());
+}
+
+export function toJsonResponse(response: Pick<Response, "status" | "headers">, text: string): JsonResponse {
   const timeOf = (name: string): number => toMs(response.headers.get(name) ?? undefined);
   const context = response.headers.get("X-Dynamo-Context");
   return {
@@ -48,4 +53,28 @@ export function toMs(time: string | undefined): number {
 
 export function attempt(requestId: string, n: number): Record<string, string> {
   return { "X-Dynamo-Request-Id": requestId, "X-Dynamo-Attempt": String(n) };
+}
+
+/** The HTTP API of a cluster, in real or virtual time. */
+export interface JsonNodes {
+  /** Like `sendJson`. Nodes are numbered from 0. */
+  send(node: number, method: string, target: string, parts?: RequestParts): Promise<JsonResponse>;
+  nowMs(): number;
+  /** Resolves when the cluster time of every running node is this far beyond `nowMs`. */
+  wait(ms: number): Promise<void>;
+}
+
+export function realNodes(nodes: readonly (LocalNode & { readonly isRunning?: boolean })[]): JsonNodes {
+  return {
+    send: (node, ...request) => sendJson(nodes[node]!, ...request),
+    nowMs: Date.now,
+    async wait(ms) {
+      const untilMs = Date.now() + ms;
+      await pause(ms);
+      for (const node of nodes.filter(({ isRunning }) => isRunning !== false))
+        await until(
+          async () => toMs(((await sendJson(node, "GET", "time")).json as { time: string }).time) > untilMs,
+        );
+    },
+  };
 }

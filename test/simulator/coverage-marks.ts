@@ -164,8 +164,6 @@ export const REQUIRED_MARKS = [
   "ACL checked after faults",
   "usage checked",
   "corrupt database replaced",
-  "retry checked after a network partition",
-  "retry checked after a rolling restart",
   "bucket settings changed",
   "user changed concurrently",
   "write with a quorum during an outage, ring settled",

@@ -36,7 +36,6 @@ const PHASE_ODDS = {
   sweep: ["expiry", 0.12],
   lww_contention: ["last_write_wins", 0.5],
   long_outage: ["last_write_wins", 0.1],
-  late_retries: ["registers", 0.1],
   availability: [undefined, 0.35],
   watch_latency: ["watches", 0.3],
   document_aging: ["documents", 0.2],

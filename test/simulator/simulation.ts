@@ -16,7 +16,6 @@ import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkClocksSetBack, checkExpiry, checkWrongClocks } from "./phases/expire.ts";
 import { checkGarbageRemoved } from "./phases/garbage.ts";
 import { checkGcRaces } from "./phases/gc-races.ts";
-import { checkLateRetries } from "./phases/late-retry.ts";
 import { checkLongOutage } from "./phases/long-outage.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
 import { checkMissedWrites } from "./phases/missed-writes.ts";
@@ -63,7 +62,6 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   sweep: checkExpiry,
   lww_contention: checkLwwContention,
   long_outage: checkLongOutage,
-  late_retries: checkLateRetries,
   availability: checkAvailability,
   watch_latency: checkWatches,
   document_aging: checkDocumentAging,

@@ -146,7 +146,7 @@ function mutantsRow(detections: readonly Detection[]): string {
   const bySeed = detections.filter(({ seed }) => seed !== null).length;
   const bySchedule = detections.length - bySeed - missed.length;
   const result =
-    `${bySeed} caught by a seed, ${bySchedule} by a saved schedule` +
+    `${bySeed} caught by a seed, ${bySchedule} by a saved schedule or a scenario` +
     (missed.length === 0 ? "" : `; not caught: ${missed.join(", ")}`);
   return markdownRow(["Mutants", commits(detections), `${detections.length} mutants`, result]);
 }

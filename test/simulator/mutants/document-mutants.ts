@@ -68,7 +68,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "compaction_during_partition",
     breaks: "counters are compacted while members are down and replicas differ",
-    needs: ["document_aging", "default_quorums"],
+    scenario: "documents.txt",
     edits: [{ file: UPDATE, search: "canCompact: false", replace: "canCompact: true" }],
   },
   {
@@ -169,7 +169,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "end_forgotten_by_update",
     breaks: "an update does not pass on that a put or delete has ended earlier histories",
-    needs: ["document_aging", "default_quorums"],
+    scenario: "documents.txt",
     edits: [
       { file: UPDATE, search: "ended: found.ended,", replace: "ended: startsOver ? found.ended : NEVER," },
     ],
@@ -285,7 +285,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "renewal_begins_history",
     breaks: "a renewal brings back a document that a concurrent put or delete has ended",
-    needs: ["document_aging", "default_quorums"],
+    scenario: "documents.txt",
     edits: [
       {
         file: RENEW,

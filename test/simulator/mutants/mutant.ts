@@ -14,6 +14,8 @@ export interface Mutant {
    * registers if there are none. The search skips the seeds that lack one of the faults or traits.
    */
   readonly needs?: readonly FeatureName[];
+  /** The file in test/scenarios that detects it. No seeds run then. */
+  readonly scenario?: string;
   readonly edits: readonly Edit[];
 }
 

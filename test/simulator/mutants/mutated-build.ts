@@ -7,16 +7,21 @@ import { applyEdit, type Mutant } from "./mutant.ts";
 
 export const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 
-/** A temporary copy of the core and simulator sources with a mutant applied. */
+/** A temporary copy of the sources with a mutant applied. */
 export interface MutatedBuild {
+  readonly directory: string;
   /** The simulator's entry point in the copy. */
   readonly main: string;
   remove(): void;
 }
 
-export async function buildMutant(mutant: Pick<Mutant, "edits">): Promise<MutatedBuild> {
+export async function buildMutant(mutant: Pick<Mutant, "edits" | "scenario">): Promise<MutatedBuild> {
   const directory = await mkdtemp(join(tmpdir(), "dynamokv-mutant-"));
-  for (const path of ["node/core", "test/simulator", "test/tree-commit.ts", "package.json"])
+  const sources =
+    mutant.scenario === undefined
+      ? ["node/core", "test/simulator", "test/tree-commit.ts"]
+      : ["node", "common", "test"];
+  for (const path of [...sources, "package.json"])
     await cp(join(ROOT, path), join(directory, path), { recursive: true });
   await symlink(join(ROOT, "node_modules"), join(directory, "node_modules"));
   for (const edit of mutant.edits) {
@@ -24,6 +29,7 @@ export async function buildMutant(mutant: Pick<Mutant, "edits">): Promise<Mutate
     await writeFile(path, applyEdit(await readFile(path, "utf8"), edit));
   }
   return {
+    directory,
     main: join(directory, "test/simulator/main.ts"),
     remove: () => rmSync(directory, { recursive: true, force: true }),
   };

@@ -8,6 +8,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "duplicate_not_hidden",
     breaks: "one execution of a request stays visible after another has been replaced",
+    scenario: "retries.txt",
     edits: [
       {
         file: RECORD,
@@ -19,11 +20,13 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "duplicate_hidden_by_earlier_write",
     breaks: "an execution is hidden although it has replaced something later than the other siblings have",
+    scenario: "retries.txt",
     edits: [{ file: RECORD, search: "each.replacedMs === latestMs || ", replace: "" }],
   },
   {
     name: "retry_does_not_read",
     breaks: "a retry with a context is executed without looking for its first attempt",
+    scenario: "retries.txt",
     edits: [
       {
         file: PREPARE,
@@ -35,6 +38,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "retry_read_ignores_table",
     breaks: "a replica answers the read of a retry without searching its table of replaced writes",
+    scenario: "retries.txt",
     edits: [
       {
         file: "node/core/storage/reader/reader.ts",
@@ -46,6 +50,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "arriving_retry_not_looked_up",
     breaks: "an owner stores a retry from another node without searching its table of replaced writes",
+    scenario: "retries.txt",
     edits: [
       {
         file: "node/core/storage/writer/apply.ts",
@@ -57,6 +62,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "superseded_writes_not_persisted",
     breaks: "an owner remembers a replaced write only during the batch that replaces it",
+    scenario: "retries.txt",
     edits: [
       {
         file: "node/core/storage/writer/batch.ts",
@@ -68,11 +74,13 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "retry_not_logged",
     breaks: "a record does not log a retry, so its delayed first attempt brings back the value",
+    scenario: "retries.txt",
     edits: [{ file: RECORD, search: "joinAttempts(attempts, retry)", replace: "joinAttempts(attempts)" }],
   },
   {
     name: "empty_delete_not_stored",
     breaks: "a delete that finds nothing stores nothing, so its retry removes a later value",
+    scenario: "retries.txt",
     edits: [
       {
         file: PREPARE,

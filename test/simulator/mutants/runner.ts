@@ -40,6 +40,13 @@ export async function runMutant(
     return { seed: failed?.seed ?? null, caughtBy: failed?.violations[0]!.kind ?? "", seedsTried: seeds };
   };
   try {
+    const { scenario } = mutant;
+    if (scenario !== undefined) {
+      const isDetected = await failsScenario(scenario, build.directory);
+      if (isDetected && (await failsScenario(scenario, ROOT)))
+        throw new Error(`${scenario} also fails without the mutant ${mutant.name}`);
+      return { seed: null, caughtBy: isDetected ? scenario : "", seedsTried: 0 };
+    }
     const previousSeed = readDetections().find(({ name }) => name === mutant.name)?.seed ?? undefined;
     const again = previousSeed === undefined ? undefined : await search(previousSeed, 1);
     if (again !== undefined && again.seed !== null) return again;
@@ -60,6 +67,14 @@ export async function replaySchedule(name: string, build: MutatedBuild): Promise
     stdio: ["ignore", "pipe", "inherit"],
   });
   return /^VIOLATED at \S+ ms (\w+)/m.exec(await readText(child.stdout))?.[1];
+}
+
+/** Whether a scenario of this file gets a wrong response from the sources in `cwd`. An exception does not count. */
+async function failsScenario(file: string, cwd: string): Promise<boolean> {
+  const mocha = ["node_modules/mocha/bin/mocha.js", "--no-config", "--timeout", "5m", "--bail", "--exit"];
+  const args = [...mocha, "--fgrep", ` ${file}: `, "test/scenarios/scenarios.test.ts"];
+  const child = spawn(process.execPath, args, { cwd, stdio: ["ignore", "pipe", "inherit"] });
+  return /Error: .* returned [2-4]\d\d/.test(await readText(child.stdout));
 }
 
 /** These runs share this process, whose code is already compiled, so they must take turns. */
@@ -128,5 +143,6 @@ export async function runMutants({ seeds, only, jobs, write, signal }: MutantRun
 
 function formatResult({ seed, seedsTried, caughtBy }: MutantResult): string {
   if (seed !== null) return `seed ${seed}, ${caughtBy}`;
+  if (caughtBy.endsWith(".txt")) return `scenario in ${caughtBy}`;
   return caughtBy === "" ? `SURVIVED ${seedsTried} seeds` : `saved schedule, ${caughtBy}`;
 }

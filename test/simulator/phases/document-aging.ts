@@ -3,7 +3,7 @@ import { mergeAllReplicas } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { DOCUMENT_PREFIX } from "../workload/bucket.ts";
-import { type Action, DocumentClients, SPLIT_MIXES } from "../workload/document-clients.ts";
+import { DocumentClients, SPLIT_MIXES } from "../workload/document-clients.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
@@ -80,63 +80,6 @@ export async function checkDocumentAging(cluster: Cluster): Promise<void> {
   await heal();
   if (hosts.some(hasClockJumped)) return;
   for (const [i, key] of KEYS.entries()) if (touched?.[i] === true) checkCompacted(cluster, key);
-  if (cluster.violations.length === 0) await checkStories(cluster);
-}
-
-/** Requests to two nodes, L and R: before a network partition cuts off R, during it, and a day later while it lasts. */
-interface Story {
-  readonly kind: "lasting" | "counting";
-  readonly before: readonly Step[];
-  readonly during: readonly Step[];
-  readonly dayAfter?: readonly Step[];
-}
-type Step = `${"L" | "R"} ${Action}`;
-
-const STORIES: readonly Story[] = [
-  // The delete ends what R has added, although R renews it later.
-  { kind: "lasting", before: ["L put"], during: ["R update", "L delete", "R renew"] },
-  // The update replaces the head of the put, which still ends what R has added.
-  { kind: "lasting", before: ["L put"], during: ["R update", "L put", "L update"] },
-  // L must not compact the counter cell of R, of which it has an old total.
-  { kind: "counting", before: ["L update", "R update"], during: ["R update"], dayAfter: ["L touch"] },
-];
-/** The content and maximum age of a write are random, so that only some tellings of a story reach its race. */
-const TELLINGS = 6;
-/** Well above the difference between the nodes' cluster times. */
-const STEP_MS = 1_000;
-
-/** Tells the sequences that clients who take turns at random seldom produce. The histories are judged like any other. */
-async function checkStories(cluster: Cluster): Promise<void> {
-  const { hosts, members, network } = cluster;
-  const [isolated] = members;
-  const tellings = STORIES.flatMap((story) => Array.from({ length: TELLINGS }, () => story)).flatMap(
-    (story, i) => {
-      const key = `${DOCUMENT_PREFIX}-story${i}-${story.kind}`;
-      const owner = cluster.preferenceList(key).owners.find((id) => id !== isolated!.id);
-      return owner === undefined
-        ? []
-        : { story, left: cluster.host(owner), clients: new DocumentClients(cluster, key) };
-    },
-  );
-  const tell = (part: Exclude<keyof Story, "kind">): Promise<unknown> => {
-    const told = tellings.map(async ({ story, left, clients }) => {
-      for (const step of story[part] ?? []) {
-        await clients.act(step.slice(2) as Action, step.startsWith("L") ? left : isolated!);
-        await cluster.sleep(STEP_MS);
-      }
-    });
-    return cluster.complete("the stories", Promise.all(told));
-  };
-  await tell("before");
-  for (const { id } of hosts) if (id !== isolated!.id) network.disconnect(isolated!.id, id);
-  await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
-  await tell("during");
-  await skipDay(cluster);
-  await tell("dayAfter");
-  network.heal();
-  await awaitConvergence(cluster, "after the stories");
-  await reconnect(cluster);
-  await cluster.complete("the reads", Promise.all(tellings.map(({ clients }) => clients.check())));
 }
 
 /** Clients of many documents take turns on both sides of a network partition, and retry on either. */

@@ -13,7 +13,6 @@ import { RENEWAL_FACTOR } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
 import { bucketAndKey, DOCUMENT_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import { DocumentHistory } from "./document-history.ts";
@@ -47,11 +46,6 @@ export const SPLIT_MIXES: Readonly<Record<string, Mix>> = {
   recreated: { ttls: 1, ttlsMs: [100, 100, 100, 600_000] },
 };
 
-/** The kinds for `DocumentClients.act`. */
-const SCRIPTED_MIXES: Readonly<Record<string, Mix>> = { lasting: { ttls: 1, ttlsMs: [600_000] } };
-
-export type Action = "put" | "delete" | "update" | "touch" | "renew";
-
 const CLIENTS = 3;
 const REQUESTS_PER_HALF = 7;
 const MAX_ATTEMPTS = 3;
@@ -84,8 +78,6 @@ export class DocumentClients implements Workload {
   readonly #rejected: DocumentRequest[] = [];
   /** Set by `takeTurns`. Each sends the next attempt of an earlier write. */
   #retries: (() => Promise<boolean>)[] | undefined;
-  /** Set by `act`. */
-  #host: SimulatedHost | undefined;
   #count = 0;
 
   constructor(cluster: Cluster, key: string) {
@@ -93,7 +85,7 @@ export class DocumentClients implements Workload {
     this.#cluster = cluster;
     this.#observed = new ObservedKey(cluster, key, "documents", (siblings) => this.#requests.parse(siblings));
     this.#random = cluster.random.fork("document", key);
-    const mix = { ...MIXES, ...SPLIT_MIXES, ...SCRIPTED_MIXES }[key.split("-").at(-1)!];
+    const mix = { ...MIXES, ...SPLIT_MIXES }[key.split("-").at(-1)!];
     this.#mix = {
       removes: 0,
       ends: 0,
@@ -136,17 +128,6 @@ export class DocumentClients implements Workload {
       if (retries.length > 0 && random.chance(this.#mix.retries)) await random.pick(retries.slice(-3))();
       else await this.#change(id, random);
     }
-  }
-
-  /** Sends one request to this node, with R = W = 1. */
-  async act(action: Action, host: SimulatedHost): Promise<void> {
-    [this.#host, this.#retries] = [host, []];
-    const [id, random] = this.#nextRequest();
-    if (action === "renew") await this.#renew(random);
-    else if (action === "touch") await this.touch();
-    else if (action === "update")
-      await this.#update(id, this.#requests.generateUpdate(id, 0, random), random);
-    else await this.#putOrDelete(id, action, random);
   }
 
   /** Sends an update that changes nothing. Resolves to whether it was acknowledged. */
@@ -305,7 +286,7 @@ export class DocumentClients implements Workload {
     const { hosts, scenario, trace, loop } = this.#cluster;
     const timeoutMs = scenario.requestTimeoutMs;
     const clientTimeoutMs = random.chance(0.25) ? random.skewed(1, timeoutMs) : 3 * timeoutMs + 5_000;
-    const [host, label, sentMs] = [this.#host ?? random.pick(hosts), `${this.key}: ${name}`, loop.nowMs];
+    const [host, label, sentMs] = [random.pick(hosts), `${this.key}: ${name}`, loop.nowMs];
     const response = await callNode(
       this.#cluster,
       host,

@@ -28,17 +28,20 @@ export interface Write extends Partial<PutRequest> {
   readonly text?: string | undefined;
 }
 
-export async function connect(
-  bucket: string,
+export async function connect(bucket: string, ...options: Parameters<typeof startNodes>): Promise<KeyClient> {
+  return new KeyClient(await startNodes(...options), bucket);
+}
+
+export async function startNodes(
   nodes = 3,
   tasks: ClusterOptions["tasks"] = [],
   settings: ClusterOptions["settings"] = {},
-): Promise<KeyClient> {
+): Promise<ClusterHarness> {
   const ring = makeRing({ members: makeMembers(nodes), partitions: PARTITIONS });
   const cluster = await startCluster({ nodes, ring, tasks, settings });
   // A new node counts toward R only once its peers have checked it again.
   await cluster.advance(2_000);
-  return new KeyClient(cluster, bucket);
+  return cluster;
 }
 
 /** A client of one key on complete nodes. Its requests go to the first owner, unless `via` is another node. */
@@ -49,9 +52,9 @@ export class KeyClient {
   readonly fallbacks: readonly TestNode[];
   #requests = 0;
 
-  constructor(cluster: ClusterHarness, bucket: string) {
+  constructor(cluster: ClusterHarness, bucket: string, key = "k") {
     this.cluster = cluster;
-    this.name = { bucket: encodeUtf8(bucket), key: encodeUtf8("k") };
+    this.name = { bucket: encodeUtf8(bucket), key: encodeUtf8(key) };
     const { core, ports } = cluster.nodes[0]!;
     const { read } = core.ring.routes(partitionOf(positionOf(this.name, ports.hash), PARTITIONS));
     this.owners = read.owners.map((id) => cluster.node(id)) as [TestNode, TestNode, TestNode];

@@ -3,7 +3,10 @@ import type { TestNode } from "../../cluster-harness.ts";
 import { noOptions } from "../coordinator-harness.ts";
 import { connect, type KeyClient, NONE, type Write } from "../key-client.ts";
 
-/** The orders in which two attempts of one request can meet a later write. retry.long.test.ts has them under load. */
+/**
+ * The orders in which two attempts of one request can meet a later write, for every kind of write. Single sequences are
+ * in test/scenarios/retries.txt, and retry.long.test.ts has them under load.
+ */
 
 const ALONE = { ...noOptions, w: 1 };
 
@@ -188,58 +191,10 @@ for (const bucket of ["carts", "sessions.lww"])
         await expectEverywhere(client, ["b"]);
       });
 
-    it("returns a context that does not cover the delete or put that followed", async () => {
-      const client = await connect(bucket);
-      const first = { text: "a", requestId: "retried" };
-      await client.write(first);
-      await client.write(bucket === "carts" ? { text: "b" } : {});
-      const { context } = await client.cluster.run(client.send({ ...first, attempt: 2 }));
-      await client.write({ text: "c", context });
-      expect(await client.values()).to.deep.equal(bucket === "carts" ? ["b", "c"] : []);
-    });
-
-    it("returns a context that no earlier delete defeats, even if the client's clock is behind", async () => {
-      const client = await connect(bucket);
-      const firstSentMs = Math.floor(client.owners[0].core.clusterClock.nowMs()) - 2_000;
-      const first = { text: "a", requestId: "retried", firstSentMs };
-      for (const write of [{}, first, { text: "b" }]) await client.write(write);
-      const { context } = await client.cluster.run(client.send({ ...first, attempt: 2 }));
-      await client.write({ text: "c", context });
-      expect(await client.values()).to.deep.equal(bucket === "carts" ? ["b", "c"] : ["c"]);
-    });
-
-    it("is a new write if its value or its context differs", async () => {
-      const client = await connect(bucket);
-      await client.write({ text: "a", requestId: "reused" });
-      await client.write({ text: "b", requestId: "reused", attempt: 2 });
-      const { values, context } = await client.get();
-      expect(values).to.deep.equal(["b"]);
-      await client.write({ text: "a", requestId: "reused", attempt: 2, context });
-      expect(await client.values()).to.deep.equal(["a"]);
-    });
-
-    it("of a delete that found nothing spares a later put", async () => {
-      const client = await connect(bucket);
-      await client.write({ requestId: "retried" });
-      await client.write({ text: "a" });
-      expect(await client.write({ requestId: "retried", attempt: 2 })).to.equal("ok");
-      expect(await client.values()).to.deep.equal(["a"]);
-    });
-
     it("is not acknowledged until W nodes have its first attempt", async () => {
       const client = await connect(bucket);
       const first = { text: "a", requestId: "retried", context: NONE };
       await strand(client, first, client.owners[0]);
       expect(await client.write({ ...first, attempt: 2 })).to.equal("quorum_unreachable");
-    });
-
-    it("leaves a value if two retried puts have replaced each other on different nodes", async () => {
-      const client = await connect(bucket);
-      const { cluster, owners } = client;
-      await cluster.partition(owners[2]);
-      for (const text of ["a", "b"]) await client.write({ text, requestId: text, options: ALONE }, owners[2]);
-      for (const text of ["b", "a"]) await client.write({ text, requestId: text, attempt: 2 });
-      await cluster.heal();
-      await expectRepaired(client, ["a"]);
     });
   });
