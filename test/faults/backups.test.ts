@@ -9,9 +9,8 @@ import { readSecretKeys } from "../../cli/secrets.ts";
 import { dynamokv, expectCode } from "../integration/local-cluster-harness.ts";
 import { cli, type CliRun } from "../unit/cli/run-cli.ts";
 import { readBackup } from "./harness/backup-load.ts";
-import { checkBackedUp } from "./harness/checker.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
-import { toObservation, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 
 const RUNS = Number(process.env["BACKUP_RUNS"] ?? "20");
 /**
@@ -26,7 +25,7 @@ const FILES = 20;
 describe("faults: backups of five nodes under load", function () {
   this.timeout(300_000 + RUNS * 30_000);
   let cluster: FaultCluster;
-  let load: Workload;
+  let load: StrictLoad;
   let directory: string;
   let backup: string[];
 
@@ -37,15 +36,8 @@ describe("faults: backups of five nodes under load", function () {
     directory = path.join(cluster.directory, "backups");
     const connectionFlags = ["--endpoint", urls("client").join(), "--admin", urls("admin").join()];
     backup = ["backup", "--to", directory, "--secret-file", cluster.secretFile, ...connectionFlags];
-    const loadOptions = { clients: 3, maxThinkMs: 400, maxPadding: 200 };
-    load = new Workload({
-      name: "b",
-      endpoints: urls("client"),
-      retries: 0,
-      preloadedKeys: 150,
-      ...loadOptions,
-    });
-    await load.preload();
+    load = new StrictLoad({ name: "b", nodes: cluster.nodes, sessions: 3, maxThinkMs: 400, maxPadding: 200 });
+    await load.preload(150);
     load.start();
   });
   after(async () => {
@@ -67,13 +59,7 @@ describe("faults: backups of five nodes under load", function () {
     );
     for (const manifest of manifests) {
       expect(manifest.warnings).to.deep.equal([]);
-      const contents = await readBackup(directory, manifest);
-      const violations = load.history.keys().flatMap((key) => {
-        const [entry] = contents.entries("faults", key);
-        const observation = entry === undefined ? { key, ids: [], corrupt: 0 } : toObservation(key, entry);
-        return checkBackedUp(observation, load.history.writesOf(key), contents);
-      });
-      expect(violations).to.deep.equal([]);
+      expect(load.checkBackup(await readBackup(directory, manifest))).to.deep.equal([]);
     }
     return manifests;
   }

@@ -8,7 +8,7 @@ import { waitForConvergence } from "./harness/convergence.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 import { fetchRing } from "./harness/ring-change-load.ts";
-import { readBack, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 import { eventually } from "../unit/until.ts";
 
 /**
@@ -51,18 +51,18 @@ export interface ChangeSpec {
 
 export class ChangingCluster {
   readonly cluster: FaultCluster;
-  readonly load: Workload;
+  readonly load: StrictLoad;
   readonly #admins = new Map<FaultNode, AdminClient>();
   #changes = 0;
 
   constructor(partitions = PARTITIONS) {
     this.cluster = new FaultCluster({ members: 3, unjoined: 2, partitions });
-    this.load = new Workload({
+    this.load = new StrictLoad({
       name: "changing",
-      endpoints: this.cluster.nodes.map(({ client }) => `http://${client}`),
-      clients: CLIENTS,
+      nodes: this.cluster.nodes,
+      sessions: CLIENTS,
       maxThinkMs: MAX_THINK_MS,
-      preloadedKeys: KEYS,
+      retries: true,
     });
   }
 
@@ -79,7 +79,7 @@ export class ChangingCluster {
 
   async start(): Promise<void> {
     await this.bootstrap();
-    await this.load.preload();
+    await this.load.preload(KEYS);
     this.load.start();
     await this.load.history.waitForAcks(ACKS_PER_STEP);
   }
@@ -203,7 +203,6 @@ export class ChangingCluster {
   async expectConverged(): Promise<void> {
     await this.load.stop();
     await waitForConvergence(this.cluster, MAX_WAIT_MS);
-    const endpoints = this.cluster.members.map(({ client }) => `http://${client}`);
-    expect(await readBack(this.load.history, endpoints)).to.deep.equal([]);
+    expect(await this.load.verify(this.cluster.members)).to.deep.equal([]);
   }
 }

@@ -5,12 +5,12 @@ import type { History } from "./harness/history.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
 import { VolatileDisks } from "./harness/power-loss.ts";
 import type { Violation } from "./harness/checker.ts";
-import { readBack, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const TITLE = "cluster: durability: N=3 W=2 R=2, power loss of all three nodes at once";
 const ROUNDS = 3;
-const CLIENTS = { clients: 16, retries: 0, timeoutMs: 5_000, maxThinkMs: 10 };
+const CLIENTS = { sessions: 16, maxThinkMs: 10 };
 
 /** The shim needs LD_PRELOAD, so the test runs only on Linux. */
 if (process.platform === "linux") describe(TITLE, powerLoss);
@@ -19,7 +19,6 @@ function powerLoss(this: Mocha.Suite): void {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
-  const endpoints = nodes.map(({ client }) => `http://${client}`);
   const disks = new VolatileDisks(harness.directory, nodes);
 
   before(() => disks.prepare());
@@ -34,7 +33,7 @@ function powerLoss(this: Mocha.Suite): void {
   ): Promise<{ history: History; violations: Violation[]; isBroken: boolean }> {
     const env = disks.environment({ ignoredSuffix });
     expectCode(await harness.upWith(env, "--nodes", "3"), 0);
-    const load = new Workload({ name, endpoints, ...CLIENTS });
+    const load = new StrictLoad({ name, nodes, ...CLIENTS });
     load.start();
     try {
       await load.runFor(300 + randomInt(500));
@@ -48,7 +47,7 @@ function powerLoss(this: Mocha.Suite): void {
       return { history: load.history, violations: [], isBroken: true };
     }
     expectCode(restart, 0);
-    const violations = [...load.violations, ...(await readBack(load.history, endpoints))];
+    const violations = [...load.violations, ...(await load.verify(nodes))];
     return { history: load.history, violations, isBroken: false };
   }
 

@@ -2,26 +2,25 @@ import "./harness/default-timeouts.ts";
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
 import { terminateNodes } from "./harness/node-signals.ts";
-import { readBack, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const ROUNDS = 3;
 
 /** No retries, because a retry would only reach another dead node. */
-const CLIENTS = { clients: 16, retries: 0, timeoutMs: 5_000, maxThinkMs: 10 };
+const CLIENTS = { sessions: 16, maxThinkMs: 10 };
 
 describe("cluster: durability: N=3 W=2 R=2, kill -9 of all three nodes at once", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
-  const endpoints = nodes.map(({ client }) => `http://${client}`);
 
   before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
   after(() => harness.remove());
 
   for (let round = 1; round <= ROUNDS; round++) {
     it(`every acknowledged write is read back, round ${round} of ${ROUNDS}`, async () => {
-      const load = new Workload({ name: `kill${round}`, endpoints, ...CLIENTS });
+      const load = new StrictLoad({ name: `kill${round}`, nodes, ...CLIENTS });
       load.start();
       try {
         await load.runFor(300 + randomInt(500));
@@ -30,7 +29,7 @@ describe("cluster: durability: N=3 W=2 R=2, kill -9 of all three nodes at once",
         await load.stop();
       }
       expectCode(await harness.up(), 0);
-      expect(await readBack(load.history, endpoints)).to.deep.equal([]);
+      expect(await load.verify(nodes)).to.deep.equal([]);
       expect(load.violations).to.deep.equal([]);
     });
   }

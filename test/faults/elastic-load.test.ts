@@ -14,7 +14,7 @@ import {
   minMoves,
   recordBytes,
 } from "./data-movement.ts";
-import { readBack, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 
 /**
  * A cluster scales out and in while clients read, write and delete. No client may see an error, and every
@@ -28,7 +28,6 @@ const KEYS = Number(process.env["TEST_ELASTIC_KEYS"] ?? 2_000);
 const VERBOSE = process.env["TEST_ELASTIC_KEYS"] !== undefined;
 const CLIENTS = 8;
 const MAX_THINK_MS = 20;
-const MAX_PADDING = 2_000;
 /** The number of acknowledged writes to wait for before, between and after the changes. */
 const ACKS_PER_STEP = 500;
 const MOVES_FACTOR = 1.1;
@@ -45,19 +44,17 @@ describe(`cluster: three nodes with ${KEYS} keys scale to five and back under lo
   const three = nodes.slice(0, 3);
   // Always all five nodes, because the client library must cope with nodes that have not joined yet or have
   // left.
-  const endpoints = nodes.map(({ client }) => `http://${client}`);
-  const load = new Workload({
+  const load = new StrictLoad({
     name: "elastic",
-    endpoints,
-    clients: CLIENTS,
+    nodes,
+    sessions: CLIENTS,
     maxThinkMs: MAX_THINK_MS,
-    preloadedKeys: KEYS,
-    maxPadding: MAX_PADDING,
+    retries: true,
   });
 
   before(async () => {
     expectCode(await harness.up("--nodes", "3"), 0);
-    await load.preload();
+    await load.preload(KEYS);
     load.start();
     await load.history.waitForAcks(ACKS_PER_STEP);
   });
@@ -80,7 +77,7 @@ describe(`cluster: three nodes with ${KEYS} keys scale to five and back under lo
 
   it("no acknowledged write is lost, and no superseded or deleted value is resurrected", async () => {
     await load.stop();
-    expect(await readBack(load.history, endpoints)).to.deep.equal([]);
+    expect(await load.verify(nodes)).to.deep.equal([]);
   });
 
   async function resize(from: readonly LocalNode[], to: readonly LocalNode[]): Promise<void> {
@@ -129,8 +126,9 @@ describe(`cluster: three nodes with ${KEYS} keys scale to five and back under lo
 
   /** Returns the latency in milliseconds of each finished call that started at or after `startedMs`. */
   function latenciesSince(startedMs: number): number[] {
-    return [...load.history.writes(), ...load.history.reads]
-      .filter((call) => call.startedMs >= startedMs && Number.isFinite(call.endedMs))
+    return load.log
+      .all()
+      .filter((call) => call.startedMs >= startedMs)
       .map((call) => call.endedMs - call.startedMs);
   }
 

@@ -5,7 +5,7 @@ import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import type { History } from "./harness/history.ts";
 import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
-import { readBack, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 
 /**
  * One of three nodes is killed, stopped gracefully or paused, and then returns. What clients observe:
@@ -29,7 +29,6 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
   const victim = nodes[2]!;
-  const endpoints = nodes.map(({ client }) => `http://${client}`);
 
   before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
   after(() => harness.remove());
@@ -39,12 +38,11 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     name: string,
     scenario: (loads: { all: History; others: History; step: () => Promise<unknown> }) => Promise<void>,
   ): Promise<void> {
-    const all = new Workload({ name: `${name}-all`, endpoints, clients: 8, maxThinkMs: 20 });
-    const others = new Workload({
+    const all = new StrictLoad({ name: `${name}-all`, nodes, retries: true, sessions: 8, maxThinkMs: 20 });
+    const others = new StrictLoad({
       name: `${name}-others`,
-      endpoints: endpoints.slice(0, 2),
-      clients: 8,
-      retries: 0,
+      nodes: nodes.slice(0, 2),
+      sessions: 8,
       maxThinkMs: 20,
     });
     const loads = [all, others];
@@ -57,10 +55,10 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     } finally {
       await Promise.all(loads.map((load) => load.stop()));
     }
-    for (const { history, violations } of loads) {
-      expect(history.errors).to.deep.equal([]);
-      expect(violations).to.deep.equal([]);
-      expect(await readBack(history, endpoints)).to.deep.equal([]);
+    for (const load of loads) {
+      expect(load.history.errors).to.deep.equal([]);
+      expect(load.violations).to.deep.equal([]);
+      expect(await load.verify(nodes)).to.deep.equal([]);
     }
   }
 
@@ -76,11 +74,10 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
   });
 
   it("SIGTERM and restart: no client sees an error, and writes acknowledged by the stopping node survive", async () => {
-    const leaving = new Workload({
+    const leaving = new StrictLoad({
       name: "term-leaving",
-      endpoints: endpoints.slice(2),
-      clients: LEAVING_CLIENTS,
-      retries: 0,
+      nodes: nodes.slice(2),
+      sessions: LEAVING_CLIENTS,
       maxThinkMs: 5,
     });
     await underLoad("term", async ({ step }) => {
@@ -99,7 +96,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     expect(connectionErrors.filter((error) => !error.includes(": connection_lost "))).to.deep.equal([]);
     expect(connectionErrors.length, connectionErrors.join("\n")).to.be.at.most(LEAVING_CLIENTS);
     expect(leaving.violations).to.deep.equal([]);
-    expect(await readBack(leaving.history, endpoints)).to.deep.equal([]);
+    expect(await leaving.verify(nodes)).to.deep.equal([]);
   });
 
   it(`SIGSTOP for ${STOP_MS / 1_000} s: no client sees an error`, async () => {

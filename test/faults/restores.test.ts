@@ -7,7 +7,7 @@ import { text } from "node:stream/consumers";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { readBack, Workload } from "./harness/workload.ts";
+import { StrictLoad } from "./harness/strict-load.ts";
 
 /**
  * Restores a three-node backup into five nodes and checks the result against the table in
@@ -20,8 +20,8 @@ describe("faults: restores", function () {
     nodes.map(({ client }) => `http://${client}`),
   ) as [string[], string[]];
   const location = path.join(three.directory, "backups");
-  const loadOptions = { clients: 4, maxThinkMs: 40, retries: 0, timeoutMs: 30_000, preloadedKeys: 1_500 };
-  const first = new Workload({ name: "first", endpoints: sourceUrls, ...loadOptions });
+  const loadOptions = { sessions: 4, maxThinkMs: 40, timeoutMs: 30_000 };
+  const first = new StrictLoad({ name: "first", nodes: three.nodes(3), ...loadOptions });
   const source = new DynamoClient({ endpoints: sourceUrls, timeoutMs: 30_000 });
   const target = new DynamoClient({ endpoints: targetUrls, timeoutMs: 30_000 });
   const KEYS = ["unknown", "changed", "deleted", "raced"];
@@ -80,7 +80,7 @@ describe("faults: restores", function () {
       for (const key of KEYS) await source.putBlind(bucket, key, "old", { ttlSeconds: 3_600 });
       if (!isLww) await source.putBlind(bucket, "unknown", "old too");
     }
-    await first.preload();
+    await first.preload(1_500);
     first.start();
     await first.runFor(300);
     await first.stop();
@@ -120,7 +120,7 @@ describe("faults: restores", function () {
     });
 
   it("a restore that is killed three times under load loses no write from the backup or the clients", async () => {
-    const second = new Workload({ name: "second", endpoints: targetUrls, ...loadOptions, preloadedKeys: 0 });
+    const second = new StrictLoad({ name: "second", nodes: five.nodes(5), ...loadOptions });
     second.start();
     try {
       for (let kills = 0; kills < 3; kills++) {
@@ -131,13 +131,13 @@ describe("faults: restores", function () {
     } finally {
       await second.stop();
     }
-    for (const { history } of [first, second]) expect(await readBack(history, targetUrls)).to.deep.equal([]);
+    for (const load of [first, second]) expect(await load.verify(five.nodes(5))).to.deep.equal([]);
   });
 
   it("a restore into a live cluster loses and resurrects nothing while clients modify the same keys", async () => {
-    const load = new Workload({ name: "living", endpoints: sourceUrls, ...loadOptions, preloadedKeys: 100 });
+    const load = new StrictLoad({ name: "living", nodes: three.nodes(3), ...loadOptions });
     const liveBackups = path.join(three.directory, "living");
-    await load.preload();
+    await load.preload(100);
     load.start();
     try {
       expectCode(await three.command(3, ["backup", "--to", liveBackups]), 0);
@@ -148,6 +148,6 @@ describe("faults: restores", function () {
     } finally {
       await load.stop();
     }
-    expect([...load.violations, ...(await readBack(load.history, sourceUrls))]).to.deep.equal([]);
+    expect([...load.violations, ...(await load.verify(three.nodes(3)))]).to.deep.equal([]);
   });
 });

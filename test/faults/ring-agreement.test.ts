@@ -6,7 +6,6 @@ import type { FaultNode } from "./harness/fault-node.ts";
 import { deleteRing } from "./harness/node-disks.ts";
 import { between } from "./harness/packet-filter.ts";
 import { fetchRing } from "./harness/ring-change-load.ts";
-import { readBack } from "./harness/workload.ts";
 import { eventually } from "../unit/until.ts";
 
 /**
@@ -162,7 +161,6 @@ describe("cluster: ring agreement under network partitions, concurrent changes a
       async () => (await cluster.status(returning)).state === "left",
     );
     expect((await changing.ring()).generation).to.equal(generation + 1);
-    const endpoints = [survivor, ...unjoined].map(({ client }) => `http://${client}`);
-    expect(await readBack(changing.load.history, endpoints)).to.deep.equal([]);
+    expect(await changing.load.verify([survivor, ...unjoined])).to.deep.equal([]);
   });
 });

@@ -9,8 +9,7 @@ import type { Operation, OperationLog } from "./operation-log.ts";
 
 /**
  * One client of a workload, on one side of the fault. It makes one call at a time and records every result.
- * Retries are disabled because they would mask the fault and obscure which dot belongs to which attempt. For
- * each key, the session caches the latest context and the writes that it covers.
+ * For each key, it caches the latest context and the writes that it covers.
  */
 export interface SessionOptions {
   /** Unique within the run, and the prefix of this client's write IDs. */
@@ -25,6 +24,8 @@ export interface SessionOptions {
    * availability.
    */
   readonly mayBeNonMember: boolean;
+  /** The most filler bytes in a value. */
+  readonly maxPadding?: number | undefined;
   readonly history: History;
   readonly log: OperationLog;
 }
@@ -97,7 +98,7 @@ export class ClientSession {
     const write = this.#begin("put", key, keyContext);
     const value = encodeFaultValue(
       { id: write.id, key, seenIds: keyContext.seenIds, ...content },
-      randomInt(MAX_PADDING),
+      randomInt(this.#options.maxPadding ?? MAX_PADDING),
     );
     return this.#executeWrite(write, () =>
       client.put({ bucket, key, context: keyContext.context }, value, {
@@ -138,7 +139,6 @@ export class ClientSession {
   }
 
   async #executeWrite(write: Write, call: () => Promise<Entry>): Promise<Write> {
-    write.attempts = 1;
     const { result, status } = await this.#timed("write", call);
     this.history.end(write, HISTORY_STATUS[status]);
     if (result !== undefined) {

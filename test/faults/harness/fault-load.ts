@@ -1,7 +1,9 @@
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { setTimeout as pause } from "node:timers/promises";
 import type { LocalNode } from "../../../cli/local/layout.ts";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
+import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
 import { mapConcurrently } from "../../../node/redis/commands/command.ts";
 import type { Backup } from "./backup-load.ts";
 import { checkBackedUp, type Violation } from "./checker.ts";
@@ -19,24 +21,31 @@ import type { Workload } from "./workloads/workload.ts";
  * Runs all workloads concurrently on every side of a fault. Clients reach only the nodes on their own side
  * but share keys with the clients on other sides. Afterward, `readBack` checks the final state of every key.
  */
-export interface Side {
+export interface Side<Node = FaultNode> {
   readonly name: string;
-  readonly nodes: readonly FaultNode[];
+  readonly nodes: readonly Node[];
 }
 
 export interface FaultLoadOptions {
   /** The bucket that holds all keys of this run. */
   readonly bucket: string;
-  readonly sides: readonly Side[];
+  readonly sides: readonly Side<LocalNode>[];
   readonly quorums: { readonly r: number; readonly w: number };
   readonly mayBeNonMember: boolean;
   /** The number of clients per workload and side. */
   readonly sessions: number;
   /** The maximum pause between two operations of a client. */
   readonly maxThinkMs: number;
+  /** Whether the clients retry, as the library does by default. That masks a fault, so it is off unless set. */
+  readonly retries?: boolean;
+  readonly timeoutMs?: number;
+  /** See `SessionOptions`. */
+  readonly maxPadding?: number;
 }
 
 const TIMEOUT_MS = 5_000;
+/** The client library does not report its retries, so its HTTP requests are counted on this diagnostics channel. */
+const REQUEST_CHANNEL = "undici:request:create";
 const READ_BACK_CONCURRENCY = 16;
 const MAX_READ_BACK_MS = 30_000;
 /** The number of attempts at the final read of a key, each of which includes the client's own retries. */
@@ -60,9 +69,11 @@ export class FaultLoad {
   #running: Promise<unknown> = Promise.resolve();
 
   constructor(options: FaultLoadOptions) {
+    const { retries, timeoutMs = TIMEOUT_MS } = options;
     this.#options = options;
     this.#clients = options.sides.map(
-      ({ nodes }) => new DynamoClient({ endpoints: urlsOf(nodes), retries: 0, timeoutMs: TIMEOUT_MS }),
+      ({ nodes }) =>
+        new DynamoClient({ endpoints: urlsOf(nodes), timeoutMs, ...(!retries && { retries: 0 }) }),
     );
   }
 
@@ -71,11 +82,15 @@ export class FaultLoad {
   }
 
   start(): void {
-    const { sides } = this.#options;
+    const { sides, retries } = this.#options;
+    if (retries) subscribe(REQUEST_CHANNEL, this.#countAttempt);
     const sessions = sides.flatMap((side, i) =>
       this.workloads.flatMap((workload) =>
         Array.from({ length: this.#options.sessions }, (_, n) =>
-          this.#work(workload, this.#createSession(workload, { side, client: this.#clients[i]!, n })),
+          this.#work(
+            workload,
+            this.createSession(workload, { side: side.name, client: this.#clients[i]!, n }),
+          ),
         ),
       ),
     );
@@ -101,6 +116,7 @@ export class FaultLoad {
   async stop(): Promise<void> {
     this.#stopping = true;
     await this.#running;
+    unsubscribe(REQUEST_CHANNEL, this.#countAttempt);
     for (const client of this.#clients) client.close();
   }
 
@@ -123,7 +139,7 @@ export class FaultLoad {
     }
   }
 
-  checkBackup(backup: Backup): Violation[] {
+  checkBackup(backup: Pick<Backup, "entries" | "startedMs" | "endedMs">): Violation[] {
     return this.workloads.flatMap(({ history }) =>
       history.keys().flatMap((key) => {
         const [entry] = backup.entries(this.bucket, key);
@@ -134,8 +150,11 @@ export class FaultLoad {
   }
 
   /** Reads every key from a cluster that was restored from this backup. Throws if a key cannot be read. */
-  async checkRestored(node: LocalNode, backup: Backup): Promise<Violation[]> {
-    const client = new DynamoClient({ endpoints: urlsOf([node]), timeoutMs: MAX_READ_BACK_MS });
+  async checkRestored(
+    nodes: readonly LocalNode[],
+    backup: Pick<Backup, "startedMs" | "endedMs">,
+  ): Promise<Violation[]> {
+    const client = new DynamoClient({ endpoints: urlsOf(nodes), timeoutMs: MAX_READ_BACK_MS });
     try {
       const keys = this.workloads.flatMap(({ history }) => history.keys());
       const entries = await mapConcurrently(keys, (key) => client.get(this.bucket, key));
@@ -162,15 +181,27 @@ export class FaultLoad {
     return finalReads;
   }
 
-  #createSession(workload: Workload, at: { side: Side; client: DynamoClient; n: number }): ClientSession {
-    const { bucket, quorums, mayBeNonMember } = this.#options;
+  readonly #countAttempt = (message: unknown): void => {
+    const { headers } = (message as { request: { headers: string[] } }).request;
+    for (const { history } of this.workloads) {
+      const write = history.write(headers[headers.indexOf(REQUEST_ID_HEADER) + 1]!);
+      if (write !== undefined) write.attempts += 1;
+    }
+  };
+
+  protected createSession(
+    workload: Workload,
+    at: { side: string; client: DynamoClient; n: number },
+  ): ClientSession {
+    const { bucket, quorums, mayBeNonMember, maxPadding } = this.#options;
     return new ClientSession({
-      name: `${bucket}/${workload.name}/${at.side.name.replaceAll(" ", "-")}/${at.n}`,
-      side: at.side.name,
+      name: `${bucket}/${workload.name}/${at.side.replaceAll(" ", "-")}/${at.n}`,
+      side: at.side,
       workload: workload.name,
       bucket,
       quorums: workload.quorums?.(quorums) ?? quorums,
       mayBeNonMember,
+      maxPadding,
       client: at.client,
       history: workload.history,
       log: this.log,
@@ -202,6 +233,6 @@ async function readOne(client: DynamoClient, bucket: string, key: string): Promi
   }
 }
 
-function urlsOf(nodes: readonly LocalNode[]): string[] {
+export function urlsOf(nodes: readonly LocalNode[]): string[] {
   return nodes.map((node) => `http://${node.client}`);
 }

@@ -17,14 +17,8 @@ export interface Write {
    * later.
    */
   status: "pending" | "ok" | "fail" | "info";
-  /** The number of HTTP requests sent for this write. */
+  /** The number of HTTP requests sent for this write. They are counted only if its client retries. */
   attempts: number;
-}
-
-export interface Read {
-  readonly key: string;
-  readonly startedMs: number;
-  readonly endedMs: number;
 }
 
 const MAX_PROGRESS_MS = 60_000;
@@ -34,7 +28,6 @@ export class History {
   readonly #byKey = new Map<string, Write[]>();
   #waiters: { count: number; resolve: () => void }[] = [];
   #acknowledged = 0;
-  readonly reads: Read[] = [];
   /** The errors of all reads and writes, as "operation: code message". */
   readonly errors: string[] = [];
 

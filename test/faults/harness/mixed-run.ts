@@ -281,7 +281,7 @@ class MixedRun {
       if (manifest !== complete.at(-1)) continue;
       this.#report(`restoring ${backup.id} into a new cluster`);
       await this.#backups.restore(manifest, async (node) => {
-        record(await this.#plain.checkRestored(node, backup), "restored cluster");
+        record(await this.#plain.checkRestored([node], backup), "restored cluster");
         await this.#features.readBack(node, backup);
       });
       counts["keys restored"] = manifest.keys;

@@ -28,14 +28,16 @@ export interface Workload {
 export class ReadChecker {
   readonly #history: History;
   readonly #mayBeStale: boolean;
+  readonly #mayResurrect: boolean;
   readonly violations: Violation[] = [];
   reads = 0;
   staleReads = 0;
   maxSiblings = 0;
 
-  constructor(history: History, { mayBeStale = true } = {}) {
+  constructor(history: History, { mayBeStale = true, mayResurrect = true } = {}) {
     this.#history = history;
     this.#mayBeStale = mayBeStale;
+    this.#mayResurrect = mayResurrect;
   }
 
   async read(session: Pick<ClientSession, "read">, key: string): Promise<SessionRead | undefined> {
@@ -48,7 +50,7 @@ export class ReadChecker {
     if (stale.length > 0) this.staleReads += 1;
     this.violations.push(...violations.filter((violation) => !stale.includes(violation)));
     // A resurrected value may be a second dot of the same write, which no guarantee covers.
-    const missed = this.#mayBeStale ? [] : stale.filter(({ kind }) => kind === "lost");
+    const missed = this.#mayBeStale ? [] : stale.filter(({ kind }) => kind === "lost" || !this.#mayResurrect);
     this.violations.push(...missed.map(({ detail }) => ({ kind: "stale" as const, key, detail })));
     return result;
   }
