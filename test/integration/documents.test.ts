@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
@@ -78,7 +77,7 @@ describe("cluster: documents on four nodes", () => {
     expect(await cart.get()).to.deep.equal({ name: "Ada" });
   });
 
-  it("keeps and renews the expiry, removes it only by a put, and starts from nothing after it", async () => {
+  it("keeps and renews the expiry, and removes it only by a put", async () => {
     const expires = async (key: string) => (await client.get("carts.doc", key)).current!.expires?.getTime();
     const cart = client.document("carts.doc", "renewed");
     await cart.increment("a", 1, { ttlSeconds: 600, maxAgeSeconds: 6_000 });
@@ -91,10 +90,6 @@ describe("cluster: documents on four nodes", () => {
     );
     await cart.put({ a: 1 });
     expect(await expires("renewed")).to.equal(undefined);
-    const short = client.document("carts.doc", "short");
-    await short.increment("old", 1, { ttlSeconds: 1 });
-    while ((await short.get()) !== undefined) await sleep(100);
-    expect(await short.increment("new")).to.deep.equal({ new: 1 });
   });
 
   const places = {

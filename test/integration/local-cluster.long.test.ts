@@ -1,8 +1,11 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import http from "node:http";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { sendRequest, pidOf } from "./local-nodes.ts";
+import { sendRequest, hasExited, pidOf } from "./local-nodes.ts";
 
 describe("local cluster that is resized", () => {
   it("grows from 3 to 5 nodes and reports monotonically increasing progress", async () => {
@@ -76,5 +79,32 @@ describe("local cluster whose nodes fail", () => {
     } finally {
       expectCode(await harness.up(), 0);
     }
+  });
+});
+
+describe("dynamokv dev, configured as in a container", () => {
+  const harness = new LocalClusterHarness();
+  after(() => harness.remove());
+
+  it("serves three nodes until Ctrl-C and accepts only local host names", async () => {
+    const args = ["dev", "--dir", harness.directory, "--port-offset", String(harness.portOffset)];
+    const env = { ...process.env, DYNAMOKV_LOCAL_LISTEN: "0.0.0.0" };
+    const dev = spawn("./dynamokv", args, { env, stdio: ["ignore", "pipe", "ignore"] });
+    const exit = once(dev, "exit");
+    let output = "";
+    for await (const text of dev.stdout) if ((output += String(text)).includes("Ctrl-C")) break;
+    const nodes = harness.nodes(3);
+    for (const node of nodes) expect(output).to.include(`http://${node.client}`);
+    expect((await sendRequest(nodes[0]!, "k", { method: "PUT", body: "x" })).status).to.equal(204);
+    expect((await sendRequest(nodes[2]!, "k")).body).to.equal("x");
+    // Uses http.get because fetch overrides the Host header.
+    const request = http.get(`http://${nodes[0]!.client}/v1/ring`, { headers: { Host: "evil.example" } });
+    const [response] = (await once(request, "response")) as [http.IncomingMessage];
+    response.resume();
+    expect(response.statusCode).to.equal(421);
+    const pids = nodes.map(pidOf);
+    dev.kill("SIGINT");
+    expect(await exit).to.deep.equal([0, null]);
+    for (const pid of pids) expect(hasExited(pid)).to.equal(true);
   });
 });

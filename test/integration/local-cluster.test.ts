@@ -1,7 +1,4 @@
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
-import http from "node:http";
 import net from "node:net";
 import path from "node:path";
 import { expect } from "chai";
@@ -145,33 +142,6 @@ describe("local cluster of three nodes", () => {
     expectCode(await harness.local("wipe"), 0);
     expect(existsSync(harness.directory)).to.equal(false);
     expectCode(await harness.local("down"), 0);
-  });
-});
-
-describe("dynamokv dev, configured as in a container", () => {
-  const harness = new LocalClusterHarness();
-  after(() => harness.remove());
-
-  it("serves three nodes until Ctrl-C and accepts only local host names", async () => {
-    const args = ["dev", "--dir", harness.directory, "--port-offset", String(harness.portOffset)];
-    const env = { ...process.env, DYNAMOKV_LOCAL_LISTEN: "0.0.0.0" };
-    const dev = spawn("./dynamokv", args, { env, stdio: ["ignore", "pipe", "ignore"] });
-    const exit = once(dev, "exit");
-    let output = "";
-    for await (const text of dev.stdout) if ((output += String(text)).includes("Ctrl-C")) break;
-    const nodes = harness.nodes(3);
-    for (const node of nodes) expect(output).to.include(`http://${node.client}`);
-    expect((await sendRequest(nodes[0]!, "k", { method: "PUT", body: "x" })).status).to.equal(204);
-    expect((await sendRequest(nodes[2]!, "k")).body).to.equal("x");
-    // Uses http.get because fetch overrides the Host header.
-    const request = http.get(`http://${nodes[0]!.client}/v1/ring`, { headers: { Host: "evil.example" } });
-    const [response] = (await once(request, "response")) as [http.IncomingMessage];
-    response.resume();
-    expect(response.statusCode).to.equal(421);
-    const pids = nodes.map(pidOf);
-    dev.kill("SIGINT");
-    expect(await exit).to.deep.equal([0, null]);
-    for (const pid of pids) expect(hasExited(pid)).to.equal(true);
   });
 });
 

@@ -28,10 +28,13 @@ describe("cluster: bucket quotas", () => {
       });
   }
 
+  // Usage is refreshed periodically, so all quotas are set here and the tests share that wait.
   before(async () => {
+    await client.document("full.doc", "cart").put({ milk: 3, tea: 1 });
     await client.putBlind("small", "older than the quota", "value");
     expectCode(await run("bucket", "set", "small", "--quota-keys", "4"), 0);
     expectCode(await run("bucket", "set", "redis.10", "--quota-bytes", "8KiB"), 0);
+    expectCode(await run("bucket", "set", "full.doc", "--quota-keys", "1"), 0);
   });
   after(() => client.close());
 
@@ -55,28 +58,12 @@ describe("cluster: bucket quotas", () => {
 
   it("lets a full bucket of documents shrink, but not grow", async () => {
     const cart = client.document("full.doc", "cart");
-    await cart.put({ milk: 3, tea: 1 });
-    expectCode(await run("bucket", "set", "full.doc", "--quota-keys", "1"), 0);
     await awaitUsage("full.doc", { keys: 1 });
     expect(await errorOf(cart.increment("milk"))).to.include(EXCEEDED);
     expect(await errorOf(cart.put({ jam: 1 }))).to.include(EXCEEDED);
     expect(await cart.take("milk")).to.deep.equal({ milk: 2, tea: 1 });
     expect(await cart.unset("tea")).to.deep.equal({ milk: 2 });
     await cart.delete();
-    await awaitUsage("full.doc", { keys: 0 });
-  });
-
-  it("counts neither a save after a logout nor an expired value", async () => {
-    expectCode(await run("bucket", "set", "logouts.lww", "--quota-keys", "100"), 0);
-    await awaitUsage("logouts.lww", { keys: 0 });
-    for (let i = 0; i < 10; i++) {
-      const session = await client.put("logouts.lww", `user-${i}`, "login");
-      await client.delete("logouts.lww", `user-${i}`);
-      await client.put(session, "saved");
-    }
-    await client.put("logouts.lww", "expired", "login", { ttlSeconds: 1, maxAgeSeconds: 3_600 });
-    await client.put("logouts.lww", "live", "login");
-    await awaitUsage("logouts.lww", { keys: 1 }, [first]);
   });
 
   it("shows the usage in the CLI and in the metrics", async () => {

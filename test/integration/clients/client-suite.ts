@@ -7,7 +7,7 @@ import { terminateNodes } from "../../faults/harness/node-signals.ts";
 import { errorResponse, noValue, ScriptedServer, written } from "../../unit/client/scripted-server.ts";
 import { reservePorts } from "../free-ports.ts";
 import { expectCode, type LocalClusterHarness } from "../local-cluster-harness.ts";
-import { type Addresses, loadClientCases, type ClientRunner } from "./client-case.ts";
+import { type Addresses, type ClientCase, loadClientCases, type ClientRunner } from "./client-case.ts";
 
 const CASE_TIMEOUT_MS = 20_000;
 const UNRESPONSIVE_TIMEOUT_MS = 300;
@@ -204,7 +204,7 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
     });
 
     for (const { name, suffix = "", at = "cluster", steps } of loadClientCases().filter(
-      (each) => !each.killsANode,
+      (each) => !isSlow(each),
     ))
       it(name, async () => {
         const timeoutMs = at === "silent" ? UNRESPONSIVE_TIMEOUT_MS : CASE_TIMEOUT_MS;
@@ -273,10 +273,10 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
     });
   });
 
-  describe("client conformance cases with a failing node", () => {
+  describe("client conformance cases that sleep or kill a node", () => {
     const nodes = harness.nodes(3);
     const endpoints = nodes.map(({ client }) => `http://${client}`);
-    for (const { name, steps } of loadClientCases().filter((each) => each.killsANode))
+    for (const { name, steps, killsANode } of loadClientCases().filter(isSlow))
       it(name, async () => {
         expectCode(await harness.up(), 0);
         const runner = startRunner();
@@ -286,13 +286,17 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
           await runner.run({ ...run, steps: [] });
           await Promise.all([
             runner.run({ ...run, steps }),
-            pause(KILL_AFTER_MS).then(() => terminateNodes(nodes.slice(2), "SIGKILL")),
+            pause(KILL_AFTER_MS).then(() => killsANode && terminateNodes(nodes.slice(2), "SIGKILL")),
           ]);
         } finally {
           runner.close();
         }
       });
   });
+}
+
+function isSlow({ killsANode, steps }: ClientCase): boolean {
+  return killsANode ?? steps.some((step) => step.do === "sleep");
 }
 
 async function listenOnFreePort(server: Server): Promise<number> {
