@@ -192,7 +192,7 @@ const ROWS = {
   },
   maxRequests: {
     type: integer("count", 1, 1_000_000),
-    default: 256,
+    default: defaultSettings.maxRequests,
     description:
       "upper bound of the concurrency limit, for reads and writes separately; a user may queue four times as many",
   },

@@ -20,6 +20,8 @@ const DEFAULTS = {
   requestTimeoutMs: 2_000,
   /** Caps a request's `timeout_ms`. */
   maxRequestTimeoutMs: 60_000,
+  /** The upper bound of the concurrency limit, for reads and writes separately (requests/admission.ts). */
+  maxRequests: 256,
   /**
    * A client write is rejected if it would leave more siblings than this. Replication and repair are exempt.
    */

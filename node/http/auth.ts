@@ -1,6 +1,6 @@
 import type { IncomingMessage } from "node:http";
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
-import type { Principal, Permission, Authentication } from "../core/auth/acl.ts";
+import { type Authentication, explainDenial, type Permission, type Principal } from "../core/auth/acl.ts";
 import { hashPassword, type Authenticator } from "../server/authenticator.ts";
 import { HttpError } from "./errors.ts";
 import { connectionState } from "./request.ts";
@@ -92,16 +92,5 @@ export function authorize(
   bucket: Uint8Array | undefined,
 ): void {
   if (principal.hasPermission(permission, bucket)) return;
-  const isAnonymous = principal.name === "";
-  const who = isAnonymous ? "a client without credentials" : `user ${principal.name}`;
-  const where =
-    bucket === undefined ? "all buckets" : `bucket ${JSON.stringify(Buffer.from(bucket).toString())}`;
-  const fix = isAnonymous
-    ? "authenticate as a user who has it"
-    : "an administrator can grant it with `dynamokv user set`";
-  throw new HttpError(
-    403,
-    "forbidden",
-    `permission denied: ${who} has no ${permission} permission on ${where}; ${fix}`,
-  );
+  throw new HttpError(403, "forbidden", explainDenial(principal.name, permission, bucket));
 }

@@ -3,15 +3,7 @@ import type { Socket } from "node:net";
 import express from "express";
 import type { Express, NextFunction, Request, Response } from "express";
 import { REQUEST_ID_HEADER } from "../../common/api/http.ts";
-import { OverloadedError } from "../server/admission.ts";
-import {
-  type ErrorResponse,
-  errorHeaders,
-  formatErrorBody,
-  HttpError,
-  INTERNAL_ERROR,
-  overloadedResponse,
-} from "./errors.ts";
+import { type ErrorResponse, errorHeaders, formatErrorBody, HttpError, INTERNAL_ERROR } from "./errors.ts";
 import {
   checkNoBody,
   checkSupported,
@@ -74,8 +66,6 @@ export function addErrorHandlers(app: Express, onError: (error: unknown, request
       response.destroy();
     } else if (error instanceof HttpError) {
       sendError(response, error);
-    } else if (error instanceof OverloadedError) {
-      sendError(response, overloadedResponse(error));
     } else if (status !== undefined && status >= 400 && status < 500) {
       sendError(response, { status: 400, code: "invalid_request", message: "malformed request" });
     } else {

@@ -1,4 +1,4 @@
-import type { ShedReason } from "../server/admission.ts";
+import type { ShedReason } from "../core/requests/admission.ts";
 import {
   type ConnectionLimits,
   type ConnectionObserver,

@@ -453,8 +453,6 @@ function countHeaders(name: string, rawHeaders: readonly string[]): number {
  * A request for one scan page. `GET /v1/scan` returns records, and `GET /v1/kv/{bucket}` lists a bucket's
  * keys.
  */
-export type PageTarget = Omit<PageRequest, "reservation">;
-
 const DEFAULT_LIMIT = 1_000;
 const MAX_LIMIT = 10_000;
 const MAX_LIMIT_WITH_VALUES = 1_000;
@@ -501,7 +499,7 @@ export function isPageRequest({
 }
 
 /** `target` must satisfy `isPageRequest`. The timeout is clamped to `maxTimeoutMs`. */
-export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarget {
+export function parsePageTarget(target: string, maxTimeoutMs: number): PageRequest {
   const [, bucket, query = ""] = PAGE.exec(target)!;
   const params = parseParameters(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
   const text = (name: Parameter): string | undefined => params.get(name);
@@ -519,8 +517,6 @@ export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarge
 }
 
 /** A request to read or delete one page of a collection. */
-export type RangeTarget = Omit<RangeRequest, "reservation">;
-
 const RANGE = /^\/v1\/items\/([^/?]*)\/([^/?]*)(?:\?(.*))?$/;
 const DEFAULT_RANGE_LIMIT = 100;
 const MAX_RANGE_DELETE_LIMIT = 100;
@@ -534,7 +530,7 @@ export function parseRangeTarget(
   target: string,
   isDelete: boolean,
   maxTimeoutMs: number,
-): RangeTarget & Pick<KvQuery, "waitMs"> {
+): RangeRequest & Pick<KvQuery, "waitMs"> {
   const [, bucketText, keyText, query = ""] = RANGE.exec(target)!;
   const [bucket, key] = [decodeSegment(bucketText!, bucketRules), decodeSegment(keyText!, keyRules)];
   const params = parseParameters(query, isDelete ? RANGE_DELETE_PARAMETERS : RANGE_PARAMETERS);

@@ -1,14 +1,17 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
+import type { RequestError } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
-import { type Admission, OverloadedError, type ShedReason } from "../server/admission.ts";
-import type { ClientRequest } from "../server/request-monitor.ts";
+import { type Admission, isRejection, type ShedReason } from "../core/requests/admission.ts";
+import type { Executor } from "../core/requests/executor.ts";
+import type { Caller, RequestHead } from "../core/requests/operations.ts";
 import {
   type ErrorResponse,
   errorHeaders,
   formatErrorBody,
   HttpError,
   INTERNAL_ERROR,
-  overloadedResponse,
+  overloaded,
+  toErrorResponse,
 } from "./errors.ts";
 import type { FastResponse, FastRequest } from "./fast-path.ts";
 import { MAX_DRAINED_BYTES, type HttpLimits, type HttpObserver } from "./limits.ts";
@@ -27,9 +30,11 @@ import {
 /** A request from Node's parser or from the fast path (fast-path.ts). */
 export type KvRequest = IncomingMessage | FastRequest;
 export type KvResponse = ServerResponse | FastResponse;
+export type HttpCaller = Caller & { readonly reservation: Reservation };
 
 /** Shared by all requests on one port. */
 export interface RequestContextDeps {
+  readonly executor: Executor;
   readonly admission: Admission;
   readonly limits: HttpLimits;
   readonly observer: HttpObserver;
@@ -61,7 +66,8 @@ export class RequestContext {
   /** The first one counts the request body. A batch adds one for each operation. */
   readonly #reservations: Reservation[] = [];
   /** Set by `admit`. */
-  #head: ClientRequest | undefined;
+  #head: RequestHead | undefined;
+  #caller: Caller | undefined;
   #isSettled = false;
   #isError = false;
 
@@ -76,29 +82,40 @@ export class RequestContext {
   }
 
   /**
-   * Applies admission control to the request head, and starts counting the request's bytes.
+   * Checks the request head, and starts counting the request's bytes. If the executor refuses the request, this responds
+   * and returns undefined.
    *
-   * @param request Its `bytes` are the declared length of the body, or the maximum if it is chunked.
-   * @throws OverloadedError
+   * @param bytes The declared length of the body, or the maximum if it is chunked.
+   * @throws HttpError if the connection has too many requests.
    */
-  admit(request: ClientRequest): Reservation {
-    const { admission, limits } = this.#deps;
-    this.#head = request;
+  admit(head: RequestHead, principal: Caller["principal"], bytes: number): HttpCaller | undefined {
+    const { executor, limits } = this.#deps;
+    const { requestId, request } = this;
+    const reservation = this.openReservation(principal.name);
+    const isGone = (): boolean => request.socket.destroyed;
+    const caller = { principal, bytes, reservation, isGone, requestId, headers: request.headers };
+    this.#head = head;
+    this.#caller = caller;
     if (this.#connection.pipeline.length > limits.maxPipelinedRequests) throw this.shed("pipeline");
-    admission.check(request);
-    const reservation = this.openReservation();
+    const refusal = executor.check(head, caller);
+    if (refusal !== undefined) {
+      this.endWithError(this.reportFailure(refusal, false));
+      return undefined;
+    }
     this.#connection.reservation = reservation;
-    return reservation;
+    return caller;
   }
 
   /** Call after `admit`. Reports that the request exceeds a limit, and returns the error to throw. */
-  shed(reason: ShedReason): OverloadedError {
-    return this.#deps.admission.reject(this.#head!, new OverloadedError(reason));
+  shed(reason: ShedReason): HttpError {
+    this.#deps.admission.reject(this.#head!, this.#caller!, reason);
+    this.#deps.observer.shed(reason);
+    return overloaded(reason);
   }
 
-  /** Call after `admit`. Counts bytes against the memory budget until `release`. */
-  openReservation(): Reservation {
-    const reservation = this.#deps.admission.openReservation(this.#head!.user);
+  /** Counts bytes against the memory budget until `release`. */
+  openReservation(user: string): Reservation {
+    const reservation = this.#deps.admission.openReservation(user);
     this.#reservations.push(reservation);
     return reservation;
   }
@@ -110,7 +127,7 @@ export class RequestContext {
     if (!("body" in request)) {
       if (this.#expectsContinue && "writeContinue" in this.#response) this.#response.writeContinue();
       return readBody(request, { maxBytes, tooLarge, reservation }).catch((error: unknown) => {
-        throw error instanceof OverloadedError ? this.shed(error.reason) : error;
+        throw error instanceof HttpError && error.code === "overloaded" ? this.shed("inflight_bytes") : error;
       });
     }
     reservation.grow(request.body.length);
@@ -216,6 +233,13 @@ export class RequestContext {
     }
   }
 
+  /** Counts an error that the executor has returned, and converts it into a response. */
+  reportFailure(error: RequestError, isWrite: boolean): ErrorResponse {
+    if (error.code === "forbidden") this.#deps.observer.denied(error.code);
+    if (isRejection(error)) this.#deps.observer.shed(error.reason);
+    return toErrorResponse(error, isWrite);
+  }
+
   /**
    * Counts a thrown error and converts it into a response. An unexpected error is a bug, after which the
    * result of a write is unknown.
@@ -225,10 +249,6 @@ export class RequestContext {
     if (error instanceof HttpError) {
       if (error.code === "unauthenticated" || error.code === "forbidden") observer.denied(error.code);
       return error;
-    }
-    if (error instanceof OverloadedError) {
-      observer.shed(error.reason);
-      return overloadedResponse(error);
     }
     observer.handlerFailed(error, this.requestId);
     return { ...INTERNAL_ERROR, maybeApplied: isWrite };

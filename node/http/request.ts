@@ -11,8 +11,7 @@ import {
 } from "../../common/api/http.ts";
 import type { Access, Principal } from "../core/auth/acl.ts";
 import type { Reservation } from "../core/memory-budget.ts";
-import { OverloadedError } from "../server/admission.ts";
-import { HttpError, unsupportedPrecondition } from "./errors.ts";
+import { HttpError, unsupportedPrecondition, overloaded } from "./errors.ts";
 import { MAX_DISCARDED_BYTES, MAX_HEADERS } from "./limits.ts";
 
 /**
@@ -391,7 +390,7 @@ const MAX_CHUNKS = 1_024;
 
 /**
  * Reads a request body. A body that arrives in one chunk, the usual case, is not copied. Rejects with the
- * error of `tooLarge`, with OverloadedError if the body exceeds the memory budget, or with RequestAborted.
+ * error of `tooLarge`, with `overloaded` if the body exceeds the memory budget, or with RequestAborted.
  */
 export function readBody(
   request: IncomingMessage,
@@ -412,9 +411,7 @@ export function readBody(
     };
     const abort: ConnectionState["abortBody"] = (reason) => {
       if (!isSettled)
-        settle(
-          reason === "insufficient_capacity" ? new OverloadedError("inflight_bytes") : new RequestAborted(),
-        );
+        settle(reason === "insufficient_capacity" ? overloaded("inflight_bytes") : new RequestAborted());
     };
     connection.abortBody = abort;
     request.on("data", (chunk: Buffer) => {

@@ -29,14 +29,16 @@ import type {
   WriteResult,
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
+import { CALLER_GONE } from "../core/requests/executor.ts";
 import { entityTag } from "../core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { toClientName } from "../core/version/item-name.ts";
 import type { VisibleSibling } from "../core/version/kind.ts";
-import { toErrorResponse, HttpError, isAboutStamp } from "./errors.ts";
+import { HttpError, isAboutStamp } from "./errors.ts";
 import { encodeRangeCursor } from "./params.ts";
 import { withoutEncodingSuffixes } from "./precondition.ts";
 import type { RequestContext } from "./request-context.ts";
+import { RequestAborted } from "./request.ts";
 
 /**
  * Converts coordinator results to HTTP responses. A read returns the context of all the siblings in its
@@ -281,10 +283,11 @@ export function sendWriteResult(
 }
 
 function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean, nowMs?: () => number): void {
+  if (error === CALLER_GONE) throw new RequestAborted();
   const headers = error.context.length > 0 ? [CONTEXT_HEADER, base64url(error.context)] : [];
   if (error.etag !== undefined) headers.push("ETag", formatEtag(error.etag));
   if (nowMs !== undefined && isAboutStamp(error.code)) headers.push(TIME_HEADER, String(nowMs()));
-  ctx.endWithError({ ...toErrorResponse(error, isWrite), headers });
+  ctx.endWithError({ ...ctx.reportFailure(error, isWrite), headers });
 }
 
 /**

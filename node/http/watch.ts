@@ -1,40 +1,34 @@
 import type { Principal } from "../core/auth/acl.ts";
-import type { BucketKey, RequestOptions, RequestTrace } from "../core/coordinator/types.ts";
 import type { Snapshot, Watches, WatchResult } from "../core/coordinator/watches.ts";
-import type { Reservation } from "../core/memory-budget.ts";
+import type { Admission } from "../core/requests/admission.ts";
+import type { Executor } from "../core/requests/executor.ts";
+import type { Caller, Request } from "../core/requests/operations.ts";
 import { MIN_QUEUED_BYTES } from "../core/scheduling.ts";
 import { toClientName } from "../core/version/item-name.ts";
-import type { Admission } from "../server/admission.ts";
-import type { ClientRequest, RequestResult } from "../server/request-monitor.ts";
 import { longSteps } from "../server/steps.ts";
 import { authorize } from "./auth.ts";
-import type { KvRequest, RequestContext } from "./request-context.ts";
+import type { HttpCaller, KvRequest, RequestContext } from "./request-context.ts";
 import { connectionState, RequestAborted } from "./request.ts";
-import { matchesEtag, sendNotModified } from "./responses.ts";
+import {
+  matchesEtag,
+  sendNotModified,
+  sendRange,
+  sendReadResult,
+  toRangeSnapshot,
+  toSnapshot,
+} from "./responses.ts";
 
-/** A GET or HEAD with `wait_ms` and If-None-Match. */
-export interface WatchOperation<Result> {
-  /** See `WatchRequest`. */
-  readonly target: BucketKey;
-  readonly waitMs: number;
-  readonly options: RequestOptions;
-  /** Reads the target. The tag of the snapshot is its ETag. */
-  readonly read: (call: {
-    options: RequestOptions;
-    reservation: Reservation;
-    trace: RequestTrace;
-  }) => Promise<Snapshot<Result>>;
-  readonly send: (result: Result) => void;
-}
+type Read = Request<"get" | "range">;
 
-/** A result with the memory that its read has used. */
-interface Sized<Result> {
-  readonly value: Result;
+/** The result of a read that several requests share, with the memory that it has used. */
+interface SharedResult {
+  readonly send: (ctx: RequestContext) => void;
   readonly bytes: number;
 }
 
 interface WatchHandlerDeps {
   readonly watches: Pick<Watches, "watch">;
+  readonly executor: Executor;
   readonly admission: Admission;
   readonly maxConnections: number;
   /** @throws HttpError */
@@ -64,34 +58,30 @@ export class WatchHandler {
 
   /**
    * Call this without yielding after the request was parsed, so that no event on its connection is missed.
-   * `reservation` is charged for the response, and the timeout applies to each read.
+   * The caller's reservation is charged for the response, and the timeout applies to each read.
    * Throws what `RequestContext.fail` accepts.
    */
-  async serve<Result extends RequestResult>(
-    ctx: RequestContext,
-    request: ClientRequest,
-    reservation: Reservation,
-    operation: WatchOperation<Result>,
-  ): Promise<void> {
+  async serve(ctx: RequestContext, request: Read, caller: HttpCaller, waitMs: number): Promise<void> {
+    const { principal, reservation } = caller;
     const { maxConnections, authenticate } = this.#deps;
     if (
       this.#waiting.size >= MAX_SHARE * maxConnections ||
-      (this.#waitingByUser.get(request.user) ?? 0) >= MAX_USER_SHARE * maxConnections
+      (this.#waitingByUser.get(principal.name) ?? 0) >= MAX_USER_SHARE * maxConnections
     )
       throw ctx.shed("watches");
     ctx.stopTiming();
-    const watched = await this.#wait(ctx, request, operation);
+    const watched = await this.#wait(ctx, request, caller, waitMs);
     // One write can end thousands of watches, so even their small responses are long work together.
     const bytes = watched.kind === "unchanged" ? 0 : watched.result.bytes;
     await longSteps.run(Math.max(bytes, MIN_QUEUED_BYTES), () => {
       if (ctx.request.socket.destroyed) throw new RequestAborted();
       // The password or the permission may have been revoked during the wait.
-      authorize(authenticate(ctx.request), "read", toClientName(operation.target).bucket);
+      authorize(authenticate(ctx.request), "read", toClientName(request).bucket);
       if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
       // The read was shared, but each response may buffer its own encoding of the values.
       reservation.grow(bytes);
       if (reservation.isExceeded) throw ctx.shed("inflight_bytes");
-      operation.send(watched.result.value);
+      watched.result.send(ctx);
     });
   }
 
@@ -101,19 +91,20 @@ export class WatchHandler {
     for (const interrupt of this.#waiting) interrupt();
   }
 
-  async #wait<Result extends RequestResult>(
+  async #wait(
     ctx: RequestContext,
-    request: ClientRequest,
-    operation: WatchOperation<Result>,
-  ): Promise<WatchResult<Sized<Result>>> {
-    const { user } = request;
+    request: Read,
+    caller: Caller,
+    waitMs: number,
+  ): Promise<WatchResult<SharedResult>> {
+    const user = caller.principal.name;
     const { headers, socket, url = "" } = ctx.request;
     const { interrupt, result } = this.#deps.watches.watch({
       // Users do not share reads, because a read is admitted on behalf of one user.
       id: `${user} ${url.replace(/(?<=[?&]wait_ms=)\d+/, "")}`,
-      target: operation.target,
-      waitMs: operation.waitMs,
-      read: () => this.#read(request, operation),
+      target: request,
+      waitMs,
+      read: () => this.#read(request, caller),
       isKnown: (etag) => matchesEtag(headers, etag),
     });
     const connection = connectionState(socket);
@@ -136,24 +127,21 @@ export class WatchHandler {
     else this.#waitingByUser.set(user, count);
   }
 
-  /** It serves several requests, so it uses the resources of none of them. */
-  async #read<Result extends RequestResult>(
-    request: ClientRequest,
-    { read, options }: WatchOperation<Result>,
-  ): Promise<Snapshot<Sized<Result>>> {
-    const { admission } = this.#deps;
-    const slot = await admission.acquire(request);
-    const reservation = admission.openReservation(request.user);
+  /** It serves several requests, so it depends on neither the memory nor the connection of the first. */
+  async #read(request: Read, first: Caller): Promise<Snapshot<SharedResult>> {
+    const { executor, admission } = this.#deps;
+    const reservation = admission.openReservation(first.principal.name);
+    const caller = { ...first, reservation, isGone: undefined };
+    const share = (send: SharedResult["send"]): SharedResult => ({ send, bytes: reservation.bytes });
     try {
-      const snapshot = await read({
-        options: { ...options, timeoutMs: slot.timeoutMs },
-        reservation,
-        trace: slot.trace,
-      });
-      return { ...snapshot, result: { value: slot.record(snapshot.result), bytes: reservation.bytes } };
+      if (request.op === "range") {
+        const range = await executor.execute(request, caller);
+        return { ...toRangeSnapshot(range), result: share((ctx) => sendRange(ctx, range, request)) };
+      }
+      const read = await executor.execute(request, caller);
+      return { ...toSnapshot(read), result: share((ctx) => sendReadResult(ctx, read)) };
     } finally {
       reservation.release();
-      slot.release();
     }
   }
 }

@@ -4,7 +4,6 @@ import { DEFAULT_CONTENT_TYPE, MAX_KEY_BYTES } from "../../common/api/http.ts";
 import type { OperationOutcomes } from "../core/coordinator/conditional/conditional-request.ts";
 import {
   type ClientKeyOperation,
-  type ConditionalWriteRequest,
   isScript,
   NO_EFFECT,
 } from "../core/coordinator/conditional/key-operations.ts";
@@ -15,16 +14,16 @@ import type {
   RequestErrorCode,
   ScannedRecord,
   RequestOptions,
-  RequestTrace,
+  GetRequest,
 } from "../core/coordinator/types.ts";
+import type { Admission } from "../core/requests/admission.ts";
+import type { Executor } from "../core/requests/executor.ts";
+import type { Request, Result } from "../core/requests/operations.ts";
 import type { VisibleSibling } from "../core/version/kind.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
 import { toClientName } from "../core/version/item-name.ts";
-import { type Admission, OverloadedError, type Slot } from "../server/admission.ts";
-import type { ClientRequest, RequestResult } from "../server/request-monitor.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
-import type { KeyValueService } from "../server/service.ts";
 import { BUFFER_OVERHEAD_BYTES, type ErrorCode, RedisError, type Reply, ScriptError } from "./resp.ts";
 import type { ScriptCache } from "./scripts/cache.ts";
 
@@ -32,8 +31,7 @@ import type { ScriptCache } from "./scripts/cache.ts";
 
 /** The parts of the node that the Redis listener uses. */
 export interface RedisBackend {
-  readonly service: KeyValueService;
-  readonly conditionalWrite: (request: ConditionalWriteRequest) => Promise<OperationOutcomes | RequestError>;
+  readonly executor: Executor;
   /** See `Quotas.check`. */
   readonly checkQuota: (bucket: Uint8Array) => RequestError | undefined;
   /** Undefined if scripts are turned off. */
@@ -78,10 +76,9 @@ export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }
   Buffer.from(redisBucket(database)),
 );
 
-/** How much of its timeout a command may wait for admission. */
-const MAX_WAIT_SHARE = 3 / 4;
 const RETRY_MS = 100;
 /** Redis clients cannot send a context, so their writes replace whatever is stored. */
+const OVERWRITE = { attempt: 1, context: undefined };
 const EMPTY = new Uint8Array(0);
 
 /**
@@ -154,9 +151,7 @@ export class Keyspace {
     if (!isStorable(key)) return undefined;
     const timeoutMs = isConsistent ? this.#conditionalTimeoutMs : this.node.keyTimeoutMs;
     const { siblings } = await retryTransient(timeoutMs, (deadlineMs) =>
-      this.#call("get", { key, deadlineMs }, (request) =>
-        this.node.service.get({ isConsistent, ...request }),
-      ),
+      this.#execute({ op: "get", isConsistent, ...this.#fields(key, deadlineMs) }),
     );
     return siblings[0];
   }
@@ -169,42 +164,27 @@ export class Keyspace {
   ): Promise<void> {
     this.checkWrite(key, value);
     const deadlineMs = performance.now() + this.node.keyTimeoutMs;
-    await this.#call("put", { key, deadlineMs, bytes: value.length }, (request) =>
-      this.node.service.put({
-        value,
-        contentType: DEFAULT_CONTENT_TYPE,
-        timeToLive,
-        attempt: 1,
-        context: undefined,
-        ...request,
-      }),
+    const content = { value, contentType: DEFAULT_CONTENT_TYPE, timeToLive };
+    await this.#execute(
+      { op: "put", ...content, ...OVERWRITE, ...this.#fields(key, deadlineMs) },
+      value.length,
     );
   }
 
   /** Deletes a key that a scan returned. It sends no context, so that it also covers what was written since. */
   async remove(key: Uint8Array, timeoutMs: number): Promise<void> {
-    await this.#call("delete", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
-      this.node.service.delete({ context: undefined, attempt: 1, ...request }),
-    );
+    await this.#execute({ op: "delete", ...OVERWRITE, ...this.#fields(key, performance.now() + timeoutMs) });
   }
 
   /** Writes `content`, or deletes the key if it is undefined. Returns false if the precondition does not hold. */
   async writeIf(key: Uint8Array, precondition: Precondition, content: Content | undefined): Promise<boolean> {
     this.checkWrite(key, content?.value);
-    const { service } = this.node;
-    const { kind } = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
-      this.#call<{ kind: "written" | "rejected" }>(
-        "conditional",
-        { key, deadlineMs, bytes: content?.value.length },
-        async (request) => {
-          const write = { precondition, attempt: 1, context: undefined, ...request };
-          const result = await (content ? service.put({ ...content, ...write }) : service.delete(write));
-          return result.kind === "failed" && result.code === "precondition_failed"
-            ? { kind: "rejected" }
-            : result;
-        },
-      ),
-    );
+    const { kind } = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) => {
+      const write = { precondition, ...OVERWRITE, ...this.#fields(key, deadlineMs) };
+      return content === undefined
+        ? this.#execute({ op: "delete", ...write })
+        : this.#execute({ op: "put", ...content, ...write }, content.value.length);
+    });
     return kind === "written";
   }
 
@@ -231,11 +211,12 @@ export class Keyspace {
         countValueBytes(isScript(each) ? [each.source, each.args] : each.kind === "put" ? each.value : null),
       0,
     );
-    const commands = operations.length;
     const withUser = operations.map((each) => (isScript(each) ? { ...each, user: this.user } : each));
     return retryTransient(this.#conditionalTimeoutMs, (deadlineMs) =>
-      this.#call("conditional", { key, deadlineMs, bytes, commands, isNonIdempotent }, (request) =>
-        this.node.conditionalWrite({ ...request, operations: withUser }),
+      this.#execute(
+        { op: "conditional", operations: withUser, ...this.#fields(key, deadlineMs) },
+        bytes,
+        isNonIdempotent,
       ),
     );
   }
@@ -247,61 +228,54 @@ export class Keyspace {
     deadlineMs: number,
     { allBuckets = false, projection = "keys" }: ScanScope = {},
   ): Promise<KeyPage> {
-    const pageRequest = {
+    const request = {
+      op: "scan",
+      ...this.#fields(EMPTY, deadlineMs),
       bucket: allBuckets ? undefined : this.#bucket,
       prefix: new Uint8Array(0),
       after,
       limit,
       projection,
     } as const;
-    const result = await this.#call(
-      "scan",
-      { key: undefined, deadlineMs },
-      async ({ options, reservation, trace }) =>
-        roundCursor(
-          await this.node.service.scanPage({ ...pageRequest, options, reservation, trace }),
-          pageRequest,
-        ),
-    );
+    const result = roundCursor(await this.#execute(request), request);
     // HTTP clients can store items in a database's bucket, but Redis has no names for them.
     const records = result.records.filter((record) => toClientName(record).sort === undefined);
     return { keys: records.map(({ key }) => key), records, next: result.next };
   }
 
-  /** Acquires an admission slot and calls the coordinator. */
-  async #call<O extends RequestResult>(
-    operation: ClientRequest["operation"],
-    target: Target,
-    send: (request: {
-      readonly bucket: Uint8Array;
-      readonly key: Uint8Array;
-      readonly requestId: string;
-      readonly options: RequestOptions;
-      readonly reservation: Reservation;
-      readonly trace: RequestTrace;
-    }) => Promise<O | RequestError>,
-  ): Promise<Exclude<O, RequestError>> {
-    const { key = EMPTY, isNonIdempotent = false } = target;
-    const requestId = randomUUID();
-    const reservation = this.#openReservation();
-    const slot = await this.#acquire(operation, target, requestId);
-    let failed = true;
-    try {
-      const { pr, pw } = this.node.ownerQuorums();
-      const options = { r: undefined, w: undefined, pr, pw, timeoutMs: slot.timeoutMs };
-      const { trace } = slot;
-      const result = slot.record(
-        await send({ bucket: this.#bucket, key, requestId, options, reservation, trace }),
+  /** The fields that every request has. `deadlineMs` is on the clock of `performance.now`. */
+  #fields(key: Uint8Array, deadlineMs: number): Omit<GetRequest, "isConsistent"> {
+    const timeoutMs = deadlineMs - performance.now();
+    if (timeoutMs <= 0)
+      throw retryableError(
+        "the command used up its time before it could start: retry, or send fewer keys at once",
       );
-      if (isFailure(result) && result.maybeApplied && isNonIdempotent)
-        throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
-      if (isFailure(result)) throw toRedisError(result, reservation);
-      failed = false;
-      return result as Exclude<O, RequestError>;
-    } finally {
-      slot.release();
-      if (failed) reservation.release();
-    }
+    const { pr, pw } = this.node.ownerQuorums();
+    const options = { r: undefined, w: undefined, pr, pw, timeoutMs };
+    return { bucket: this.#bucket, key, requestId: randomUUID(), options };
+  }
+
+  /** Throws a RedisError for every failure but that of a precondition. `bytes` is the size of the values that it writes. */
+  async #execute<R extends Request & { requestId: string }>(
+    request: R,
+    bytes = 0,
+    isNonIdempotent = false,
+  ): Promise<Answer<R>> {
+    const reservation = this.#openReservation();
+    const result: Result = await this.node.executor.execute(request, {
+      // Each command was authorized (commands/table.ts). Its requests may need more: FLUSHDB scans, and DEL reads.
+      principal: { name: this.user, hasPermission: () => true },
+      bytes,
+      reservation,
+      requestId: request.requestId,
+      alwaysWaits: true,
+      needsFullTimeout: isNonIdempotent,
+    });
+    if (result.kind !== "failed" || result.code === "precondition_failed") return result as Answer<R>;
+    reservation.release();
+    if (result.maybeApplied && isNonIdempotent)
+      throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
+    throw toRedisError(result, reservation);
   }
 
   #openReservation(): Reservation {
@@ -309,44 +283,12 @@ export class Keyspace {
     this.#reservations.push(reservation);
     return reservation;
   }
-
-  /**
-   * Redis clients do not retry, so a command waits for a slot however long the queue is. One that is not idempotent
-   * gets its entire timeout after that wait, because a timeout in the coordinator would leave its outcome unknown.
-   */
-  async #acquire(
-    operation: ClientRequest["operation"],
-    { key, deadlineMs, bytes = 0, commands, isNonIdempotent }: Target,
-    requestId: string,
-  ): Promise<Slot> {
-    const timeoutMs = deadlineMs - performance.now();
-    if (timeoutMs <= 0)
-      throw retryableError(
-        "the command used up its time before it could start: retry, or send fewer keys at once",
-      );
-    const name = { bucket: this.#bucket, ...(key && { key }) };
-    const maxWaitMs = MAX_WAIT_SHARE * timeoutMs;
-    const totalMs = isNonIdempotent ? maxWaitMs + timeoutMs : timeoutMs;
-    const request = { operation, user: this.user, name, bytes, timeoutMs: totalMs, commands, requestId };
-    try {
-      const slot = await this.node.admission.acquire(request, maxWaitMs);
-      return slot.timeoutMs > timeoutMs ? { ...slot, timeoutMs: Math.ceil(timeoutMs) } : slot;
-    } catch (error) {
-      throw error instanceof OverloadedError ? retryableError(error.message) : error;
-    }
-  }
 }
 
-interface Target extends Pick<ClientRequest, "commands"> {
-  /** Undefined for a scan. */
-  readonly key: Uint8Array | undefined;
-  /** On the clock of `performance.now`. */
-  readonly deadlineMs: number;
-  /** The size of the values that it writes. */
-  readonly bytes?: number | undefined;
-  /** Whether a client must not retry it blindly. */
-  readonly isNonIdempotent?: boolean;
-}
+type Answer<R extends Request> = Exclude<
+  Result<R["op"]>,
+  R extends { precondition: Precondition } ? never : RequestError
+>;
 
 /**
  * The key as a string for a Map. Keys that are too long to exist may share one, because V8 gives all long strings of one
@@ -371,10 +313,6 @@ async function retryTransient<T>(timeoutMs: number, attempt: (deadlineMs: number
       await pause(RETRY_MS);
     }
   }
-}
-
-function isFailure(result: { readonly kind: string }): result is RequestError {
-  return result.kind === "failed";
 }
 
 /** Owners are unreachable or memory is exhausted, and nothing was written, so a retry may succeed. */

@@ -1,70 +1,21 @@
 import { type Log, pluralize } from "../../common/log.ts";
 import { percentEncode } from "../core/codec/bytes.ts";
-import type { BucketKey, RequestErrorCode, RequestTrace } from "../core/coordinator/types.ts";
+import type { BucketKey, RequestErrorCode } from "../core/coordinator/types.ts";
 import type { NodeId } from "../core/node-id.ts";
-import { toClientName } from "../core/version/item-name.ts";
+import type { Outcome } from "../core/requests/admission.ts";
+import {
+  type Caller,
+  hasPrecondition,
+  nameOf,
+  operationOf,
+  type RequestHead,
+  type Result,
+} from "../core/requests/operations.ts";
 
 /**
  * Shows an operator which requests are slow or fail, and which keys, buckets and users cause the load. It sees every
  * request that reaches admission control, from HTTP or Redis, on the node that received it.
  */
-
-export type RequestClass = "read" | "write" | "scan";
-
-/** The class of each operation. The operations of a batch are admitted one by one, once its body has been read. */
-export const OPERATIONS = {
-  get: "read",
-  range: "read",
-  batch: "read",
-  scan: "scan",
-  put: "write",
-  delete: "write",
-  renew: "write",
-  update: "write",
-  conditional: "write",
-  deleteRange: "write",
-} as const satisfies Record<string, RequestClass>;
-
-/** One call of the coordinator for a client. */
-export interface ClientRequest {
-  readonly operation: keyof typeof OPERATIONS;
-  /** Empty for an anonymous request. */
-  readonly user: string;
-  /** The stored name (version/item-name.ts). A scan has no key, and one of all buckets has no name. */
-  readonly name: { readonly bucket: Uint8Array; readonly key?: Uint8Array } | undefined;
-  /** The size of its body or value. */
-  readonly bytes: number;
-  readonly timeoutMs: number;
-  /** The number of Redis commands that were combined into it. Defaults to 1. */
-  readonly commands?: number | undefined;
-  readonly requestId?: string;
-  /** The headers of an HTTP request. They have not been validated. */
-  readonly headers?: Readonly<Record<string, unknown>>;
-}
-
-interface Values {
-  readonly siblings: readonly { readonly value: Uint8Array }[];
-}
-
-/** What the monitor uses of the coordinator's results. */
-export interface RequestResult extends Partial<Values> {
-  readonly kind: string;
-  readonly code?: RequestErrorCode;
-  readonly message?: string;
-  readonly maybeApplied?: boolean;
-  readonly items?: readonly Values[];
-  readonly records?: readonly Values[];
-}
-
-interface Outcome {
-  /** Undefined if the coordinator was not called, because the body was invalid or the client had gone. */
-  readonly result: RequestResult | undefined;
-  /** Undefined if admission control rejected the request. */
-  readonly trace: RequestTrace | undefined;
-  readonly queuedMs: number;
-  /** It includes `queuedMs`, but not the transfer of the request or the response. */
-  readonly durationMs: number;
-}
 
 export interface Counts {
   reads: number;
@@ -87,7 +38,7 @@ interface MonitorDeps {
 }
 
 /** The errors that are the cluster's and not the client's. HTTP reports them as 503. */
-const UNAVAILABLE: ReadonlySet<RequestErrorCode | undefined> = new Set([
+const UNAVAILABLE: ReadonlySet<RequestErrorCode> = new Set([
   "no_ring",
   "overloaded",
   "read_only",
@@ -113,13 +64,14 @@ export class RequestMonitor {
     this.#deps = deps;
   }
 
-  finished(request: ClientRequest, outcome: Outcome): void {
-    const hasFailed = UNAVAILABLE.has(outcome.result?.code);
-    for (const counter of this.#counters) counter.add(request, sizeOf(request, outcome.result), hasFailed);
+  finished(request: RequestHead, caller: Caller, outcome: Outcome): void {
+    const hasFailed = outcome.result?.kind === "failed" && UNAVAILABLE.has(outcome.result.code);
+    for (const counter of this.#counters)
+      counter.add(request, caller, sizeOf(caller, outcome.result), hasFailed);
     // A scan is throttled on purpose.
-    const isSlow = outcome.durationMs > this.#deps.slowRequestMs && request.operation !== "scan";
-    if ((hasFailed || isSlow) && this.#mayLog(sourceOf(request.user, hasFailed)))
-      this.#log(request, outcome, hasFailed);
+    const isSlow = outcome.durationMs > this.#deps.slowRequestMs && request.op !== "scan";
+    if ((hasFailed || isSlow) && this.#mayLog(sourceOf(caller.principal.name, hasFailed)))
+      this.#log(request, caller, outcome, hasFailed);
   }
 
   /**
@@ -166,10 +118,17 @@ export class RequestMonitor {
   }
 
   /** A key can be a session ID, so the line has only its position, which is a hash. */
-  #log(request: ClientRequest, { result, trace, queuedMs, durationMs }: Outcome, hasFailed: boolean): void {
+  #log(
+    request: RequestHead,
+    caller: Caller,
+    { result, trace, queuedMs, durationMs }: Outcome,
+    hasFailed: boolean,
+  ): void {
     const { log, self, locate } = this.#deps;
-    const { operation, user, requestId, headers } = request;
-    const { bucket, key } = clientName(request);
+    const { principal, requestId, headers } = caller;
+    const [operation, user] = [hasPrecondition(request) ? "conditional" : request.op, principal.name];
+    const error = result?.kind === "failed" ? result : undefined;
+    const { bucket, key } = nameOf(request);
     const location = bucket && key && locate({ bucket, key });
     const bucketName = bucket && percentEncode(bucket);
     const subject = `${operation}${bucketName === undefined ? "" : ` in bucket ${bucketName}`} by ${user || "an anonymous client"}`;
@@ -178,7 +137,7 @@ export class RequestMonitor {
       level: hasFailed ? "warn" : "info",
       event: hasFailed ? "request_failed" : "request_slow",
       message: hasFailed
-        ? `${subject} failed after ${duration}: ${result!.message}`
+        ? `${subject} failed after ${duration}: ${error!.message}`
         : `${subject} took ${duration}`,
       requestId,
       attempt: headers && (Number(headers["x-dynamo-attempt"]) || 1),
@@ -188,8 +147,8 @@ export class RequestMonitor {
       operation,
       bucket: bucketName,
       position: location?.position,
-      bytes: sizeOf(request, result),
-      result: result === undefined ? "not_executed" : (result.code ?? "ok"),
+      bytes: sizeOf(caller, result),
+      result: result === undefined ? "not_executed" : (error?.code ?? "ok"),
       durationMs,
       queuedMs,
       coordinator: trace && (trace.coordinator ?? self),
@@ -206,15 +165,11 @@ const TOP_ACTION = "run `dynamokv top` to see which keys and users cause the loa
 const TRACEPARENT =
   /^(?!ff|00.{53}.)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)/;
 
-/** An item counts for its key, because all items of a key have the same owners. */
-function clientName({ name }: ClientRequest): Partial<BucketKey> {
-  return name?.key === undefined ? { ...name } : toClientName({ bucket: name.bucket, key: name.key });
-}
-
 /** The bytes of the values that were sent and returned. */
-function sizeOf({ bytes }: ClientRequest, result: RequestResult | undefined): number {
+function sizeOf({ bytes }: Caller, result: Result | undefined): number {
   let size = bytes;
-  for (const { siblings = [] } of result?.items ?? result?.records ?? (result ? [result] : []))
+  const records = result?.kind === "range" ? result.items : result?.kind === "page" ? result.records : [];
+  for (const { siblings } of result?.kind === "read" ? [result] : records)
     for (const { value } of siblings) size += value.length;
   return size;
 }
@@ -225,13 +180,15 @@ class UsageCounter {
   readonly #buckets = new HeavyHitters();
   readonly #users = new HeavyHitters();
 
-  add(request: ClientRequest, bytes: number, hasFailed: boolean): void {
-    const { operation, user, commands = 1 } = request;
-    const writes = OPERATIONS[operation] === "write" ? commands : 0;
+  add(request: RequestHead, caller: Caller, bytes: number, hasFailed: boolean): void {
+    // Redis combines the commands on a key into one request.
+    const commands = request.op === "conditional" ? request.operations.length : 1;
+    const writes = operationOf(request).class === "write" ? commands : 0;
     const counts = { reads: commands - writes, writes, bytes, failures: hasFailed ? commands : 0 };
     addCounts(this.#total, counts);
-    this.#users.add(user, counts);
-    const { bucket, key } = clientName(request);
+    this.#users.add(caller.principal.name, counts);
+    // An item counts for its key, because all items of a key have the same owners.
+    const { bucket, key } = nameOf(request);
     if (bucket === undefined) return;
     const bucketName = percentEncode(bucket);
     this.#buckets.add(bucketName, counts);

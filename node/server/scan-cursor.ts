@@ -11,10 +11,10 @@ const ROUNDING_DIVISOR = 64n;
  * allowed to know. The cursor is never rounded below the page's last record, and no record of the bucket lies
  * between the rounded and the exact position, so the next page is the same either way.
  */
-export function roundCursor(
-  result: PageResult,
+export function roundCursor<Result extends PageResult>(
+  result: Result,
   { bucket, after, segment = { index: 0, of: 1 } }: Pick<PageRequest, "bucket" | "after" | "segment">,
-): PageResult {
+): Result {
   if (result.kind !== "page" || result.next === undefined || bucket === undefined) return result;
   const end = toBigInt(result.next);
   const maxRounding = (end - toBigInt(after ?? endOfShard(segment.index - 1, segment.of))) / ROUNDING_DIVISOR;

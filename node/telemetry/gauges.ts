@@ -7,10 +7,10 @@ import type { Storage } from "../adapters/sqlite/threads.ts";
 import type { QuotaStatus } from "../core/coordinator/quotas.ts";
 import type { DynamoNode } from "../core/node.ts";
 import { countOrphanedHints } from "../core/repair/hinted-handoff.ts";
+import type { Admission } from "../core/requests/admission.ts";
 import type { ClusterView } from "../http/admin/cluster.ts";
 import type { NodeStatus } from "../http/admin/status.ts";
 import type { RedisServer } from "../redis/server.ts";
-import type { Admission } from "../server/admission.ts";
 
 /** Metrics that are read from the node's current state at scrape time. */
 

@@ -3,10 +3,10 @@ import { pluralize, type Log, type LogLevel } from "../../common/log.ts";
 import { counterFactory, histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { AclEvent, RequestEvent } from "../core/ports/events.ts";
+import { SHED_MESSAGES } from "../core/requests/admission.ts";
 import type { HttpObserver } from "../http/limits.ts";
 import type { CommandGroup } from "../redis/commands/table.ts";
 import type { RedisObserver } from "../redis/connection.ts";
-import { SHED_MESSAGES } from "../server/admission.ts";
 import type { EventTable } from "./event-table.ts";
 
 /** Metrics and log lines for client requests: the coordinator, the HTTP and Redis servers, and the ACL. */

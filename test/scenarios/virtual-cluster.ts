@@ -1,13 +1,11 @@
 import { Access } from "../../node/core/auth/acl.ts";
 import { encodeUtf8 } from "../../node/core/codec/bytes.ts";
-import { MemoryBudget } from "../../node/core/memory-budget.ts";
 import type { DynamoNode } from "../../node/core/node.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
 import { handleBatch, isBatchRequest } from "../../node/http/batch.ts";
 import { handleKv } from "../../node/http/kv.ts";
 import { defaultHttpLimits, type HttpObserver } from "../../node/http/limits.ts";
 import { type KvRequest, type KvResponse, RequestContext } from "../../node/http/request-context.ts";
-import { Admission } from "../../node/server/admission.ts";
 import { type JsonResponse, type RequestParts, toJsonResponse } from "../integration/json-requests.ts";
 import { KeyClient, startNodes } from "../unit/node/core/coordinator/key-client.ts";
 import type { ScenarioCluster } from "./scenario.ts";
@@ -108,17 +106,10 @@ async function serve(
       throw error;
     },
   } as unknown as HttpObserver;
-  const monitor = { finished() {}, tryOmitFailure: () => true };
-  const admission = new Admission({
-    maxRunning: 256,
-    budget: new MemoryBudget(2 ** 26),
-    monitor,
-    timeoutScale: 1,
-  });
   const deps = {
     ...defaultSettings,
-    service: node,
-    admission,
+    executor: node.executor,
+    admission: node.admission,
     observer,
     limits: defaultHttpLimits,
     maxValueBytes: 1024 * 1024,

@@ -3,6 +3,7 @@ import { flagUnavailablePartitions } from "../../common/api/health.ts";
 import { partitionOf, positionOf } from "../../node/core/ring/ring.ts";
 import { ScaleCluster } from "./scale-cluster.ts";
 import { BUCKET } from "./workload/bucket.ts";
+import { execute } from "./world/execute.ts";
 import { simulatedHash } from "./world/simulated-hash.ts";
 
 const NODES = 7;
@@ -27,7 +28,9 @@ describe("simulator: partitions that the health report considers unavailable", (
     for (const host of cluster.hosts.slice(1)) {
       host.crash("power");
       await cluster.runFor(5_000);
-      const gets = keys.map((key) => node.get({ bucket: BUCKET, key, options, requestId: "" }));
+      const gets = keys.map((key) =>
+        execute(node, { op: "get", bucket: BUCKET, key, options, requestId: "" }),
+      );
       await cluster.runFor(5_000);
       const failed = (await Promise.all(gets)).map(
         (result) => result.kind === "failed" && result.code !== "key_not_found",

@@ -1,6 +1,7 @@
 import type { RequestOptions } from "../../node/core/coordinator/types.ts";
 import { ScaleCluster, type ScaleOptions } from "./scale-cluster.ts";
 import { bucketAndKey } from "./workload/bucket.ts";
+import { execute } from "./world/execute.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
 
 /** Measures tombstone GC with its default settings, on a large simulated cluster whose nodes stall now and then. */
@@ -32,12 +33,21 @@ export async function measureGc(plan: ScaleOptions & { readonly durationMs: numb
         const key = `key-${index}-${i}`;
         const request = { ...bucketAndKey(key), requestId: key, options: OPTIONS, attempt: 1 };
         const value = new Uint8Array(1);
-        return node
-          .put({ ...request, context: new Uint8Array(0), value, contentType: "" })
-          .then((written) => {
-            if (written.kind !== "written") throw new Error(`failed to write ${key}`);
-            return node.delete({ ...request, requestId: `${key}.delete`, context: written.context });
+        return execute(node, {
+          op: "put",
+          ...request,
+          context: new Uint8Array(0),
+          value,
+          contentType: "",
+        }).then((written) => {
+          if (written.kind !== "written") throw new Error(`failed to write ${key}`);
+          return execute(node, {
+            op: "delete",
+            ...request,
+            requestId: `${key}.delete`,
+            context: written.context,
           });
+        });
       }),
     ).then(() => (writers -= 1));
   await cluster.until("the deletes", 60_000, () => writers === 0);

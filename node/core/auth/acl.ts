@@ -62,6 +62,18 @@ export class Principal {
   }
 }
 
+/** The message for a missing permission. It reveals nothing about what is stored. */
+export function explainDenial(user: string, permission: Permission, bucket: Uint8Array | undefined): string {
+  const who = user === "" ? "a client without credentials" : `user ${user}`;
+  const where =
+    bucket === undefined ? "all buckets" : `bucket ${JSON.stringify(new TextDecoder().decode(bucket))}`;
+  const fix =
+    user === ""
+      ? "authenticate as a user who has it"
+      : "an administrator can grant it with `dynamokv user set`";
+  return `permission denied: ${who} has no ${permission} permission on ${where}; ${fix}`;
+}
+
 /** The result of a successful authentication. */
 export interface Authentication {
   readonly principal: Principal;

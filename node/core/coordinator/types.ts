@@ -283,6 +283,7 @@ export type RequestErrorCode =
   | "record_too_large"
   | "key_collision"
   | "wrong_bucket_kind"
+  | "forbidden"
   | "quota_exceeded"
   | "key_not_found"
   | "not_renewable"

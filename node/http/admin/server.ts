@@ -6,12 +6,11 @@ import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
 import { findRoute } from "../../../common/api/routes.ts";
 import type { Principal } from "../../core/auth/acl.ts";
 import { kindOf } from "../../core/version/kind.ts";
-import { OverloadedError } from "../../server/admission.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
 import { type HostPort, Listener } from "../../server/listener.ts";
 import { handleConnectionErrors, Connections, enableFairParsing, rejectRequest } from "../connections.ts";
-import { HttpError, overloadedResponse } from "../errors.ts";
+import { HttpError, overloaded } from "../errors.ts";
 import { RequestContext, type RequestContextDeps } from "../request-context.ts";
 import {
   addErrorHandlers,
@@ -74,7 +73,7 @@ export class AdminServer {
   constructor(options: AdminServerOptions) {
     this.#options = options;
     const { kv, limits, observer } = options;
-    this.#requestDeps = { admission: kv.admission, limits, observer, mustCloseConnection: () => false };
+    this.#requestDeps = { ...kv, limits, observer, mustCloseConnection: () => false };
     this.#auth = new AdminAuth(options.keys, options.authenticator);
     this.#app = createAdminApp(options, this.#auth);
     const server = createServer(limits);
@@ -114,7 +113,7 @@ export class AdminServer {
     if (++connection.unsentResponses > this.#options.limits.maxPipelinedRequests) {
       // Stop parsing, because a connection with a backlog cannot be evicted and delays all others.
       connection.isClosing = connection.isMalformed = true;
-      rejectRequest(request, response, overloadedResponse(new OverloadedError("pipeline")));
+      rejectRequest(request, response, overloaded("pipeline"));
       return;
     }
     try {

@@ -3,6 +3,7 @@ import { identifyWrite } from "../../../node/core/coordinator/prepare-write.ts";
 import type { WriteRequest } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode, NodePorts } from "../../../node/core/node.ts";
+import type { Request } from "../../../node/core/requests/operations.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
 import { ByteReader } from "../../../node/core/codec/bytes.ts";
 import { readVectorClock } from "../../../node/core/version/codec.ts";
@@ -65,24 +66,16 @@ export class ExecutionChecker {
   observe(node: DynamoNode, { self, store }: NodePorts): void {
     const pending = new Set<Attempt>();
     this.#pending.set(node, pending);
-    const track = <T>(request: WriteRequest, send: () => Promise<T>): Promise<T> => {
-      const attempt = this.#onArrival(self, request);
+    const track = <T>(request: WriteRequest | undefined, send: () => Promise<T>): Promise<T> => {
+      const attempt = request && this.#onArrival(self, request);
       if (attempt === undefined) return send();
       pending.add(attempt);
       const result = send();
       void Promise.allSettled([result]).then(() => pending.delete(attempt));
       return result;
     };
-    const [put, remove, coordinate] = [
-      node.put.bind(node),
-      node.delete.bind(node),
-      store.coordinate.bind(store),
-    ];
-    node.put = (request) => track({ ...request, tombstone: false }, () => put(request));
-    node.delete = (request) =>
-      track({ ...request, tombstone: true, value: new Uint8Array(0), contentType: "" }, () =>
-        remove(request),
-      );
+    const [execute, coordinate] = [node.executor.execute.bind(node.executor), store.coordinate.bind(store)];
+    node.executor.execute = (request, caller) => track(toWrite(request), () => execute(request, caller));
     store.coordinate = (write) => {
       const { registry } = this.#cluster;
       const { dot, requestHash, seen } = write;
@@ -195,6 +188,12 @@ export class ExecutionChecker {
   #readQuorum({ options }: WriteRequest): number {
     return Math.max(options.r ?? this.#cluster.scenario.readQuorum, options.pr ?? 0);
   }
+}
+
+function toWrite(request: Request): WriteRequest | undefined {
+  if (request.op === "delete")
+    return { ...request, tombstone: true, value: new Uint8Array(0), contentType: "" };
+  return request.op === "put" ? { ...request, tombstone: false } : undefined;
 }
 
 /** The owners that have stored this version and have not lost or purged it, even if it has been replaced. */

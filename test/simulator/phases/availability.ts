@@ -9,6 +9,7 @@ import { generateChange } from "../faults/ring-changer.ts";
 import { BUCKET, LATEST_BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { type DatabaseFile, toRowKey } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -143,15 +144,17 @@ async function exerciseKey(
   // A put without a context reads first, but must not need that read.
   const context = random.fork("context").pick([undefined, new Uint8Array(0)]);
   const put = await send("put", { r: 0, w }, (node) =>
-    node.put({ ...common, value, contentType: "", context, timeToLive }),
+    execute(node, { op: "put", ...common, value, contentType: "", context, timeToLive }),
   );
-  await send("get", { r, w: 0 }, (node) => node.get(common));
+  await send("get", { r, w: 0 }, (node) => execute(node, { op: "get", ...common }));
   if (put === undefined) return;
   if (timeToLive !== undefined) {
-    await send("renew", { r, w }, (node) => node.renew({ ...common, ttlMs: timeToLive.maxAgeMs }));
+    await send("renew", { r, w }, (node) =>
+      execute(node, { op: "renew", ...common, ttlMs: timeToLive.maxAgeMs }),
+    );
   } else if (random.chance(0.25)) {
     const deletion = { ...common, requestId: `${key}.delete`, context: put.context };
-    await send("delete", { r: 0, w }, (node) => node.delete(deletion));
+    await send("delete", { r: 0, w }, (node) => execute(node, { op: "delete", ...deletion }));
   } else acknowledged.push({ id: key, position: positionOf(common, simulatedHash) });
 }
 
@@ -183,7 +186,7 @@ async function createKey(
   const digest = ring.hash();
   const label = `conditional put ${common.requestId}`;
   const put = { ...common, value: utf8.encode(label), contentType: "", context: undefined };
-  const invoke = (node: DynamoNode) => node.put({ ...put, precondition: { kind: "absent" } });
+  const invoke = (node: DynamoNode) => execute(node, { op: "put", ...put, precondition: { kind: "absent" } });
   const call = { label, timeoutMs: DEFAULTS.timeoutMs!, clientTimeoutMs: MAX_STEP_MS, invoke };
   const response = await callNode(cluster, host, call, random);
   // The side may have continued a ring change, which can give the key other owners.

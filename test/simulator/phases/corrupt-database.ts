@@ -3,6 +3,7 @@ import { FaultExecutor } from "../faults/fault-executor.ts";
 import { hasFeature } from "../scenario.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import { reconnect } from "./settle.ts";
 
 const OBSERVED_MS = 6_000;
@@ -53,7 +54,7 @@ async function checkFalseClaim(cluster: Cluster): Promise<void> {
   const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
   const value = encodeValue({ id: key, key, observedIds: [] }, 0);
   const put = { ...bucketAndKey(key), requestId: key, attempt: 1, options, value, contentType: "" };
-  await cluster.complete("a put", peer.node!.put({ ...put, context: new Uint8Array(0) }));
+  await cluster.complete("a put", execute(peer.node!, { op: "put", ...put, context: new Uint8Array(0) }));
 
   const { quarantines } = holder;
   const faults = new FaultExecutor(cluster);

@@ -6,6 +6,7 @@ import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
 import { BUCKET, bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import { awaitConvergence } from "./converge.ts";
 import { checkGarbageRemoved } from "./garbage.ts";
 import { reconnect } from "./settle.ts";
@@ -89,13 +90,17 @@ async function checkDeleteAfterRenewal(cluster: Cluster): Promise<void> {
     await loop.runUntil(loop.nowMs + RESPONSE_WAIT_MS);
     return response;
   };
-  const written = await awaitResponse(nodes[0]!.put(NEW_SESSION));
+  const written = await awaitResponse(execute(nodes[0]!, { op: "put", ...NEW_SESSION }));
   if (written.kind !== "written") return;
-  const renewed = await awaitResponse(nodes.at(-1)!.renew({ ...SESSION, ttlMs: 2 * TTL_MS }));
+  const renewed = await awaitResponse(execute(nodes.at(-1)!, { op: "renew", ...SESSION, ttlMs: 2 * TTL_MS }));
   const { context } = written;
-  const deleted = await awaitResponse(nodes[nodes.length >> 1]!.delete({ ...SESSION, context, attempt: 1 }));
+  const deleted = await awaitResponse(
+    execute(nodes[nodes.length >> 1]!, { op: "delete", ...SESSION, context, attempt: 1 }),
+  );
   if (renewed.kind !== "renewed" || deleted.kind !== "written") return;
-  for (const result of await awaitResponse(Promise.all(nodes.map((node) => node.get(SESSION)))))
+  for (const result of await awaitResponse(
+    Promise.all(nodes.map((node) => execute(node, { op: "get", ...SESSION }))),
+  ))
     if (result.kind === "read" && result.siblings.length > 0)
       cluster.reportViolation(
         "superseded_value_resurrected",
@@ -110,16 +115,16 @@ async function checkDeleteAfterRenewal(cluster: Cluster): Promise<void> {
 async function checkRenewal(cluster: Cluster): Promise<void> {
   const { expiry, hosts, loop } = cluster;
   const nodes = hosts.flatMap(({ node }) => (node?.ring.current() === undefined ? [] : node));
-  const put = nodes[0]!.put(NEW_SESSION);
+  const put = execute(nodes[0]!, { op: "put", ...NEW_SESSION });
   await loop.runUntil(loop.nowMs + RENEW_DELAY_MS);
-  const renewal = nodes.at(-1)!.renew({ ...SESSION, ttlMs: TTL_MS });
+  const renewal = execute(nodes.at(-1)!, { op: "renew", ...SESSION, ttlMs: TTL_MS });
   await loop.runUntil(loop.nowMs + RESPONSE_WAIT_MS);
   const [written, renewed] = await Promise.all([put, renewal]);
   if (written.kind !== "written" || renewed.kind !== "renewed") return;
   for (const isVisible of [true, false]) {
     const offsetMs = isVisible ? -MAX_TIME_ERROR_MS - RESPONSE_WAIT_MS : MAX_TIME_ERROR_MS;
     await loop.runUntil(loop.nowMs + renewed.expiresAtMs! + offsetMs - expiry.timeMs);
-    const reads = nodes.map((node) => node.get(SESSION));
+    const reads = nodes.map((node) => execute(node, { op: "get", ...SESSION }));
     await loop.runUntil(loop.nowMs + RESPONSE_WAIT_MS);
     for (const result of await Promise.all(reads)) {
       if (result.kind === "failed" && result.code !== "key_not_found") continue;
@@ -140,7 +145,7 @@ async function checkRenewalDuringPartition(cluster: Cluster): Promise<void> {
   const { hosts, loop, network } = cluster;
   const members = hosts.filter(({ node }) => node?.ring.isMember() === true);
   const session = { key: new TextEncoder().encode("split"), options: { ...SESSION.options, r: 1, w: 1 } };
-  const put = members[0]!.node!.put({ ...NEW_SESSION, ...session });
+  const put = execute(members[0]!.node!, { op: "put", ...NEW_SESSION, ...session });
   await loop.runUntil(loop.nowMs + RESPONSE_WAIT_MS);
   const written = await put;
   const isSessionRow = (row: StoredRow): boolean => decodeValidRecord(row)?.key.join() === session.key.join();
@@ -150,8 +155,14 @@ async function checkRenewalDuringPartition(cluster: Cluster): Promise<void> {
     network.block(isolated.id, id);
     network.block(id, isolated.id);
   }
-  const renewal = isolated.node!.renew({ ...SESSION, ...session, ttlMs: 2 * TTL_MS });
-  const deleted = other.node!.delete({ ...SESSION, ...session, context: written.context, attempt: 1 });
+  const renewal = execute(isolated.node!, { op: "renew", ...SESSION, ...session, ttlMs: 2 * TTL_MS });
+  const deleted = execute(other.node!, {
+    op: "delete",
+    ...SESSION,
+    ...session,
+    context: written.context,
+    attempt: 1,
+  });
   await loop.runUntil(loop.nowMs + TTL_MS);
   if ((await renewal).kind === "renewed" && (await deleted).kind === "written")
     cluster.marks.hit("session renewed and deleted during a network partition");
@@ -171,7 +182,10 @@ export async function checkWrongClocks(cluster: Cluster): Promise<void> {
   cluster.keys.add(key);
   const owner = cluster.host(cluster.preferenceList(key).owners[0]!);
   const timeToLive = { ttlMs: 60 * MINUTE_MS, maxAgeMs: undefined };
-  await cluster.complete("a put", owner.node!.put({ ...NEW_SESSION, ...bucketAndKey(key), timeToLive }));
+  await cluster.complete(
+    "a put",
+    execute(owner.node!, { op: "put", ...NEW_SESSION, ...bucketAndKey(key), timeToLive }),
+  );
   await awaitConvergence(cluster, "before the clocks jump");
   if (!owner.disk.data.rows.has(rowKeyFor(key))) return;
 
@@ -213,10 +227,13 @@ export async function checkClocksSetBack(cluster: Cluster): Promise<void> {
   const request = { ...SESSION, ...bucketAndKey(key), options };
   const timeToLive = { ttlMs: 60 * MINUTE_MS, maxAgeMs: undefined };
   for (let i = 0; i < 2; i++) {
-    const result = await cluster.complete("a put", node.put({ ...NEW_SESSION, ...request, timeToLive }));
+    const result = await cluster.complete(
+      "a put",
+      execute(node, { op: "put", ...NEW_SESSION, ...request, timeToLive }),
+    );
     if (result?.kind !== "written") return;
   }
-  const read = await cluster.complete("a get", node.get(request));
+  const read = await cluster.complete("a get", execute(node, { op: "get", ...request }));
   if (read?.kind === "read" && read.siblings.length < 2)
     cluster.reportViolation(
       "acknowledged_write_lost",

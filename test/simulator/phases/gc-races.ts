@@ -8,6 +8,7 @@ import { FaultExecutor } from "../faults/fault-executor.ts";
 import { TOMBSTONE_GC_GRACE_MS } from "../scenario.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import { toRowKey } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
@@ -100,7 +101,8 @@ async function run(cluster: Cluster, script: (race: Race) => Promise<void>): Pro
   const request = { ...bucketAndKey(KEY), options: OPTIONS, attempt: 1 };
   const value = encodeValue({ id: "collected.put", key: KEY, observedIds: [] }, 0);
   const context = new Uint8Array(0);
-  const written = await sender.node!.put({
+  const written = await execute(sender.node!, {
+    op: "put",
     ...request,
     requestId: "collected.put",
     context,
@@ -114,7 +116,12 @@ async function run(cluster: Cluster, script: (race: Race) => Promise<void>): Pro
   await cluster.sleep(STEP_MS);
   stopped();
   if (written.kind !== "written" || fallback === undefined) return;
-  await initiator.node!.delete({ ...request, requestId: "collected.delete", context: written.context });
+  await execute(initiator.node!, {
+    op: "delete",
+    ...request,
+    requestId: "collected.delete",
+    context: written.context,
+  });
 
   await script({ cluster, sender, fallback, deliver, afterSurvey: () => awaitSurvey(cluster, initiator) });
   await cluster.sleep(TOMBSTONE_GC_GRACE_MS + 2 * STEP_MS);

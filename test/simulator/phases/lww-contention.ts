@@ -3,6 +3,7 @@ import type { Cluster } from "../cluster.ts";
 import { LATEST_BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { decodeValue, encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 
 const TIMEOUT_MS = 10_000;
@@ -28,7 +29,9 @@ async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
       await cluster.sleep(clientRng.between(0, WINDOW_MS));
       const hasRead = clientRng.chance(0.4);
       const read = hasRead
-        ? await call(cluster, clientRng.fork("read"), (node) => node.get(baseRequest("")))
+        ? await call(cluster, clientRng.fork("read"), (node) =>
+            execute(node, { op: "get", ...baseRequest("") }),
+          )
         : undefined;
       if (hasRead) await cluster.sleep(clientRng.between(0, WINDOW_MS / 2));
       const id = `latest.${i}`;
@@ -38,8 +41,8 @@ async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
       const isDelete = !hasRead && clientRng.chance(0.3);
       await call(cluster, clientRng, (node) =>
         isDelete
-          ? node.delete({ ...request, context: undefined })
-          : node.put({ ...request, value, contentType: "", context }),
+          ? execute(node, { op: "delete", ...request, context: undefined })
+          : execute(node, { op: "put", ...request, value, contentType: "", context }),
       );
     }),
   );
@@ -65,19 +68,21 @@ async function saveAfterNewLogin(cluster: Cluster, rng: SeededRandom): Promise<v
   const put = (id: string, context?: Uint8Array) => {
     const value = encodeValue({ id, key: "relogin", observedIds: [] }, 0);
     return call(cluster, rng.fork(id), (node) =>
-      node.put({ ...request(id), value, contentType: "", context }),
+      execute(node, { op: "put", ...request(id), value, contentType: "", context }),
     );
   };
   const first = await put("first");
   if (first?.kind !== "written") return;
   const steps = [
     await call(cluster, rng.fork("logout"), (node) =>
-      node.delete({ ...request("logout"), context: undefined }),
+      execute(node, { op: "delete", ...request("logout"), context: undefined }),
     ),
     await put("second"),
     await put("save", first.context),
   ];
-  const read = await call(cluster, rng.fork("read"), (node) => node.get(request("read")));
+  const read = await call(cluster, rng.fork("read"), (node) =>
+    execute(node, { op: "get", ...request("read") }),
+  );
   if (steps.some((step) => step?.kind !== "written") || read?.kind !== "read") return;
   const returned = read.siblings.map(({ value }) => decodeValue(value)?.id).join();
   if (returned !== "second")
@@ -101,7 +106,7 @@ async function importOldValues(cluster: Cluster, rng: SeededRandom): Promise<voi
       context: undefined,
       timestampMs: stampMs,
     };
-    return call(cluster, rng.fork(id), (node) => node.put(put));
+    return call(cluster, rng.fork(id), (node) => execute(node, { op: "put", ...put }));
   });
   const results = await Promise.all(puts);
   if (results.every((result) => result?.kind === "written")) cluster.marks.hit("old values imported");

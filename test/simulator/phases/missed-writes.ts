@@ -5,6 +5,7 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { ObservedKey } from "../workload/observed-key.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
@@ -39,7 +40,7 @@ const replaceSecondSibling: Script = async (cluster, key, [a, , c]) => {
   const put = ({ node }: SimulatedHost, id: string, context: Uint8Array, ids: string[]) => {
     const write = observed.add({ id, kind: "put", removes: [], effects: valueEffects(id), context: { ids } });
     return observed.attempt(write, { node: node!, options, number: 1 }, () =>
-      node!.put({ ...toPut(key, id, options), context }),
+      execute(node!, { op: "put", ...toPut(key, id, options), context }),
     );
   };
   for (const { id } of cluster.hosts) if (id !== c!.id) cluster.network.disconnect(c!.id, id);
@@ -56,19 +57,23 @@ const pageOverStaleItem: Script = async (cluster, key, [a, b, c]) => {
       kind === KIND.replicate ? to === id : kind === KIND["anti_entropy.roots"] && [from, to].includes(id),
     );
   const put = (sort: number, owners: number) =>
-    a!.node!.put({ ...toPut(`${key}/${sort}`, `item${sort}`, ownerQuorums(owners)), context: NO_CONTEXT });
+    execute(a!.node!, {
+      op: "put",
+      ...toPut(`${key}/${sort}`, `item${sort}`, ownerQuorums(owners)),
+      context: NO_CONTEXT,
+    });
   const options = ownerQuorums(2);
   const [first, third] = [await put(1, 3), await put(3, 3)];
   if (first.kind !== "written") return;
   withhold(a!);
   const deletion = { ...bucketAndKey(`${key}/1`), requestId: "item1.delete", attempt: 1, options };
-  const deleted = await b!.node!.delete({ ...deletion, context: first.context });
+  const deleted = await execute(b!.node!, { op: "delete", ...deletion, context: first.context });
   withhold(b!);
   if ([third, deleted, await put(2, 2)].some(({ kind }) => kind !== "written")) return;
   network.disconnect(a!.id, c!.id);
   await cluster.sleep(STEP_MS);
   const range = { ...bucketAndKey(key), limit: 1, isReverse: false, projection: "records", options } as const;
-  const page = await a!.node!.readRange(range);
+  const page = await execute(a!.node!, { op: "range", ...range });
   const sort = page.kind === "range" ? page.items[0]?.sort : undefined;
   if (sort !== undefined && new TextDecoder().decode(sort) !== "2")
     cluster.reportViolation("page_missed_durable_item", `${key}: the first page does not begin with item 2`);

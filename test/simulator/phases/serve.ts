@@ -3,6 +3,7 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { Client } from "../workload/client.ts";
 import { callNode } from "../workload/client-link.ts";
+import { execute } from "../world/execute.ts";
 import { reconnect } from "./settle.ts";
 
 const MAX_ATTEMPTS = 5;
@@ -60,7 +61,8 @@ async function checkWrite(
     timeoutMs,
     clientTimeoutMs: 60_000,
     invoke: (node: NonNullable<typeof host.node>) =>
-      node.delete({
+      execute(node, {
+        op: "delete",
         ...bucketAndKey(key),
         requestId: id,
         attempt: 1,

@@ -5,6 +5,7 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, LATEST_PREFIX } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { reconnect } from "./settle.ts";
 
@@ -24,13 +25,13 @@ export async function checkStorageBounds(cluster: Cluster): Promise<void> {
 async function forwardPuts(cluster: Cluster): Promise<void> {
   const { owners } = cluster.preferenceList(KEY);
   const host = cluster.members.find(({ id }) => !owners.includes(id)) ?? cluster.members[0]!;
-  const miss = await send(cluster, host, "miss", (node, request) => node.get(request));
+  const miss = await send(cluster, host, "miss", (node, request) => execute(node, { op: "get", ...request }));
   if (miss?.kind !== "read") return;
   const actors = new Set<string>();
   for (let i = 0; i < PUTS; i++) {
     const result = await send(cluster, host, `put${i}`, (node, request) => {
       const value = encodeValue({ id: request.requestId, key: KEY, observedIds: [] }, 0);
-      return node.put({ ...request, value, contentType: "", context: miss.context });
+      return execute(node, { op: "put", ...request, value, contentType: "", context: miss.context });
     });
     if (result?.kind !== "written") return;
     const { vector, dotCloud } = decodeContextClock(result.context);
@@ -45,7 +46,7 @@ async function deleteOnFullDisks(cluster: Cluster): Promise<void> {
   for (const precondition of [{ kind: "present" } as const, undefined]) {
     const name = precondition ? "conditional" : "plain";
     const result = await send<WriteResult>(cluster, cluster.members[0]!, name, (node, request) =>
-      node.delete({ ...request, context: undefined, precondition }),
+      execute(node, { op: "delete", ...request, context: undefined, precondition }),
     );
     if (result?.kind === "failed" && result.code === "read_only")
       cluster.reportViolation("wrongly_rejected", `full disks rejected a ${name} delete: ${result.message}`);

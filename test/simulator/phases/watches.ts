@@ -8,6 +8,7 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { decodeValue, encodeValue } from "../workload/written-value.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { toRowKey } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -154,8 +155,8 @@ class WatchPhase {
     const value = encodeValue({ id: state, key: this.#name, observedIds: [] }, 0);
     const invoke = (node: DynamoNode): Promise<WriteResult> =>
       state === MISSING
-        ? node.delete(request)
-        : node.put({ ...request, value, contentType: "", timeToLive: { ttlMs } });
+        ? execute(node, { op: "delete", ...request })
+        : execute(node, { op: "put", ...request, value, contentType: "", timeToLive: { ttlMs } });
     const call = { label: requestId, timeoutMs: TIMEOUT_MS, clientTimeoutMs: 2 * TIMEOUT_MS, invoke };
     let isDone = false;
     const pending = callNode(this.#cluster, host, call, this.#random.fork(requestId)).finally(
@@ -206,8 +207,8 @@ class WatchPhase {
     const target = isRange ? RANGE : bucketAndKey(this.#name);
     const read = async (): Promise<Snapshot<undefined>> => {
       const result = await (isRange
-        ? node!.readRange(RANGE)
-        : node!.get({ ...target, requestId: "", options: OPTIONS }));
+        ? execute(node!, { op: "range", ...RANGE })
+        : execute(node!, { op: "get", ...target, requestId: "", options: OPTIONS }));
       if (random.chance(0.5)) await this.#cluster.sleep(random.between(0, MAX_READ_DELAY_MS));
       if (result.kind === "failed") return { result: undefined, tag: undefined, siblings: [] };
       const siblings =

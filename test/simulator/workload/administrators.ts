@@ -4,6 +4,7 @@ import type { BucketSettings } from "../../../node/core/ring/ring.ts";
 import { toClientName } from "../../../node/core/version/item-name.ts";
 import type { Cluster } from "../cluster.ts";
 import { type FaultKind, LOSSLESS_FAULTS } from "../scenario.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { BUCKET, bucketAndKey } from "./bucket.ts";
 import { callNode } from "./client-link.ts";
@@ -175,7 +176,12 @@ export class Quotas implements Workload {
     if (members[0]!.node!.quotas.status().length === 0) return undefined;
     const visible: string[] = [];
     for (const key of keys) {
-      const result = await members[0]!.node!.get({ ...bucketAndKey(key), requestId: "", options });
+      const result = await execute(members[0]!.node!, {
+        op: "get",
+        ...bucketAndKey(key),
+        requestId: "",
+        options,
+      });
       if (result.kind === "failed" && result.code !== "key_not_found") return undefined;
       if (result.kind === "read" && result.siblings.length > 0) visible.push(key);
     }

@@ -21,6 +21,7 @@ import { type Page, type PageOrder, ScanChecker, scanOrder } from "../checkers/s
 import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
 import type { ExpiryScenario } from "../scenario.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { BUCKET, bucketAndKey, keyText, splitItem } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
@@ -219,7 +220,9 @@ export class Client {
     const observed = observe(this.#cluster, key);
     const renewal = observed.add({ id: "renewal", kind: "renewal", removes: [], effects: [], ttlMs });
     const response = await this.#call(random, `renew ${key}`, (node) =>
-      observed.attempt(renewal, { node, options: NO_OPTIONS, number: 1 }, () => node.renew(request)),
+      observed.attempt(renewal, { node, options: NO_OPTIONS, number: 1 }, () =>
+        execute(node, { op: "renew", ...request }),
+      ),
     );
     if (response.kind !== "response" || response.result.kind !== "renewed") return;
     marks.hit("value renewed");
@@ -237,14 +240,14 @@ export class Client {
   scan(random: SeededRandom): Promise<void> {
     const query = { bucket: BUCKET, prefix: new Uint8Array(0), projection: "records" } as const;
     return this.#readPages(random, scanOrder(this.#cluster), (node, page) =>
-      node.scanPage({ ...query, ...page }),
+      execute(node, { op: "scan", ...query, ...page }),
     );
   }
 
   #readRange(item: string, random: SeededRandom): Promise<void> {
     const { range, order } = this.#pickRange(item, random, random.fork("reverse").chance(0.5));
     return this.#readPages(random, order, async (node, page) => {
-      const result = await node.readRange({ ...range, ...page, projection: "records" });
+      const result = await execute(node, { op: "range", ...range, ...page, projection: "records" });
       return result.kind === "failed" ? result : toPage(range, result);
     });
   }
@@ -307,12 +310,12 @@ export class Client {
     const { range, order } = this.#pickRange(item, random, false);
     let contexts = new Map<string, ReceivedContext>();
     const operations = {
-      readRange: async (request: RangeRequest): Promise<RangeResult> => {
+      range: async (request: RangeRequest): Promise<RangeResult> => {
         const checker = new ScanChecker(this.#cluster, scenario.readQuorum, order);
         const guarantees = checker.captureGuarantees();
         // The checker needs the values.
         const response = await this.#call(random, "page", (node) =>
-          node.readRange({ ...request, projection: "records" }),
+          execute(node, { op: "range", ...request, projection: "records" }),
         );
         if (response.kind !== "response") return requestError("coordinator_lost", response.kind);
         const { result } = response;
@@ -393,8 +396,15 @@ export class Client {
     const invoke = (node: DynamoNode, attempt: number): Promise<WriteResult> =>
       observed.attempt(write, { node, options, number: attempt }, () =>
         kind === "delete"
-          ? node.delete({ ...common, attempt })
-          : node.put({ ...common, attempt, value: value.slice(), contentType: "text/plain", timeToLive }),
+          ? execute(node, { op: "delete", ...common, attempt })
+          : execute(node, {
+              op: "put",
+              ...common,
+              attempt,
+              value: value.slice(),
+              contentType: "text/plain",
+              timeToLive,
+            }),
       );
     await this.#attempt(operation, {
       random,

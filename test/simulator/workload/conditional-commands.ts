@@ -12,6 +12,7 @@ import type {
 } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { entityTag } from "../../../node/core/version/context.ts";
+import { execute } from "../world/execute.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import { type ScriptName, toScript } from "../world/simulated-interpreter.ts";
 
@@ -74,13 +75,13 @@ const decoder = new TextDecoder();
 export function put(condition: Condition, text: string, ttlMs: number): Command {
   const body = { value: utf8.encode(text), contentType: "application/json", timeToLive: toTtl(ttlMs) };
   return httpWrite(`put ${text}`, condition, { text, ttlMs }, async (node, request) =>
-    toWritten(await node.put({ ...request, ...body, context: undefined }), text),
+    toWritten(await execute(node, { op: "put", ...request, ...body, context: undefined }), text),
   );
 }
 
 export function remove(condition: Condition): Command {
   return httpWrite("delete", condition, { text: undefined }, async (node, request) =>
-    toWritten(await node.delete({ ...request, context: undefined }), undefined),
+    toWritten(await execute(node, { op: "delete", ...request, context: undefined }), undefined),
   );
 }
 
@@ -91,7 +92,12 @@ export function plainPut(text: string, context: Uint8Array, quorums: Partial<Req
     name: `plain put ${text}`,
     kind: "HTTP write",
     async send(node, envelope): Promise<Answer | RequestError> {
-      const result = await node.put({ ...envelope, ...body, options: { ...envelope.options, ...quorums } });
+      const result = await execute(node, {
+        op: "put",
+        ...envelope,
+        ...body,
+        options: { ...envelope.options, ...quorums },
+      });
       return result.kind === "failed" ? result : { kind: "answer", reply: "written", isChange: true };
     },
     specify: () => ({ reply: "written", write: { text, ttlMs: Infinity } }),
@@ -140,7 +146,7 @@ export function get(mode: "consistent" | { readonly pr: number | undefined }): C
     kind,
     async send(node, { bucket, key, requestId, options }) {
       const how = mode === "consistent" ? { isConsistent: true } : { options: { ...options, ...mode } };
-      const result = await node.get({ bucket, key, requestId, options, ...how });
+      const result = await execute(node, { op: "get", bucket, key, requestId, options, ...how });
       if (result.kind === "failed") return result;
       const tagged = toTagged(result);
       const expiresAtMs = result.siblings[0]?.lifetime.expiresAtMs;
@@ -286,7 +292,7 @@ export function script(
     name: `${model.name} by script`,
     kind: "Redis",
     async send(node, { bucket, key, requestId, options }) {
-      const result = await node.conditionalWrite({ bucket, key, requestId, options, operations });
+      const result = await execute(node, { op: "conditional", bucket, key, requestId, options, operations });
       if (result.kind === "failed") return result;
       const reply = decoder.decode(result.outcomes[0]!.reply);
       return { kind: "answer", reply, isChange: name !== "get" && reply !== "false" && reply !== "aborted" };
@@ -307,7 +313,8 @@ function redis(
     name,
     kind: "Redis",
     async send(node, { bucket, key, requestId, options }) {
-      const result = await node.conditionalWrite({
+      const result = await execute(node, {
+        op: "conditional",
         bucket,
         key,
         requestId,

@@ -11,6 +11,7 @@ import { recordLimits } from "../../../node/core/version/limits.ts";
 import type { DocumentRequest } from "../checkers/document-executions.ts";
 import { RENEWAL_FACTOR } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import { bucketAndKey, DOCUMENT_PREFIX } from "./bucket.ts";
@@ -180,7 +181,7 @@ export class DocumentClients implements Workload {
     const renewal = this.#observed.add({ id: "renewal", kind: "renewal", removes: [], effects: [], ttlMs });
     const response = await this.#call("renew", random, (node) =>
       this.#observed.attempt(renewal, { node, options: request.options, number: 1 }, () =>
-        node.renew(request),
+        execute(node, { op: "renew", ...request }),
       ),
     );
     if (response.kind === "response" && response.result.kind === "renewed")
@@ -247,7 +248,11 @@ export class DocumentClients implements Workload {
       const each = { ...message, attempt };
       const response = await this.#call(`${id}#${attempt}`, random.fork("attempt", attempt), (node) =>
         this.#observed.attempt<Result>(write, { node, options: each.options, number: attempt }, () =>
-          "operations" in each ? node.update(each) : each.tombstone ? node.delete(each) : node.put(each),
+          "operations" in each
+            ? execute(node, { op: "update", ...each })
+            : each.tombstone
+              ? execute(node, { op: "delete", ...each })
+              : execute(node, { op: "put", ...each }),
         ),
       );
       const result = response.kind === "response" ? response.result : undefined;

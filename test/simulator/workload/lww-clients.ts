@@ -2,6 +2,7 @@ import type { RequestOptions, WriteResult } from "../../../node/core/coordinator
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { type Context, type Read, valueEffects } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { bucketAndKey, LWW_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
@@ -126,7 +127,9 @@ export class LwwClients {
       if (attempt > 1) this.#cluster.registry.onRetry(id);
       const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) =>
         this.#observed.attempt(write, { node, options: this.#options, number: attempt }, () =>
-          kind === "delete" ? node.delete({ ...common, attempt }) : node.put({ ...common, ...body, attempt }),
+          kind === "delete"
+            ? execute(node, { op: "delete", ...common, attempt })
+            : execute(node, { op: "put", ...common, ...body, attempt }),
         ),
       );
       const result = response.kind === "response" ? response.result : undefined;

@@ -31,6 +31,7 @@ import { checkValues } from "../checkers/values.ts";
 import type { DataWorkload, Forgery } from "../checkers/verdicts.ts";
 import type { Cluster } from "../cluster.ts";
 import { hasFeature } from "../scenario.ts";
+import { execute } from "../world/execute.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { bucketAndKey } from "./bucket.ts";
 import { decodeValue } from "./written-value.ts";
@@ -96,7 +97,7 @@ export class ObservedKey {
   async get(node: DynamoNode, options: RequestOptions, onRead?: (read: Read) => void): Promise<ReadResult> {
     const startMs = this.#cluster.loop.nowMs;
     const countOwners = this.#watchOwners(this.#hostOf(node), options);
-    const result = await node.get({ ...bucketAndKey(this.key), requestId: "", options });
+    const result = await execute(node, { op: "get", ...bucketAndKey(this.key), requestId: "", options });
     if (result.kind === "failed") return result;
     // A node that admits to having asked too few owners is not excused by that.
     const owners = Math.max(result.ownersResponded, countOwners({ mayGiveUp: false }).read);
@@ -311,7 +312,7 @@ export async function readFromAllOwners(
     const [host, startMs] = [cluster.members[0]!, cluster.loop.nowMs];
     const r = cluster.preferenceList(key).owners.length;
     const options = { r, w: undefined, pr: r, pw: undefined, timeoutMs: FINAL_TIMEOUT_MS };
-    const result = await host.node!.get({ ...bucketAndKey(key), requestId: "", options });
+    const result = await execute(host.node!, { op: "get", ...bucketAndKey(key), requestId: "", options });
     if (result.kind === "read") return { siblings: result.siblings, span: spanOnAll(cluster, startMs) };
     reason = result.message;
     await cluster.sleep(3_000);

@@ -4,6 +4,7 @@ import type { DynamoNode } from "../../../node/core/node.ts";
 import type { VisibleSibling } from "../../../node/core/version/kind.ts";
 import { captureReadGuarantee, checkGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
+import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { bucketAndKey, splitItem } from "./bucket.ts";
@@ -136,13 +137,18 @@ class Watcher {
         limit: 10,
         options: OPTIONS,
       };
-      const page = await node.readRange({ ...range, projection: "records" });
+      const page = await execute(node, { op: "range", ...range, projection: "records" });
       return toSnapshot(
         undefined,
         page.kind === "failed" ? undefined : page.items.flatMap((item) => item.siblings),
       );
     }
-    const result = await node.get({ ...bucketAndKey(this.#key), requestId: "", options: OPTIONS });
+    const result = await execute(node, {
+      op: "get",
+      ...bucketAndKey(this.#key),
+      requestId: "",
+      options: OPTIONS,
+    });
     if (result.kind === "read") return toSnapshot(result, result.siblings);
     return toSnapshot(result, result.code === "key_not_found" ? [] : undefined);
   }

@@ -10,6 +10,7 @@ import type { RowCounts } from "../../../node/core/storage/rows.ts";
 import { GroupCommit } from "../../../node/core/storage/writer/group-commit.ts";
 import type { VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { EventLoop } from "./event-loop.ts";
+import { UNMONITORED } from "./execute.ts";
 import { Incarnation } from "./incarnation.ts";
 import { countHintsIn } from "./row-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
@@ -117,6 +118,7 @@ export class SimulatedHost {
     const rows = this.#rows();
     const store = new StoreClient({ writer, readers, clock, timers, observer, opened, rows });
     const node = this.#deps.createNode({
+      ...UNMONITORED,
       self: id,
       zone,
       description: { ...about, software: "0.1.0" },

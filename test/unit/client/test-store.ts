@@ -35,8 +35,8 @@ export class TestStore {
     this.node = new HttpHarness({}, { ring: this.#ring });
     Object.defineProperty(this.node, "nowMs", { get: Date.now });
     const { service } = this.node;
-    const { scanPage } = service;
-    service.scanPage = (request) => scanPage({ ...request, limit: Math.min(request.limit, MAX_PAGE_KEYS) });
+    const { scan } = service;
+    service.scan = (request) => scan({ ...request, limit: Math.min(request.limit, MAX_PAGE_KEYS) });
   }
 
   static async start({ members = 3 } = {}): Promise<TestStore> {

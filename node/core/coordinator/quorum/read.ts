@@ -94,7 +94,7 @@ function findHolders({ responses, merged }: ReadRoundResult): Holder[] {
 
 /**
  * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
- * earlier writers, which is known only for Redis databases: every client port sets it (node/server/service.ts).
+ * earlier writers, which is known only for Redis databases: every put there has it (requests/operations.ts).
  */
 export function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, name: BucketKey): boolean {
   if (ring.members.length <= n) return r + w > n;

@@ -158,7 +158,7 @@ function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Prom
 const MAX_CONCURRENT_DELETES = 16;
 
 interface ItemOperations {
-  readRange(request: RangeRequest): Promise<RangeResult>;
+  range(request: RangeRequest): Promise<RangeResult>;
   delete(request: DeleteRequest): Promise<WriteResult>;
 }
 
@@ -182,7 +182,7 @@ export async function deleteRange(
   const { bucket, key, requestId, reservation, trace } = request;
   const timeoutMs = request.options.timeoutMs ?? settings.requestTimeoutMs;
   const deadlineMs = clock.monotonicMs() + timeoutMs;
-  const page = await coordinator.readRange({ ...request, isReverse: false, projection: "metadata" });
+  const page = await coordinator.range({ ...request, isReverse: false, projection: "metadata" });
   if (page.kind === "failed") return page;
   const { items, next } = page;
   const sendsContext = kindOf(request) === "values";

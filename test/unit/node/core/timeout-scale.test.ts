@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import type { WriteResult } from "../../../../node/core/coordinator/types.ts";
 import { scaledDefaults } from "../../../../node/core/settings.ts";
+import { execute } from "../../../simulator/world/execute.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "./cluster-harness.ts";
 import { makeMembers, makeRing } from "./reconfig/ring-fixtures.ts";
 
@@ -14,7 +15,8 @@ function start(timeoutScale: number): Promise<ClusterHarness> {
 /** Writes enough keys that `node` coordinates some and forwards others. Each needs all of its owners. */
 function putToAllOwners(node: TestNode, prefix: string): Promise<WriteResult[]> {
   const puts = Array.from({ length: 20 }, (_, i) =>
-    node.core.put({
+    execute(node.core, {
+      op: "put",
       bucket: utf8.encode("bucket"),
       key: utf8.encode(`${prefix}-${i}`),
       requestId: `${prefix}-${i}`,

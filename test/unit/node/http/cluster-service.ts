@@ -1,3 +1,5 @@
+import { nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
+import type { Coordinator } from "../../../../node/core/coordinator/coordinator.ts";
 import type {
   BucketKey,
   DeleteRequest,
@@ -6,16 +8,18 @@ import type {
   PutRequest,
   RequestError,
 } from "../../../../node/core/coordinator/types.ts";
-import type { DynamoNode } from "../../../../node/core/node.ts";
+import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
+import { Admission } from "../../../../node/core/requests/admission.ts";
+import { Executor } from "../../../../node/core/requests/executor.ts";
+import type { Op, Request as AnyRequest, Result } from "../../../../node/core/requests/operations.ts";
 import type { Ring } from "../../../../node/core/ring/ring.ts";
+import { defaultSettings } from "../../../../node/core/settings.ts";
 import { LuaInterpreter } from "../../../../node/redis/scripts/interpreter.ts";
-import type { KeyValueService } from "../../../../node/server/service.ts";
+import { execute, UNMONITORED, userNamed } from "../../../simulator/world/execute.ts";
 import { ClusterHarness } from "../core/cluster-harness.ts";
 import { makeMembers, makeRing } from "../core/reconfig/ring-fixtures.ts";
 
-type Method = keyof KeyValueService | "conditionalWrite";
-type Request<M extends Method> = Parameters<DynamoNode[M]>[0];
-type Result<M extends Method> = Awaited<ReturnType<DynamoNode[M]>>;
+type Request<M extends Op> = Parameters<Coordinator[M]>[0];
 
 /** All clusters share it, because it keeps nothing between scripts. */
 const interpreter = new LuaInterpreter({
@@ -32,22 +36,24 @@ const interpreter = new LuaInterpreter({
  * It records requests, and can hold them back or fail them. The cluster starts with the first request, and its
  * timers advance only while there is one.
  */
-export class ClusterService implements KeyValueService {
+export class ClusterService implements Pick<Coordinator, Op> {
   /** The requests so far, in order. */
   readonly puts: PutRequest[] = [];
   readonly gets: GetRequest[] = [];
   readonly pages: PageRequest[] = [];
   readonly deletes: DeleteRequest[] = [];
+  readonly conditionals: Request<"conditional">[] = [];
   /** If set, requests wait for this promise. */
   gate: Promise<void> | undefined;
   /** If set, requests fail with this error, or with the one that this function returns for them. */
   failure:
-    RequestError | ((method: Method, request: { key?: Uint8Array }) => RequestError | undefined) | undefined;
+    RequestError | ((method: Op, request: { key?: Uint8Array }) => RequestError | undefined) | undefined;
   onWritten: (name: BucketKey) => void = () => undefined;
   readonly #nowMs: () => number;
   readonly #ring: Ring;
   #cluster: Promise<ClusterHarness> | undefined;
   #pending = 0;
+  #sent = 0;
   #isAdvancing = false;
 
   /** `nowMs` is the cluster time, which dates values and decides when they expire. */
@@ -59,12 +65,32 @@ export class ClusterService implements KeyValueService {
   put = (request: PutRequest) => this.#call("put", request, this.puts);
   get = (request: GetRequest) => this.#call("get", request, this.gets);
   delete = (request: DeleteRequest) => this.#call("delete", request, this.deletes);
-  scanPage = (request: PageRequest) => this.#call("scanPage", request, this.pages);
+  scan = (request: PageRequest) => this.#call("scan", request, this.pages);
   update = (request: Request<"update">) => this.#call("update", request);
   renew = (request: Request<"renew">) => this.#call("renew", request);
-  readRange = (request: Request<"readRange">) => this.#call("readRange", request);
+  range = (request: Request<"range">) => this.#call("range", request);
   deleteRange = (request: Request<"deleteRange">) => this.#call("deleteRange", request);
-  conditionalWrite = (request: Request<"conditionalWrite">) => this.#call("conditionalWrite", request);
+  conditional = (request: Request<"conditional">) => this.#call("conditional", request, this.conditionals);
+
+  /** An executor in real time, with this as its coordinator. */
+  createExecutor(maxInflightBytes: number, maxRequests = 256): { executor: Executor; admission: Admission } {
+    const admission = new Admission({
+      ...UNMONITORED,
+      clock: wallClock,
+      timers: nodeTimers,
+      settings: { ...defaultSettings, maxRequests },
+      budget: new MemoryBudget(maxInflightBytes),
+    });
+    const executor = new Executor({
+      admission,
+      coordinator: this,
+      throttle: { recordRequest: () => {} },
+      isStale: () => false,
+      checkQuota: () => undefined,
+      ownerQuorums: () => ({ pw: Math.min(2, this.#ring.members.length) }),
+    });
+    return { executor, admission };
+  }
 
   /** Starts the cluster if necessary. Its time may be advanced only between requests. */
   cluster(): Promise<ClusterHarness> {
@@ -88,7 +114,7 @@ export class ClusterService implements KeyValueService {
     return cluster;
   }
 
-  async #call<M extends Method>(method: M, request: Request<M>, log: Request<M>[] = []): Promise<Result<M>> {
+  async #call<M extends Op>(method: M, request: Request<M>, log: Request<M>[] = []): Promise<Result<M>> {
     log.push(request);
     await this.gate;
     const failure =
@@ -98,7 +124,9 @@ export class ClusterService implements KeyValueService {
     const { core } = cluster.nodes[0]!;
     this.#pending += 1;
     try {
-      const result = Reflect.apply(core[method], core, [request]) as Promise<Result<M>>;
+      // The executor under test has admitted it, so it shares no queue with the others here.
+      const caller = { principal: userNamed(String(this.#sent++)), reservation: request.reservation };
+      const result = execute(core, { ...request, op: method } as AnyRequest, caller) as Promise<Result<M>>;
       void this.#advance(cluster);
       await result;
       if (method === "put" || method === "update" || method === "delete")

@@ -3,12 +3,12 @@ import type { RoutingTable } from "../../../../common/api/http.ts";
 import { nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { Watches } from "../../../../node/core/coordinator/watches.ts";
-import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
+import type { Admission } from "../../../../node/core/requests/admission.ts";
+import type { Executor } from "../../../../node/core/requests/executor.ts";
 import { computeRoutes } from "../../../../node/core/ring/preference-list.ts";
 import { positionOf, type Ring } from "../../../../node/core/ring/ring.ts";
 import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
 import { ClientServer } from "../../../../node/http/server.ts";
-import { Admission } from "../../../../node/server/admission.ts";
 import type { AuditSubject } from "../../../../node/server/audit-log.ts";
 import { Authenticator } from "../../../../node/server/authenticator.ts";
 import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
@@ -68,6 +68,7 @@ export class HttpHarness {
    * complete.
    */
   readonly limits: { -readonly [Name in keyof HttpLimits]: HttpLimits[Name] };
+  readonly executor: Executor;
   readonly admission: Admission;
   readonly server: ClientServer;
   readonly authenticator: Authenticator;
@@ -102,12 +103,9 @@ export class HttpHarness {
       audit: { authenticationFailed: (entry) => void this.failedAuthentications.push(entry) },
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
-    this.admission = new Admission({
-      maxRunning: maxRequests,
-      budget: new MemoryBudget(maxInflightBytes),
-      monitor: { finished: () => {}, tryOmitFailure: () => true },
-      timeoutScale: 1,
-    });
+    const { executor, admission } = this.service.createExecutor(maxInflightBytes, maxRequests);
+    this.executor = executor;
+    this.admission = admission;
     this.service.onWritten = ({ bucket, key }) =>
       this.watches.subscribers.written({
         bucket,
@@ -116,8 +114,8 @@ export class HttpHarness {
       });
     this.server = new ClientServer({
       kv: {
-        service: this.service,
-        admission: this.admission,
+        executor,
+        admission,
         maxValueBytes,
         requestTimeoutMs: 2_000,
         maxRequestTimeoutMs: 60_000,

@@ -271,6 +271,7 @@ describe("client port", () => {
       wrong_type: 409,
       out_of_range: 409,
       quota_exceeded: 403,
+      forbidden: 403,
       key_not_found: 404,
       record_too_large: 413,
       no_ring: 503,

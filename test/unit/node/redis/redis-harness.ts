@@ -11,8 +11,6 @@ export class RedisHarness {
   readonly http: HttpHarness;
   readonly server: RedisServer;
   readonly observed: string[] = [];
-  /** The operations of each conditional write, such as "put expire". */
-  readonly conditionalWrites: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
   isIsolated = false;
@@ -31,11 +29,7 @@ export class RedisHarness {
     const nowMs = (): number => this.http.nowMs;
     this.server = new RedisServer({
       node: {
-        service: this.http.service,
-        conditionalWrite: (request) => {
-          this.conditionalWrites.push(request.operations.map(({ kind }) => kind).join(" "));
-          return this.http.service.conditionalWrite(request);
-        },
+        executor: this.http.executor,
         scripts:
           options.hasScripts === false
             ? undefined
@@ -65,6 +59,13 @@ export class RedisHarness {
       },
       maxConnections: options.maxConnections ?? 100,
     });
+  }
+
+  /** The operations of each conditional write, such as "put expire". */
+  get conditionalWrites(): string[] {
+    return this.http.service.conditionals.map(({ operations }) =>
+      operations.map(({ kind }) => kind).join(" "),
+    );
   }
 
   get port(): number {

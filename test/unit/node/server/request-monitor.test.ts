@@ -1,12 +1,10 @@
 import { expect } from "chai";
 import type { LogLine } from "../../../../common/log.ts";
 import type { NodeId } from "../../../../node/core/node-id.ts";
+import type { Caller, Op, Request, Result } from "../../../../node/core/requests/operations.ts";
 import { toStoredName } from "../../../../node/core/version/item-name.ts";
-import {
-  type ClientRequest,
-  RequestMonitor,
-  type RequestResult,
-} from "../../../../node/server/request-monitor.ts";
+import { RequestMonitor } from "../../../../node/server/request-monitor.ts";
+import { userNamed } from "../../../simulator/world/execute.ts";
 import { FakeClock } from "../../fake-clock.ts";
 
 describe("request monitor", () => {
@@ -35,19 +33,14 @@ describe("request monitor", () => {
     });
 
   function finish(
-    fields: Partial<ClientRequest>,
-    result: RequestResult = { kind: "read" },
+    fields: Partial<Caller & { operation: Op; user: string; name: object | undefined }>,
+    result: object = { kind: "read", siblings: [] },
     durationMs = 1,
   ): void {
-    const request = {
-      operation: "get",
-      user: "a",
-      name: name("k"),
-      bytes: 0,
-      timeoutMs: 1_000,
-      ...fields,
-    } as const;
-    monitor.finished(request, { result, trace: undefined, queuedMs: 0, durationMs });
+    const { operation: op = "get", user = "a" } = fields;
+    const request = { op, ...("name" in fields ? fields.name : name("k")) } as unknown as Request;
+    const outcome = { result: result as Result, trace: undefined, queuedMs: 0, durationMs };
+    monitor.finished(request, { principal: userNamed(user), bytes: 0, ...fields }, outcome);
   }
 
   it("logs slow requests and the cluster's failures, but not scans or a client's errors", () => {

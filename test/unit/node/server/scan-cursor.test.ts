@@ -48,7 +48,7 @@ describe("roundCursor", () => {
   it("does not leak the position of another bucket's key", async () => {
     const foreign = positionOf("other", "ada@example.com");
     const harness = new RedisHarness();
-    harness.http.service.scanPage = ({ after }) =>
+    harness.http.service.scan = ({ after }) =>
       Promise.resolve(makePage([], after === undefined ? foreign : Buffer.alloc(16, 0xff)));
     await harness.start();
     try {

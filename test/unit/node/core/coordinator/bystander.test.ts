@@ -1,6 +1,8 @@
+import { mock } from "node:test";
 import { expect } from "chai";
 import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { execute, userNamed } from "../../../../simulator/world/execute.ts";
 import { set } from "../version/document-writes.ts";
 import { noOptions } from "./coordinator-harness.ts";
 import { connect, type KeyClient, NONE } from "./key-client.ts";
@@ -19,12 +21,13 @@ const SMALL_WRITES: readonly (readonly [name: string, bucket: string, send: Send
   [
     "renewals",
     "values",
-    (client, key) => client.owners[0].core.renew({ ...client.request(), key, ttlMs: 90_000 }),
+    (client, key) => execute(client.owners[0].core, { op: "renew", ...client.request(), key, ttlMs: 90_000 }),
   ],
   [
     "updates",
     "carts.doc",
-    (client, key) => client.owners[0].core.update({ ...client.request(), key, operations: [set(["b"], 1)] }),
+    (client, key) =>
+      execute(client.owners[0].core, { op: "update", ...client.request(), key, operations: [set(["b"], 1)] }),
   ],
   [
     "conditional puts",
@@ -61,7 +64,9 @@ describe("a request beside a burst", () => {
     await client.write({ text: "small" });
     const finished: Uint8Array[] = [];
     const get = async (key: Uint8Array): Promise<void> => {
-      expect(await client.owners[0].core.get({ ...client.request(), key })).to.include({ kind: "read" });
+      expect(await execute(client.owners[0].core, { op: "get", ...client.request(), key })).to.include({
+        kind: "read",
+      });
       finished.push(key);
     };
     await client.cluster.run(Promise.all([...Array<Uint8Array>(20).fill(large), small].map(get)));
@@ -86,7 +91,12 @@ describe("a request beside a burst", () => {
     for (let i = 0; i < 16; i++)
       await client.write({ ...toStoredName({ ...client.name, sort: encodeUtf8(`${i}`) }), text: "v" });
     owners[0].stallWriter();
-    for (let i = 0; i < 32; i++) void owners[0].core.deleteRange({ ...client.request(), limit: 16 });
+    for (let i = 0; i < 32; i++)
+      void execute(
+        owners[0].core,
+        { op: "deleteRange", ...client.request(), limit: 16 },
+        { principal: userNamed(`${i % 2}`) },
+      );
     await cluster.advance(100);
     expect(owners[0].store.pending).to.be.within(32, 48);
   });
@@ -96,9 +106,12 @@ describe("a write of a large record", () => {
   it("reports its size to the node that has forwarded it", async () => {
     const client = await connect("values", 5);
     await client.write({ text: "x".repeat(200_000) });
-    const trace = { coordinator: undefined, unanswered: [], recordBytes: 0 };
-    await client.write({ text: "1", context: NONE, trace }, client.fallbacks[0]);
-    expect(trace.recordBytes).to.be.above(200_000);
+    const via = client.fallbacks[0]!;
+    const acquire = mock.method(via.core.admission, "acquire");
+    await client.write({ text: "1", context: NONE }, via);
+    expect(await acquire.mock.calls[0]!.result)
+      .to.have.nested.property("trace.recordBytes")
+      .above(200_000);
   });
 
   it("does not wait for one that needs a stalled peer", async () => {

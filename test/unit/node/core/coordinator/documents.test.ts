@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import type { RequestedTimeToLive } from "../../../../../node/core/coordinator/types.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import { noOptions } from "./coordinator-harness.ts";
 import { connect, type KeyClient } from "./key-client.ts";
 
@@ -39,7 +40,7 @@ describe("a document", () => {
       await client.write(first);
       await client.write({ text: '{"tea":0}' });
       const updates = Array.from({ length: 200 }, () =>
-        client.owners[1].core.update({ ...client.request(), operations: [add("tea")] }),
+        execute(client.owners[1].core, { op: "update", ...client.request(), operations: [add("tea")] }),
       );
       await client.cluster.run(Promise.all(updates));
       expect(await client.write({ ...first, attempt: 2 })).to.equal("outcome_unknown");

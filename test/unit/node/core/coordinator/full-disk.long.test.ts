@@ -3,6 +3,7 @@ import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import type { ClientKeyOperation } from "../../../../../node/core/coordinator/conditional/key-operations.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import type { TestNode } from "../cluster-harness.ts";
 import { remove, set } from "../version/document-writes.ts";
 import { connect, type KeyClient, NONE } from "./key-client.ts";
@@ -22,7 +23,7 @@ async function apply(
   via = client.owners[0],
 ): Promise<string> {
   const result = await client.cluster.run(
-    via.core.conditionalWrite({ ...client.request(), operations: [operation] }),
+    execute(via.core, { op: "conditional", ...client.request(), operations: [operation] }),
   );
   return result.kind === "failed" ? result.code : "ok";
 }
@@ -89,7 +90,8 @@ describe("a cluster whose disks are all full", () => {
     for (const sort of ["a", "b"])
       await client.write({ ...toStoredName({ ...name, sort: encodeUtf8(sort) }), text: LARGE });
     owners.forEach(fill);
-    const deleteAll = () => cluster.run(owners[0].core.deleteRange({ ...client.request(), limit: 10 }));
+    const deleteAll = () =>
+      cluster.run(execute(owners[0].core, { op: "deleteRange", ...client.request(), limit: 10 }));
     expect(await deleteAll()).to.include({ deleted: 2 });
     expect(await deleteAll()).to.include({ deleted: 0 });
   });

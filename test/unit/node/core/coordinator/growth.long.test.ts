@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { recordLimits } from "../../../../../node/core/version/limits.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import { increment, set } from "../version/document-writes.ts";
 import { connect } from "./key-client.ts";
 
@@ -45,7 +46,9 @@ describe("a busy document", () => {
     const [total, operations] = [3 * recordLimits.canceled, [increment(["n"])]];
     for (let i = 0; i < total; i++) {
       const request = { ...client.request(), operations };
-      await cluster.run(Promise.all(owners.slice(1).map(({ core }) => core.update(request))));
+      await cluster.run(
+        Promise.all(owners.slice(1).map(({ core }) => execute(core, { op: "update", ...request }))),
+      );
       await cluster.settle();
     }
     const countCanceled = (): number =>

@@ -12,6 +12,7 @@ import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, type ClusterOptions, startCluster, type TestNode } from "../cluster-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
@@ -69,8 +70,13 @@ export class KeyClient {
   /** Sends a write without letting time pass. */
   send({ text, ...fields }: Write, via = this.owners[0]): Promise<WriteResult> {
     const request = { ...this.request(), context: undefined, ...fields };
-    if (text === undefined) return via.core.delete(request);
-    return via.core.put({ value: encodeUtf8(text), contentType: "application/json", ...request });
+    if (text === undefined) return execute(via.core, { op: "delete", ...request });
+    return execute(via.core, {
+      op: "put",
+      value: encodeUtf8(text),
+      contentType: "application/json",
+      ...request,
+    });
   }
 
   /** Returns "ok" or the error code, once all replicas have the write. So do `update` and `renew`. */
@@ -83,16 +89,18 @@ export class KeyClient {
     fields: Partial<UpdateRequest> = {},
     via = this.owners[0],
   ): Promise<string> {
-    return this.#finish(via.core.update({ ...this.request(), operations: [operation], ...fields }));
+    return this.#finish(
+      execute(via.core, { op: "update", ...this.request(), operations: [operation], ...fields }),
+    );
   }
 
   renew(ttlMs: number): Promise<string> {
-    return this.#finish(this.owners[0].core.renew({ ...this.request(), ttlMs }));
+    return this.#finish(execute(this.owners[0].core, { op: "renew", ...this.request(), ttlMs }));
   }
 
   async get(options: Partial<RequestOptions> = {}, via = this.owners[0]) {
     const result = await this.cluster.run(
-      via.core.get({ ...this.request(), options: { ...noOptions, ...options } }),
+      execute(via.core, { op: "get", ...this.request(), options: { ...noOptions, ...options } }),
     );
     if (result.kind === "failed") throw new Error(result.message);
     return { ...result, values: textsOf(result) };

@@ -5,6 +5,7 @@ import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import { redisBucket } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
+import { execute, userNamed } from "../../../../simulator/world/execute.ts";
 import { connect, type KeyClient, textsOf } from "./key-client.ts";
 
 /** The work and the memory for records at the limits. `make bench-limits` measures the time. */
@@ -24,7 +25,9 @@ function hset(name: string, value: string): ClientKeyOperation {
 }
 
 function apply(client: KeyClient, ...operations: ClientKeyOperation[]) {
-  return client.owners[0].core.conditionalWrite({ ...client.request(), operations });
+  const request = { op: "conditional", ...client.request(), operations } as const;
+  // Each has its own user, because one user's slots for a key do not fill a round.
+  return execute(client.owners[0].core, request, { principal: userNamed(request.requestId) });
 }
 
 describe("a large record", () => {
@@ -68,7 +71,7 @@ describe("a large record", () => {
     const client = await connect(redisBucket(0));
     const { core } = client.owners[0];
     const long = "x".repeat(200);
-    const get = () => core.get({ ...client.request(), isConsistent: true });
+    const get = () => execute(core, { op: "get", ...client.request(), isConsistent: true });
     const readAll: ClientKeyOperation = { kind: "readElements", type: "hash", names: undefined };
     const [, first, read, , second, , , third] = await client.cluster.run(
       Promise.all([
@@ -94,11 +97,11 @@ describe("a large record", () => {
     await client.write({ text: objectOf(1, "x".repeat(100_000)) });
     const budget = new MemoryBudget(1_000_000);
     const updates = Array.from({ length: 64 }, () =>
-      client.owners[0].core.update({
-        ...client.request(),
-        operations: [{ op: "increment", path: ["n"], by: 1n }],
-        reservation: budget.createReservation(),
-      }),
+      execute(
+        client.owners[0].core,
+        { op: "update", ...client.request(), operations: [{ op: "increment", path: ["n"], by: 1n }] },
+        { reservation: budget.createReservation() },
+      ),
     );
     const results = await client.cluster.run(Promise.all(updates));
     const applied = results.filter(({ kind }) => kind === "read").length;
@@ -111,11 +114,11 @@ describe("a large record", () => {
     await client.write({ text: "x".repeat(100_000) });
     const budget = new MemoryBudget(1_000_000);
     const gets = Array.from({ length: 64 }, () =>
-      client.owners[0].core.get({
-        ...client.request(),
-        isConsistent: true,
-        reservation: budget.createReservation(),
-      }),
+      execute(
+        client.owners[0].core,
+        { op: "get", ...client.request(), isConsistent: true },
+        { reservation: budget.createReservation() },
+      ),
     );
     const results = await client.cluster.run(Promise.all(gets));
     expect(results.filter(({ kind }) => kind === "read").length).to.be.within(1, 10);

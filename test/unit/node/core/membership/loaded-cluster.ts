@@ -1,5 +1,6 @@
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { EndpointName } from "../../../../../node/core/rpc/endpoint.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { noOptions } from "../coordinator/coordinator-harness.ts";
 import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
@@ -47,8 +48,8 @@ export class LoadedCluster {
       attempt: 1,
     };
     const turn = Math.floor(n / receivers.length) % 3;
-    if (turn === 0) return core.get(request);
-    return core.put(turn === 1 ? put : { ...put, precondition: { kind: "absent" } });
+    if (turn === 0) return execute(core, { op: "get", ...request });
+    return execute(core, { op: "put", ...(turn === 1 ? put : { ...put, precondition: { kind: "absent" } }) });
   }
 
   /** The nodes that any node tries last. */

@@ -10,6 +10,7 @@ import type { Step } from "../../../../../node/core/reconfig/transitions.ts";
 import { createFirstRing, ringDigest } from "../../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import type { Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import type { Message } from "../cluster-harness.ts";
 import { keyNamed } from "../storage/sample-writes.ts";
 import { makeBeginStep, applyChange, mustApplyStep } from "./step-fixtures.ts";
@@ -324,7 +325,8 @@ describe("RingManager", () => {
     it("and then completes the read", async () => {
       const { cluster, node } = await oneEpochBehind();
       await node.put("cart", "v");
-      const read = node.core.get({
+      const read = execute(node.core, {
+        op: "get",
         ...keyNamed("cart"),
         requestId: "read",
         options: { r: 2, w: 2, pr: 0, pw: 0, timeoutMs: 1_000 },

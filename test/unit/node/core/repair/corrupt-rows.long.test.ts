@@ -5,6 +5,7 @@ import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
 import { isPartial } from "../../../../../node/core/storage/rows.ts";
 import { entityTag } from "../../../../../node/core/version/context.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { noOptions } from "../coordinator/coordinator-harness.ts";
@@ -80,24 +81,28 @@ class Key {
   async put(text: string, fields: Partial<PutRequest> = {}): Promise<string> {
     const content = { value: encodeUtf8(text), contentType: "", context: EMPTY };
     const result = await this.cluster.run(
-      this.damaged.core.put({ ...this.#request(), ...content, ...fields }),
+      execute(this.damaged.core, { op: "put", ...this.#request(), ...content, ...fields }),
     );
     return result.kind === "failed" ? result.code : result.kind;
   }
 
   async delete(): Promise<void> {
-    await this.cluster.run(this.damaged.core.delete({ ...this.#request(), context: undefined }));
+    await this.cluster.run(
+      execute(this.damaged.core, { op: "delete", ...this.#request(), context: undefined }),
+    );
   }
 
   async read() {
-    const result = await this.cluster.run(this.damaged.core.get(this.#request()));
+    const result = await this.cluster.run(execute(this.damaged.core, { op: "get", ...this.#request() }));
     if (result.kind === "failed") throw new Error(result.message);
     return result;
   }
 
   /** Returns the values or the error code, and then leaves time for repairs. */
   async get(options: RequestOptions = STRICT): Promise<string> {
-    const result = await this.cluster.run(this.damaged.core.get(this.#request(options)));
+    const result = await this.cluster.run(
+      execute(this.damaged.core, { op: "get", ...this.#request(options) }),
+    );
     await this.cluster.advance(1_000);
     if (result.kind === "failed") return result.code;
     const values = result.siblings.map(({ value }) => decodeUtf8(value));
@@ -114,7 +119,7 @@ class Key {
       options: noOptions,
     } as const;
     for (let after: Uint8Array | undefined, count = 0; ;) {
-      const page = await this.cluster.run(this.damaged.core.scanPage({ ...request, after }));
+      const page = await this.cluster.run(execute(this.damaged.core, { op: "scan", ...request, after }));
       if (page.kind === "failed") return page.code;
       count += page.records.length;
       if (page.next === undefined) return count;
@@ -185,7 +190,8 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
     await key.loseWrite("new");
     await key.get();
     const range = await key.cluster.run(
-      key.damaged.core.readRange({
+      execute(key.damaged.core, {
+        op: "range",
         ...CART,
         limit: 10,
         isReverse: false,

@@ -13,11 +13,9 @@ import { ADMIN_PREFIX, ROUTES } from "../../../../../common/api/routes.ts";
 import type { LogLine } from "../../../../../common/log.ts";
 import { Access } from "../../../../../node/core/auth/acl.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
-import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
-import { Admission } from "../../../../../node/server/admission.ts";
 import { AuditLog, MAX_ENTRIES_PER_SOURCE } from "../../../../../node/server/audit-log.ts";
 import { Authenticator } from "../../../../../node/server/authenticator.ts";
 import { PASSWORD, rulesFor, sha256, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
@@ -40,12 +38,7 @@ describe("admin port", () => {
   let access: Access;
   const audited: LogLine[] = [];
   const audit = new AuditLog((line) => audited.push(line));
-  const admission = new Admission({
-    maxRunning: 256,
-    budget: new MemoryBudget(1_000_000),
-    monitor: { finished: () => {}, tryOmitFailure: () => true },
-    timeoutScale: 1,
-  });
+  const { executor, admission } = service.createExecutor(1_000_000);
   const limits = { ...adminHttpLimits, ...GENEROUS_LIMITS };
   const server = new AdminServer({
     timeoutScale: 1,
@@ -71,7 +64,7 @@ describe("admin port", () => {
     }),
     audit,
     kv: {
-      service,
+      executor,
       admission,
       maxValueBytes: 1024,
       requestTimeoutMs: 2_000,

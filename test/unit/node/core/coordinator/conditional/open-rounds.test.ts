@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { execute } from "../../../../../simulator/world/execute.ts";
 import type { Message, TestNode } from "../../cluster-harness.ts";
 import { connect } from "../key-client.ts";
 
@@ -8,7 +9,9 @@ describe("a consistent get that finds a value expired", () => {
     const { cluster } = client;
     const [first, second, third] = client.owners;
     const countValues = async (via: TestNode): Promise<number | string> => {
-      const result = await cluster.run(via.core.get({ ...client.request(), isConsistent: true }));
+      const result = await cluster.run(
+        execute(via.core, { op: "get", ...client.request(), isConsistent: true }),
+      );
       return result.kind === "failed" ? result.code : result.siblings.length;
     };
     await cluster.advance(20_000);
@@ -27,10 +30,15 @@ describe("a consistent get that finds a value expired", () => {
       const isLost = endpoint === "conditional.accept" || endpoint === "forward";
       return from === first && (isLost || (to === second && endpoint === "conditional.prepare"));
     });
-    const renewal = second.core.renew({ ...client.request(), ttlMs: 3_600_000 });
+    const renewal = execute(second.core, { op: "renew", ...client.request(), ttlMs: 3_600_000 });
     await cluster.advance(30);
     const request = client.request();
-    void first.core.get({ ...request, options: { ...request.options, timeoutMs: 100 }, isConsistent: true });
+    void execute(first.core, {
+      op: "get",
+      ...request,
+      options: { ...request.options, timeoutMs: 100 },
+      isConsistent: true,
+    });
     const isProposed = () => client.stored().some(({ consensus }) => consensus?.proposal !== undefined);
     expect(await cluster.until(isProposed, 100)).to.equal(true);
     await cluster.partition(first);

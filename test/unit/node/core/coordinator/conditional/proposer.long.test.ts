@@ -10,6 +10,7 @@ import { entityTag } from "../../../../../../node/core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../../node/core/version/document.ts";
 import type { KeyRecord } from "../../../../../../node/core/version/record.ts";
 import { MAX_STAMP_AGE_MS } from "../../../../../../node/core/version/request-log.ts";
+import { execute } from "../../../../../simulator/world/execute.ts";
 import { toRowKey } from "../../../../../simulator/world/simulated-disk.ts";
 import { toScript } from "../../../../../simulator/world/simulated-interpreter.ts";
 import { type ClusterHarness, type Message, startCluster, type TestNode } from "../../cluster-harness.ts";
@@ -51,7 +52,7 @@ class Client {
 
   startPut(text: string, fields: Partial<PutRequest>, via = this.other) {
     const content = { value: encodeUtf8(text), contentType: "text/plain", context: EMPTY };
-    return via.core.put({ ...this.request(), ...content, ...fields });
+    return execute(via.core, { op: "put", ...this.request(), ...content, ...fields });
   }
 
   async put(text: string, fields: Partial<PutRequest>, via = this.other): Promise<string> {
@@ -61,17 +62,19 @@ class Client {
 
   async delete(precondition: Precondition): Promise<void> {
     const request = { ...this.request(), context: undefined, precondition };
-    expect(await this.cluster.run(this.other.core.delete(request))).to.include({ kind: "written" });
+    expect(await this.cluster.run(execute(this.other.core, { op: "delete", ...request }))).to.include({
+      kind: "written",
+    });
   }
 
   async get(isConsistent: boolean, via = this.other) {
-    const result = await this.cluster.run(via.core.get({ ...this.request(), isConsistent }));
+    const result = await this.cluster.run(execute(via.core, { op: "get", ...this.request(), isConsistent }));
     if (result.kind === "failed") throw new Error(result.message);
     return { ...result, text: result.siblings.map(({ value }) => decodeUtf8(value)).join(" | ") };
   }
 
   async apply(operation: ClientKeyOperation, via = this.other) {
-    const result = await via.core.conditionalWrite({ ...this.request(), operations: [operation] });
+    const result = await execute(via.core, { op: "conditional", ...this.request(), operations: [operation] });
     if (result.kind === "failed") throw new Error(result.message);
     return result.outcomes[0]!;
   }
@@ -623,7 +626,9 @@ describe("scripts", () => {
     const { cluster, owners, other } = client;
     cluster.drop(({ from, to }) => from === owners[0] && to === other);
     const operations = Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? INCR : add()));
-    const result = await cluster.run(other.core.conditionalWrite({ ...client.request(), operations }));
+    const result = await cluster.run(
+      execute(other.core, { op: "conditional", ...client.request(), operations }),
+    );
     expect(result.kind === "applied" && decodeUtf8(result.outcomes[199]!.reply!)).to.equal("200");
     expect((await client.get(true, owners[1])).text).to.equal("200");
   });
@@ -634,7 +639,9 @@ describe("scripts", () => {
     const text = "x".repeat(4_000);
     cluster.drop(({ from, to }) => from === owners[0] && to === other);
     const operations = [toScript("acquire", [text, Infinity]), toScript("get", [])];
-    const result = await cluster.run(other.core.conditionalWrite({ ...client.request(), operations }));
+    const result = await cluster.run(
+      execute(other.core, { op: "conditional", ...client.request(), operations }),
+    );
     expect(result.kind === "applied" && result.outcomes.map(({ reply }) => decodeUtf8(reply!))).to.deep.equal(
       ["true", text],
     );
@@ -644,7 +651,8 @@ describe("scripts", () => {
     const client = await connect(REDIS);
     const operations = Array.from({ length: 1_000 }, () => add());
     const requests = Array.from({ length: 20 }, () => ({ ...client.request(), operations }));
-    const send = (i: number) => client.cluster.run(client.other.core.conditionalWrite(requests[i]!));
+    const send = (i: number) =>
+      client.cluster.run(execute(client.other.core, { op: "conditional", ...requests[i]! }));
     for (const i of requests.keys()) await send(i);
     expect(client.recordOn(client.owners[0])!.consensus!.log.length).to.be.below(66 * 1024);
     expect(await send(0)).to.include({ code: "outcome_unknown", maybeApplied: true });
@@ -656,7 +664,8 @@ describe("scripts", () => {
     const client = await connect(REDIS);
     const send = (operations: ClientKeyOperation[]) =>
       client.cluster.run(
-        client.other.core.conditionalWrite({
+        execute(client.other.core, {
+          op: "conditional",
           ...client.request(),
           options: { ...noOptions, timeoutMs: 1_000 },
           operations,

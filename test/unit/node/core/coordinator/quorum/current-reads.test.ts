@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
 import type { RequestOptions } from "../../../../../../node/core/coordinator/types.ts";
+import { execute } from "../../../../../simulator/world/execute.ts";
 import { startCluster, type TestNode } from "../../cluster-harness.ts";
 import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { CART, noOptions } from "../coordinator-harness.ts";
@@ -30,11 +31,13 @@ async function readAfterWrite(nodes: number, options: RequestOptions): Promise<s
         return cluster.nodes[pair[0]!]!;
       };
 
-      const put = await cluster.run((await keepOnly(writers)).core.put({ ...request, ...content }));
+      const put = await cluster.run(
+        execute((await keepOnly(writers)).core, { op: "put", ...request, ...content }),
+      );
       if (put.kind === "failed") break;
       // Otherwise hinted handoff would repair the readers first.
       cluster.drop(({ endpoint }) => endpoint.includes("handoff") || endpoint === "replicate");
-      const get = await cluster.run((await keepOnly(readers)).core.get(request));
+      const get = await cluster.run(execute((await keepOnly(readers)).core, { op: "get", ...request }));
       outcomes.add(
         get.kind === "failed" ? get.code : decodeUtf8(get.siblings[0]?.value ?? encodeUtf8("stale")),
       );

@@ -56,7 +56,7 @@ describe("the cause in an error", () => {
     harness.unreachable.add(harness.node(1)).add(harness.node(2));
     const bounds = { from: undefined, to: undefined, prefix: undefined, after: undefined, isReverse: false };
     const request = { ...CART, ...bounds, limit: 1, projection: "records", options: noOptions } as const;
-    expect(await messageOf(harness.coordinator.readRange(request))).to.include("2 could not be reached");
+    expect(await messageOf(harness.coordinator.range(request))).to.include("2 could not be reached");
   });
 
   it("is this node's full queue rather than the last failover", async () => {

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { execute } from "../../../../../simulator/world/execute.ts";
 import type { TestNode } from "../../cluster-harness.ts";
 import { noOptions } from "../coordinator-harness.ts";
 import { connect, type KeyClient, textsOf, type Write } from "../key-client.ts";
@@ -48,7 +49,7 @@ class HotKey {
   async #readAndWrite(n: number): Promise<void> {
     const { cluster } = this.client;
     const readMs = this.mayBeStale ? -Infinity : cluster.nowMs;
-    const read = await this.#attempt((node) => node.core.get(this.client.request()));
+    const read = await this.#attempt((node) => execute(node.core, { op: "get", ...this.client.request() }));
     if (read?.kind !== "read") return;
     for (const value of textsOf(read))
       if ((this.#replacedAtMs.get(value) ?? Infinity) < readMs) this.resurrected.add(value);

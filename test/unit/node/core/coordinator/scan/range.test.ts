@@ -105,7 +105,7 @@ class RangeHarness extends CoordinatorHarness {
       projection: "records",
       options: noOptions,
     } as const;
-    const pending = this.coordinator.readRange({ ...defaults, ...request });
+    const pending = this.coordinator.range({ ...defaults, ...request });
     let isDone = false;
     void pending.then(() => (isDone = true));
     for (;;) {

@@ -74,7 +74,7 @@ class PageHarness extends CoordinatorHarness {
 
   async page(request: Partial<PageRequest> = {}): Promise<PageResult> {
     const defaults = { bucket: undefined, prefix: new Uint8Array(0), after: undefined, limit: 99 } as const;
-    const pending = this.coordinator.scanPage({
+    const pending = this.coordinator.scan({
       ...defaults,
       projection: "keys",
       options: noOptions,

@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
+import { execute } from "../../../../../simulator/world/execute.ts";
 import type { ClusterOptions, Message, TestNode } from "../../cluster-harness.ts";
 import { increment, remove, set, take } from "../document-writes.ts";
 import {
@@ -177,9 +178,13 @@ describe("a removal that races with other requests", () => {
           const logOut = async (): Promise<unknown> => {
             await session.sleep(user / 2);
             const collection = { bucket: encodeUtf8(bucket), key: encodeUtf8(String(user)) };
-            return session
-              .pick(cluster.nodes)
-              .core.deleteRange({ ...collection, requestId: "logout", options: DEFAULT_OPTIONS, limit: 100 });
+            return execute(session.pick(cluster.nodes).core, {
+              op: "deleteRange",
+              ...collection,
+              requestId: "logout",
+              options: DEFAULT_OPTIONS,
+              limit: 100,
+            });
           };
           await Promise.all([repeat(8, visit), repeat(8, visit), logOut()]);
           if ((await session.get()).values.length > 0) session.fail("the session has survived its logout");

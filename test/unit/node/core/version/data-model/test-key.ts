@@ -13,6 +13,7 @@ import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import type { DocumentOperation } from "../../../../../../node/core/version/document-update.ts";
 import { toStoredName } from "../../../../../../node/core/version/item-name.ts";
 import type { KeyRecord } from "../../../../../../node/core/version/record.ts";
+import { execute } from "../../../../../simulator/world/execute.ts";
 import { SeededRandom } from "../../../../../simulator/world/seeded-random.ts";
 import {
   type ClusterHarness,
@@ -114,7 +115,8 @@ export class TestKey {
 
   /** Throws if the read fails. */
   async get(node = this.pick(this.cluster.nodes), quorum: Partial<RequestOptions> = {}): Promise<Read> {
-    const read = await node.core.get({
+    const read = await execute(node.core, {
+      op: "get",
       ...this.name,
       requestId: "",
       options: { ...DEFAULT_OPTIONS, ...quorum },
@@ -150,11 +152,12 @@ export class TestKey {
     const write = { ...common, context, precondition };
     let result;
     if (update !== undefined)
-      result = await core.update({ ...common, operations: update, timeToLive, ifExists });
-    else if (renew) result = await core.renew({ ...common, ttlMs });
-    else if (put === undefined) result = await core.delete(write);
+      result = await execute(core, { op: "update", ...common, operations: update, timeToLive, ifExists });
+    else if (renew) result = await execute(core, { op: "renew", ...common, ttlMs });
+    else if (put === undefined) result = await execute(core, { op: "delete", ...write });
     else
-      result = await core.put({
+      result = await execute(core, {
+        op: "put",
         ...write,
         value: encodeUtf8(JSON.stringify(put)),
         contentType: "application/json",

@@ -1,11 +1,14 @@
-import { mock } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { expect } from "chai";
-import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
-import { toStoredName } from "../../../../node/core/version/item-name.ts";
-import { Admission, type OverloadedError, type Slot } from "../../../../node/server/admission.ts";
-import type { ClientRequest } from "../../../../node/server/request-monitor.ts";
-import { FakeClock } from "../../fake-clock.ts";
+import { nodeTimers } from "../../../../../node/adapters/runtime.ts";
+import { requestError } from "../../../../../node/core/coordinator/quorum/plan.ts";
+import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
+import { Admission, type Slot } from "../../../../../node/core/requests/admission.ts";
+import type { Op, RequestHead, Result } from "../../../../../node/core/requests/operations.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { UNMONITORED, userNamed } from "../../../../simulator/world/execute.ts";
+import { FakeClock } from "../../../fake-clock.ts";
 
 describe("admission control", () => {
   const clock = new FakeClock();
@@ -15,22 +18,21 @@ describe("admission control", () => {
   let busyMs: number;
   let lastKey = 0;
 
-  function start(maxRunning: number, budgetBytes = 64_000_000): void {
+  function start(maxRequests: number, budgetBytes = 64_000_000): void {
     budget = new MemoryBudget(budgetBytes);
     admission = new Admission({
-      maxRunning,
+      ...UNMONITORED,
       budget,
-      monitor: { finished: () => {}, tryOmitFailure: () => true },
-      timeoutScale: 1,
+      busyMs: () => busyMs,
+      clock: { monotonicMs: () => performance.now(), wallMs: Date.now },
+      timers: nodeTimers,
+      settings: { ...defaultSettings, maxRequests },
     });
   }
-
-  afterEach(() => mock.restoreAll());
 
   beforeEach(() => {
     clock.freeze();
     busyMs = 0;
-    mock.method(performance, "eventLoopUtilization", () => ({ active: busyMs }));
     start(16);
   });
 
@@ -40,18 +42,37 @@ describe("admission control", () => {
     slot?: Slot;
   }
 
-  type Options = Partial<ClientRequest> & { key?: string; maxWaitMs?: number };
+  type Options = Partial<{
+    operation: Op;
+    user: string;
+    key: string;
+    name: object;
+    bytes: number;
+    timeoutMs: number;
+    alwaysWaits: boolean;
+  }>;
 
   /** Each request has its own key, unless one is given. */
-  async function send(count: number, { key, maxWaitMs, ...fields }: Options = {}): Promise<Request[]> {
+  async function send(count: number, options: Options = {}): Promise<Request[]> {
+    const {
+      operation: op = "get",
+      user = "a",
+      key,
+      bytes = 0,
+      timeoutMs = 4_000,
+      alwaysWaits = false,
+    } = options;
     const requests = Array.from({ length: count }, () => {
       const request: Request = { state: "queued" };
-      const name = { bucket: Buffer.from("b"), key: Buffer.from(key ?? String(lastKey++)) };
-      admission
-        .acquire({ operation: "get", user: "a", name, bytes: 0, timeoutMs: 4_000, ...fields }, maxWaitMs)
-        .then(
-          (slot) => Object.assign(request, { state: "running", slot }),
-          (error: OverloadedError) => (request.state = error.reason),
+      const name = options.name ?? { bucket: Buffer.from("b"), key: Buffer.from(key ?? String(lastKey++)) };
+      void admission
+        .acquire({ op, ...name, options: { timeoutMs } } as RequestHead, {
+          principal: userNamed(user),
+          bytes,
+          alwaysWaits,
+        })
+        .then((slot) =>
+          Object.assign(request, "reason" in slot ? { state: slot.reason } : { state: "running", slot }),
         );
       return request;
     });
@@ -60,10 +81,10 @@ describe("admission control", () => {
   }
 
   /** Finishes those that are running. */
-  async function finish(requests: readonly Request[]): Promise<void> {
+  async function finish(requests: readonly Request[], result?: Result): Promise<void> {
     for (const request of requests.filter(({ state }) => state === "running")) {
       request.state = "finished";
-      request.slot!.release();
+      request.slot!.release(result);
     }
     await setImmediate();
   }
@@ -103,14 +124,14 @@ describe("admission control", () => {
     expect(tally(burst)).to.deep.equal({ running: 1, queued: 31 });
     expect(tally(await send(1))).to.deep.equal({ queue_full: 1 });
     expect(tally(await send(1, { timeoutMs: 8_000 }))).to.deep.equal({ queued: 1 });
-    expect(tally(await send(100, { maxWaitMs: 3_000 })), "Redis commands").to.deep.equal({ queued: 100 });
+    expect(tally(await send(100, { alwaysWaits: true })), "Redis commands").to.deep.equal({ queued: 100 });
   });
 
   it("never takes the queue of scans for overload", async () => {
-    const pages = await send(20, { operation: "scan", name: undefined });
+    const pages = await send(20, { operation: "scan" });
     await clock.advance(1_200);
     await finish(pages.slice(0, 1));
-    pages.push(...(await send(16, { operation: "scan", name: undefined })));
+    pages.push(...(await send(16, { operation: "scan" })));
     expect(tally(pages)).to.deep.equal({ finished: 1, running: 2, queued: 32, queue_full: 1 });
   });
 
@@ -182,7 +203,7 @@ describe("admission control", () => {
 
   it("does not start a queued request that has too little time left to finish", async () => {
     const running = await send(16);
-    const queued = await send(1, { timeoutMs: 800, maxWaitMs: 700 });
+    const queued = await send(1, { timeoutMs: 800 });
     await clock.advance(500);
     await finish(running);
     expect(tally(queued)).to.deep.equal({ queue_timeout: 1 });
@@ -190,8 +211,7 @@ describe("admission control", () => {
 
   it("keeps the slot of a write that has timed out at once, because the disk still has it", async () => {
     const requests = await send(17, { operation: "put" });
-    requests[0]!.slot!.record({ kind: "failed", maybeApplied: true });
-    await finish(requests.slice(0, 1));
+    await finish(requests.slice(0, 1), { ...requestError("quorum_unreachable", ""), maybeApplied: true });
     expect(requests[16]!.state).to.equal("queued");
     await clock.advance(100);
     expect(requests[16]!.state).to.equal("running");
@@ -220,7 +240,7 @@ describe("admission control", () => {
         await finish(done);
         requests = [
           ...requests.filter((each) => !done.includes(each)),
-          ...(await send(done.length, { maxWaitMs: 60_000 })),
+          ...(await send(done.length, { alwaysWaits: true })),
         ];
         await clock.advance(25);
       }

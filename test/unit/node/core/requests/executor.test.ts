@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import { withRedisWriteQuorum } from "../../../../node/server/service.ts";
-import { ClusterService } from "../http/cluster-service.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
+import { ClusterService } from "../../http/cluster-service.ts";
 
-describe("withRedisWriteQuorum", () => {
+describe("executor", () => {
   it("raises the PW of a put only in a Redis database", async () => {
     const store = new ClusterService();
-    const service = withRedisWriteQuorum(store, () => 2);
+    const node = store.createExecutor(1_000_000);
     const empty = new Uint8Array(0);
     const common = {
       key: Buffer.from("k"),
@@ -22,7 +22,7 @@ describe("withRedisWriteQuorum", () => {
       ["carts", undefined],
     ] as const) {
       const options = { r: undefined, w: undefined, pr: undefined, pw, timeoutMs: undefined };
-      await service.put({ ...common, bucket: Buffer.from(bucket), options });
+      await execute(node, { op: "put", ...common, bucket: Buffer.from(bucket), options });
     }
     expect(store.puts.map(({ options }) => options.pw)).to.deep.equal([2, 2, 3, undefined]);
   });

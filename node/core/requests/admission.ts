@@ -1,18 +1,22 @@
-import { toLatin1 } from "../core/codec/bytes.ts";
-import type { RequestTrace } from "../core/coordinator/types.ts";
-import { InFlightMap } from "../core/in-flight-map.ts";
-import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
-import { toClientName } from "../core/version/item-name.ts";
+import { toLatin1 } from "../codec/bytes.ts";
+import { requestError } from "../coordinator/quorum/plan.ts";
+import type { RequestError, RequestTrace } from "../coordinator/types.ts";
+import { InFlightMap } from "../in-flight-map.ts";
+import type { MemoryBudget, Reservation } from "../memory-budget.ts";
+import type { Runtime } from "../ports/runtime.ts";
+import type { NodeSettings } from "../settings.ts";
 import {
-  type ClientRequest,
-  OPERATIONS,
+  type Caller,
+  hasPrecondition,
+  nameOf,
+  operationOf,
   type RequestClass,
-  type RequestMonitor,
-  type RequestResult,
-} from "./request-monitor.ts";
+  type RequestHead,
+  type Result,
+} from "./operations.ts";
 
 /**
- * Admission control for the HTTP and Redis listeners. A request passes two semaphores:
+ * Admission control for the requests of clients. A request passes two semaphores:
  *
  * 1. One for its key, so that a hot key leaves slots for the user's other keys.
  * 2. One for its class (reads, writes or scans), whose slots the users share equally. The classes are separate so that
@@ -29,10 +33,18 @@ export interface Slot {
   readonly timeoutMs: number;
   /** Pass this to the coordinator. */
   readonly trace: RequestTrace;
-  /** Notes the coordinator's result for the request monitor, and returns it. */
-  readonly record: <Result extends RequestResult>(result: Result) => Result;
-  /** Call exactly once, when the coordinator has returned. */
-  release(): void;
+  /** Call exactly once. The result is undefined if the body was invalid or the client had gone. */
+  release(result: Result | undefined): void;
+}
+
+export interface Outcome {
+  /** See `Slot.release`. */
+  readonly result: Result | undefined;
+  /** Undefined if admission control rejected the request. */
+  readonly trace: RequestTrace | undefined;
+  readonly queuedMs: number;
+  /** It includes `queuedMs`, but not the transfer of the request or the response. */
+  readonly durationMs: number;
 }
 
 /** The `reason` label of `dynamokv_http_requests_shed_total`. */
@@ -49,20 +61,19 @@ export const SHED_MESSAGES = {
 } as const;
 
 /** The request was rejected before the coordinator received it. */
-export class OverloadedError extends Error {
-  readonly reason: ShedReason;
+export type Rejection = RequestError & { readonly reason: ShedReason };
 
-  constructor(reason: ShedReason) {
-    super(SHED_MESSAGES[reason]);
-    this.reason = reason;
-  }
+export function isRejection(result: Result): result is Rejection {
+  return "reason" in result;
 }
 
-// These are shared, because an overloaded node cannot afford a stack trace for each rejection.
-const QUEUE_FULL = new OverloadedError("queue_full");
-const HOT_KEY = new OverloadedError("hot_key");
-const QUEUE_TIMEOUT = new OverloadedError("queue_timeout");
-const OUT_OF_MEMORY = new OverloadedError("inflight_bytes");
+/** These are shared, because an overloaded node must spend little on each. */
+const REJECTIONS = Object.fromEntries(
+  Object.entries(SHED_MESSAGES).map(([reason, text]) => [
+    reason,
+    { ...requestError("overloaded", text), reason },
+  ]),
+) as Record<ShedReason, Rejection>;
 
 /** The longest wait for a slot, as a share of the request's timeout. */
 const MAX_WAIT_SHARE = 3 / 4;
@@ -103,17 +114,21 @@ const PRESSURE_THRESHOLD = 0.75;
 /** An estimate of the objects behind a queued request. Charging it bounds the length of all queues together. */
 const QUEUED_REQUEST_BYTES = 2 * 1024;
 
-interface AdmissionOptions {
-  /** The upper bound of the concurrency limit, for reads and writes separately. */
-  readonly maxRunning: number;
+export interface AdmissionDeps extends Pick<Runtime, "clock" | "timers"> {
+  readonly settings: Pick<NodeSettings, "maxRequests" | "requestTimeoutMs" | "timeoutScale">;
   readonly budget: MemoryBudget;
-  readonly monitor: Pick<RequestMonitor, "finished" | "tryOmitFailure">;
-  readonly timeoutScale: number;
+  /** A clock, in milliseconds, that stops while the event loop is idle. */
+  readonly busyMs: () => number;
+  /** See node/server/request-monitor.ts. */
+  readonly monitor: {
+    finished(request: RequestHead, caller: Caller, outcome: Outcome): void;
+    tryOmitFailure(user: string): boolean;
+  };
 }
 
 export class Admission {
   readonly #budget: MemoryBudget;
-  readonly #monitor: AdmissionOptions["monitor"];
+  readonly #deps: AdmissionDeps;
   readonly #limit: ConcurrencyLimit;
   /** Each has a queue for each user. */
   readonly #classes: Readonly<Record<RequestClass, FairSemaphore>>;
@@ -128,15 +143,16 @@ export class Admission {
   /** When the writes were last from different users. */
   #sharedMs = -Infinity;
 
-  constructor({ maxRunning, budget, monitor, timeoutScale }: AdmissionOptions) {
-    this.#budget = budget;
-    this.#monitor = monitor;
-    const limit = new ConcurrencyLimit(maxRunning, timeoutScale, () => {
+  constructor(deps: AdmissionDeps) {
+    const { maxRequests } = deps.settings;
+    this.#budget = deps.budget;
+    this.#deps = deps;
+    const limit = new ConcurrencyLimit(deps, () => {
       for (const semaphore of this.#semaphores) semaphore.dispatch();
     });
-    const queue = { maxLength: 4 * maxRunning, burstLength: 2 * maxRunning };
+    const queue = { maxLength: 4 * maxRequests, burstLength: 2 * maxRequests };
     const perKey = (max: number, slots = (): number => limit.value): FairSemaphore =>
-      new FairSemaphore(queue, (own) => own < Math.min(max, Math.max(1, slots() / 2)));
+      new FairSemaphore(deps, queue, (own) => own < Math.min(max, Math.max(1, slots() / 2)));
     // A user with expensive requests lowers the limit, which must not shrink what the others are guaranteed.
     const hasShare = (
       { value, initial }: Pick<ConcurrencyLimit, "value" | "initial">,
@@ -148,12 +164,13 @@ export class Admission {
     };
     this.#limit = limit;
     this.#classes = {
-      read: new FairSemaphore(queue, (own, all) => hasShare(limit, own, all)),
+      read: new FairSemaphore(deps, queue, (own, all) => hasShare(limit, own, all)),
       write: new FairSemaphore(
+        deps,
         queue,
         (own, all, user) => hasShare(limit, own, all) && this.#hasDiskShare(user, own),
       ),
-      scan: new FairSemaphore(SCAN_QUEUE, (own, all) =>
+      scan: new FairSemaphore(deps, SCAN_QUEUE, (own, all) =>
         hasShare({ value: MAX_SCANS, initial: MAX_SCANS }, own, all),
       ),
     };
@@ -169,13 +186,11 @@ export class Admission {
   /**
    * Rejects a request before its body is read. This reserves nothing, because a client could otherwise
    * exhaust the budget by declaring bodies that it never sends.
-   *
-   * @throws OverloadedError if a queue is full, or `request.bytes` would not fit into the memory budget.
    */
-  check(request: ClientRequest): void {
-    const fits = this.#budget.hasCapacityFor(Math.max(1, request.bytes), request.user);
-    const error = this.#checkQueues(request) ?? (fits ? undefined : OUT_OF_MEMORY);
-    if (error !== undefined) throw this.reject(request, error);
+  check(request: RequestHead, caller: Caller): Rejection | undefined {
+    const fits = this.#budget.hasCapacityFor(Math.max(1, caller.bytes), caller.principal.name);
+    const reason = this.#checkQueues(request, caller) ?? (fits ? undefined : "inflight_bytes");
+    return reason && this.reject(request, caller, reason);
   }
 
   /** Whether any user's reads or writes are waiting. */
@@ -184,79 +199,76 @@ export class Admission {
   }
 
   /** Like `check`, for a request that has not been parsed. It returns the error, or undefined to leave it to `check`. */
-  rejectEarly(requestClass: RequestClass, user: string, timeoutMs: number): OverloadedError | undefined {
+  rejectEarly(requestClass: RequestClass, user: string, timeoutMs: number): Rejection | undefined {
     const isFull = this.#classes[requestClass].isFull(user, OVERLOAD_WAIT_SHARE * timeoutMs);
-    if (!isFull || !this.#monitor.tryOmitFailure(user)) return undefined;
+    if (!isFull || !this.#deps.monitor.tryOmitFailure(user)) return undefined;
     this.#limit.rejected();
-    return QUEUE_FULL;
+    return REJECTIONS.queue_full;
   }
 
-  /**
-   * Waits for a slot, for at most three quarters of the request's timeout. Rejects with OverloadedError.
-   *
-   * @param maxWaitMs For a client that never retries, but sends no more while it waits. Its request waits this long,
-   * however long the queue is.
-   */
-  async acquire(request: ClientRequest, maxWaitMs?: number): Promise<Slot> {
-    const refusal = maxWaitMs === undefined ? this.#checkQueues(request) : undefined;
-    if (refusal !== undefined) throw this.reject(request, refusal);
-    const { operation, user, timeoutMs } = request;
-    const arrivedMs = performance.now();
-    if (OPERATIONS[operation] === "write") this.#writeArrived(request, arrivedMs);
+  /** Waits for a slot, for at most three quarters of the request's timeout. Only the executor calls this. */
+  async acquire(request: RequestHead, caller: Caller): Promise<Slot | Rejection> {
+    const reason = caller.alwaysWaits === true ? undefined : this.#checkQueues(request, caller);
+    if (reason !== undefined) return this.reject(request, caller, reason);
+    const { clock, timers, monitor, settings } = this.#deps;
+    const { timeoutMs = settings.requestTimeoutMs } = request.options;
+    const { principal, bytes } = caller;
+    const user = principal.name;
+    const requestClass = operationOf(request).class;
+    const arrivedMs = clock.monotonicMs();
+    const maxWaitMs = MAX_WAIT_SHARE * timeoutMs;
+    const totalMs = caller.needsFullTimeout === true ? maxWaitMs + timeoutMs : timeoutMs;
+    if (requestClass === "write") this.#writeArrived(user, bytes, arrivedMs);
     const permits: Permit[] = [];
     const releasePermits = (): void => {
       for (let i = permits.length - 1; i >= 0; i--) permits[i]!();
     };
-    let queued: Reservation | undefined;
-    try {
-      for (const [semaphore, name] of [
-        ...this.#keyQueues(request),
-        [this.#classes[OPERATIONS[operation]], user] as const,
-      ]) {
-        const permit = semaphore.tryAcquire(name);
-        if (permit === undefined) (queued ??= this.openReservation(user)).growTo(QUEUED_REQUEST_BYTES);
-        const wait = {
-          arrivedMs,
-          timeoutMs,
-          bytes: request.bytes,
-          maxWaitMs: maxWaitMs ?? MAX_WAIT_SHARE * timeoutMs,
-        };
-        permits.push(permit ?? (await semaphore.enqueue(name, wait)));
+    const queues = [...this.#keyQueues(request, user), [this.#classes[requestClass], user] as const];
+    for (const [semaphore, name] of queues) {
+      let permit = semaphore.tryAcquire(name);
+      if (permit === undefined) {
+        const queued = this.openReservation(user);
+        queued.grow(QUEUED_REQUEST_BYTES);
+        permit = await semaphore.enqueue(name, { arrivedMs, timeoutMs: totalMs, bytes, maxWaitMs });
+        queued.release();
       }
-    } catch (error) {
-      releasePermits();
-      throw this.reject(request, error as OverloadedError, performance.now() - arrivedMs);
-    } finally {
-      queued?.release();
+      if (permit === undefined) {
+        releasePermits();
+        return this.reject(request, caller, "queue_timeout", clock.monotonicMs() - arrivedMs);
+      }
+      permits.push(permit);
     }
     this.#limit.started();
-    const queuedMs = performance.now() - arrivedMs;
+    const queuedMs = clock.monotonicMs() - arrivedMs;
     const trace = { coordinator: undefined, unanswered: [], recordBytes: 0 };
-    let result: RequestResult | undefined;
     return {
-      timeoutMs: Math.max(1, Math.round(timeoutMs - queuedMs)),
+      timeoutMs: Math.max(1, Math.round(Math.min(timeoutMs, totalMs - queuedMs))),
       trace,
-      record: (returned) => (result = returned),
-      release: () => {
-        const durationMs = performance.now() - arrivedMs;
+      release: (result) => {
+        const durationMs = clock.monotonicMs() - arrivedMs;
         const holdMs = this.#holdMs(result, trace, durationMs - queuedMs);
         this.#limit.finished();
         // A write that has failed without seeing its record must not make the next ones look small.
-        if (OPERATIONS[operation] === "write" && (result?.kind !== "failed" || trace.recordBytes > 0))
-          this.#addRecordSize(user, Math.max(request.bytes, trace.recordBytes));
-        if (holdMs > 0) setTimeout(releasePermits, Math.ceil(holdMs));
+        if (requestClass === "write" && (result?.kind !== "failed" || trace.recordBytes > 0))
+          this.#addRecordSize(user, Math.max(bytes, trace.recordBytes));
+        if (holdMs > 0) timers.after(Math.ceil(holdMs), releasePermits);
         else releasePermits();
-        this.#monitor.finished(request, { result, trace, queuedMs, durationMs });
+        monitor.finished(request, caller, { result, trace, queuedMs, durationMs });
       },
     };
   }
 
-  /** Counts and logs a rejection, and returns its error. Listeners call it for the limits that they check themselves. */
-  reject(request: ClientRequest, error: OverloadedError, queuedMs = 0): OverloadedError {
+  /** Counts and logs a rejection. Listeners call it for the limits that they check themselves. */
+  reject(request: RequestHead, caller: Caller, reason: ShedReason, queuedMs = 0): Rejection {
     this.#limit.rejected();
-    const result = { kind: "failed", code: "overloaded", message: error.message } as const;
-    this.#monitor.finished(request, { result, trace: undefined, queuedMs, durationMs: queuedMs });
-    return error;
+    const result = REJECTIONS[reason];
+    this.#deps.monitor.finished(request, caller, {
+      result,
+      trace: undefined,
+      queuedMs,
+      durationMs: queuedMs,
+    });
+    return result;
   }
 
   /** Starts counting the bytes of one request against the memory budget. */
@@ -273,6 +285,13 @@ export class Admission {
     return this.#budget.inflightBytes > PRESSURE_THRESHOLD * this.#budget.maxBytes;
   }
 
+  /** Whether no request holds or awaits a slot, not even that of a key, and no memory is reserved. */
+  get isIdle(): boolean {
+    return (
+      this.#budget.inflightBytes === 0 && this.#semaphores.every((each) => each.running + each.queued === 0)
+    );
+  }
+
   /** For metrics. `requests` counts both running and queued requests. */
   load(): { requests: number; queued: number; limit: number; inflightBytes: number } {
     const running = Object.values(this.#classes).reduce((sum, semaphore) => sum + semaphore.running, 0);
@@ -282,15 +301,15 @@ export class Admission {
   }
 
   /** How long a request that has run for `ranMs` keeps its slot after its response. */
-  #holdMs(result: RequestResult | undefined, { recordBytes }: RequestTrace, ranMs: number): number {
-    if (result?.maybeApplied === true) return MIN_UNFINISHED_WRITE_MS - ranMs;
+  #holdMs(result: Result | undefined, { recordBytes }: RequestTrace, ranMs: number): number {
+    if (result?.kind === "failed") return result.maybeApplied ? MIN_UNFINISHED_WRITE_MS - ranMs : 0;
     // Even one record of 4 MiB after another keeps all replicas busy, so beside other users a pause follows each.
-    const isOverShare = recordBytes > MAX_SHARED_WRITE_BYTES && this.#isShared && result?.kind !== "failed";
+    const isOverShare = recordBytes > MAX_SHARED_WRITE_BYTES && this.#isShared;
     return isOverShare ? Math.min(MAX_PAUSE_MS, (ranMs * recordBytes) / MAX_SHARED_WRITE_BYTES) : 0;
   }
 
   get #isShared(): boolean {
-    return performance.now() <= this.#sharedMs + SHARED_MS;
+    return this.#deps.clock.monotonicMs() <= this.#sharedMs + SHARED_MS;
   }
 
   #hasDiskShare(user: string, running: number): boolean {
@@ -298,7 +317,7 @@ export class Admission {
     return bytes < (this.#isShared ? MAX_SHARED_WRITE_BYTES : MAX_WRITE_BYTES);
   }
 
-  #writeArrived({ user, bytes }: ClientRequest, nowMs: number): void {
+  #writeArrived(user: string, bytes: number, nowMs: number): void {
     if (user !== (this.#lastWriter ?? user)) this.#sharedMs = nowMs;
     this.#lastWriter = user;
     if (bytes > (this.#recordBytes.get(user) ?? 0)) this.#addRecordSize(user, bytes);
@@ -309,23 +328,24 @@ export class Admission {
     this.#recordBytes.set(user, average + Math.ceil((bytes - average) / 8));
   }
 
-  #checkQueues(request: ClientRequest): OverloadedError | undefined {
-    const { operation, user, timeoutMs } = request;
-    const maxWaitMs = OVERLOAD_WAIT_SHARE * timeoutMs;
-    if (this.#classes[OPERATIONS[operation]].isFull(user, maxWaitMs)) return QUEUE_FULL;
+  #checkQueues(request: RequestHead, { principal: { name: user } }: Caller): ShedReason | undefined {
+    const maxWaitMs =
+      OVERLOAD_WAIT_SHARE * (request.options.timeoutMs ?? this.#deps.settings.requestTimeoutMs);
+    if (this.#classes[operationOf(request).class].isFull(user, maxWaitMs)) return "queue_full";
     const hasHotKey = this.#plainWrites.queued + this.#keys.read.queued + this.#keys.write.queued > 0;
-    const isHot = hasHotKey && this.#keyQueues(request).some(([keys, name]) => keys.isFull(name, maxWaitMs));
-    return isHot ? HOT_KEY : undefined;
+    const isHot =
+      hasHotKey && this.#keyQueues(request, user).some(([keys, name]) => keys.isFull(name, maxWaitMs));
+    return isHot ? "hot_key" : undefined;
   }
 
   /** The queues that a request passes before its user's. Users share none, or one could lock the others out of a key. */
-  #keyQueues({ operation, user, name: stored }: ClientRequest): (readonly [FairSemaphore, name: string])[] {
-    const requestClass = OPERATIONS[operation];
-    if (stored?.key === undefined || requestClass === "scan") return [];
-    const { bucket, key, sort } = toClientName({ bucket: stored.bucket, key: stored.key });
+  #keyQueues(request: RequestHead, user: string): (readonly [FairSemaphore, name: string])[] {
+    const { class: requestClass, isPlainWrite } = operationOf(request);
+    const { bucket, key, sort } = nameOf(request);
+    if (bucket === undefined || key === undefined || requestClass === "scan") return [];
     const name = `${user} ${bucket.length} ${key.length} ${toLatin1(bucket)}${toLatin1(key)}`;
     const keyQueue = [this.#keys[requestClass], name] as const;
-    if (operation !== "put" && operation !== "delete" && operation !== "renew") return [keyQueue];
+    if (!isPlainWrite || hasPrecondition(request)) return [keyQueue];
     return sort === undefined
       ? [[this.#plainWrites, name]]
       : [[this.#plainWrites, name + toLatin1(sort)], keyQueue];
@@ -356,19 +376,17 @@ const WINDOW_MS = 250;
 class ConcurrencyLimit {
   readonly initial: number;
   value: number;
-  readonly #max: number;
-  readonly #timeoutScale: number;
+  readonly #deps: AdmissionDeps;
   readonly #onChanged: () => void;
   #running = 0;
   /** Undefined under light load, which says nothing about the cost of requests. */
   #window:
     { readonly startBusyMs: number; finished: number; rejected: number; mostRunning: number } | undefined;
 
-  constructor(max: number, timeoutScale: number, onChanged: () => void) {
-    this.#max = max;
-    this.#timeoutScale = timeoutScale;
+  constructor(deps: AdmissionDeps, onChanged: () => void) {
+    this.#deps = deps;
     this.#onChanged = onChanged;
-    this.value = this.initial = Math.min(max, EFFICIENT_CONCURRENCY);
+    this.value = this.initial = Math.min(deps.settings.maxRequests, EFFICIENT_CONCURRENCY);
   }
 
   started(): void {
@@ -388,6 +406,7 @@ class ConcurrencyLimit {
   }
 
   #measure(): void {
+    const { busyMs, timers, settings } = this.#deps;
     const window = (this.#window = {
       startBusyMs: busyMs(),
       finished: 0,
@@ -395,31 +414,26 @@ class ConcurrencyLimit {
       mostRunning: this.#running,
     });
     const end = (): void => {
-      const spentMs = Math.max(1, busyMs() - window.startBusyMs) / this.#timeoutScale;
+      const spentMs = Math.max(1, busyMs() - window.startBusyMs) / settings.timeoutScale;
       const isLoaded = window.mostRunning >= MIN_CONCURRENCY / 2;
       // Running requests count too, so that the limit rises while all of them wait for a disk or a peer.
       const atTarget = (TARGET_MS * Math.max(window.finished, window.mostRunning)) / spentMs;
       const handled = window.finished + REJECTION_COST * window.rejected;
       const atMaxLatency = Math.min(EFFICIENT_CONCURRENCY, (MAX_LATENCY_MS * handled) / spentMs);
       const measured = Math.round(Math.max(atTarget, atMaxLatency, MIN_CONCURRENCY));
-      this.value = isLoaded ? Math.min(this.#max, measured) : this.initial;
+      this.value = isLoaded ? Math.min(settings.maxRequests, measured) : this.initial;
       this.#window = undefined;
       if (isLoaded) this.#measure();
       this.#onChanged();
     };
-    setTimeout(end, WINDOW_MS * this.#timeoutScale).unref();
+    timers.after(WINDOW_MS * settings.timeoutScale, end);
   }
-}
-
-/** A clock that stops while the event loop is idle. */
-function busyMs(): number {
-  return performance.eventLoopUtilization().active;
 }
 
 /** Call it exactly once, to release the permit. */
 type Permit = () => void;
 
-/** The durations count from `arrivedMs`, which is on the clock of `performance.now`. */
+/** The durations count from `arrivedMs`, which is on the monotonic clock. */
 interface Wait {
   readonly arrivedMs: number;
   readonly timeoutMs: number;
@@ -447,6 +461,7 @@ interface Queue {
 
 /** A semaphore with one FIFO queue for each name. A free permit goes to the queue that holds the fewest. */
 class FairSemaphore {
+  readonly #deps: AdmissionDeps;
   readonly #limits: QueueLimits;
   readonly #mayStart: (own: number, all: number, name: string) => boolean;
   /** Those that have a running or a waiting request. */
@@ -456,7 +471,12 @@ class FairSemaphore {
   queued = 0;
 
   /** `mayStart` gets the number of permits that a queue holds, that all queues hold, and the queue's name. */
-  constructor(limits: QueueLimits, mayStart: (own: number, all: number, name: string) => boolean) {
+  constructor(
+    deps: AdmissionDeps,
+    limits: QueueLimits,
+    mayStart: (own: number, all: number, name: string) => boolean,
+  ) {
+    this.#deps = deps;
     this.#limits = limits;
     this.#mayStart = mayStart;
   }
@@ -477,20 +497,20 @@ class FairSemaphore {
     return this.#grant(queue ?? this.#createQueue(name));
   }
 
-  /** Waits for a permit. Rejects when the wait is over, or if too little of the timeout is left by then. */
-  enqueue(name: string, { arrivedMs, timeoutMs, maxWaitMs, bytes }: Wait): Promise<Permit> {
+  /** Waits for a permit. There is none when the wait is over, or if too little of the timeout is left by then. */
+  enqueue(name: string, { arrivedMs, timeoutMs, maxWaitMs, bytes }: Wait): Promise<Permit | undefined> {
+    const { clock, timers } = this.#deps;
     const queue = this.#queues.get(name) ?? this.#createQueue(name);
     const waiters = (queue.waiters ??= new Set());
-    return new Promise((resolve, reject) => {
+    return new Promise((resolve) => {
       const leave = (hasExpired = false): void => {
         const neededMs = Math.min(EXECUTION_MARGIN * queue.holdMs, timeoutMs / 2);
         const isInTime =
-          !hasExpired && performance.now() - arrivedMs < Math.min(maxWaitMs, timeoutMs - neededMs);
-        clearTimeout(timer);
+          !hasExpired && clock.monotonicMs() - arrivedMs < Math.min(maxWaitMs, timeoutMs - neededMs);
+        cancelTimer();
         this.queued -= 1;
         waiters.delete(leave);
-        if (isInTime) resolve(this.#grant(queue));
-        else reject(QUEUE_TIMEOUT);
+        resolve(isInTime ? this.#grant(queue) : undefined);
         if (waiters.size > 0) return;
         queue.waiters = undefined;
         queue.arrivals = 0;
@@ -498,7 +518,10 @@ class FairSemaphore {
         if (queue.running === 0) this.#queues.delete(name);
       };
       // Node.js keeps one timer list per distinct duration, hence the rounding.
-      const timer = setTimeout(() => leave(true), Math.ceil(arrivedMs + maxWaitMs - performance.now()));
+      const cancelTimer = timers.after(
+        Math.max(0, Math.ceil(arrivedMs + maxWaitMs - clock.monotonicMs())),
+        () => leave(true),
+      );
       this.queued += 1;
       queue.arrivals += 1 + Math.floor(bytes / BURST_BYTES_PER_REQUEST);
       waiters.add(leave);
@@ -532,11 +555,11 @@ class FairSemaphore {
   }
 
   #grant(queue: Queue): Permit {
-    const grantedMs = performance.now();
+    const grantedMs = this.#deps.clock.monotonicMs();
     this.running += 1;
     queue.running += 1;
     return () => {
-      const heldMs = performance.now() - grantedMs;
+      const heldMs = this.#deps.clock.monotonicMs() - grantedMs;
       queue.holdMs = queue.holdMs === 0 ? heldMs : queue.holdMs + (heldMs - queue.holdMs) / 32;
       this.running -= 1;
       queue.running -= 1;
