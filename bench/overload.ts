@@ -69,6 +69,16 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     load: { mode: "put", connections: 96, "value-bytes": 1024 * 1024 },
     bystander: "another user",
   },
+  "large-overwrites": {
+    title: "96 clients that overwrite 1 MiB values",
+    load: { mode: "overwrite", prefix: "large", keys: 96, connections: 96, "value-bytes": 1024 * 1024 },
+    bystander: "another user",
+  },
+  "medium-values": {
+    title: "192 clients that put 100 KiB values",
+    load: { mode: "put", "value-bytes": 100 * 1024 },
+    bystander: "another user",
+  },
   "hot-get": hotKey("gets", "get"),
   "hot-put": hotKey("puts", "overwrite"),
   "hot-lww": hotKey("last-write-wins puts", "overwrite", "bench.lww"),
