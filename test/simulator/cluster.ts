@@ -26,7 +26,8 @@ import { ClaimChecker } from "./checkers/false-claims.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
 import type { KeyHistory, Span } from "./checkers/key-history.ts";
 import { HintChecker } from "./checkers/hints.ts";
-import { MergeLawChecker } from "./checkers/merge-laws.ts";
+import { findRegression, MergeLawChecker } from "./checkers/merge-laws.ts";
+import { checkPromises } from "./checkers/promises.ts";
 import { SiblingLimitChecker } from "./checkers/sibling-limit.ts";
 import { DataLossChecker } from "./checkers/data-loss.ts";
 import { RingChangeChecker } from "./checkers/ring-changes.ts";
@@ -461,13 +462,16 @@ export class Cluster {
       observer: { event: (event) => this.#onEvent(id, event) },
       createNode: (ports) => this.#createNode(ports),
       hooks: {
-        onWrite: (row) => {
+        onWrite: (row, replaced) => {
           // A corrupt hint may be written back for its remaining owners.
           const record = decodeValidRecord(row);
           if (record === undefined) return;
           registry.onStore(record);
           this.#siblingLimit.onWrite(record);
           this.mergeLaws.onWrite(record);
+          const regression = findRegression(replaced && decodeValidRecord(replaced), record);
+          if (regression !== undefined)
+            this.reportViolation("row_regressed", `${id.slice(-2)} ${regression}`);
           markLimits(record, marks);
         },
         onCommitStart: (durationMs) => {
@@ -524,6 +528,9 @@ export class Cluster {
     const node = new DynamoNode({ ...ports, quarantineData });
     const digests = new CachedDigestChecker(node.cache, ports.store, this.host(ports.self).disk, (detail) =>
       this.reportViolation("cached_digest_wrong", `${ports.self.slice(-2)} ${detail}`),
+    );
+    checkPromises(node.acceptor, (detail) =>
+      this.reportViolation("promise_broken", `${ports.self.slice(-2)} ${detail}`),
     );
     this.cachedDigests.set(ports.self, digests);
     this.writeObserver?.observe(node, ports);

@@ -119,6 +119,8 @@ export type ViolationKind =
   | "not_linearizable"
   /** C2: two attempts of one conditional request got different definite answers. */
   | "attempts_disagree"
+  /** C7: an acceptor granted a ballot below one that it had promised. */
+  | "promise_broken"
   /** Every forwarded put of a key has added an entry to its vector clock. */
   | "vector_grows"
   /** One ETag named two values. */
@@ -144,6 +146,8 @@ export type ViolationKind =
   | "rejected_write_applied"
   /** I16: a record that was built or merged breaks one of its invariants (checkers/record-invariants.ts). */
   | "invalid_record"
+  /** I17: a node replaced a record with one that lacks some of it. */
+  | "row_regressed"
   /** A node forwarded a write that had been forwarded to it. */
   | "forwarded_twice"
   /** A node marked a peer down based on time during which the node itself was paused. */

@@ -1,5 +1,7 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
+import { summarize } from "../../../node/core/version/consensus.ts";
+import { applyGc } from "../../../node/core/version/gc.ts";
 import { type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { stripSuperseded } from "../../../node/core/version/superseded.ts";
 import { keyText } from "../workload/bucket.ts";
@@ -36,10 +38,34 @@ export class MergeLawChecker {
 }
 
 function checkLaws(a: KeyRecord, b: KeyRecord, c: KeyRecord): string | undefined {
-  const differ = (left: KeyRecord, right: KeyRecord): boolean =>
-    compareBytes(encodeRecord(left), encodeRecord(right)) !== 0;
   const both = merge(a, b);
   if (differ(merge(a, a), a) || differ(merge(both, b), both)) return "idempotent";
   if (differ(both, merge(b, a))) return "commutative";
+  // Owners prune at different times. Few keys get enough actors for that in a run, so it is tried on every sample.
+  if (differ(merge(prune(a), a), a)) return "the inverse of pruning";
   return differ(merge(both, c), merge(a, merge(b, c))) ? "associative" : undefined;
+}
+
+/**
+ * I17: a row only grows in the order of the merge, unless it is pruned. Repair would soon bring back what one replica
+ * has dropped, so a client seldom notices.
+ */
+export function findRegression(before: KeyRecord | undefined, written: KeyRecord): string | undefined {
+  if (before === undefined) return undefined;
+  const after = stripSuperseded(written);
+  if (!differ(merge(before, after), after) || !differ(prune(before), after)) return undefined;
+  return `wrote a record of ${keyText(after)} that lacks a part of the one that it replaced`;
+}
+
+/** The record after a GC round that has found it live, and the same on all owners. */
+function prune(record: KeyRecord): KeyRecord {
+  const [dots, consensus] = [record.siblings.map(({ dot }) => dot), summarize(record.consensus)];
+  const pruned = applyGc(record, { ...record, dots, consensus, endedMs: Infinity }, 0);
+  if (typeof pruned === "string")
+    throw new Error(`GC decided to ${pruned} ${keyText(record)} instead of pruning it`);
+  return pruned;
+}
+
+function differ(left: KeyRecord, right: KeyRecord): boolean {
+  return compareBytes(encodeRecord(left), encodeRecord(right)) !== 0;
 }

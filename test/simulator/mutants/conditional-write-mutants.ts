@@ -19,6 +19,17 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "eviction_keeps_floor",
+    breaks: "an acceptor evicts promises without raising its floor",
+    needs: ["owner_races", "default_quorums"],
+    edits: [
+      acceptor(
+        "for (const evicted of this.#olderPromises.values()) this.#floor = maxBallot(this.#floor, evicted);",
+        "",
+      ),
+    ],
+  },
+  {
     name: "prepare_overtakes_accept",
     breaks: "a prepare reads the row while an accept is still being written",
     needs: ["spare_owner", "owner_races"],

@@ -296,4 +296,17 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "local_parts_dropped",
+    breaks:
+      "a replica stores a newer record as it came, without the attempts or Paxos state that only its own had",
+    needs: ["registers", "conditional_writes", "spare_owner"],
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "Object.keys(merged).every(isSame) &&",
+        replace: "",
+      },
+    ],
+  },
 ];

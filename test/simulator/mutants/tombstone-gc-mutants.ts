@@ -119,4 +119,16 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "actors_of_cells_pruned",
+    breaks: "pruning removes actors that still have cells from a document's vector clock",
+    needs: ["documents", "three_replicas"],
+    edits: [
+      {
+        file: "node/core/version/gc.ts",
+        search: "...record.siblings, ...cells, ",
+        replace: "...record.siblings, ",
+      },
+    ],
+  },
 ];

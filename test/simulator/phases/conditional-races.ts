@@ -34,6 +34,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
     readAfterRestarts,
     voteAfterCorruption,
     repeatAfterPlainPut,
+    eviction: lateAccept("eviction"),
   });
 }
 
@@ -54,7 +55,7 @@ const lostResponse: Script = async (race, a, b) => {
 };
 
 /** `a` gets its majority only after `b` has decided with `c`, and `c` has forgotten what it can. */
-function lateAccept(fate: "restart" | "wipe"): Script {
+function lateAccept(fate: "restart" | "wipe" | "eviction"): Script {
   return async (race, a, b, c) => {
     const releaseVote = race.holdVotes(b, a);
     race.hold(a, [c], "conditional.prepare");
@@ -63,7 +64,7 @@ function lateAccept(fate: "restart" | "wipe"): Script {
     await race.sleep(STEP_MS);
     await race.create(b);
     if (fate === "restart") race.isolate(c, a);
-    await race.restart(c, fate);
+    await (fate === "eviction" ? race.evictPromises(c) : race.restart(c, fate));
     await race.waitUntil(() => a.node!.recovery.countsForQuorum(c.id), RECOVERY_LIMIT_MS);
     releaseVote();
     await first;
@@ -341,6 +342,17 @@ class Race {
       ...(fate === "wipe" ? { kind: "lost_database", ...loss } : { kind: "kill" }),
     });
     return this.sleep(RESTART_MS);
+  }
+
+  /** Has the host propose for enough other keys to replace both generations of its promises. */
+  async evictPromises(host: SimulatedHost): Promise<void> {
+    const { cluster, history } = this;
+    const keys = Array.from({ length: 200 }, (_, i) => `${history.key}${i}`)
+      .filter((key) => cluster.preferenceList(key).owners[0] === host.id)
+      .slice(0, 2 * cluster.settings.maxPromises);
+    await Promise.all(
+      keys.map((key) => new ConditionalHistory(cluster, key).sendTo(host, get("consistent"), TIMEOUT_MS)),
+    );
   }
 
   /** Resolves to whether the hosts have left the ring of `member` in time. */

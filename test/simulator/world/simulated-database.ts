@@ -27,7 +27,7 @@ import type { SimulatedThread } from "./simulated-thread.ts";
 
 export interface DatabaseHooks {
   /** Called before a row is added to a transaction, which may never commit. */
-  onWrite(row: StoredRow): void;
+  onWrite(row: StoredRow, replaced: StoredRow | undefined): void;
   /** Called when a commit that will take `durationMs` starts, so that a crash can be injected during it. */
   onCommitStart(durationMs: number): void;
   onCommitFailed(): void;
@@ -136,8 +136,9 @@ export class SimulatedDatabase implements Database {
     );
     this.#spend(0.01);
     const copy = copyRow(row);
-    this.#hooks.onWrite(copy);
-    this.#open.rows.set(toRowKey(row.position), copy);
+    const rowKey = toRowKey(row.position);
+    this.#hooks.onWrite(copy, this.#find(rowKey));
+    this.#open.rows.set(rowKey, copy);
   }
 
   remove(position: Uint8Array): void {
