@@ -189,6 +189,7 @@ export const RARE_MARKS = [
   "reverse range finished under a different ring",
   "snapshot restored after a GC round",
   "stale data detected",
+  "vector clock pruned",
   "limit of a document's markers reached",
   "limit of a hint's attempts reached",
   "proposal stranded on a silent owner",

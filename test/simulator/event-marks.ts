@@ -90,6 +90,7 @@ const MARK_HANDLERS: MarkHandlers = {
     result === "completed" && collected > 0 && "tombstones purged",
     result !== "completed" && "GC round aborted",
   ],
+  tombstones_purged: ({ pruned }) => pruned > 0 && "vector clock pruned",
   stale_epoch_rejected: () => "stale epoch rejected by the fence",
   stale_ring_retried: () => "request retried with a newer ring",
   misplaced_handoff_completed: ({ rowsDropped }) =>

@@ -165,14 +165,8 @@ export class DataLossChecker {
         holders.length >= minHolders ? knownDot : [],
       );
     return (this.#lostDots.get(key) ?? [])
-      .filter(({ holders, how, affectedNode, ring, knownDot }) => {
+      .filter(({ holders, how, affectedNode, ring }) => {
         if (ring !== this.#deps.currentRingHash()) return false;
-        // Tombstone GC prunes superseded writes from the vector clocks of the intact owners too.
-        const isPruned = holders.some((holder) => {
-          const record = readDurableRecords(this.#deps.host(holder), key).data;
-          return holder !== affectedNode && record !== undefined && !covers(record.vectorClock, knownDot.dot);
-        });
-        if (isPruned) return false;
         const havePeersStayedUp = hosts().every(
           ({ id, incarnation }) => id === affectedNode || incarnation?.number === 1,
         );

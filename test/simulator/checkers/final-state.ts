@@ -4,7 +4,7 @@ import {
   type Sibling,
   withoutDuplicates,
 } from "../../../node/core/version/record.ts";
-import { covers, maxCounter, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
+import { covers, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
 import { type DotRegistry, formatDot, type KnownDot } from "../workload/dot-registry.ts";
@@ -27,11 +27,9 @@ export interface FinalState {
   readonly foundBy: (writeId: string) => VectorClock;
   /** Whether an owner remembers this version, even if it has been replaced. */
   readonly isRemembered: (version: KnownDot) => boolean;
-  /** Whether tombstone GC may have pruned the vector clock. */
-  readonly mayBePruned?: boolean;
   /** The IDs of writes that were present until they were purged. */
   readonly purgedIds?: ReadonlySet<string>;
-  /** Covers the dots of the purged records. */
+  /** Covers the dots of the purged records and of pruned actors. */
   readonly purgedClock?: VectorClock;
   /** Cluster time. A superseded value that has expired by then is harmless. */
   readonly nowMs?: number;
@@ -58,7 +56,6 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
         !registry.mayForgetRetries(key) &&
         !expiry.mayHaveExpired(writeId) &&
         ownersRemembering(cluster, key, dot).length > 0,
-      mayBePruned: cluster.hasTombstoneGc,
     };
     const violations = [...findLostWrites(state), ...findResurrectedWrites(state)];
     if (expiry.areClocksValid) violations.push(...findEarlyExpiries(state));
@@ -94,7 +91,7 @@ function findEarlyExpiries({ key, record, history, registry, purgedClock }: Fina
  * write observed the previous one.
  */
 export function findLostWrites(state: FinalState): UntimedViolation[] {
-  const { key, record, history, registry, purgedIds = new Set(), mayBePruned } = state;
+  const { key, record, history, registry, purgedIds = new Set() } = state;
   const writes = history.writesOf(key);
   const presentIds = new Set([
     ...purgedIds,
@@ -103,9 +100,7 @@ export function findLostWrites(state: FinalState): UntimedViolation[] {
   // A tombstone hides nothing, so a write may drop one that it has not seen. The vector clock still has its effect.
   const hasEffect = ({ dot }: KnownDot): boolean =>
     (state.purgedClock !== undefined && covers(state.purgedClock, dot)) ||
-    (record !== undefined &&
-      (covers(record.vectorClock, dot) ||
-        (mayBePruned === true && maxCounter(record.vectorClock, dot.actor) === 0)));
+    (record !== undefined && covers(record.vectorClock, dot));
   for (const { kind, id } of writes)
     if (kind === "delete" && registry.dotsOf(id).some(hasEffect)) presentIds.add(id);
   const supersededBy = new Map(

@@ -83,15 +83,10 @@ export class RingChangeChecker {
     const { host, hasLostData, readQuorum, writeQuorum, reportViolation } = this.#deps;
     const n = Math.max(before.length, after.length);
     if (readQuorum + writeQuorum <= n || [...before, ...after].some(hasLostData)) return;
-    const recordOn = (owner: NodeId) => readDurableRecords(host(owner), key).data;
     const holds = (owner: NodeId): boolean => {
-      const record = recordOn(owner);
+      const record = readDurableRecords(host(owner), key).data;
       return record !== undefined && covers(record.vectorClock, knownDot.dot);
     };
-    // Tombstone GC prunes the actors of superseded writes from the vector clock of a live record.
-    const isPruned = (owner: NodeId): boolean =>
-      recordOn(owner)?.vectorClock.vector.has(knownDot.dot.actor) === false;
-    if (kind === "cutover_too_early" && before.every(isPruned)) return;
     const holders = after.filter(holds);
     const required = after.length - readQuorum + 1;
     if (holders.length >= required) return;

@@ -288,11 +288,12 @@ export class ObservedKey {
   }
 
   #recordCauses(): void {
-    const { exemptions, hosts, registry } = this.#cluster;
+    const { exemptions, expiry, hosts, registry, tombstoneGc } = this.#cluster;
     const { causes, reads, writes } = this.history;
     causes.damage = exemptions.find(this.key, [...reads, ...writes.flatMap(({ attempts }) => attempts)]);
     causes.lastLossMs = Math.max(...hosts.map(({ id }) => this.#cluster.dataLossMs(id) ?? -1));
-    causes.wasPurged = !isEmptyVectorClock(this.#cluster.purgedWrites(this.key).vectorClock);
+    const rowKey = rowKeyFor(this.key);
+    causes.wasPurged = tombstoneGc.hasDropped(rowKey) || !isEmptyVectorClock(expiry.vectorClockAt(rowKey));
     causes.hasLongVector = registry.mayShortenContexts(this.key);
     if (causes.hasLongVector) this.#cluster.marks.hit("key whose contexts may be shortened");
   }
