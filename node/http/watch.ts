@@ -80,7 +80,7 @@ export class WatchHandler {
       if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
       // The read was shared, but each response may buffer its own encoding of the values.
       reservation.grow(bytes);
-      if (reservation.isExceeded) throw ctx.shed("inflight_bytes");
+      if (bytes > 0 && reservation.isExceeded) throw ctx.shed("inflight_bytes");
       watched.result.send(ctx);
     });
   }

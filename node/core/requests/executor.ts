@@ -35,9 +35,9 @@ export class Executor {
     this.#deps = deps;
   }
 
-  /** Lets a listener refuse a request before it reads the body, whose declared size is `caller.bytes`. */
+  /** Lets a listener refuse a request for overload before it reads the body, whose declared size is `caller.bytes`. */
   check(request: RequestHead, caller: Caller): RequestError | undefined {
-    return checkPermissions(request, caller) ?? this.#deps.admission.check(request, caller);
+    return this.#deps.admission.check(request, caller);
   }
 
   /**
@@ -79,7 +79,8 @@ export class Executor {
   }
 }
 
-function checkPermissions(request: RequestHead, { principal }: Caller): RequestError | undefined {
+/** For a listener that has refusals of its own, over which "forbidden" takes precedence. */
+export function checkPermissions(request: RequestHead, { principal }: Pick<Caller, "principal">): RequestError | undefined {
   const { bucket } = nameOf(request);
   for (const permission of operationOf(request).needs(request))
     if (!principal.hasPermission(permission, bucket))

@@ -37,6 +37,8 @@ describe("client port: conditional requests", () => {
       expect(await statuses()).to.deep.equal([204, 403, 403, 403]);
       grant("read");
       expect(await statuses()).to.deep.equal([403, 200, 403, 403]);
+      const huge = request("PUT", "/v1/kv/names/ada", [SHOP, ...extra, "Content-Length: 99999999"]);
+      expect((await sendRequest(node, huge)).status, "before the size is checked").to.equal(403);
       grant("read", "write");
       expect(await statuses()).to.deep.equal([204, 200, 412, 412]);
     });
