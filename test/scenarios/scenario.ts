@@ -34,7 +34,7 @@ export function readScenarios(): Scenario[] {
 
 export function parseScenarios(file: string, source: string): Scenario[] {
   let number = 0;
-  return source.split("\n\n").map((paragraph) => {
+  return source.trimEnd().split("\n\n").map((paragraph) => {
     const all = [...paragraph.split("\n"), ""].map((text) => ({ number: ++number, text: text.trim() }));
     const lines = all.filter(({ text }) => /^[^#]/.test(text));
     if (!all[0]!.text.startsWith("# ") || !lines[0]?.text.startsWith("bucket "))
@@ -44,6 +44,7 @@ export function parseScenarios(file: string, source: string): Scenario[] {
 }
 
 const NODES = ["A", "B", "C", "D", "E"];
+const FAULT = /^(?:(?:partition|drop|crash|start)(?: [A-E])+|heal|(?:wait|skip) \S+)(?: &)?$/;
 /** Between two lines, so that they have the same order in the cluster time of every node. */
 const STEP_MS = 100;
 
@@ -66,6 +67,8 @@ export async function runScenario(cluster: ScenarioCluster, { file, lines }: Sce
   async function execute(text: string): Promise<unknown> {
     const [command, expected = "ok"] = text.replace(/ +&$/, "").split(/ +-> +/) as [string, string?];
     const [first, ...rest] = command.split(/ +/) as [string, ...string[]];
+    if (first === "get" && expected === "ok") fail("a get through all nodes needs an expected result");
+    if (first !== "get" && !NODES.includes(first) && !FAULT.test(text)) fail("unknown node or command, or wrong operands");
     switch (first) {
       case "partition":
       case "drop":
@@ -176,6 +179,7 @@ class Key {
       else headers[header] = value;
     }
     const [op = "", ...operands] = words.filter((word) => !OPTION.test(word));
+    if (operands.length > (op in METHODS ? 1 : 2)) fail("too many operands");
     const [first, second] = operands.map((word): unknown => JSON.parse(word));
     const body =
       op in METHODS ? first : { operations: [{ op, path: first, [OPERANDS[op] ?? "value"]: second }] };
