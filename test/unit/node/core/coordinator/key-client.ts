@@ -11,6 +11,7 @@ import type {
 import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import { execute } from "../../../../simulator/world/execute.ts";
 import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
@@ -27,6 +28,12 @@ export const NONE = new Uint8Array(0);
 /** A put, or a delete if `text` is undefined. */
 export interface Write extends Partial<PutRequest> {
   readonly text?: string | undefined;
+}
+
+/** An update if it has `operations`, a renewal if it has `renewForMs`, and otherwise a `Write`. */
+export interface Change extends Write, Pick<Partial<UpdateRequest>, "ifExists"> {
+  readonly operations?: UpdateRequest["operations"] | undefined;
+  readonly renewForMs?: number | undefined;
 }
 
 export async function connect(bucket: string, ...options: Parameters<typeof startNodes>): Promise<KeyClient> {
@@ -53,9 +60,9 @@ export class KeyClient {
   readonly fallbacks: readonly TestNode[];
   #requests = 0;
 
-  constructor(cluster: ClusterHarness, bucket: string, key = "k") {
+  constructor(cluster: ClusterHarness, bucket: string, key = "k", sort?: Uint8Array) {
     this.cluster = cluster;
-    this.name = { bucket: encodeUtf8(bucket), key: encodeUtf8(key) };
+    this.name = toStoredName({ bucket: encodeUtf8(bucket), key: encodeUtf8(key), sort });
     const { core, ports } = cluster.nodes[0]!;
     const { read } = core.ring.routes(partitionOf(positionOf(this.name, ports.hash), PARTITIONS));
     this.owners = read.owners.map((id) => cluster.node(id)) as [TestNode, TestNode, TestNode];
@@ -79,6 +86,18 @@ export class KeyClient {
     });
   }
 
+  /** Like `send`. */
+  change(
+    { operations, renewForMs, ...fields }: Change,
+    via = this.owners[0],
+  ): Promise<WriteResult | ReadResult | RenewResult> {
+    if (operations !== undefined)
+      return execute(via.core, { op: "update", ...this.request(), ...fields, operations });
+    if (renewForMs !== undefined)
+      return execute(via.core, { op: "renew", ...this.request(), ttlMs: renewForMs });
+    return this.send(fields, via);
+  }
+
   /** Returns "ok" or the error code, once all replicas have the write. So do `update` and `renew`. */
   write(write: Write, via = this.owners[0]): Promise<string> {
     return this.#finish(this.send(write, via));
@@ -89,21 +108,31 @@ export class KeyClient {
     fields: Partial<UpdateRequest> = {},
     via = this.owners[0],
   ): Promise<string> {
-    return this.#finish(
-      execute(via.core, { op: "update", ...this.request(), operations: [operation], ...fields }),
-    );
+    return this.#finish(this.change({ operations: [operation], ...fields }, via));
   }
 
   renew(ttlMs: number): Promise<string> {
-    return this.#finish(execute(this.owners[0].core, { op: "renew", ...this.request(), ttlMs }));
+    return this.#finish(this.change({ renewForMs: ttlMs }));
   }
 
-  async get(options: Partial<RequestOptions> = {}, via = this.owners[0]) {
-    const result = await this.cluster.run(
-      execute(via.core, { op: "get", ...this.request(), options: { ...noOptions, ...options } }),
-    );
+  get(options: Partial<RequestOptions> = {}, via = this.owners[0]) {
+    return this.cluster.run(this.read(options, via));
+  }
+
+  /** Like `get`, without letting time pass. Both throw if the read fails. */
+  async read(options: Partial<RequestOptions>, via: TestNode) {
+    const result = await execute(via.core, {
+      op: "get",
+      ...this.request(),
+      options: { ...noOptions, ...options },
+    });
     if (result.kind === "failed") throw new Error(result.message);
     return { ...result, values: textsOf(result) };
+  }
+
+  /** Must be awaited through `cluster.run`. */
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.cluster.loop.after(ms, resolve));
   }
 
   /** The records on the disks of all nodes, including hints. */

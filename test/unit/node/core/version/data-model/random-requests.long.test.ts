@@ -1,6 +1,5 @@
 import { PROPERTY_SEED, scaled } from "../../../../../property-defaults.ts";
-import { describeFaultyCluster } from "./faulty-cluster.ts";
-import { describeHealthyCluster } from "./healthy-cluster.ts";
+import { describeFaultyCluster, describeRaces } from "./faulty-cluster.ts";
 
 const seedsFrom = (first: number, count: number): number[] =>
   Array.from({ length: count }, (_, i) => first + i);
@@ -8,6 +7,6 @@ const seedsFrom = (first: number, count: number): number[] =>
 // Each run has a new cluster, and starts the requests of all its keys at once.
 for (let run = 0; run < scaled(6); run++) {
   const first = 10_000 * PROPERTY_SEED + 100 * run;
-  describeHealthyCluster(seedsFrom(first, 50));
+  describeRaces(seedsFrom(first, 50));
   describeFaultyCluster(seedsFrom(first, 5));
 }

@@ -1,5 +1,4 @@
-import { describeFaultyCluster } from "./faulty-cluster.ts";
-import { describeHealthyCluster } from "./healthy-cluster.ts";
+import { describeFaultyCluster, describeRaces } from "./faulty-cluster.ts";
 
-describeHealthyCluster(Array.from({ length: 10 }, (_, i) => i + 1));
+describeRaces(Array.from({ length: 10 }, (_, i) => i + 1));
 describeFaultyCluster([1, 2]);
