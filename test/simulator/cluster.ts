@@ -14,6 +14,7 @@ import {
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
+import { observeAdmission } from "./checkers/admission.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
 import { CachedDigestChecker } from "./checkers/cached-digests.ts";
 import { ClockReadings } from "./checkers/clock-readings.ts";
@@ -533,6 +534,7 @@ export class Cluster {
       this.reportViolation("promise_broken", `${ports.self.slice(-2)} ${detail}`),
     );
     this.cachedDigests.set(ports.self, digests);
+    if (this.scenario.settings.maxRequests !== undefined) observeAdmission(node, this.marks);
     this.writeObserver?.observe(node, ports);
     this.#observeClock(node, this.#clockOffsets.get(ports.self)!);
     return node;

@@ -22,6 +22,8 @@ export const REQUIRED_MARKS = [
   "read found only tombstones",
   "stale context sent",
   "request retried",
+  "request timed out in a queue",
+  "request found a full queue",
   "retry found its first attempt",
   "request executed twice",
   "fallback node used",

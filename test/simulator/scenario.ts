@@ -159,7 +159,7 @@ export type ScenarioSettings = Pick<
 > &
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
-  Partial<Pick<NodeSettings, "minFileOrderKeys" | "maxLargeWriteBytes">> &
+  Partial<Pick<NodeSettings, "minFileOrderKeys" | "maxLargeWriteBytes" | "maxRequests">> &
   Partial<Pick<NodeSettings, "maxLoggedRequests" | "maxPromises" | "ballotBoundStep">>;
 
 export interface Scenario {
@@ -292,6 +292,14 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
   // lose data.
   const losesMajority = changes?.faults.includes("lost_majority") === true;
   const dataLossCount = losesMajority ? 0 : Math.min(writeQuorum - 1, nodes.length);
+  const ownPhases = PHASE_NAMES.filter((name) => {
+    const [workload, odds] = PHASE_ODDS[name];
+    return (
+      (workload === undefined || workloads.includes(workload)) && random.fork("phase", name).chance(odds)
+    );
+  });
+  // The phases script concurrent requests, all of which must start.
+  const hasFewSlots = ownPhases.length === 0 && !phases?.length && random.fork("few slots").chance(0.7);
   return {
     seed,
     ...cluster,
@@ -299,13 +307,7 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
     ...(unjoinedNodes.length > 0 && { unjoinedNodes: unjoinedNodes.map(({ id }) => id) }),
     ...generateBootstrapCrash(random.fork("formation"), nodes),
     workloads,
-    phases: PHASE_NAMES.filter((name) => {
-      if (phases !== undefined) return phases.includes(name);
-      const [workload, odds] = PHASE_ODDS[name];
-      return (
-        (workload === undefined || workloads.includes(workload)) && random.fork("phase", name).chance(odds)
-      );
-    }),
+    phases: PHASE_NAMES.filter((name) => (phases ?? ownPhases).includes(name)),
     keys: generateKeys(overrides?.keys ?? clients.pick([1, 1, 2, 3, 5]), workloads.includes("items")),
     clients: overrides?.clients ?? clients.pick([2, 3, 4, 6]),
     operationsPerClient: overrides?.operationsPerClient ?? 15 + clients.below(45),
@@ -331,6 +333,7 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
       ...changes?.settings,
       ...(hasTombstoneGc && generateGcSettings(random.fork("GC settings"))),
       ...idle?.settings,
+      ...(hasFewSlots && { maxRequests: random.fork("slots").pick([1, 1, 2, 4]) }),
       ...(conditional && { maxLoggedRequests: 3, maxPromises: 4, ballotBoundStep: 4 }),
     },
     recordLimits: generateRecordLimits(random.fork("record limits")),
@@ -370,6 +373,7 @@ const TRAITS = {
     nodes.length - unjoinedNodes.length > replicas,
   five_members: ({ nodes, unjoinedNodes }: Scenario) => nodes.length >= 5 && unjoinedNodes === undefined,
   file_order: ({ settings }: Scenario) => (settings.minFileOrderKeys ?? Infinity) < 10,
+  few_slots: ({ settings }: Scenario) => settings.maxRequests !== undefined,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
   overlapping_quorums: ({ readQuorum, writeQuorum, replicas }: Scenario) =>
     readQuorum + writeQuorum > replicas,

@@ -1,4 +1,5 @@
 import { recordLimits } from "../../node/core/version/limits.ts";
+import { findLeak } from "./checkers/admission.ts";
 import { ExecutionChecker } from "./checkers/executions.ts";
 import type { VerdictCounts } from "./checkers/verdicts.ts";
 import { checkRecords } from "./checkers/record-invariants.ts";
@@ -167,6 +168,8 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
   nemesis.stop();
   await settle(cluster);
   const convergedMs = await converge(cluster);
+  const leak = await findLeak(hosts, loop);
+  if (leak !== undefined) cluster.reportViolation("slot_or_memory_leaked", leak);
   await reconnect(cluster);
   if (scenario.awaitsGc && cluster.violations.length === 0) await checkGarbageRemoved(cluster);
   await cluster.complete("the final checks", allOf(workloads).check());

@@ -160,6 +160,8 @@ export type ViolationKind =
   | "watch_went_back"
   /** I14: a request got no response by its deadline. */
   | "deadline_missed"
+  /** I18: long after the last request, a node still holds a slot or part of its memory budget. */
+  | "slot_or_memory_leaked"
   /** A request with default quorums failed during a stable outage although a quorum was reachable. */
   | "unavailable_with_quorum"
   /** A valid request was rejected as invalid, or a healed cluster does not serve requests. */
