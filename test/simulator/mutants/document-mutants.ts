@@ -45,6 +45,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "duplicate_cell_dropped",
     breaks: "a cell that holds only duplicates is dropped like the marker of a removed counter",
+    scenario: "documents.txt",
     edits: [{ file: OPERATIONS, search: "return removed?.last !== last;", replace: "return false;" }],
   },
   {
