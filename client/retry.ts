@@ -129,8 +129,9 @@ export class RetryingCaller {
         return { response: result, endpoint, maybeAppliedBefore: maybeApplied, firstSentMs };
       const isRefused = result.code === "stamp_refused";
       if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
-      // An attempt that was never sent leaves the next one the first.
-      if (!isRefused && (result.status !== undefined || result.maybeApplied)) attempt += 1;
+      // An attempt that was never sent, or was shed, leaves the next one the first. A key has to remember its retries.
+      const wasAdmitted = result.status !== undefined && result.code !== "overloaded";
+      if (!isRefused && (wasAdmitted || result.maybeApplied)) attempt += 1;
       maybeApplied = !rejectsAllAttempts(result) && (maybeApplied || result.maybeApplied);
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;

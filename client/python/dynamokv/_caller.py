@@ -156,8 +156,9 @@ class Caller:
                 if is_refused and chooses_stamp and restamps < _MAX_RESTAMPS and time.monotonic() < last_start:
                     restamps += 1
                     continue
-                # An attempt that was never sent leaves the next one the first.
-                if error.status is not None or error.maybe_applied:
+                # An attempt that was never sent, or was shed, leaves the next one the first.
+                was_admitted = error.status is not None and error.code != "overloaded"
+                if was_admitted or error.maybe_applied:
                     attempt += 1
                 # Every attempt has the same size, and a failed condition is final even for those still in flight.
                 # That does not hold for `if_new`, which each node checks on its own, and whose error has no ETag.

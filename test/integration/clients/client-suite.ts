@@ -134,6 +134,23 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(stamp).to.be.a("string").and.equal(sameStamp);
     });
 
+    it("a write that was shed is still a first attempt, unless it may have been applied", async () => {
+      const node = await ScriptedServer.start((_, count) =>
+        count < 3
+          ? errorResponse(503, { code: "overloaded", maybeApplied: count === 2 })
+          : { status: 204, headers: { "X-Dynamo-Context": "written" } },
+      );
+      const steps = [{ do: "putBlind", key: "k", value: "v" }] as const;
+      await runner
+        .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
+      expect(node.requests.map(({ headers }) => headers["x-dynamo-attempt"])).to.deep.equal([
+        undefined,
+        undefined,
+        "2",
+      ]);
+    });
+
     it("watches that have used up their retries leave those of a write", async () => {
       const document = {
         siblings: [{ value: btoa("1"), contentType: "application/json" }],
