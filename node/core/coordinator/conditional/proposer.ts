@@ -33,13 +33,15 @@ import { ACCEPT, type Acceptor, INTENT, PREPARE, type Vote } from "./acceptor.ts
 import {
   applyRequests,
   canWrite,
+  type Command,
   type ConditionalRequest,
   type Decision,
   mayAddData,
   type PendingRequest,
   timedOut,
 } from "./conditional-request.ts";
-import type { ScriptRunner } from "./scripts.ts";
+import { isScript } from "./key-operations.ts";
+import { type ScriptRunner, scriptsDeferred, WAIT_SHARE } from "./scripts.ts";
 
 /**
  * Decides the conditional requests of a key by Paxos among its owners. As in CASPaxos (Rystsov, 2018), there is no
@@ -98,8 +100,24 @@ export class Proposer {
     const { command } = request;
     const diskError = canWrite(command) ? checkDisk(mayAddData(command), plan, this.#deps) : undefined;
     if (diskError !== undefined) return diskError;
-    const pending: PendingRequest = { ...request, plan, wasProposed: false, isAbandoned: false };
-    const response = (await this.#queue.enqueue(pending)) ?? timedOut;
+    const delaysOthers = (user: string): boolean =>
+      this.#queue.some(pending, (other) => scriptUser(other.command) !== user);
+    const pending: PendingRequest = {
+      ...request,
+      plan,
+      wasProposed: false,
+      isAbandoned: false,
+      delaysOthers,
+    };
+    let allowedMs = WAIT_SHARE * remainingMs(plan, this.#deps);
+    let response = (await this.#queue.enqueue(pending)) ?? timedOut;
+    while (response === scriptsDeferred) {
+      const waitMs = this.#deps.scripts.waitMs(scriptUser(command)!);
+      if (waitMs > Math.min(allowedMs, remainingMs(plan, this.#deps))) break;
+      allowedMs -= waitMs;
+      await sleep(waitMs, this.#deps.timers);
+      response = (await this.#queue.enqueue(pending)) ?? timedOut;
+    }
     pending.isAbandoned = true;
     return isError(response) && pending.wasProposed ? { ...response, maybeApplied: true } : response;
   }
@@ -263,6 +281,11 @@ export class Proposer {
     if (tracker.reached) return { result: "committed", responses };
     return { result: "unreachable", error: noMajority(tracker.ackedOwnerCount, plan) };
   }
+}
+
+/** Undefined if the command has no script. */
+function scriptUser(command: Command): string | undefined {
+  return command.kind === "operations" ? command.operations.find(isScript)?.user : undefined;
 }
 
 function callOptions(plan: RequestPlan, deps: ProposerDeps): CallOptions {

@@ -78,10 +78,14 @@ interface ScriptRequest extends BucketKey {
   readonly nowMs: number;
   /** When its round began to apply requests, on the monotonic clock. */
   readonly startMs: number;
+  /** Whether anything but this user's scripts waits for the round. Undefined without a round. */
+  readonly delaysOthers?: (user: string) => boolean;
 }
 
 /** Of the time that a request has left. The rest is for its accept and commit, and for the requests behind it. */
-const WAIT_SHARE = 1 / 3;
+export const WAIT_SHARE = 1 / 3;
+/** How often a script that waits in a round checks whether it delays others. */
+const CHECK_MS = 10;
 /** How much unused time a user can save up. Timers are too coarse for a pause after each short script. */
 const BURST_MS = 20;
 /** If a script took longer, the node was paused, which must not lock its user out for as long again. */
@@ -110,15 +114,21 @@ export class ScriptRunner {
   ): Promise<Execution | RequestError> {
     const { reservation, deadlineMs } = request.plan;
     const startByMs = request.startMs + WAIT_SHARE * (deadlineMs - request.startMs);
+    let keepsRoundUntilMs = -Infinity;
     const outcomes: Outcome[] = [];
     const applied: AppliedOperation[] = [];
     let [state, bytes] = [initial.copy(), 0];
     for (const operation of operations) {
       if (operation.kind === "script") {
-        const result = await this.#inTurn(operation.user, startByMs, () =>
+        const mustLeave = (): boolean =>
+          this.#deps.clock.monotonicMs() >= keepsRoundUntilMs &&
+          request.delaysOthers?.(operation.user) === true;
+        const result = await this.#inTurn(operation.user, { startByMs, mustLeave }, () =>
           this.#run(operation, state.copy(), request),
         );
-        if (result === undefined) return scriptsBusy;
+        if (result === undefined) return mustLeave() ? scriptsDeferred : scriptsBusy;
+        // A transaction that left at its first pause would never finish.
+        keepsRoundUntilMs = (request.startMs + startByMs) / 2;
         if (!result.isAborted) {
           state = result.state;
           applied.push(...result.applied);
@@ -135,6 +145,12 @@ export class ScriptRunner {
       if (reservation?.isExceeded === true) return memoryBudgetExceeded;
     }
     return { state, outcomes, applied };
+  }
+
+  /** How long this user's scripts must wait for their turn. At least 1 ms. */
+  waitMs(user: string): number {
+    const readyMs = this.#users.get(user)?.readyMs ?? -Infinity;
+    return Math.max(1, readyMs - this.#deps.clock.monotonicMs());
   }
 
   #run(
@@ -156,21 +172,24 @@ export class ScriptRunner {
 
   /**
    * Gives scripts half of this thread's time, in equal shares for the users who want more. After a script of 100 ms,
-   * its user waits for 100 ms, or for 300 ms if a second one is waiting too. Resolves to undefined at `startByMs`.
+   * its user waits for 100 ms, or for 300 ms if a second one is waiting too. Resolves to undefined at `startByMs`,
+   * or if the script has to wait and `mustLeave`.
    */
   async #inTurn<Result extends ScriptResult>(
     name: string,
-    startByMs: number,
+    { startByMs, mustLeave }: { readonly startByMs: number; readonly mustLeave: () => boolean },
     run: () => Result,
   ): Promise<Result | undefined> {
     const { clock, timers, timeoutScale } = this.#deps;
     const user = this.#users.get(name) ?? { last: Promise.resolve(), readyMs: -Infinity };
     this.#users.set(name, user);
+    if (user.readyMs > clock.monotonicMs() && mustLeave()) return undefined;
+    let hasLeft = false;
     const turn = user.last.then(async () => {
       const waitMs = user.readyMs - clock.monotonicMs();
       if (waitMs > 0 && user.readyMs < startByMs) await sleep(waitMs, timers);
       const startMs = clock.monotonicMs();
-      if (Math.max(startMs, user.readyMs) >= startByMs) return undefined;
+      if (hasLeft || Math.max(startMs, user.readyMs) >= startByMs) return undefined;
       const result = run();
       const others = [...this.#users.values()].filter((each) => each !== user && each.readyMs > startMs);
       const spentMs = Math.min(result.spentMs, MAX_CHARGED_MS * timeoutScale);
@@ -179,7 +198,12 @@ export class ScriptRunner {
     });
     // The queue must not keep the result in memory.
     user.last = turn.then(() => undefined);
-    return withTimeout(turn, startByMs - clock.monotonicMs(), timers, undefined);
+    while (!hasLeft) {
+      const result = await withTimeout(turn, CHECK_MS, timers, "waiting" as const);
+      if (result !== "waiting") return result;
+      hasLeft = clock.monotonicMs() >= startByMs || mustLeave();
+    }
+    return undefined;
   }
 }
 
@@ -192,6 +216,9 @@ const scriptsBusy = requestError(
   "overloaded",
   "this user's scripts have used up their share of the node's time: retry, or send fewer or shorter scripts",
 );
+
+/** The request has left its round without any effect, and may wait for its turn outside. */
+export const scriptsDeferred: RequestError = { ...scriptsBusy };
 
 const outcomesTooLarge = requestError(
   "record_too_large",

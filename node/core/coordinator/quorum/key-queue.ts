@@ -20,6 +20,8 @@ type ExecuteBatch<Request, Result> = (
 interface Batch<Request, Result> {
   readonly requests: Request[];
   hasStarted: boolean;
+  /** The batch that it waits for, if any. */
+  previous: Batch<Request, Result> | undefined;
   /** One for each request. */
   readonly results: Promise<readonly Result[]>;
 }
@@ -50,8 +52,15 @@ export class KeyQueue<Request extends QueuedRequest, Result> {
     return beforeDeadline(this.#run(request), { deadlineMs: request.plan.deadlineMs + 1 }, this.#deps);
   }
 
+  /** Whether a request for the same key that is running or waiting `matches`. */
+  some(request: Request, matches: (other: Request) => boolean): boolean {
+    for (let batch = this.#batches.get(nameOf(request)); batch !== undefined; batch = batch.previous)
+      if (batch.requests.some(matches)) return true;
+    return false;
+  }
+
   async #run(request: Request): Promise<Result> {
-    const name = toLatin1(request.plan.position) + toLatin1(request.key);
+    const name = nameOf(request);
     const latest = this.#batches.get(name);
     const isOpen = latest?.hasStarted === false && canJoin(latest.requests, request);
     const batch = isOpen ? latest : this.#createBatch(latest);
@@ -67,13 +76,18 @@ export class KeyQueue<Request extends QueuedRequest, Result> {
   #createBatch(previous: Batch<Request, Result> | undefined): Batch<Request, Result> {
     const start = (): Promise<readonly Result[]> => {
       batch.hasStarted = true;
+      batch.previous = undefined;
       const latest = batch.requests.reduce((a, b) => (b.plan.deadlineMs > a.plan.deadlineMs ? b : a));
       return this.#execute(batch.requests, latest);
     };
     const results = Promise.resolve(previous?.results).then(start, start);
-    const batch: Batch<Request, Result> = { requests: [], hasStarted: false, results };
+    const batch: Batch<Request, Result> = { requests: [], hasStarted: false, previous, results };
     return batch;
   }
+}
+
+function nameOf({ plan, key }: QueuedRequest): string {
+  return toLatin1(plan.position) + toLatin1(key);
 }
 
 function canJoin(batch: readonly QueuedRequest[], { plan }: QueuedRequest): boolean {
