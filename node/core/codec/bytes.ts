@@ -343,7 +343,13 @@ export function percentEncode(name: Uint8Array): string {
 /** Compares two byte strings lexicographically. */
 export function compareBytes(left: Uint8Array, right: Uint8Array): number {
   const length = Math.min(left.length, right.length);
-  for (let i = 0; i < length; i++) {
+  let i = 0;
+  // Comparing words is faster, once that makes up for creating the views.
+  if (length >= 1_024) {
+    const [a, b] = [new DataView(left.buffer, left.byteOffset), new DataView(right.buffer, right.byteOffset)];
+    while (i + 4 <= length && a.getInt32(i, true) === b.getInt32(i, true)) i += 4;
+  }
+  for (; i < length; i++) {
     const difference = left[i]! - right[i]!;
     if (difference !== 0) return difference;
   }

@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, MalformedBytes } from "../codec/bytes.ts";
+import { ByteReader, ByteWriter, compareBytes, MalformedBytes, toLatin1 } from "../codec/bytes.ts";
 import {
   bool,
   byteString,
@@ -102,7 +102,7 @@ export function encodeRecord(record: KeyRecord): Uint8Array {
   if (superseded !== undefined)
     fields.push({ tag: SUPERSEDED_TAG, bytes: encode(attemptsCodec, superseded) });
   if (document !== undefined) fields.push({ tag: DOCUMENT_TAG, bytes: encodeDocument(document) });
-  if (attempts !== undefined) fields.push({ tag: ATTEMPTS_TAG, bytes: encode(attemptsCodec, attempts) });
+  if (attempts !== undefined) fields.push({ tag: ATTEMPTS_TAG, bytes: encodeLog(attempts, record.key) });
   if (consensus !== undefined) fields.push({ tag: CONSENSUS_TAG, bytes: encode(consensusCodec, consensus) });
   fields.push(...record.unknownFields);
   let size = 64 + record.bucket.length + record.key.length + 24 * record.vectorClock.vector.size;
@@ -153,7 +153,7 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
     siblings,
     unknownFields: fields.filter(({ tag }) => tag > CONSENSUS_TAG),
     ...(superseded && { superseded: decodeAttempts(superseded.bytes) }),
-    ...(attempts && { attempts: decodeAttempts(attempts.bytes) }),
+    ...(attempts && { attempts: decodeLog(attempts.bytes, key) }),
     ...(document && { document: decodeDocument(document.bytes, vectorClock) }),
     ...(consensus && { consensus: decode(consensusCodec, consensus.bytes) }),
   };
@@ -266,6 +266,30 @@ export const bigintCodec: Codec<bigint> = {
   },
   maxBytes: () => 1 + MAX_BIGINT_DIGITS,
 };
+
+/**
+ * The long logs of attempts that this thread has decoded last, by key. Only a retry changes a log, so the other requests
+ * for a busy key share one array, which they need not decode, merge or encode. A full log takes about 200 KiB.
+ */
+const logCache = new Map<string, { readonly bytes: Uint8Array; readonly attempts: readonly Attempt[] }>();
+const MAX_CACHED_LOGS = 32;
+const MIN_CACHED_ATTEMPTS = 32;
+
+function encodeLog(attempts: readonly Attempt[], key: Uint8Array): Uint8Array {
+  const cached = logCache.get(toLatin1(key));
+  return cached?.attempts === attempts ? cached.bytes : encode(attemptsCodec, attempts);
+}
+
+function decodeLog(bytes: Uint8Array, key: Uint8Array): readonly Attempt[] {
+  const name = toLatin1(key);
+  const cached = logCache.get(name);
+  if (cached !== undefined && compareBytes(cached.bytes, bytes) === 0) return cached.attempts;
+  const attempts = decodeAttempts(bytes);
+  // A view would keep the whole record in memory.
+  if (attempts.length >= MIN_CACHED_ATTEMPTS) logCache.set(name, { bytes: new Uint8Array(bytes), attempts });
+  if (logCache.size > MAX_CACHED_LOGS) logCache.delete(logCache.keys().next().value!);
+  return attempts;
+}
 
 function decodeAttempts(bytes: Uint8Array): readonly Attempt[] {
   const attempts = decode(attemptsCodec, bytes);

@@ -2,6 +2,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
+import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { policyOf } from "../../../../../node/core/version/kind.ts";
 import { recordLimits } from "../../../../../node/core/version/limits.ts";
 import {
@@ -140,6 +141,18 @@ describe("the log of attempts", () => {
   it("keeps the latest attempts", () => {
     const all = Array.from({ length: recordLimits.attempts + 2 }, (_, n) => attemptAt(n, n));
     expect(joinAttempts([], all)).to.deep.equal(all.slice(2).reverse());
+  });
+
+  it("is neither decoded nor merged again until it changes", () => {
+    const full = addAttempts(
+      a,
+      Array.from({ length: recordLimits.attempts }, (_, n) => attemptAt(n, n)),
+    );
+    const stored = decodeRecord(encodeRecord(full));
+    const received = decodeRecord(encodeRecord(write(stored, "y", 30)));
+    expect(merge(stored, received).attempts).to.equal(stored.attempts);
+    const attempts = full.attempts!.with(500, { ...full.attempts![500]!, requestHash: requestHashOf("b") });
+    expect(decodeRecord(encodeRecord({ ...stored, attempts })).attempts).to.deep.equal(attempts);
   });
 
   it("merges as a join, also beyond its limit and if one attempt has two times", () => {
