@@ -314,9 +314,9 @@ export class Cluster {
   }
 
   /** Records that a node has executed a write. */
-  recordRun(key: string, writeId: string, node: NodeId, sinceMs: number): void {
+  recordRun(key: string, writeId: string, node: NodeId, sinceMs: number, laterWrites?: string): void {
     const write = this.histories.get(key)?.writes.findLast(({ id }) => id === writeId);
-    write?.runs.push(this.spanOn([node], sinceMs));
+    write?.runs.push({ ...this.spanOn([node], sinceMs), laterWrites });
   }
 
   /** The owners that every running node is connected to, and considers up and fully recovered. */

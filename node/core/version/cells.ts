@@ -259,9 +259,13 @@ function mergeSameCell(left: Cell, right: Cell): Cell {
 }
 
 /** The cells under these heads as readers and updates see them, with the effects of concurrent writes resolved. */
-export function currentCells({ cells, requests }: StoredDocument, heads: readonly Head[]): readonly Cell[] {
+export function currentCells(
+  { cells, requests }: StoredDocument,
+  heads: readonly Head[],
+  deletedMs: number,
+): readonly Cell[] {
   const covered = cells.filter(({ dot }) => heads.some((head) => covers(head.cells, dot)));
-  const retried = findRetried(requests);
+  const retried = findRetried(requests, covered, deletedMs);
   const joined = joinArraysToSets(covered) ?? covered;
   return retried.length === 0
     ? joined
@@ -332,14 +336,23 @@ function sortCells(cells: Cell[]): Cell[] {
 
 /**
  * The executions of each request that was executed more than once. One is omitted if another knew that its history
- * had ended: its cells are then gone because of a put or delete that precedes the other.
+ * had ended: its cells are then gone because of a put or delete that precedes the other. See `DocumentView` for `deletedMs`.
  */
-function findRetried(requests: readonly LoggedRequest[]): LoggedRequest[][] {
+function findRetried(
+  requests: readonly LoggedRequest[],
+  cells: readonly Cell[],
+  deletedMs: number,
+): LoggedRequest[][] {
   const byHash = new Map<string, LoggedRequest[]>();
   for (const each of requests) byHash.set(each.requestHash, [...(byHash.get(each.requestHash) ?? []), each]);
   if (byHash.size === requests.length) return [];
+  const isEnded = ({ dot, originMs, endedMs }: LoggedRequest, other: LoggedRequest): boolean =>
+    originMs < other.endedMs ||
+    (originMs < deletedMs &&
+      endedMs < other.endedMs &&
+      !cells.some((cell) => cell.dot.actor === dot.actor && cell.dot.n <= dot.n));
   return [...byHash.values()]
-    .map((all) => all.filter(({ originMs }) => all.every(({ endedMs }) => endedMs <= originMs)))
+    .map((all) => all.filter((each) => !all.some((other) => isEnded(each, other))))
     .filter((executions) => executions.length > 1);
 }
 

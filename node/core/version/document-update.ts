@@ -459,7 +459,7 @@ export function writeDocument(
   version: DocumentVersion,
   execution: UpdateExecution,
 ): KeyRecord {
-  const { request, history, ended } = version;
+  const { request, history, ended, deletedMs } = version;
   const { dot, nowMs, modifiedMs, settings } = execution;
   const cells = [
     ...version.cells,
@@ -476,6 +476,7 @@ export function writeDocument(
     modifiedMs,
     requestHash: "",
     replacedMs: 0,
+    ...(deletedMs > ended.ms && { deletedMs }),
     lifetime: headLifetime(record, version, nowMs),
     head: { cells: onlyActors(vectorClock, new Set(cells.map((cell) => cell.dot.actor))), origin, ended },
     unknownFields: [],

@@ -9,6 +9,7 @@ import {
   effectOf,
   type Element,
   emptyDocument,
+  type Head,
   type Instant,
   isLive,
   isName,
@@ -64,6 +65,11 @@ export interface DocumentView {
   readonly history: History | undefined;
   /** See `Head`. */
   readonly ended: Instant;
+  /**
+   * Histories that began before this cluster time are over too, unless they know of `ended`. So a put or delete ends
+   * a history that it has read although an update began it after the stamp, and spares what was built on its other attempts.
+   */
+  readonly deletedMs: number;
 }
 
 export interface History extends Expiry {
@@ -81,8 +87,11 @@ export function readDocument(
 ): DocumentView {
   const ended = siblings.reduce((end, { head }) => laterInstant(end, head?.ended ?? NEVER), NEVER);
   const originOf = ({ head }: Sibling): Instant => head!.origin;
+  const deletedMs = latest(siblings, (each) => each.deletedMs);
+  const isOver = (head: Head): boolean =>
+    compareInstants(head.origin.ms < deletedMs ? head.ended : head.origin, ended) < 0;
   const current = siblings
-    .filter((each) => each.head && !each.tombstone && compareInstants(originOf(each), ended) >= 0)
+    .filter((each) => each.head && !each.tombstone && !isOver(each.head))
     .sort((a, b) => compareInstants(originOf(a), originOf(b)));
   let heads: Sibling[] = [];
   let [origin, expiresAtMs] = [NEVER, 0];
@@ -91,10 +100,11 @@ export function readDocument(
     heads.push(head);
     [origin, expiresAtMs] = [originOf(head), Math.max(expiresAtMs, head.lifetime.expiresAtMs)];
   }
-  if (expiresAtMs <= nowMs) return { cells: [], markers: [], history: undefined, ended };
+  if (expiresAtMs <= nowMs) return { cells: [], markers: [], history: undefined, ended, deletedMs };
   const cells = currentCells(
     document,
     heads.map(({ head }) => head!),
+    deletedMs,
   );
   return {
     cells: cells.filter(isLive),
@@ -105,6 +115,7 @@ export function readDocument(
       renewableUntilMs: latest(heads, ({ lifetime }) => lifetime.renewableUntilMs),
     },
     ended,
+    deletedMs,
   };
 }
 

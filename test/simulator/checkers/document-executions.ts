@@ -2,7 +2,7 @@ import type { NodeSettings } from "../../../node/core/settings.ts";
 import { type Expiry, MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
 import { recordLimits } from "../../../node/core/version/limits.ts";
 import type { Allows } from "./excuses.ts";
-import type { Effect, Finding, Request } from "./key-history.ts";
+import { type Effect, type Finding, haveOneDate, type Request, type Run } from "./key-history.ts";
 
 /**
  * A second oracle for documents, which is stricter than a client can be (documents.ts), because it also knows which
@@ -27,7 +27,7 @@ export interface Read {
 }
 
 /** A request has several if it reached coordinators that did not know of each other. Its response may have been lost. */
-export interface Execution extends Read {
+export interface Execution extends Read, Pick<Run, "laterWrites"> {
   readonly request: DocumentRequest;
   /** Itself and what it had read, transitively. */
   readonly saw: ReadonlySet<Execution>;
@@ -246,8 +246,13 @@ function forgotAttempt(
 function wasBuiltOnEnded(run: Execution, base: Execution, { past, rules }: Write): boolean {
   const parts = rules.allows("built on a deleted base") ? [base, ...basesOf(base)] : [run];
   const beganMs = Math.min(...parts.map(({ earliestMs }) => earliestMs));
+  // To know one attempt is to know all with its date. But each drops the counters that it has read.
+  const isKnown = (end: Execution): boolean =>
+    run.saw.has(end) ||
+    (!end.saw.has(base) &&
+      [...run.saw].some((each) => each.request === end.request && haveOneDate([each, end])));
   return past.possible.some(
-    (end) => isEnd(end) && end.request !== run.request && !run.saw.has(end) && beganMs <= end.latestMs,
+    (end) => isEnd(end) && end.request !== run.request && !isKnown(end) && beganMs <= end.latestMs,
   );
 }
 
@@ -328,7 +333,7 @@ function shows({ shown }: Read, { request }: Execution): boolean {
   return shown.has(signatureOf(request));
 }
 
-function isEnd({ request }: Execution): boolean {
+export function isEnd({ request }: Execution): boolean {
   return request.kind === "put" || request.kind === "delete";
 }
 

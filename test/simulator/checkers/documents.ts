@@ -59,13 +59,13 @@ function wasBuiltOnEnded(view: View, write: Write): boolean {
   const hasBase = (end: Write): boolean =>
     view.writes.some(
       (base) =>
-        (base !== end || view.mayActTwice(end)) &&
+        (base !== end || view.mayHaveTwoDates(end)) &&
         base !== write &&
         base.effects.length > 0 &&
         base.startMs < untilMs &&
         !view.follows(base, end),
     );
-  const isUnknown = (end: Write): boolean => !view.hasSeen(write, end) || view.mayActTwice(end);
+  const isUnknown = (end: Write): boolean => !view.hasSeen(write, end) || view.mayHaveTwoDates(end);
   return (
     write.kind !== "put" &&
     view.writes.some((end) => end !== write && isPutOrDelete(end) && isUnknown(end) && hasBase(end)) &&

@@ -8,6 +8,8 @@ import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/mess
 import { ByteReader } from "../../../node/core/codec/bytes.ts";
 import { readVectorClock } from "../../../node/core/version/codec.ts";
 import { kindOf } from "../../../node/core/version/kind.ts";
+import type { NewValue } from "../../../node/core/version/record.ts";
+import { isPlausibleStamp } from "../../../node/core/version/request-log.ts";
 import {
   covers,
   type Dot,
@@ -78,13 +80,13 @@ export class ExecutionChecker {
     node.executor.execute = (request, caller) => track(toWrite(request), () => execute(request, caller));
     store.coordinate = (write) => {
       const { registry } = this.#cluster;
-      const { dot, requestHash, seen } = write;
+      const { dot, seen } = write;
       // The registry knows the dot of a write that has been forwarded, which was its execution.
       if (
         dot === undefined ||
         !registry.dotsOf(registry.writeIdOf(write)).some((each) => sameDot(each.dot, dot))
       )
-        this.#onExecution(node, requestHash, readVectorClock(new ByteReader(seen)));
+        this.#onExecution(node, write, readVectorClock(new ByteReader(seen)));
       return coordinate(write);
     };
   }
@@ -92,7 +94,7 @@ export class ExecutionChecker {
   onSend({ node }: SimulatedHost, message: Uint8Array): void {
     if (message[0] !== KIND.forward) return;
     const { operation, request } = decodeRequest(FORWARD, decodeEnvelope(message)).request.body;
-    if (operation === "write") this.#onExecution(node!, request.requestHash, request.seen);
+    if (operation === "write") this.#onExecution(node!, request, request.seen);
   }
 
   #onArrival(node: NodeId, request: WriteRequest): Attempt | undefined {
@@ -114,7 +116,7 @@ export class ExecutionChecker {
     return { node, key, request, requestHash, guarantee, available, earlier, hasRun: false };
   }
 
-  #onExecution(process: DynamoNode, requestHash: string, seen: VectorClock): void {
+  #onExecution(process: DynamoNode, { requestHash, replacedMs }: NewValue, seen: VectorClock): void {
     const cluster = this.#cluster;
     const id = cluster.registry.writeIdOf({ requestHash });
     cluster.executions.onExecution(id, seen);
@@ -122,7 +124,8 @@ export class ExecutionChecker {
     const unrecorded = attempts.find(({ hasRun }) => !hasRun);
     if (unrecorded !== undefined) {
       unrecorded.hasRun = true;
-      cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs);
+      const laterWrites = this.#laterWrites(unrecorded, replacedMs);
+      cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs, laterWrites);
     }
     const [attempt, other] = attempts;
     if (attempt === undefined || other !== undefined || hasNewRing(cluster, attempt.guarantee)) return;
@@ -152,6 +155,16 @@ export class ExecutionChecker {
       if (this.#hasReadFrom(holders, attempt, pr))
         return cluster.reportViolation("write_missed_durable_write", `${label} did not replace ${writeId}`);
     }
+  }
+
+  /** See `Run`. `seenMs` is the latest timestamp that the attempt has seen. A node ignores an implausible stamp. */
+  #laterWrites({ request, node, guarantee }: Attempt, seenMs: number): string | undefined {
+    const { firstSentMs } = request;
+    if (firstSentMs === undefined || kindOf(request) !== "last-write-wins") return undefined;
+    const { startMs, endMs, minOffsetMs, maxOffsetMs } = this.#cluster.spanOn([node], guarantee.atMs);
+    if (![startMs + minOffsetMs, endMs + maxOffsetMs].every((each) => isPlausibleStamp(firstSentMs, each)))
+      return undefined;
+    return seenMs < firstSentMs ? "" : String(seenMs);
   }
 
   /**

@@ -146,4 +146,16 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkDocument, healthy, read(900, ["a", "b"]))).to.equal("delete_undone");
     expect(verdict(checkDocument, healthy, read(900, ["b", "b"]))).to.equal("update_applied_twice");
   });
+
+  it("lets a retry remove what followed its first attempt only if it lacks the stamp or has read a later put", () => {
+    const verdicts = (rules: Rules, kind: Request["kind"]): string[] =>
+      [["", ""], ["", "x"], []].map((laterWrites) => {
+        const put = write("a", 100, { removes: ["/"] }, [{}, { ...span(300), readOwners: 0 }]);
+        const runs = put.runs.map((run, i) => ({ ...run, laterWrites: laterWrites[i] }));
+        return verdict(rules, [{ ...put, runs }, write("b", 200, { kind })], read(900, ["a"]));
+      });
+    const excused = ["repeated retry", "repeated retry"];
+    expect(verdicts(checkDocument, "update")).to.deep.equal(["acknowledged_write_lost", ...excused]);
+    expect(verdicts(checkLww, "put")).to.deep.equal(["later_write_hidden", ...excused]);
+  });
 });

@@ -41,6 +41,8 @@ export interface Request {
   readonly maxAgeMs?: number | undefined;
   /** Undefined if it has none, so that the node reads the key. */
   readonly context?: Context | undefined;
+  /** Its stamp, if that can date it. */
+  readonly firstSentMs?: number | undefined;
 }
 
 /** Something that a read can show. The *signature* of a write is its value, or a field that no other write sets. */
@@ -66,7 +68,12 @@ export interface Write extends Request {
   /** Those that reached a node, in that order. */
   readonly attempts: Attempt[];
   /** When nodes really executed it, unless it is a renewal. That only limits excuses: a write that ran once gets none for having run twice. */
-  readonly runs: Span[];
+  readonly runs: Run[];
+}
+
+export interface Run extends Span {
+  /** If the stamp dates it, identifies the puts and deletes that it has read and that can be later than the stamp. */
+  readonly laterWrites?: string | undefined;
 }
 
 /** The time that a node spent on a request, and by how much its cluster time was ahead of virtual time meanwhile. */
@@ -173,19 +180,35 @@ export class View {
   /** Whether `later` certainly comes after `earlier` where writes are ordered by time. */
   follows(later: Write, earlier: Write): boolean {
     if (later === earlier) return false;
-    if (this.hasSeen(later, earlier) && !this.mayActTwice(earlier)) return true;
-    const endMs = this.actsUntilMs(earlier);
+    if (this.hasSeen(later, earlier) && !this.mayHaveTwoDates(earlier)) return true;
+    // Any attempt removes the updates that it finds, without getting another date for that.
+    const isUpdate = later.kind !== "put" && later.kind !== "delete";
+    const endMs = isUpdate ? this.actsUntilMs(earlier) : this.datedByMs(earlier);
     if (later.startMs <= endMs) return false;
-    return this.latestClockMs(endMs) < earliestClockMs(later) || !this.allows("clock skew");
+    return this.latestClockMs(endMs) < earliestDateMs(later) || !this.allows("clock skew");
   }
 
   /** A write has taken effect by the time that it is first acknowledged. */
   actsUntilMs(write: Write): number {
+    return this.#endMs(write, () => this.mayActTwice(write));
+  }
+
+  /** By when a write had its place in the order of time. */
+  datedByMs(write: Write): number {
+    return this.#endMs(write, () => this.mayHaveTwoDates(write));
+  }
+
+  /** The executions of a put or delete are one write, unless they lack the stamp or have read different later ones. */
+  mayHaveTwoDates(write: Write): boolean {
+    return !haveOneDate(write.runs) && this.mayActTwice(write);
+  }
+
+  #endMs(write: Write, isRepeated: () => boolean): number {
     const { attempts, runs } = write;
     let ackedMs = Infinity;
     for (const { outcome, endMs } of attempts)
       if (outcome === "acknowledged") ackedMs = Math.min(ackedMs, endMs);
-    if (ackedMs < Infinity && !this.mayActTwice(write)) return ackedMs;
+    if (ackedMs < Infinity && !isRepeated()) return ackedMs;
     return Math.max(...[...attempts, ...runs].map(({ endMs }) => endMs));
   }
 
@@ -213,7 +236,10 @@ export class View {
     const spans = [...reads, ...writes.flatMap(({ attempts, runs }) => [...attempts, ...runs])].filter(
       ({ startMs }) => startMs < atMs,
     );
-    latestMs = spans.length + Math.max(...spans.map((each) => Math.min(each.endMs, atMs) + each.maxOffsetMs));
+    const stamps = writes.flatMap(({ startMs, firstSentMs }) => (startMs < atMs ? (firstSentMs ?? []) : []));
+    latestMs =
+      spans.length +
+      Math.max(...stamps, ...spans.map((each) => Math.min(each.endMs, atMs) + each.maxOffsetMs));
     this.#latestClocksMs.set(atMs, latestMs);
     return latestMs;
   }
@@ -281,6 +307,10 @@ export function checkRead(view: View, rules: Rules): Finding | undefined {
 /** By how much two nodes' cluster time may differ before that counts as clock skew for retries and misses. */
 export const MAX_SKEW_MS = 1_000;
 
+export function haveOneDate(runs: readonly Pick<Run, "laterWrites">[]): boolean {
+  return runs.every(({ laterWrites }) => laterWrites !== undefined && laterWrites === runs[0]!.laterWrites);
+}
+
 export function isAcknowledged({ attempts }: Write): boolean {
   return attempts.some(({ outcome }) => outcome === "acknowledged");
 }
@@ -288,6 +318,11 @@ export function isAcknowledged({ attempts }: Write): boolean {
 /** The earliest timestamp that a write can have. */
 export function earliestClockMs({ attempts, runs }: Write): number {
   return Math.min(...[...attempts, ...runs].map(({ startMs, minOffsetMs }) => startMs + minOffsetMs));
+}
+
+/** The earliest time by which a write can be ordered. */
+export function earliestDateMs(write: Write): number {
+  return Math.min(earliestClockMs(write), write.firstSentMs ?? Infinity);
 }
 
 /** The effects of a put of a value. */

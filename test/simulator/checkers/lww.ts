@@ -1,5 +1,6 @@
 import {
   earliestClockMs,
+  earliestDateMs,
   type Finding,
   isAcknowledged,
   MAX_SKEW_MS,
@@ -64,9 +65,9 @@ function mayLoseToDelete(view: View, put: Write): boolean {
   if (put.kind === "delete" || read === undefined) return false;
   return view.writes.some((end) => {
     if (end.kind !== "delete") return false;
-    const endMs = view.actsUntilMs(end);
+    const endMs = view.datedByMs(end);
     if (endMs >= read.startMs) return true;
-    if (view.hasSeen(put, end) && !view.mayActTwice(end)) return false;
+    if (view.hasSeen(put, end) && !view.mayHaveTwoDates(end)) return false;
     return view.latestClockMs(endMs) >= earliestOriginMs(view, put) && view.allows("built on a deleted base");
   });
 }
@@ -76,7 +77,7 @@ function endsHistory(view: View, end: Write, put: Write): boolean {
   if (put.context === undefined) return false;
   const beganMs = latestBeginning(view, put);
   if (beganMs >= end.startMs) return false;
-  if (view.latestClockMs(beganMs) >= earliestClockMs(end) && view.allows("clock skew")) return false;
+  if (view.latestClockMs(beganMs) >= earliestDateMs(end) && view.allows("clock skew")) return false;
   const isLate = view.latestClockMs(view.actsUntilMs(put)) >= earliestClockMs(end) + MIN_RETENTION_MS;
   // The tombstone of a value with a TTL stops counting when it could be swept, even in a record that stays.
   const isGone = view.causes.wasPurged || view.writes.some((each) => view.mayHaveExpired(each));
@@ -85,7 +86,7 @@ function endsHistory(view: View, end: Write, put: Write): boolean {
 
 function earliestOriginMs(view: View, put: Write): number {
   const { ids, read } = put.context ?? {};
-  if (read === undefined) return earliestClockMs(put);
+  if (read === undefined) return earliestDateMs(put);
   const shown = view.writes.find(({ id }) => ids!.includes(id));
   return shown === undefined ? read.startMs + read.minOffsetMs - MAX_SKEW_MS : earliestOriginMs(view, shown);
 }

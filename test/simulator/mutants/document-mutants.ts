@@ -160,12 +160,12 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "retried_put_cancels_itself",
     breaks: "an execution counts as the duplicate of one in a history that it has ended",
-    edits: [{ file: CELLS, search: "endedMs <= originMs", replace: "true" }],
+    edits: [{ file: CELLS, search: "isEnded(each, other)", replace: "false" }],
   },
   {
     name: "ended_history_shown",
     breaks: "a put or delete removes only what it has read",
-    edits: [{ file: DOCUMENT, search: " && compareInstants(originOf(each), ended) >= 0", replace: "" }],
+    edits: [{ file: DOCUMENT, search: " && !isOver(each.head)", replace: "" }],
   },
   {
     name: "end_forgotten_by_update",
@@ -173,6 +173,27 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     scenario: "documents.txt",
     edits: [
       { file: UPDATE, search: "ended: found.ended,", replace: "ended: startsOver ? found.ended : NEVER," },
+    ],
+  },
+  {
+    name: "retry_ends_own_history",
+    breaks:
+      "a put or delete is dated by its arrival, so its retry removes what was built on its first attempt",
+    scenario: "retries.txt",
+    edits: [
+      {
+        file: UPDATE,
+        search: "endHistory(record, stampMs,",
+        replace: "endHistory(record, update.receivedMs,",
+      },
+    ],
+  },
+  {
+    name: "retry_dated_after_creation",
+    breaks: "an attempt that reads a document which an update created after the stamp gets a later date",
+    scenario: "retries.txt",
+    edits: [
+      { file: UPDATE, search: "head?.ended.ms", replace: "head && Math.max(head.origin.ms, head.ended.ms)" },
     ],
   },
   {

@@ -60,7 +60,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "Infinity : context.untilMs,",
+        search: "Infinity : untilMs,",
         replace: "Infinity : 0,",
       },
     ],

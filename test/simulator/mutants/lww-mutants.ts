@@ -73,6 +73,18 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "lww_retry_dated_by_arrival",
+    breaks: "a retry gets a new timestamp, and beats a write that has followed its first attempt",
+    scenario: "retries.txt",
+    edits: [
+      {
+        file: "node/core/coordinator/prepare-write.ts",
+        search: "isPlausibleStamp(firstSentMs, nowMs) ? firstSentMs : nowMs",
+        replace: "nowMs",
+      },
+    ],
+  },
+  {
     name: "miss_has_no_origin",
     breaks: "a put after a read that found nothing loses to deletes from before that read",
     edits: [

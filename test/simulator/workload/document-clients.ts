@@ -222,7 +222,8 @@ export class DocumentClients implements Workload {
     const firstSentMs = random.chance(0.9)
       ? random.pick(cluster.hosts).node?.clusterClock.nowMs()
       : undefined;
-    const request = { ...content, isUnstamped: firstSentMs === undefined };
+    const isDated = content.kind === "put" || content.kind === "delete";
+    const request = { ...content, isUnstamped: firstSentMs === undefined, ...(isDated && { firstSentMs }) };
     const { id, ttlMs, maxAgeMs } = request;
     const message = {
       ...bucketAndKey(this.key),

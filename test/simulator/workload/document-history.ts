@@ -9,6 +9,7 @@ import {
   checkExecution,
   type DocumentRequest,
   type Execution,
+  isEnd,
   type Past,
   type Read,
   signatureOf,
@@ -151,11 +152,12 @@ export class DocumentHistory {
     const { expiresAtMs, renewableUntilMs } = head.lifetime;
     let saw = new Set(this.#seenBy(record.vectorClock));
     for (const { dot, request, atMs } of batch) {
-      if (request.kind !== "renewal") this.#cluster.recordRun(this.#key, request.id, node, atMs);
       if (this.#isComplete && dot.n > 1 && isNew({ dot: { ...dot, n: dot.n - 1 } })) {
         this.#isComplete = false;
         marks.hit("document with unnoticed executions");
       }
+      const laterWrites = this.#laterWrites(request, saw);
+      if (request.kind !== "renewal") this.#cluster.recordRun(this.#key, request.id, node, atMs, laterWrites);
       if (request.kind !== "renewal" && this.#runsOf(request).length > 0) marks.hit("update executed twice");
       const latest = [...saw].filter(
         (each) => ![...saw].some((other) => other !== each && other.saw.has(each)),
@@ -164,7 +166,15 @@ export class DocumentHistory {
       const latestMs = Math.max(result.latestMs, ...latest.map((each) => each.latestMs + 1));
       saw = new Set(saw);
       const lifetime = { expiresAtMs, renewableUntilMs };
-      const run = { ...result, lifetime, latestMs, request, saw, ttlMarginMs: clocks.maxTtlMarginMs };
+      const run = {
+        ...result,
+        lifetime,
+        latestMs,
+        request,
+        saw,
+        laterWrites,
+        ttlMarginMs: clocks.maxTtlMarginMs,
+      };
       saw.add(run);
       this.#dots.set(run, dot);
       const names = [run, ...latest].map((each) => `${each.request.id}@${this.executions.indexOf(each)}`);
@@ -178,6 +188,14 @@ export class DocumentHistory {
       certain: [...saw],
       possible: [...saw],
     });
+  }
+
+  /** See `Run`. */
+  #laterWrites({ firstSentMs }: DocumentRequest, saw: ReadonlySet<Execution>): string | undefined {
+    if (firstSentMs === undefined || !this.#isComplete) return undefined;
+    return this.executions
+      .flatMap((each, i) => (saw.has(each) && isEnd(each) && each.latestMs >= firstSentMs ? i : []))
+      .join();
   }
 
   #check(name: string, read: Read, past: Past): void {

@@ -106,17 +106,20 @@ export class LwwClients {
     { id, kind, context }: { id: string; kind: "put" | "delete"; context: ReadContext | undefined },
     random: SeededRandom,
   ): Promise<void> {
-    const { loop, trace } = this.#cluster;
+    const { hosts, loop, trace } = this.#cluster;
     const { key } = this.#observed;
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
     const effects = kind === "put" ? valueEffects(id) : [];
-    const write = this.#observed.add({ id, kind, removes: [], effects, ttlMs, context });
+    const stamping = random.fork("stamp");
+    const firstSentMs = stamping.chance(0.8) ? stamping.pick(hosts).node?.clusterClock.nowMs() : undefined;
+    const write = this.#observed.add({ id, kind, removes: [], effects, ttlMs, context, firstSentMs });
     const none = random.fork("none").chance(0.3) ? new Uint8Array(0) : undefined;
     const common = {
       ...bucketAndKey(key),
       requestId: id,
       options: this.#options,
       context: context?.bytes ?? none,
+      firstSentMs,
     };
     const body = {
       value: encodeValue({ id, key, observedIds: [] }, 0),

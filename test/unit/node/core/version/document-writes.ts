@@ -71,7 +71,7 @@ export function update(record: KeyRecord, operations: DocumentOperation[], optio
   } = options;
   const execution = executionOn(record, options);
   const found: DocumentView = startsOver
-    ? { cells: [], markers: [], history: undefined, ended: { ms: nowMs, tieBreak: node } }
+    ? { cells: [], markers: [], history: undefined, deletedMs: 0, ended: { ms: nowMs, tieBreak: node } }
     : readDocument(record, nowMs);
   const { cells, markers } = compact ? compactCounters(found, nowMs, defaultSettings) : found;
   const changed = applyDocumentOperations({ cells, markers }, operations, execution, startsOver ? 2 : 1);
@@ -85,7 +85,7 @@ export function update(record: KeyRecord, operations: DocumentOperation[], optio
   const requestHash = String(id).padStart(16, "0");
   const request = { requestHash, stampMs: nowMs, isRetry: false, increments: changed.increments };
   return decodeRecord(
-    encodeRecord(writeDocument(record, { ...changed, history, ended, request }, execution)),
+    encodeRecord(writeDocument(record, { ...changed, history, ended, deletedMs: 0, request }, execution)),
   );
 }
 

@@ -198,3 +198,40 @@ for (const bucket of ["carts", "sessions.lww"])
       expect(await client.write({ ...first, attempt: 2 })).to.equal("quorum_unreachable");
     });
   });
+
+describe("the attempts of a document's put", () => {
+  it("keep an update that lands between them, if both have read before either was stored", async () => {
+    const client = await connect("sessions.doc");
+    const { cluster, owners } = client;
+    const put = { text: '{"user":7}', requestId: "hedged", firstSentMs: owners[0].core.clusterClock.nowMs() };
+    const releases = owners.map((node) => node.stallWriter());
+    cluster.drop(
+      ({ from, endpoint, isResponse }) => from === owners[2] && endpoint === "replicate" && !isResponse,
+    );
+    const first = client.send(put);
+    await cluster.advance(4);
+    void client.send({ ...put, attempt: 2 }, owners[2]);
+    await cluster.advance(1);
+    for (const release of releases) release();
+    await cluster.run(first);
+    expect(await client.update({ op: "increment", path: ["visits"], by: 1n })).to.equal("ok");
+    expect(await client.values()).to.deep.equal(['{"user":7,"visits":1}']);
+  });
+
+  it("keep an update of its field, even if they meet after the log has dropped the first", async () => {
+    const client = await connect("sessions.doc", 3, [], { maxLoggedRequests: 1 });
+    const { cluster, owners } = client;
+    await cluster.partition(owners[2]);
+    const put = {
+      text: '{"step":1}',
+      requestId: "retried",
+      firstSentMs: owners[0].core.clusterClock.nowMs(),
+    };
+    await client.write(put);
+    await client.update({ op: "set", path: ["step"], value: "2" });
+    const options = { ...client.request().options, r: 1, w: 1 };
+    expect(await client.write({ ...put, attempt: 2, options }, owners[2])).to.equal("ok");
+    await cluster.heal();
+    expect(await client.values()).to.deep.equal(['{"step":2}']);
+  });
+});
