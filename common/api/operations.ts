@@ -10,6 +10,14 @@ const keyFields = {
     Type.String({ description: "Selects an item of the key. Percent-encoded like the key." }),
   ),
 };
+const requestId = Type.Optional(
+  Type.String({
+    pattern: `^[!-~]{1,${MAX_REQUEST_ID_LENGTH}}$`,
+    description:
+      `1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces. Identifies the write, so that it can be ` +
+      "retried in another batch. Default: the request ID of the batch and the operation's index.",
+  }),
+);
 const context = Type.Optional(
   Type.String({
     description: "From a get, like `X-Dynamo-Context`. Without it, a write replaces what it finds.",
@@ -46,18 +54,14 @@ export const BatchOperation = Type.Union([
           description: "Like `ifNew`, but also writes if the document was deleted or has expired.",
         }),
       ),
-      requestId: Type.Optional(
-        Type.String({
-          pattern: `^[!-~]{1,${MAX_REQUEST_ID_LENGTH}}$`,
-          description:
-            `1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces. Identifies the write, so that it can be ` +
-            "retried in another batch. Default: the request ID of the batch and the operation's index.",
-        }),
-      ),
+      requestId,
     },
     { title: "BatchPut", ...closed },
   ),
-  Type.Object({ op: Type.Literal("delete"), ...keyFields, context }, { title: "BatchDelete", ...closed }),
+  Type.Object(
+    { op: Type.Literal("delete"), ...keyFields, context, requestId },
+    { title: "BatchDelete", ...closed },
+  ),
   Type.Object({ op: Type.Literal("renew"), ...keyFields, ttlSeconds }, { title: "BatchRenew", ...closed }),
 ]);
 export type BatchOperation = Infer<typeof BatchOperation>;

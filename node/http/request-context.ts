@@ -92,7 +92,7 @@ export class RequestContext {
     const { executor, limits } = this.#deps;
     const { requestId, request } = this;
     const reservation = this.openReservation(principal.name);
-    const isGone = (): boolean => request.socket.destroyed;
+    const isGone = () => request.socket.destroyed || this.#connection.isGone();
     const caller = { principal, bytes, reservation, isGone, requestId, headers: request.headers };
     this.#head = head;
     this.#caller = caller;

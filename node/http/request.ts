@@ -10,7 +10,9 @@ import {
   MAX_REQUEST_ID_LENGTH,
 } from "../../common/api/http.ts";
 import type { Access, Principal } from "../core/auth/acl.ts";
+import type { IsGone } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
+import { watchPresence } from "../server/presence.ts";
 import { HttpError, unsupportedPrecondition, overloaded } from "./errors.ts";
 import { MAX_DISCARDED_BYTES, MAX_HEADERS } from "./limits.ts";
 
@@ -71,6 +73,11 @@ export class ConnectionState {
   isFastPathBusy = false;
   /** The memory reservation of the last admitted request. It is released when the response is flushed. */
   reservation: Pick<Reservation, "grow"> | undefined;
+  readonly isGone: IsGone;
+
+  constructor(socket: Duplex) {
+    this.isGone = watchPresence(socket);
+  }
 
   recordRequest(request: IncomingMessage, response: ServerResponse): void {
     this.interruptWatch?.();
@@ -88,7 +95,7 @@ interface WithState extends Duplex {
 
 export function connectionState(socket: Duplex): ConnectionState {
   const holder = socket as WithState;
-  return (holder[STATE] ??= new ConnectionState());
+  return (holder[STATE] ??= new ConnectionState(socket));
 }
 
 /**

@@ -15,6 +15,7 @@ import {
   TIME_HEADER,
 } from "../../common/api/http.ts";
 import { percentEncode } from "../core/codec/bytes.ts";
+import { callerGone } from "../core/coordinator/quorum/plan.ts";
 import type {
   RequestError,
   ScannedRecord,
@@ -29,7 +30,6 @@ import type {
   WriteResult,
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
-import { CALLER_GONE } from "../core/requests/executor.ts";
 import { entityTag } from "../core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../core/version/document.ts";
 import { toClientName } from "../core/version/item-name.ts";
@@ -279,11 +279,12 @@ export function sendWriteResult(
     headers.push(CONTEXT_HEADER, base64url(result.context));
   if (result.kind === "written" && result.etag !== undefined) headers.push("ETag", formatEtag(result.etag));
   if (result.expiresAtMs !== undefined) headers.push(EXPIRES_HEADER, isoTime(result.expiresAtMs));
+  if (nowMs !== undefined) headers.push(TIME_HEADER, String(nowMs()));
   ctx.end(204, headers);
 }
 
 function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean, nowMs?: () => number): void {
-  if (error === CALLER_GONE) throw new RequestAborted();
+  if (error === callerGone && ctx.request.socket.destroyed) throw new RequestAborted();
   const headers = error.context.length > 0 ? [CONTEXT_HEADER, base64url(error.context)] : [];
   if (error.etag !== undefined) headers.push("ETag", formatEtag(error.etag));
   if (nowMs !== undefined && isAboutStamp(error.code)) headers.push(TIME_HEADER, String(nowMs()));

@@ -15,6 +15,7 @@ import type {
   ScannedRecord,
   RequestOptions,
   GetRequest,
+  IsGone,
 } from "../core/coordinator/types.ts";
 import type { Admission } from "../core/requests/admission.ts";
 import type { Executor } from "../core/requests/executor.ts";
@@ -94,10 +95,12 @@ export class Keyspace {
   readonly #database: number;
   readonly #bucket: Uint8Array;
   readonly user: string;
+  readonly #isGone: IsGone | undefined;
   readonly #reservations: Reservation[] = [];
   #replyReservation: Reservation | undefined;
 
-  constructor(node: RedisBackend, database: number, user: string) {
+  constructor(node: RedisBackend, database: number, user: string, isGone?: IsGone) {
+    this.#isGone = isGone;
     this.node = node;
     this.user = user;
     this.#database = database;
@@ -119,7 +122,7 @@ export class Keyspace {
 
   /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
   async withScope<T>(step: (scoped: Keyspace) => Promise<T>, database = this.#database): Promise<T> {
-    const scoped = new Keyspace(this.node, database, this.user);
+    const scoped = new Keyspace(this.node, database, this.user, this.#isGone);
     try {
       return await step(scoped);
     } finally {
@@ -268,6 +271,7 @@ export class Keyspace {
       bytes,
       reservation,
       requestId: request.requestId,
+      isGone: this.#isGone,
       alwaysWaits: true,
       needsFullTimeout: isNonIdempotent,
     });

@@ -323,7 +323,7 @@ const put: Operation = {
   responses: {
     204: {
       description: "W replicas have persisted the value.",
-      headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...EXPIRES },
+      headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...EXPIRES, ...TIME },
     },
   },
   errors: {
@@ -419,7 +419,7 @@ const remove: Operation = {
   responses: {
     204: {
       description: "All values covered by the delete have been deleted.",
-      headers: { ...NEW_CONTEXT, ...NEW_ETAG },
+      headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...TIME },
     },
   },
   errors: { 400: WRONG_KIND, 409: { description: STAMP_ERRORS, headers: TIME }, 412: PRECONDITION_FAILED },
@@ -573,7 +573,7 @@ const ring: Operation = {
 const time: Operation = {
   operationId: "time",
   summary: "Get the cluster time, by which values expire",
-  responses: { 200: { description: "The cluster time.", content: json(ClusterTime) } },
+  responses: { 200: { description: "The cluster time.", headers: TIME, content: json(ClusterTime) } },
 };
 
 const keyOperations = { get, put, post: update, patch: renew, delete: remove };

@@ -55,12 +55,19 @@ export interface RequestTrace {
   recordBytes: number;
 }
 
+/**
+ * Whether the client has stopped waiting. A write starts, its node stalls, and the client gives up and writes something
+ * newer. The first write's read then finds that, and would replace it. So a write asks again after its read.
+ */
+export type IsGone = () => boolean | Promise<boolean>;
+
 interface ClientRequest extends BucketKey {
   readonly requestId: string;
   readonly options: RequestOptions;
   /** The memory reservation to which the records read for this request are charged. */
   readonly reservation?: Reservation | undefined;
   readonly trace?: RequestTrace | undefined;
+  readonly isGone?: IsGone | undefined;
 }
 
 /**
@@ -185,6 +192,7 @@ export interface RangeDeleteRequest extends RangeSelection {
    * or an earlier tombstone would pass for the delete of a newer value.
    */
   readonly requestId: string;
+  readonly isGone?: IsGone | undefined;
 }
 
 export interface DeleteRequest extends ClientRequest {

@@ -1,7 +1,7 @@
 import { explainDenial } from "../auth/acl.ts";
 import { toLatin1 } from "../codec/bytes.ts";
 import type { Coordinator } from "../coordinator/coordinator.ts";
-import { requestError } from "../coordinator/quorum/plan.ts";
+import { callerGone, requestError } from "../coordinator/quorum/plan.ts";
 import type { BucketKey, RequestError } from "../coordinator/types.ts";
 import { isRedisBucket } from "../ring/ring.ts";
 import type { Throttle } from "../scheduling.ts";
@@ -50,7 +50,10 @@ export class Executor {
     if ("code" in slot) return slot;
     let result: Result | undefined;
     try {
-      if (caller.isGone?.() === true) return CALLER_GONE;
+      const isGone = caller.isGone?.() ?? false;
+      // A late read does no harm, so only a write waits to be sure.
+      if (isGone === true || (isGone !== false && operationOf(request).class === "write" && (await isGone)))
+        return callerGone;
       if (request.op === "update" && caller.parseUpdate !== undefined)
         request = { ...request, operations: await caller.parseUpdate() };
       return (result = await this.#coordinate(request, caller, slot));
@@ -60,11 +63,7 @@ export class Executor {
   }
 
   /** These checks follow the wait for a slot, during which their answers can change. */
-  #coordinate(
-    request: Request,
-    { reservation }: Caller,
-    { timeoutMs, trace }: Slot,
-  ): RequestError | Promise<Result> {
+  #coordinate(request: Request, caller: Caller, { timeoutMs, trace }: Slot): RequestError | Promise<Result> {
     const { coordinator, throttle, isStale, checkQuota, ownerQuorums } = this.#deps;
     const operation = operationOf(request);
     if (operation.class !== "scan") throttle.recordRequest();
@@ -74,8 +73,10 @@ export class Executor {
     const options = { ...request.options, timeoutMs };
     if (operation.needsOwners && isRedisBucket(toLatin1(nameOf(request).bucket!)))
       options.pw = Math.max(options.pw ?? 0, ownerQuorums().pw);
+    const { reservation } = caller;
+    const isGone = operation.class === "write" ? caller.isGone : undefined;
     // The compiler cannot tell that the method and the request belong to the same operation.
-    return coordinator[request.op]({ ...request, options, reservation, trace } as never);
+    return coordinator[request.op]({ ...request, options, reservation, trace, isGone } as never);
   }
 }
 
@@ -87,9 +88,6 @@ export function checkPermissions(request: RequestHead, { principal }: Pick<Calle
       return requestError("forbidden", explainDenial(principal.name, permission, bucket));
   return undefined;
 }
-
-/** No client receives this result. */
-export const CALLER_GONE = requestError("overloaded", "the client disconnected before its request started");
 
 const STALE_DATA = requestError(
   "storage_failed",

@@ -4,6 +4,7 @@ import type { Coordinator } from "../coordinator/coordinator.ts";
 import type {
   DeleteRequest,
   GetRequest,
+  IsGone,
   PageRequest,
   PutRequest,
   RangeDeleteRequest,
@@ -32,7 +33,7 @@ interface Fields {
 export type Op = keyof Fields;
 /** Plain data. Its bucket and key are the stored name (version/item-name.ts). */
 export type Request<O extends Op = Op> = {
-  [Each in O]: { readonly op: Each } & Omit<Fields[Each], "reservation" | "trace">;
+  [Each in O]: { readonly op: Each } & Omit<Fields[Each], "reservation" | "trace" | "isGone">;
 }[O];
 export type Result<O extends Op = Op> = Awaited<ReturnType<Coordinator[O]>>;
 
@@ -50,8 +51,8 @@ export interface Caller {
   readonly alwaysWaits?: boolean;
   /** Whether the timeout starts again after the queue, because the client could not retry a write that times out. */
   readonly needsFullTimeout?: boolean;
-  /** Whether the client has closed its connection. */
-  readonly isGone?: (() => boolean) | undefined;
+  /** A request that its client has given up is not started, because it could undo what that has written since. */
+  readonly isGone?: IsGone | undefined;
   /** Supplies the operations of an update once it has a slot, so that a queued one holds only its body. */
   readonly parseUpdate?:
     (() => UpdateRequest["operations"] | Promise<UpdateRequest["operations"]>) | undefined;

@@ -35,6 +35,7 @@ import type {
   RequestError,
   RequestErrorCode,
   GetRequest,
+  IsGone,
   RequestOptions,
   RequestTrace,
   TimeToLive,
@@ -92,6 +93,8 @@ export interface RequestPlan extends RingPlan {
   /** See `ClientRequest` in types.ts. */
   readonly reservation: Reservation | undefined;
   readonly trace: RequestTrace | undefined;
+  /** Undefined if another node has forwarded the request. */
+  readonly isGone: IsGone | undefined;
   /** On the coordinator's monotonic clock. */
   readonly deadlineMs: number;
   /** Nodes that did not respond to this request. They still appear connected, but may be down. */
@@ -128,7 +131,7 @@ export function planRequest(
       "`dynamokv status`)";
     return requestError("no_ring", message);
   }
-  const { options, reservation, trace } = request;
+  const { options, reservation, trace, isGone } = request;
   const position = positionOf(request, deps.hash);
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
   const quorum = resolveQuorumFor(routes, options, deps.settings);
@@ -143,6 +146,7 @@ export function planRequest(
     options,
     reservation,
     trace,
+    isGone,
     ring,
     routes,
     zoneOf: createZoneLookup(ring),
@@ -362,4 +366,18 @@ export const ttlMissing = requestError(
 /** Tells admission control the size of a request's record. Call it as soon as that is known, since the request may fail. */
 export function traceRecordBytes({ trace }: RequestPlan, bytes: number): void {
   if (trace !== undefined) trace.recordBytes = Math.max(trace.recordBytes, bytes);
+}
+
+/** Only a client that has half-closed its connection can still receive this. */
+export const callerGone = requestError(
+  "overloaded",
+  "the request was not started, because its client had closed the connection: keep it open until the response",
+);
+
+/** The requests of a batch whose clients have stopped waiting. */
+export async function findAbandoned<R extends { readonly plan: RequestPlan }>(
+  batch: readonly R[],
+): Promise<R[]> {
+  const areGone = await Promise.all(batch.map(async ({ plan }) => plan.isGone?.()));
+  return batch.filter((_, i) => areGone[i]);
 }

@@ -179,7 +179,7 @@ export async function deleteRange(
   }: { clock: Pick<Clock, "monotonicMs">; settings: Pick<NodeSettings, "requestTimeoutMs"> },
   countRunning: () => number,
 ): Promise<RangeDeleteResult> {
-  const { bucket, key, requestId, reservation, trace } = request;
+  const { bucket, key, requestId, reservation, trace, isGone } = request;
   const timeoutMs = request.options.timeoutMs ?? settings.requestTimeoutMs;
   const deadlineMs = clock.monotonicMs() + timeoutMs;
   const page = await coordinator.range({ ...request, isReverse: false, projection: "metadata" });
@@ -196,6 +196,7 @@ export async function deleteRange(
       options: { ...request.options, timeoutMs: timeLeftMs },
       reservation,
       trace,
+      isGone,
     };
     const count = Math.ceil(MAX_CONCURRENT_DELETES / countRunning());
     const results = await Promise.all(

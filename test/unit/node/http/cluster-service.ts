@@ -122,10 +122,16 @@ export class ClusterService implements Pick<Coordinator, Op> {
     if (failure !== undefined) return failure as Result<M>;
     const cluster = await this.cluster();
     const { core } = cluster.nodes[0]!;
+    // Virtual time would run away during a real wait, so the cluster gets the answer in advance.
+    const isGone = (await (request as DeleteRequest).isGone?.()) === true;
     this.#pending += 1;
     try {
       // The executor under test has admitted it, so it shares no queue with the others here.
-      const caller = { principal: userNamed(String(this.#sent++)), reservation: request.reservation };
+      const caller = {
+        principal: userNamed(String(this.#sent++)),
+        reservation: request.reservation,
+        isGone: () => isGone,
+      };
       const result = execute(core, { ...request, op: method } as AnyRequest, caller) as Promise<Result<M>>;
       void this.#advance(cluster);
       await result;

@@ -3,6 +3,34 @@ import { execute } from "../../../../simulator/world/execute.ts";
 import { ClusterService } from "../../http/cluster-service.ts";
 
 describe("executor", () => {
+  it("changes nothing for a client that leaves after its write has started", async () => {
+    const cluster = await new ClusterService().cluster();
+    const node = cluster.nodes[0]!.core;
+    const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
+    const content = {
+      value: Buffer.from("1"),
+      contentType: "application/json",
+      context: undefined,
+      attempt: 1,
+    };
+    for (const [bucket, write] of [
+      ["b", { op: "put" }],
+      ["b.lww", { op: "delete" }],
+      ["b.doc", { op: "put" }],
+      ["b", { op: "put", precondition: { kind: "absent" } }],
+    ] as const)
+      // Some keys have another node as their proposer.
+      for (const key of "abcdef") {
+        const name = { bucket: Buffer.from(bucket), key: Buffer.from(key), requestId: "r", options };
+        let checks = 0;
+        const result = await cluster.run(
+          execute(node, { ...name, ...content, ...write }, { isGone: () => checks++ > 0 }),
+        );
+        expect(result, bucket).to.include({ kind: "failed", maybeApplied: false });
+        expect(await cluster.run(execute(node, { op: "get", ...name }))).to.deep.include({ siblings: [] });
+      }
+  });
+
   it("raises the PW of a put only in a Redis database", async () => {
     const store = new ClusterService();
     const node = store.createExecutor(1_000_000);
