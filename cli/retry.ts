@@ -1,3 +1,6 @@
+import { randomUUID } from "node:crypto";
+import { type BatchOperation, type BatchOptions, type BatchResult, withRequestId } from "../client/batch.ts";
+import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
 import { backoffMs, defaultRetryLimits, pause } from "../client/retry.ts";
 import type { CliIo } from "./io.ts";
@@ -16,7 +19,7 @@ interface RetryOptions {
   readonly onFirstRetry?: (error: Error) => void;
 }
 
-/** Retries `call` with backoff for up to RETRY_TIMEOUT_MS while its errors are transient. It must be idempotent. */
+/** Retries `call` with backoff for up to RETRY_TIMEOUT_MS while its errors are transient. It must not write a key. */
 export async function withRetries<T>(
   call: () => Promise<T>,
   { signal, isTransient = isRetriable, onFirstRetry }: RetryOptions = {},
@@ -33,6 +36,64 @@ export async function withRetries<T>(
       await pause(Math.max(retryAfterMs ?? 0, backoffMs(retry, LIMITS, Math.random)), signal);
     }
   }
+}
+
+/** The options that make several calls of the client attempts of one write. */
+export interface Attempt {
+  readonly requestId: string;
+  readonly attempt: number;
+  readonly firstSentMs?: number | undefined;
+}
+
+/** Until an attempt may have been applied, the next one is the first again, and gets a new stamp. */
+function attemptAfter(previous: Attempt, error: unknown): Attempt {
+  if (!(error instanceof DynamoError && error.maybeApplied)) return previous;
+  return { ...previous, attempt: previous.attempt + 1, firstSentMs: error.firstSentMs };
+}
+
+/** Like `withRetries`, for a write. Under a new ID, a delayed attempt could undo what is written after the last one. */
+export function retryWrite<T>(write: (attempt: Attempt) => Promise<T>): Promise<T> {
+  let attempt: Attempt = { requestId: randomUUID(), attempt: 1 };
+  return withRetries(() =>
+    write(attempt).catch((error: unknown) => {
+      attempt = attemptAfter(attempt, error);
+      throw error;
+    }),
+  );
+}
+
+/**
+ * Like `retryWrite`, for a batch. It resends each operation until that succeeds or its error `isResult`. Rejects if no
+ * operation completes for a minute, or if one is refused.
+ */
+export async function retryBatch(
+  client: DynamoClient,
+  operations: readonly BatchOperation[],
+  { isResult, ...options }: BatchOptions & { readonly isResult?: (error: DynamoError) => boolean } = {},
+): Promise<Map<BatchOperation, BatchResult>> {
+  const completed = new Map<BatchOperation, BatchResult>();
+  let attempt: Attempt = { requestId: randomUUID(), attempt: 1 };
+  const isTransient = (error: unknown): boolean =>
+    error instanceof DynamoError && (error.retriable || error.maybeApplied);
+  while (completed.size < operations.length)
+    await withRetries(
+      async () => {
+        const pending = operations.filter((operation) => !completed.has(operation));
+        const batch = pending.map((each) =>
+          withRequestId(each, `${attempt.requestId}.${operations.indexOf(each)}`),
+        );
+        const results = await client.batch(batch, { ...options, ...attempt }).catch((error: unknown) => {
+          attempt = attemptAfter(attempt, error);
+          throw error;
+        });
+        attempt = attemptAfter(attempt, results.find(({ error }) => error?.maybeApplied)?.error);
+        for (const [i, result] of results.entries())
+          if (result.error === undefined || isResult?.(result.error)) completed.set(pending[i]!, result);
+        if (!pending.some((operation) => completed.has(operation))) throw results[0]!.error!;
+      },
+      { isTransient },
+    );
+  return completed;
 }
 
 function isRetriable(error: unknown): boolean {

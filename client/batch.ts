@@ -72,10 +72,15 @@ export function parseBatchResults(
     throw new DynamoError(message, { code: "invalid_response", requestId, endpoint });
   }
   return operations.map((operation, i) => {
-    const id = (operation.op === "put" ? operation.requestId : undefined) ?? `${requestId}.${i}`;
+    const id = ("requestId" in operation ? operation.requestId : undefined) ?? `${requestId}.${i}`;
     const meta = { endpoint, requestId: id, firstSentMs, writes: operation.op !== "get" };
     return parseResult(operation, results[i] as Fields, meta, maybeAppliedBefore);
   });
+}
+
+/** Gives a put or delete an ID that does not depend on its place in a batch, unless it has one. */
+export function withRequestId(operation: BatchOperation, requestId: string): BatchOperation {
+  return operation.op === "put" || operation.op === "delete" ? { requestId, ...operation } : operation;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -161,7 +166,7 @@ export type BatchOperation = BucketKey &
         /** Lets the application retry this put in another batch. Default: derived from the batch's ID. */
         readonly requestId?: string;
       }
-    | { readonly op: "delete"; readonly context?: string }
+    | { readonly op: "delete"; readonly context?: string; readonly requestId?: string }
     | { readonly op: "renew"; readonly ttlSeconds: number }
   );
 

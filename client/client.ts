@@ -8,6 +8,7 @@ import {
   type RoutingTable,
 } from "../common/api/http.ts";
 import {
+  withRequestId,
   buildBatchCall,
   type BatchOperation,
   type BatchOptions,
@@ -421,8 +422,8 @@ export class DynamoClient extends ForeignNames {
    * Sends up to 100 operations in one request and returns their results in order. A batch is not a
    * transaction: some operations may fail while others succeed. Each key may appear only once.
    *
-   * Operations that a node has rejected for overload or for their stamp are retried in a new batch. That needs a
-   * new request ID, so a caller that passes its own must retry them itself.
+   * Operations that a node has rejected for overload or for their stamp are retried in a new batch, in which they
+   * keep their IDs. A caller that passes its own request ID must retry them itself.
    */
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<BatchResult[]> {
     assertOptions("batch", options);
@@ -432,6 +433,7 @@ export class DynamoClient extends ForeignNames {
     };
     const deadlineMs = performance.now() + this.#timeoutMs(options);
     const results = await send(operations, this.#timeoutMs(options));
+    const requestIds = results.map(({ error }) => error?.requestId);
     const retries =
       options.requestId === undefined ? (this.#options.retries ?? defaultRetryLimits.retries) : 0;
     for (let retry = 0; retry < retries; retry++) {
@@ -444,7 +446,7 @@ export class DynamoClient extends ForeignNames {
       const remainingMs = deadlineMs - performance.now();
       if (remainingMs < MIN_ATTEMPT_MS) break;
       const retried = await send(
-        rejected.map((i) => operations[i]!),
+        rejected.map((i) => withRequestId(operations[i]!, requestIds[i]!)),
         remainingMs,
       ).catch(
         // Rejecting would hide the results of the other operations.

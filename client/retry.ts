@@ -1,4 +1,5 @@
 import { ATTEMPT_HEADER, FIRST_SENT_HEADER, TIME_HEADER } from "../common/api/http.ts";
+import { ClusterClock } from "./clock.ts";
 import { DynamoError } from "./errors.ts";
 import {
   buildQuery,
@@ -87,12 +88,28 @@ const MAX_RESTAMPS = 3;
 /** How often a pending attempt checks whether its endpoint is frozen. */
 const CALL_CHECK_MS = 150;
 const WATCH_CHECK_MS = 1_000;
+const MAX_TIME_REQUESTS = 2;
+const TIME_REQUEST = {
+  method: "GET",
+  path: "/v1/time",
+  query: "",
+  headers: {},
+  body: undefined,
+  writes: false,
+  expected: [200],
+} as const;
+
+interface AttemptTarget {
+  readonly endpoint: string;
+  readonly tried: readonly string[];
+  readonly deadlineMs: number;
+  readonly retriesLeft: number;
+}
 
 export class RetryingCaller {
   readonly #deps: RetryingCallerDeps;
   readonly #limits: RetryLimits;
-  /** Cluster time minus this machine's time, as of the last response that had it. */
-  #clockOffsetMs = 0;
+  readonly #clock = new ClusterClock();
 
   constructor(deps: RetryingCallerDeps, limits: RetryLimits) {
     this.#deps = deps;
@@ -114,24 +131,19 @@ export class RetryingCaller {
     this.#deps.budget.callStarted();
     for (let retry = 0, restamps = 0; ;) {
       const endpoint = this.#deps.pool.pick(call.preferred, tried, performance.now());
-      if (choosesStamp && attempt === 1) firstSentMs = Date.now() + this.#clockOffsetMs;
+      const target = { endpoint, tried, deadlineMs, retriesLeft: this.#limits.retries - retry };
+      const needsStamp = choosesStamp && attempt === 1;
+      const notSent = needsStamp && this.#clock.needsSample ? await this.#learnTime(call, target) : undefined;
+      if (needsStamp) firstSentMs = this.#clock.nowMs();
       const headers = call.writes ? buildWriteHeaders(call.headers, { attempt, firstSentMs }) : call.headers;
-      const result = await this.#attempt(
-        { ...call, headers },
-        {
-          endpoint,
-          tried,
-          deadlineMs,
-          retriesLeft: this.#limits.retries - retry,
-        },
-      );
+      const result = notSent ?? (await this.#attempt({ ...call, headers }, target));
       if (!(result instanceof DynamoError))
         return { response: result, endpoint, maybeAppliedBefore: maybeApplied, firstSentMs };
       const isRefused = result.code === "stamp_refused";
       if (isRefused && choosesStamp && restamps++ < MAX_RESTAMPS && performance.now() < lastStartMs) continue;
       // An attempt that was never sent, or was shed, leaves the next one the first. A key has to remember its retries.
       const wasAdmitted = result.status !== undefined && result.code !== "overloaded";
-      if (!isRefused && (wasAdmitted || result.maybeApplied)) attempt += 1;
+      if (!isRefused && !notSent && (wasAdmitted || result.maybeApplied)) attempt += 1;
       maybeApplied = !rejectsAllAttempts(result) && (maybeApplied || result.maybeApplied);
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;
@@ -153,11 +165,20 @@ export class RetryingCaller {
     }
   }
 
-  async #attempt(
-    call: Call,
-    attempt: { endpoint: string; tried: readonly string[]; deadlineMs: number; retriesLeft: number },
-  ): Promise<HttpResponse | DynamoError> {
-    const { endpoint, tried, deadlineMs, retriesLeft } = attempt;
+  /**
+   * Asks the endpoint that is about to get the write, so this fails only where the write would have, and takes the place
+   * of that attempt. If the question is refused, as by a proxy, the write goes ahead, and its response has the time.
+   */
+  async #learnTime(write: Call, target: AttemptTarget): Promise<DynamoError | undefined> {
+    for (let i = 0; i < MAX_TIME_REQUESTS && this.#clock.needsSample; i++) {
+      const result = await this.#attempt({ ...write, ...TIME_REQUEST }, target);
+      if (result instanceof DynamoError) return result.retriable ? result : undefined;
+    }
+    return undefined;
+  }
+
+  async #attempt(call: Call, target: AttemptTarget): Promise<HttpResponse | DynamoError> {
+    const { endpoint, tried, deadlineMs, retriesLeft } = target;
     const remainingMs = Math.max(1, deadlineMs - performance.now());
     const timeoutMs =
       retriesLeft === 0 || this.#deps.pool.isLastResponsive(endpoint)
@@ -190,7 +211,7 @@ export class RetryingCaller {
           timeoutMs: Math.max(1, responseMs - (performance.now() - sentMs)),
         });
       const clusterMs = Number.parseInt(getHeader(response, TIME_HEADER), 10);
-      if (Number.isSafeInteger(clusterMs)) this.#clockOffsetMs = clusterMs - Date.now();
+      if (Number.isSafeInteger(clusterMs)) this.#clock.record(clusterMs, sentMs);
       const isExpected = call.expected.includes(response.status);
       const error = isExpected ? undefined : errorFromResponse(response, { ...call, endpoint });
       if (error !== undefined && isUnavailable(error)) this.#markDown(endpoint);

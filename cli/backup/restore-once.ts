@@ -1,7 +1,7 @@
 import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson } from "../../client/http.ts";
-import { withRetries } from "../retry.ts";
+import { retryWrite, withRetries } from "../retry.ts";
 import { mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";
 
 /**
@@ -47,6 +47,8 @@ export class RestoreRecord {
 
   async write(run: RestoreRun): Promise<void> {
     const options = { w: this.#quorum, pw: this.#quorum };
-    await withRetries(() => this.#client.put(RESTORE_BUCKET, this.#key, run, options));
+    await retryWrite((attempt) =>
+      this.#client.put(RESTORE_BUCKET, this.#key, run, { ...options, ...attempt }),
+    );
   }
 }

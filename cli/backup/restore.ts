@@ -7,7 +7,7 @@ import { type KeyLine, parseBackupLine } from "../export/lines.ts";
 import { type ModeFlags, modeOf } from "../import-run.ts";
 import type { CliIo } from "../io.ts";
 import { startsWith } from "../names.ts";
-import { withRetries } from "../retry.ts";
+import { type Attempt, retryWrite, withRetries } from "../retry.ts";
 import type { BackupCipher } from "./crypto.ts";
 import type { BackupFile, Manifest } from "./manifest.ts";
 import { CorruptFileError, readFileLines } from "./read.ts";
@@ -134,7 +134,8 @@ export class KeyRestore {
       else if (checkpoint !== undefined)
         this.#io.err("Checking every key again. An earlier restore was interrupted, but is not resumed.\n");
       // If this run were interrupted early, resuming it would skip the files of the earlier one.
-      if (checkpoint !== undefined) await withRetries(() => this.#saveCheckpoint()).catch(ignoreRefusal);
+      if (checkpoint !== undefined)
+        await retryWrite((attempt) => this.#saveCheckpoint(attempt)).catch(ignoreRefusal);
       return;
     }
     const done = [...this.#files.keys()].filter(
@@ -180,7 +181,7 @@ export class KeyRestore {
       await checkpoints.save();
       throw errors[0];
     }
-    if (this.#hasCheckpoint) await withRetries(() => client.delete(RESTORE_BUCKET, this.#key));
+    if (this.#hasCheckpoint) await retryWrite((attempt) => client.delete(RESTORE_BUCKET, this.#key, attempt));
     this.#assertAllMatched();
   }
 
@@ -227,7 +228,7 @@ export class KeyRestore {
     }
   }
 
-  async #saveCheckpoint(): Promise<void> {
+  async #saveCheckpoint(attempt?: Attempt): Promise<void> {
     const { client, job, manifest } = this.#options;
     const snapshot = (): RestoreCheckpoint => {
       const next = this.#files.findLastIndex((_, i) => this.#done.has(i)) + 1;
@@ -242,7 +243,10 @@ export class KeyRestore {
       };
     };
     try {
-      await client.put(RESTORE_BUCKET, this.#key, snapshot(), { ttlSeconds: CHECKPOINT_TTL_SECONDS });
+      await client.put(RESTORE_BUCKET, this.#key, snapshot(), {
+        ttlSeconds: CHECKPOINT_TTL_SECONDS,
+        ...attempt,
+      });
       this.#hasCheckpoint = true;
     } catch (error) {
       if (error instanceof DynamoError && error.maybeApplied) this.#hasCheckpoint = true;

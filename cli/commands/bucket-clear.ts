@@ -1,7 +1,6 @@
 import type { Command } from "commander";
 import { callAnyMember } from "../../client/admin.ts";
 import type { BatchOperation, DynamoClient } from "../../client/client.ts";
-import { DynamoError } from "../../client/errors.ts";
 import type { BucketKey, Page, ScanOptions } from "../../client/options.ts";
 import { bucketKind } from "../../common/api/http.ts";
 import { fetchQuorums, PageReader, settleHints } from "../backup/completeness.ts";
@@ -11,7 +10,7 @@ import { type CliIo, confirm, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { parsePrefix, startsWith } from "../names.ts";
 import { ChangeList } from "../output.ts";
 import { ScanProgress } from "../progress.ts";
-import { awaitCluster, withRetries } from "../retry.ts";
+import { awaitCluster, retryBatch, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
 import { SCAN_COST_HELP } from "./list.ts";
 
@@ -122,20 +121,7 @@ async function deleteAll(client: DynamoClient, found: readonly Found[]): Promise
     ...(sort !== undefined && { sort }),
     ...(context !== undefined && { context }),
   }));
-  // Deleting a key twice does no harm here, so an unknown outcome is retried too.
-  const isTransient = (error: unknown): boolean =>
-    error instanceof DynamoError && (error.retriable || error.maybeApplied);
-  while (pending.length > 0)
-    await withRetries(
-      async () => {
-        const batch = pending.slice(0, BATCH_KEYS);
-        const results = await client.batch(batch);
-        const failed = batch.filter((_, i) => results[i]!.error !== undefined);
-        if (failed.length === batch.length) throw results[0]!.error!;
-        pending.splice(0, batch.length, ...failed);
-      },
-      { isTransient },
-    );
+  while (pending.length > 0) await retryBatch(client, pending.splice(0, BATCH_KEYS));
 }
 
 const clearHelp = `${SCAN_COST_HELP}

@@ -8,7 +8,7 @@ import { namePath, pathSegment } from "../../client/http.ts";
 import { type BucketKey, keyOf } from "../../client/options.ts";
 import { bucketKind, EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
 import { parseExactJson } from "../exact-json.ts";
-import { withRetries } from "../retry.ts";
+import { retryBatch, retryWrite, withRetries } from "../retry.ts";
 import type { KeyLine } from "./lines.ts";
 
 /** Imports the lines of a file or a backup through the batch API. An import is idempotent. */
@@ -318,12 +318,11 @@ export class BatchImporter {
   /** Returns the error if the value was rejected. */
   async #putLarge(put: Put): Promise<DynamoError | undefined> {
     const { op: _, bucket, key, sort, context, value, ...fields } = put;
-    let attempt = 0;
     try {
       // Only a batch has this option, and a document fits in one of its own.
       if (put.ifMissing === true) return (await this.#run([put], {})).get(put)!.error;
-      await withRetries(() => {
-        const options = { ...fields, attempt: ++attempt };
+      await retryWrite((attempt) => {
+        const options = { ...fields, ...attempt };
         return context === undefined
           ? this.#client.put(bucket, keyOf({ key, sort }), value, options)
           : this.#client.put({ bucket, key, sort, context }, value, options);
@@ -339,21 +338,11 @@ export class BatchImporter {
    * Runs a batch and resends the operations that fail transiently, so every error in the result is a
    * rejection. Rejects if no operation completes for a minute.
    */
-  async #run(
+  #run(
     operations: readonly BatchOperation[],
     options: BatchOptions,
   ): Promise<Map<BatchOperation, BatchResult>> {
-    const completed = new Map<BatchOperation, BatchResult>();
-    let attempt = 0;
-    while (completed.size < operations.length)
-      await withRetries(async () => {
-        const pending = operations.filter((operation) => !completed.has(operation));
-        const results = await this.#client.batch(pending, { ...options, attempt: ++attempt });
-        for (const [i, result] of results.entries())
-          if (result.error === undefined || isRejection(result.error)) completed.set(pending[i]!, result);
-        if (!pending.some((operation) => completed.has(operation))) throw results[0]!.error!;
-      });
-    return completed;
+    return retryBatch(this.#client, operations, { ...options, isResult: isRejection });
   }
 }
 
@@ -452,7 +441,7 @@ function buildPut(
 ): Put {
   // Without an explicit 0, the bucket's default TTL would apply.
   const expiry = expires === undefined && !hasDefaultTtl ? { ttlSeconds: 0 } : { expires, renewableUntil };
-  return { op: "put", bucket, key, sort, value, contentType, requestId: randomUUID(), ...expiry, ...options };
+  return { op: "put", bucket, key, sort, value, contentType, ...expiry, ...options };
 }
 
 /**

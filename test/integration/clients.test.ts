@@ -91,7 +91,7 @@ describe("cluster: clients", () => {
     Date.now = () => now() - 3_600_000;
     try {
       for (const [write, expected] of writes) {
-        // A client corrects its clock after the first refusal.
+        // A new client does not know cluster time yet.
         const client = new DynamoClient({ endpoints: [`http://${nodes[0]!.client}`], timeoutMs: 30_000 });
         await write(client);
         expect(await client.document("clock.doc", "k").get()).to.equal(expected);

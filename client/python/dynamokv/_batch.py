@@ -52,7 +52,8 @@ class BatchResult:
 
 async def run_batch(caller: Caller, operations: Sequence[Operation], options: Mapping[str, Any]) -> list[BatchResult]:
     deadline = time.monotonic() + options.get("timeout", caller.timeout)
-    results = await _send(caller, operations, options)
+    results = await _send(caller, operations, [None] * len(operations), options)
+    ids = [result.error.request_id if result.error else None for result in results]
     for retry in range(0 if "request_id" in options else caller.retries):
         rejected = [i for i, result in enumerate(results) if (error := result.error)
                     and (error.status == 429 or error.code == "stamp_refused") and not error.maybe_applied]
@@ -61,7 +62,7 @@ async def run_batch(caller: Caller, operations: Sequence[Operation], options: Ma
             break
         await caller.runtime.sleep(delay, Stop())
         try:
-            retried = await _send(caller, [operations[i] for i in rejected],
+            retried = await _send(caller, [operations[i] for i in rejected], [ids[i] for i in rejected],
                                   {**options, "timeout": deadline - time.monotonic()})
         except DynamoError as failure:
             # Raising would hide the results of the other operations.
@@ -71,16 +72,19 @@ async def run_batch(caller: Caller, operations: Sequence[Operation], options: Ma
     return results
 
 
-async def _send(caller: Caller, operations: Sequence[Operation], options: Mapping[str, Any]) -> list[BatchResult]:
-    body = json.dumps({"operations": [_to_json(operation) for operation in operations]}).encode()
+async def _send(caller: Caller, operations: Sequence[Operation], ids: Sequence[str | None],
+                options: Mapping[str, Any]) -> list[BatchResult]:
+    """`ids` has the request ID of each operation that was in an earlier batch."""
+    body = json.dumps({"operations": list(map(_to_json, operations, ids))}).encode()
     response = await caller.call(
         Call("POST", "/v1/batch", to_query(options), options, {"Content-Type": "application/json"}, body))
     with parsing_response():
         pairs = zip(operations, json.loads(response.body)["results"], strict=True)
-        return [_parse_result(operation, result, response, i) for i, (operation, result) in enumerate(pairs)]
+        return [_parse_result(operation, result, response, ids[i] or f"{response.request_id}.{i}")
+                for i, (operation, result) in enumerate(pairs)]
 
 
-def _to_json(operation: Operation) -> dict[str, Any]:
+def _to_json(operation: Operation, request_id: str | None) -> dict[str, Any]:
     if not isinstance(operation, Operation):
         raise invalid(f'a batch takes a list such as [Operation("put", bucket, key, value)], got {operation!r}')
     check_options("put", PutOptions, {"if_new": operation.if_new})
@@ -99,6 +103,7 @@ def _to_json(operation: Operation) -> dict[str, Any]:
         "value": None if body is None else base64.b64encode(body).decode(),
         "contentType": content_type,
         "context": context,
+        "requestId": request_id if operation.op in ("put", "delete") else None,
         "ifNew": operation.if_new or None,
         "ttlSeconds": to_seconds(operation.ttl, "ttl"),
         "maxAgeSeconds": to_seconds(operation.max_age, "max_age"),
@@ -111,14 +116,14 @@ def _key_of(operation: Operation) -> Key:
     return operation.key if sort is None or isinstance(sort, EllipsisType) else (operation.key, sort)
 
 
-def _parse_result(operation: Operation, result: Mapping[str, Any], response: Result, index: int) -> BatchResult:
+def _parse_result(operation: Operation, result: Mapping[str, Any], response: Result, request_id: str) -> BatchResult:
     status = int(result["status"])
     if "error" in result:
         error = result["error"]
         maybe_applied = bool(error.get("maybeApplied")) or (response.maybe_applied_before and operation.op != "get")
         retriable = status == 429 or status >= 500 or error["code"] == "stamp_refused"
         return BatchResult(error=DynamoError(str(error["message"]), str(error["code"]), status, maybe_applied,
-                                             retriable, request_id=f"{response.request_id}.{index}",
+                                             retriable, request_id=request_id,
                                              context=result.get("context"), first_sent_ms=response.first_sent_ms))
     expires = parse_time(result.get("expires"))
     if operation.op == "renew":

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from ._clock import ClusterClock
 from ._endpoints import Endpoint, EndpointPool
 from ._error import DynamoError
 from ._options import ClientOptions, check_options
@@ -23,6 +24,7 @@ MIN_ATTEMPT_S = 0.05
 _MAX_RETRY_TOKENS = 200.0
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
 _MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
+_MAX_TIME_REQUESTS = 2
 _CALL_CHECK_S = 0.15  # how often a pending attempt checks whether its endpoint is frozen
 _WATCH_CHECK_S = 1.0
 
@@ -85,8 +87,7 @@ class Caller:
         self._credentials: list[dict[str, str]] = []
         self._pool = EndpointPool([endpoints] if isinstance(endpoints, str) else endpoints, self.runtime,
                                   lambda: self._auth_headers()[0] | self._headers)
-        # Cluster time minus this machine's time, as of the last response that had it.
-        self._clock_offset_ms = 0
+        self._clock = ClusterClock()
         # When a node fails, all its watches retry at once, which must not cost the writes their retries.
         self.budget, self._background_budget = RetryBudget(), RetryBudget()
         self._stops: weakref.WeakSet[Stop] = weakref.WeakSet()
@@ -140,14 +141,17 @@ class Caller:
         chooses_stamp = is_write and first_sent_ms is None
         restamps = 0
         while True:
-            if chooses_stamp and attempt == 1:
-                first_sent_ms = time.time_ns() // 1_000_000 + self._clock_offset_ms
-            if first_sent_ms is not None:
-                headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
-            if is_write and attempt > 1:
-                headers["X-Dynamo-Attempt"] = str(attempt)
             endpoint = self._pool.pick(call.preferred, tried)
+            is_sent = False
             try:
+                if chooses_stamp and attempt == 1:
+                    await self._learn_time(endpoint, tried, deadline, stop)
+                    first_sent_ms = self._clock.now_ms()
+                if first_sent_ms is not None:
+                    headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
+                if is_write and attempt > 1:
+                    headers["X-Dynamo-Attempt"] = str(attempt)
+                is_sent = True
                 response = await self._attempt(replace(call, headers=headers), endpoint, tried, deadline, stop)
                 return Result(response.status, response.headers, response.body, endpoint, request_id, first_sent_ms,
                               maybe_applied)
@@ -158,12 +162,12 @@ class Caller:
                     continue
                 # An attempt that was never sent, or was shed, leaves the next one the first.
                 was_admitted = error.status is not None and error.code != "overloaded"
-                if was_admitted or error.maybe_applied:
+                if is_sent and (was_admitted or error.maybe_applied):
                     attempt += 1
                 # Every attempt has the same size, and a failed condition is final even for those still in flight.
                 # That does not hold for `if_new`, which each node checks on its own, and whose error has no ETag.
                 may_remain = error.etag is None and error.code not in ("value_too_large", "batch_too_large")
-                maybe_applied = may_remain and (maybe_applied or (error.maybe_applied and is_write))
+                maybe_applied = may_remain and (maybe_applied or (error.maybe_applied and is_write and is_sent))
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
@@ -181,6 +185,19 @@ class Caller:
                     raise response_error from error
             await self.runtime.sleep(delay, stop)
 
+    async def _learn_time(self, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float, stop: Stop) -> None:
+        """Asks the endpoint that is about to get the write, so this fails only where the write would have.
+
+        If the question is refused, as by a proxy, the write goes ahead, and its response has the time.
+        """
+        try:
+            for _ in range(_MAX_TIME_REQUESTS):
+                if self._clock.needs_sample():
+                    await self._attempt(Call("GET", "/v1/time", {}, {}, self._headers), endpoint, tried, deadline, stop)
+        except DynamoError as error:
+            if error.retriable or error.status is None:
+                raise
+
     async def _attempt(self, call: Call, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float,
                        stop: Stop) -> Response:
         timeout = max(0.001, deadline - time.monotonic())
@@ -195,7 +212,8 @@ class Caller:
         parameters = {**call.query, "timeout_ms": max(1, int(950 * timeout))}
         query = "&".join(f"{name}={'true' if value is True else value}" for name, value in parameters.items()
                          if value is not None and value is not False)
-        end = time.monotonic() + timeout + call.wait
+        sent_at = time.monotonic()
+        end = sent_at + timeout + call.wait
         try:
             for credentials in self._auth_headers():
                 response = await self.runtime.send(Request(
@@ -208,7 +226,7 @@ class Caller:
                 endpoint.mark_down(is_silent=failure.code == "timeout")
             raise
         if (cluster_ms := response.headers.get("x-dynamo-time-ms", "")).isdecimal():
-            self._clock_offset_ms = int(cluster_ms) - time.time_ns() // 1_000_000
+            self._clock.record(int(cluster_ms), sent_at)
         error = None if response.status in call.expected else _parse_error(response, endpoint)
         if error is not None and error.code == "no_ring":
             endpoint.mark_down()

@@ -127,6 +127,8 @@ class _Exchange:
                     headers = {name.lower(): value for name, value in response.getheaders()}
                     return Response(response.status, headers, response.read()), not response.will_close
         except BaseException as error:
+            # The node must see that the request was given up, even if a forked child has a copy of the socket.
+            self._interrupt()
             connection.close()
             if not isinstance(error, (OSError, http.client.HTTPException)):
                 raise

@@ -1,16 +1,15 @@
-import { once } from "node:events";
-import { type AddressInfo, createServer, type Server } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { terminateNodes } from "../../faults/harness/node-signals.ts";
 import { errorResponse, noValue, ScriptedServer, written } from "../../unit/client/scripted-server.ts";
+import { until } from "../../unit/until.ts";
 import { reservePorts } from "../free-ports.ts";
 import { expectCode, type LocalClusterHarness } from "../local-cluster-harness.ts";
 import { type Addresses, type ClientCase, loadClientCases, type ClientRunner } from "./client-case.ts";
 
 const CASE_TIMEOUT_MS = 20_000;
-const UNRESPONSIVE_TIMEOUT_MS = 300;
+const UNRESPONSIVE_TIMEOUT_MS = 1_000;
 /** Long enough for the first updates, so that the client has open connections to the node that is killed. */
 const KILL_AFTER_MS = 100;
 
@@ -18,22 +17,23 @@ const KILL_AFTER_MS = 100;
 export function describeClientCases(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
   describe("client conformance cases", () => {
     const nodes = harness.nodes(3);
-    const unresponsiveServer = createServer(() => {});
+    let unresponsiveServer: ScriptedServer;
     let runner: ClientRunner;
     let addresses: Addresses;
 
     before(async () => {
       runner = startRunner();
+      unresponsiveServer = await ScriptedServer.start(() => "no_response");
       addresses = {
         cluster: nodes.map(({ client }) => `http://${client}`),
         closed: [`http://127.0.0.1:${reservePorts([0])}`],
-        silent: [`http://127.0.0.1:${await listenOnFreePort(unresponsiveServer)}`],
+        silent: [unresponsiveServer.endpoint],
       };
     });
 
     after(() => {
       runner.close();
-      unresponsiveServer.close();
+      return unresponsiveServer.stop();
     });
 
     it("retries of a write reuse its request ID and its context", async () => {
@@ -50,6 +50,16 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
       expect(sentHeader("x-dynamo-context")).to.deep.equal(["none", "none", "none"]);
       expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
+    });
+
+    it("the first write has a stamp in cluster time, and closes the connection of an attempt that it gives up", async () => {
+      const node = await ScriptedServer.start((_, count) => (count === 1 ? "no_response" : written));
+      node.nowMs = () => 1_000_000;
+      const steps = [{ do: "putKey", key: "k" }] as const;
+      await runner.run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: 4_000, steps });
+      await until(() => node.abandoned === 1);
+      await node.stop();
+      expect(Number(node.requests[0]!.headers["x-dynamo-first-sent-ms"])).to.be.within(999_999, 2_000_000);
     });
 
     it("a write corrects its stamp until an attempt may have been executed, and then keeps it", async () => {
@@ -205,7 +215,10 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
         .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
         .finally(() => void node.stop());
       for (const { body } of node.requests.slice(1, 3))
-        expect(body.toString()).to.include("k%2F1").and.not.include("k%2F0");
+        expect(body.toString())
+          .to.include("k%2F1")
+          .and.include(`${String(node.requests[0]!.headers["x-dynamo-request-id"])}.1`)
+          .and.not.include("k%2F0");
       expect(Number(node.requests[2]!.headers["x-dynamo-first-sent-ms"])).to.be.at.least(2 * 10 ** 13);
     });
 
@@ -314,10 +327,4 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
 
 function isSlow({ killsANode, steps }: ClientCase): boolean {
   return killsANode ?? steps.some((step) => step.do === "sleep");
-}
-
-async function listenOnFreePort(server: Server): Promise<number> {
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  return (server.address() as AddressInfo).port;
 }

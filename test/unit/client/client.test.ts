@@ -428,7 +428,8 @@ describe("DynamoClient", () => {
       await connect({ headers: () => ({ traceparent: `t-${++trace}` }) }, server).putBlind("b", "k", "v");
       await connect({ headers: { Authorization: "Bearer x" } }, server).putBlind("b", "k", "v");
       const sent = server.requests.map(({ headers }) => headers["traceparent"] ?? headers.authorization);
-      expect(sent).to.deep.equal(["t-1", "t-2", "Bearer x"]);
+      // The requests for cluster time come first.
+      expect(sent).to.deep.equal([`t-${trace - 1}`, `t-${trace}`, "Bearer x"]);
     });
   });
 

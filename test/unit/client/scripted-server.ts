@@ -28,6 +28,10 @@ export class ScriptedServer {
   connections = 0;
   /** The probes with which clients tell a frozen node from a slow one are neither scripted nor recorded. */
   answersProbes = true;
+  /** Nor is the request with which a client learns cluster time before a write. */
+  nowMs = (): number => Date.now();
+  /** The number of requests with "no_response" whose client has closed the connection. */
+  abandoned = 0;
   readonly #server: http.Server;
   #endpoint = "";
 
@@ -64,10 +68,17 @@ export class ScriptedServer {
       if (this.answersProbes) response.end();
       return;
     }
+    if (target.includes("/v1/time?") && !("x-dynamo-request-id" in headers)) {
+      response.writeHead(200, { "X-Dynamo-Time-Ms": this.nowMs() }).end();
+      return;
+    }
     const recorded = { method, target, headers, body: Buffer.concat(chunks) };
     this.requests.push(recorded);
     const scriptedResponse = await script(recorded, this.requests.length);
-    if (scriptedResponse === "no_response") return;
+    if (scriptedResponse === "no_response") {
+      request.socket.once("close", () => (this.abandoned += 1));
+      return;
+    }
     if (scriptedResponse === "hang_up") {
       request.socket.destroy();
       return;
