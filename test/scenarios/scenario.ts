@@ -34,13 +34,16 @@ export function readScenarios(): Scenario[] {
 
 export function parseScenarios(file: string, source: string): Scenario[] {
   let number = 0;
-  return source.trimEnd().split("\n\n").map((paragraph) => {
-    const all = [...paragraph.split("\n"), ""].map((text) => ({ number: ++number, text: text.trim() }));
-    const lines = all.filter(({ text }) => /^[^#]/.test(text));
-    if (!all[0]!.text.startsWith("# ") || !lines[0]?.text.startsWith("bucket "))
-      throw new Error(`${file}:${all[0]!.number}: a scenario begins with "# TITLE" and "bucket NAME"`);
-    return { file, title: `${file}: ${all[0]!.text.slice(2)}`, lines };
-  });
+  return source
+    .trimEnd()
+    .split("\n\n")
+    .map((paragraph) => {
+      const all = [...paragraph.split("\n"), ""].map((text) => ({ number: ++number, text: text.trim() }));
+      const lines = all.filter(({ text }) => /^[^#]/.test(text));
+      if (!all[0]!.text.startsWith("# ") || !lines[0]?.text.startsWith("bucket "))
+        throw new Error(`${file}:${all[0]!.number}: a scenario begins with "# TITLE" and "bucket NAME"`);
+      return { file, title: `${file}: ${all[0]!.text.slice(2)}`, lines };
+    });
 }
 
 const NODES = ["A", "B", "C", "D", "E"];
@@ -68,7 +71,8 @@ export async function runScenario(cluster: ScenarioCluster, { file, lines }: Sce
     const [command, expected = "ok"] = text.replace(/ +&$/, "").split(/ +-> +/) as [string, string?];
     const [first, ...rest] = command.split(/ +/) as [string, ...string[]];
     if (first === "get" && expected === "ok") fail("a get through all nodes needs an expected result");
-    if (first !== "get" && !NODES.includes(first) && !FAULT.test(text)) fail("unknown node or command, or wrong operands");
+    if (first !== "get" && !NODES.includes(first) && !FAULT.test(text))
+      fail("unknown node or command, or wrong operands");
     switch (first) {
       case "partition":
       case "drop":

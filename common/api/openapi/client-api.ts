@@ -292,7 +292,8 @@ const put: Operation = {
   operationId: "put",
   summary: "Write a value",
   description:
-    "Without a context, the put replaces what it finds. With one, it replaces the values that the context covers, " +
+    "Without a context, the put replaces what it finds, and all earlier writes that had no context. " +
+    "With one, it replaces the values that the context covers, " +
     "and any others become its siblings, unless the last write wins. With a condition, it replaces all values or " +
     "none, and requires both the read and the write permission. A document must be JSON with a JSON content type, " +
     "and replaces everything earlier. The `Content-Type` of any other value, of up to 255 printable ASCII characters, " +

@@ -15,6 +15,7 @@ import { endpoint } from "../rpc/endpoint.ts";
 import { withRing } from "../rpc/replica-endpoints.ts";
 import { vectorClockCodec, dotCodec } from "../version/codec.ts";
 import { expiryCodec, timeCodec } from "../version/lifetime.ts";
+import { rankCodec } from "../version/rank.ts";
 import {
   appliedCodec,
   commandCodec,
@@ -91,6 +92,8 @@ const writeCodec = struct({
   replacedMs: varint,
   originMs: optionalNumber,
   deletedMs: optionalNumber,
+  rank: optional(rankCodec),
+  replacedRank: optional(rankCodec),
   expiry: optional(expiryCodec),
   seen: vectorClockCodec,
   seenUntilMs: timeCodec,

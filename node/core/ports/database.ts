@@ -1,5 +1,6 @@
 import type { CommitPoint } from "../codec/codec.ts";
 import type { Ballot } from "../version/consensus.ts";
+import type { Rank } from "../version/rank.ts";
 import type { RowDigest, StoreResult } from "./replica-store.ts";
 
 /** The storage engine's interface to a database file, and the types of the rows and metadata stored in it. */
@@ -172,6 +173,8 @@ export interface StoreIdentity extends PersistedIdentity {
   readonly gcEpoch: GcEpoch;
   /** data.db only: higher than every ballot that this node has promised. Absent before the first. */
   readonly ballotBound?: Ballot | undefined;
+  /** See `StoreClient.rankFloor`. */
+  readonly rankFloor?: Rank | undefined;
   /** data.db only: true until the first `saveIdentity`, and absent afterwards. See `OpenedStore`. */
   readonly isNew?: boolean | undefined;
   /** data.db only: a commit that hints.db is known to have reached (storage/writer/identity.ts). */
@@ -352,6 +355,8 @@ export interface OpenedStore extends CommitPoint, PersistedIdentity {
   readonly gcEpoch: Readonly<Record<DatabaseName, GcEpoch>>;
   /** See `StoreIdentity`. */
   readonly ballotBound?: Ballot | undefined;
+  /** See `StoreClient.rankFloor`. */
+  readonly rankFloor?: Rank | undefined;
 }
 
 /** hints.db does not exist, is a different file, or lacks commits that it once had. */

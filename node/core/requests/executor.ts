@@ -81,7 +81,10 @@ export class Executor {
 }
 
 /** For a listener that has refusals of its own, over which "forbidden" takes precedence. */
-export function checkPermissions(request: RequestHead, { principal }: Pick<Caller, "principal">): RequestError | undefined {
+export function checkPermissions(
+  request: RequestHead,
+  { principal }: Pick<Caller, "principal">,
+): RequestError | undefined {
   const { bucket } = nameOf(request);
   for (const permission of operationOf(request).needs(request))
     if (!principal.hasPermission(permission, bucket))

@@ -1,16 +1,18 @@
 import { ByteReader, ByteWriter } from "../codec/bytes.ts";
 import { messageText } from "../codec/codec.ts";
+import { NO_RANK, type Rank, rankCodec } from "../version/rank.ts";
 import { type BodyCodec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
 
 /**
  * The envelope of messages between nodes:
  *
  *     request:  u8 endpoint ID · u32 call · u32 remaining ms · [varint monotonic ms · varint wall ms] · body
- *     response: u8 0           · u32 call · body
+ *     response: u8 0           · u32 call · rank floor · body
  *     error:    u8 255         · u32 call · reason (text)
  *
  * A response or error repeats the call number of its request. The deadline is relative, because clocks
- * differ. Only requests to control endpoints carry the sender's clocks.
+ * differ. Only requests to control endpoints carry the sender's clocks. The rank floor (version/rank.ts) is in every
+ * response, so that it reaches whoever has read from the node, has had its vote or takes over its data.
  */
 
 /** The first byte of a message. */
@@ -29,8 +31,6 @@ interface RequestHeader {
   readonly clocks?: SenderClocks | undefined;
 }
 
-export const RESPONSE_HEADER_BYTES = 5;
-
 export function encodeRequest<Request, Response>(
   endpoint: Endpoint<Request, Response>,
   { call, remainingMs, clocks }: RequestHeader,
@@ -47,8 +47,10 @@ export function encodeResponse<Response>(
   codec: BodyCodec<Response>,
   call: number,
   response: Response,
+  rankFloor = NO_RANK,
 ): Uint8Array {
-  const writer = new ByteWriter(RESPONSE_HEADER_BYTES + codec.maxBytes(response)).u8(KIND.response).u32(call);
+  const writer = new ByteWriter(5 + rankCodec.maxBytes(rankFloor) + codec.maxBytes(response));
+  rankCodec.write(writer.u8(KIND.response).u32(call), rankFloor);
   codec.write(writer, response);
   return writer.finish();
 }
@@ -63,14 +65,17 @@ export interface Envelope {
   /** One of `KIND`, or an endpoint that only a newer version knows. */
   readonly kind: number;
   readonly call: number;
-  /** Positioned after the call number. */
+  /** Set for a response. */
+  readonly rankFloor: Rank | undefined;
+  /** Positioned after these fields. */
   readonly reader: ByteReader;
 }
 
 /** Throws MalformedBytes. */
 export function decodeEnvelope(message: Uint8Array): Envelope {
   const reader = new ByteReader(message);
-  return { kind: reader.u8(), call: reader.u32(), reader };
+  const [kind, call] = [reader.u8(), reader.u32()];
+  return { kind, call, rankFloor: kind === KIND.response ? rankCodec.read(reader) : undefined, reader };
 }
 
 /** Throws MalformedBytes. Byte strings are views into the message. */

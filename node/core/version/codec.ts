@@ -15,6 +15,7 @@ import { ballotCodec, type Consensus } from "./consensus.ts";
 import { DOCUMENT_CONTENT_TYPE } from "./document.ts";
 import { NO_EXPIRY, type Lifetime, timeCodec } from "./lifetime.ts";
 import { recordLimits } from "./limits.ts";
+import { rankCodec } from "./rank.ts";
 import { type Attempt, compareAttempts, type KeyRecord, type Sibling, type UnknownField } from "./record.ts";
 import type { Retry } from "./superseded.ts";
 import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOCH } from "./vector-clock.ts";
@@ -27,7 +28,7 @@ import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOC
  * if unknown. Version 1:
  *
  *   record  = u8 version · bucket · key · vector clock · sibling count · siblings · fields
- *   sibling = dot · u8 flags · value · content type · timestamp · the parts that the flags announce, in their order
+ *   sibling = dot · varint flags · value · content type · timestamp · the parts that the flags announce, in their order
  *   fields  = count · (tag, length, bytes)…
  *
  * The decoder limits the lengths that the input claims, but never the number of actors or siblings, so every
@@ -57,6 +58,8 @@ const HAS_ORIGIN = 16;
 const HAS_DELETED = 32;
 const HAS_HEAD = 64;
 const HAS_FIELDS = 128;
+const HAS_RANK = 256;
+const HAS_REPLACED_RANK = 512;
 
 /** These content types are stored as their index plus 1, and any other as 0 and its text. Never reorder them. */
 const COMMON_CONTENT_TYPES = [
@@ -303,9 +306,10 @@ function decodeAttempts(bytes: Uint8Array): readonly Attempt[] {
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {
   const { tombstone, requestHash, replacedMs, lifetime, originMs, deletedMs, head, unknownFields } = sibling;
+  const { rank, replacedRank } = sibling;
   const hasExpiry = !tombstone && lifetime.expiresAtMs < Infinity;
   writeDot(writer, sibling.dot);
-  writer.u8(
+  writer.varint(
     (tombstone ? IS_TOMBSTONE : 0) |
       (requestHash === "" ? 0 : HAS_REQUEST_HASH) |
       (replacedMs === 0 ? 0 : HAS_REPLACED) |
@@ -313,7 +317,9 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
       (originMs === undefined ? 0 : HAS_ORIGIN) |
       (deletedMs === undefined ? 0 : HAS_DELETED) |
       (head === undefined ? 0 : HAS_HEAD) |
-      (unknownFields.length === 0 ? 0 : HAS_FIELDS),
+      (unknownFields.length === 0 ? 0 : HAS_FIELDS) |
+      (rank === undefined ? 0 : HAS_RANK) |
+      (replacedRank === undefined ? 0 : HAS_REPLACED_RANK),
   );
   const typeCode = COMMON_CONTENT_TYPES.indexOf(sibling.contentType) + 1;
   writer.bytes(sibling.value).u8(typeCode);
@@ -331,11 +337,14 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
   if (deletedMs !== undefined) writer.varint(deletedMs);
   if (head !== undefined) headCodec.write(writer, head);
   if (unknownFields.length > 0) writeFields(writer, unknownFields);
+  if (rank !== undefined) rankCodec.write(writer, rank);
+  if (replacedRank !== undefined) rankCodec.write(writer, replacedRank);
 }
 
 function readSibling(reader: ByteReader): Sibling {
   const dot = readDot(reader);
-  const flags = reader.u8();
+  const flags = reader.varint();
+  if (flags >= HAS_RANK + HAS_REPLACED_RANK) throw new MalformedBytes("a sibling has invalid flags");
   const tombstone = (flags & IS_TOMBSTONE) !== 0;
   const value = reader.bytes(MAX_RECORD_BYTES);
   if (tombstone && (value.length > 0 || flags & HAS_EXPIRY))
@@ -358,6 +367,8 @@ function readSibling(reader: ByteReader): Sibling {
   if (flags & HAS_HEAD) sibling.head = headCodec.read(reader);
   if (flags & HAS_FIELDS && (sibling.unknownFields = readFields(reader)).length === 0)
     throw new MalformedBytes("a sibling announces fields, but has none");
+  if (flags & HAS_RANK) sibling.rank = rankCodec.read(reader);
+  if (flags & HAS_REPLACED_RANK) sibling.replacedRank = rankCodec.read(reader);
   return sibling;
 }
 

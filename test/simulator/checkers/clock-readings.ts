@@ -5,6 +5,8 @@
 export class ClockReadings {
   /** The highest reading so far. */
   maxMs = -Infinity;
+  /** The virtual time of the first reading that was half a minute below an earlier one. */
+  setBackMs: number | undefined;
   /** The most that any node has added to a TTL, because it distrusted the clocks (`ClusterClock.ttlMarginMs`). */
   maxTtlMarginMs = 0;
   /** The readings that are lower than all later ones, in order. `atMs` is virtual time. */
@@ -13,6 +15,7 @@ export class ClockReadings {
   readonly #maxima: { readonly atMs: number; readonly readingMs: number }[] = [];
 
   record(atMs: number, readingMs: number): void {
+    if (readingMs < this.maxMs - 30_000) this.setBackMs ??= atMs;
     this.maxMs = Math.max(this.maxMs, readingMs);
     while ((this.#minima.at(-1)?.readingMs ?? -Infinity) >= readingMs) this.#minima.pop();
     this.#minima.push({ atMs, readingMs });

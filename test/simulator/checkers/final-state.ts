@@ -1,13 +1,8 @@
-import {
-  hasDot,
-  type KeyRecord,
-  type Sibling,
-  withoutDuplicates,
-} from "../../../node/core/version/record.ts";
+import { hasDot, type KeyRecord, type Sibling, withoutOutranked } from "../../../node/core/version/record.ts";
 import { covers, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
-import { type DotRegistry, formatDot, type KnownDot } from "../workload/dot-registry.ts";
+import { type DotRegistry, formatDot, type KnownDot, outranks } from "../workload/dot-registry.ts";
 import type { Violation } from "../violation.ts";
 import { mergeAllReplicas } from "./durable-records.ts";
 import { ownersRemembering } from "./executions.ts";
@@ -88,7 +83,7 @@ function findEarlyExpiries({ key, record, history, registry, purgedClock }: Fina
 
 /**
  * I1: every acknowledged write must lead to a write that is still present, through a chain in which each
- * write observed the previous one.
+ * write observed the previous one, or outranked it.
  */
 export function findLostWrites(state: FinalState): UntimedViolation[] {
   const { key, record, history, registry, purgedIds = new Set() } = state;
@@ -97,14 +92,19 @@ export function findLostWrites(state: FinalState): UntimedViolation[] {
     ...purgedIds,
     ...currentVersions(record).map((each) => registry.writeIdOf(each)),
   ]);
-  // A tombstone hides nothing, so a write may drop one that it has not seen. The vector clock still has its effect.
+  // A write may drop a tombstone that it has not seen. The vector clock still has its effect.
   const hasEffect = ({ dot }: KnownDot): boolean =>
     (state.purgedClock !== undefined && covers(state.purgedClock, dot)) ||
     (record !== undefined && covers(record.vectorClock, dot));
   for (const { kind, id } of writes)
     if (kind === "delete" && registry.dotsOf(id).some(hasEffect)) presentIds.add(id);
+  const hasOutranked = (winner: WriteOperation, loser: WriteOperation): boolean =>
+    registry.dotsOf(winner.id).some((a) => registry.dotsOf(loser.id).some((b) => outranks(a, b)));
   const supersededBy = new Map(
-    writes.map((write) => [write.id, writes.filter((each) => hasObserved(state, each, write))]),
+    writes.map((write) => [
+      write.id,
+      writes.filter((each) => hasObserved(state, each, write) || hasOutranked(each, write)),
+    ]),
   );
   return writes
     .filter(({ id, status }) => status === "ok" && !reachesAny(id, presentIds, supersededBy))
@@ -116,7 +116,7 @@ export function findLostWrites(state: FinalState): UntimedViolation[] {
 
 /** The siblings that count. */
 function currentVersions(record: KeyRecord | undefined): readonly Sibling[] {
-  return record === undefined ? [] : withoutDuplicates(record);
+  return record === undefined ? [] : withoutOutranked(record);
 }
 
 /**

@@ -27,6 +27,8 @@ export interface Causes {
   hasLongVector: boolean;
   /** Whether tombstone GC has purged a record of it, or the sweep can have. */
   wasPurged: boolean;
+  /** When cluster time first went back by so much that it can have passed what nodes had removed. */
+  setBackMs?: number | undefined;
   /** How many requests and removed counters it remembers, and for how long. */
   readonly memory: { readonly requests: number; readonly markers: number; readonly idleMs: number };
 }
@@ -302,6 +304,18 @@ export function checkRead(view: View, rules: Rules): Finding | undefined {
       return { kind: "duplicate_sibling", detail: `${token} is shown twice` };
   }
   return rules(view);
+}
+
+/** Whether `write` can have left the disks before it met `winner`, which it had not seen. */
+export function mayHaveBeenPurged(view: View, write: Write, winner: Write): boolean {
+  const { endMs, maxOffsetMs } = view.read;
+  const isOld = endMs + maxOffsetMs >= earliestClockMs(write) + MIN_RETENTION_MS;
+  if (!isOld || (view.hasSeen(write, winner) && !view.mayActTwice(winner))) return false;
+  const hasFailed = !isAcknowledged(winner) || !isAcknowledged(write);
+  if (write.kind === "delete" && hasFailed && view.allows("failed write")) return true;
+  // Exception 3 for the write itself. A delete is forgotten with a later value that has taken its place.
+  const expired = view.writes.filter((each) => view.mayHaveExpired(each) && !view.follows(write, each));
+  return expired.length > 0 && view.allows(write.kind === "delete" ? "forgotten removal" : "local expiry");
 }
 
 /** By how much two nodes' cluster time may differ before that counts as clock skew for retries and misses. */

@@ -2,8 +2,8 @@ import {
   earliestClockMs,
   earliestDateMs,
   type Finding,
-  isAcknowledged,
   MAX_SKEW_MS,
+  mayHaveBeenPurged,
   MIN_RETENTION_MS,
   type View,
   type Write,
@@ -100,16 +100,4 @@ function latestBeginning(view: View, put: Write): number {
     .filter(({ kind, startMs, context }) => kind === "put" && startMs < read.endMs && !context?.ids.length)
     .map((each) => Math.min(latestBeginning(view, each), read.endMs));
   return Math.max(...beginnings);
-}
-
-/** Whether `write` can have left the disks before it met `winner`, which it had not seen. */
-function mayHaveBeenPurged(view: View, write: Write, winner: Write): boolean {
-  const { endMs, maxOffsetMs } = view.read;
-  const isOld = endMs + maxOffsetMs >= earliestClockMs(write) + MIN_RETENTION_MS;
-  if (!isOld || (view.hasSeen(write, winner) && !view.mayActTwice(winner))) return false;
-  const hasFailed = !isAcknowledged(winner) || !isAcknowledged(write);
-  if (write.kind === "delete" && hasFailed && view.allows("failed write")) return true;
-  // Exception 3 for the write itself. A delete is forgotten with a later value that has taken its place.
-  const expired = view.writes.filter((each) => view.mayHaveExpired(each) && !view.follows(write, each));
-  return expired.length > 0 && view.allows(write.kind === "delete" ? "forgotten removal" : "local expiry");
 }

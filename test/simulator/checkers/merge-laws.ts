@@ -60,7 +60,7 @@ export function findRegression(before: KeyRecord | undefined, written: KeyRecord
 /** The record after a GC round that has found it live, and the same on all owners. */
 function prune(record: KeyRecord): KeyRecord {
   const [dots, consensus] = [record.siblings.map(({ dot }) => dot), summarize(record.consensus)];
-  const pruned = applyGc(record, { ...record, dots, consensus, endedMs: Infinity }, 0);
+  const pruned = applyGc(record, { ...record, dots, consensus, rank: undefined, endedMs: Infinity }, 0);
   if (typeof pruned === "string")
     throw new Error(`GC decided to ${pruned} ${keyText(record)} instead of pruning it`);
   return pruned;

@@ -1,7 +1,7 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { RangeItem } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
-import { withoutDuplicates } from "../../../node/core/version/record.ts";
+import { withoutOutranked } from "../../../node/core/version/record.ts";
 import { covers, sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, keyText } from "../workload/bucket.ts";
@@ -124,7 +124,7 @@ export class ScanChecker {
     const cluster = this.#cluster;
     if (hasOwnerLostData(cluster, key, guarantee)) return "";
     const union = mergeAllReplicas(cluster.hosts, key);
-    const versions = union === undefined ? [] : withoutDuplicates(union);
+    const versions = union === undefined ? [] : withoutOutranked(union);
     // A restored disk can still have what GC has purged.
     const purged = cluster.tombstoneGc.vectorClockAt(rowKeyFor(key));
     return dots

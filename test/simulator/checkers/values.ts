@@ -1,4 +1,4 @@
-import { earliestClockMs, type Finding, type View, type Write } from "./key-history.ts";
+import { earliestClockMs, type Finding, mayHaveBeenPurged, type View, type Write } from "./key-history.ts";
 
 /** The rules for a read of values that keep siblings, as a client would apply them (key-history.ts). */
 export function checkValues(view: View): Finding | undefined {
@@ -7,7 +7,18 @@ export function checkValues(view: View): Finding | undefined {
   const lost = missing.find((write) => !removed.has(write));
   if (lost !== undefined)
     return { kind: "acknowledged_write_lost", detail: `${lost.id} is missing, although nobody removed it` };
-  for (const write of view.writes.filter((each) => view.shows(each))) {
+  const shown = view.writes.filter((each) => view.shows(each));
+  const [plain, rival] = shown.filter(isPlain);
+  if (rival !== undefined)
+    return {
+      kind: "duplicate_sibling",
+      detail: `${plain!.id} and ${rival.id} are siblings without a context`,
+    };
+  const later =
+    plain && view.due.find((each) => mustReplace(view, each, plain) && !mayStopHiding(view, each, plain));
+  if (later !== undefined)
+    return { kind: "later_write_hidden", detail: `${plain!.id} hides the later ${later.kind} ${later.id}` };
+  for (const write of shown) {
     const kind = "superseded_value_resurrected";
     const remover = findRemover(view, write);
     if (remover !== undefined)
@@ -17,11 +28,37 @@ export function checkValues(view: View): Finding | undefined {
     const earlier = view.findReadWithout(write, write.effects[0]!);
     if (
       earlier !== undefined &&
+      !view.writes.some(
+        (each) =>
+          each.startMs < earlier.endMs && mayReplace(view, each, write) && mayStopHiding(view, each, write),
+      ) &&
       !(view.mayHaveExpired(write, undefined, earlier) && view.allows("local expiry"))
     )
       return { kind, detail: `${write.id} is back, after it was gone at ${earlier.endMs}` };
   }
   return undefined;
+}
+
+function isPlain({ kind, context }: Write): boolean {
+  return kind !== "renewal" && context === undefined;
+}
+
+/** Of two writes without a context, the later replaces the earlier. Only if it has not seen that one do the clocks matter. */
+function mustReplace(view: View, later: Write, earlier: Write): boolean {
+  if (!isPlain(later) || !isPlain(earlier) || !view.follows(later, earlier)) return false;
+  if (view.hasSeen(later, earlier) && !view.mayActTwice(earlier)) return true;
+  return view.actsUntilMs(later) < (view.causes.setBackMs ?? Infinity) || !view.allows("clock skew");
+}
+
+function mayReplace(view: View, winner: Write, loser: Write): boolean {
+  return winner !== loser && isPlain(winner) && isPlain(loser) && !mustReplace(view, loser, winner);
+}
+
+/** The winner can leave the disks before the loser arrives, or be an execution that turns out to be a duplicate. */
+function mayStopHiding(view: View, winner: Write, loser: Write): boolean {
+  return (
+    mayHaveBeenPurged(view, winner, loser) || (!mustReplace(view, winner, loser) && view.mayActTwice(winner))
+  );
 }
 
 /**
@@ -34,7 +71,10 @@ function findRemoved(view: View): Set<Write> {
   /** A write without a context can have found whatever began before it ended. */
   let foundUntilMs = -Infinity;
   const mayBeGone = (write: Write): boolean =>
-    replacedIds.has(write.id) || write.startMs < foundUntilMs || mayHaveExpired(view, write);
+    replacedIds.has(write.id) ||
+    write.startMs < foundUntilMs ||
+    mayHaveExpired(view, write) ||
+    [...removed].some((each) => mayReplace(view, each, write));
   const writes = view.writes.filter(({ kind }) => kind !== "renewal").toReversed();
   for (let count = -1; count < removed.size;) {
     count = removed.size;

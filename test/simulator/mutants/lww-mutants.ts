@@ -79,7 +79,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "isPlausibleStamp(firstSentMs, nowMs) ? firstSentMs : nowMs",
+        search: "isPlausibleStamp(stampMs, nowMs) ? stampMs : nowMs",
         replace: "nowMs",
       },
     ],

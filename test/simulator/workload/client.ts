@@ -388,11 +388,19 @@ export class Client {
       requestId: id,
       options,
       context: fixed === undefined ? context?.bytes : fixed.sent,
-      firstSentMs: random.fork("stamp").chance(0.5) ? Math.floor(this.#cluster.expiry.timeMs) : undefined,
+      firstSentMs: random.fork("stamp").chance(0.8) ? Math.floor(this.#cluster.expiry.timeMs) : undefined,
     };
     const observed = observe(this.#cluster, key);
     const effects = kind === "put" ? valueEffects(id) : [];
-    const write = observed.add({ id, kind, removes: [], effects, ...timeToLive, context: context?.shown });
+    const write = observed.add({
+      id,
+      kind,
+      removes: [],
+      effects,
+      ...timeToLive,
+      context: context?.shown,
+      firstSentMs: common.firstSentMs,
+    });
     const invoke = (node: DynamoNode, attempt: number): Promise<WriteResult> =>
       observed.attempt(write, { node, options, number: attempt }, () =>
         kind === "delete"

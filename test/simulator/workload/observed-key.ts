@@ -294,6 +294,7 @@ export class ObservedKey {
     causes.lastLossMs = Math.max(...hosts.map(({ id }) => this.#cluster.dataLossMs(id) ?? -1));
     const rowKey = rowKeyFor(this.key);
     causes.wasPurged = tombstoneGc.hasDropped(rowKey) || !isEmptyVectorClock(expiry.vectorClockAt(rowKey));
+    causes.setBackMs = this.#cluster.clocks.setBackMs;
     causes.hasLongVector = registry.mayShortenContexts(this.key);
     if (causes.hasLongVector) this.#cluster.marks.hit("key whose contexts may be shortened");
   }

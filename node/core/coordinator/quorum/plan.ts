@@ -30,6 +30,7 @@ import { type StepQueue, withTimeout } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { type CausalContext, verifyContext } from "../../version/context.ts";
 import { type Expiry, expiryCodec, timeCodec } from "../../version/lifetime.ts";
+import type { Rank } from "../../version/rank.ts";
 import type {
   RequestedTimeToLive,
   RequestError,
@@ -57,6 +58,8 @@ export interface CoordinatorDeps extends Runtime {
   readonly clusterTimeMs: () => number;
   /** Added to every TTL while cluster time may be behind. */
   readonly ttlMarginMs: () => number;
+  /** See `StoreClient.rankFloor`. */
+  readonly rankFloor: () => Rank;
   /** Whether the local failure detector considers the member up. Always true for this node. */
   readonly isHealthy: (node: NodeId) => boolean;
   /** For how long this node has continuously considered all members healthy. */

@@ -8,7 +8,8 @@ import { encodeRecord } from "../../version/codec.ts";
 import { logEndMs, withEmptiedLog } from "../../version/decision-log.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, isRemovedByExpiry } from "../../version/kind.ts";
-import { removableAt, type KeyRecord } from "../../version/record.ts";
+import { compareRanks, type Rank } from "../../version/rank.ts";
+import { highestRank, removableAt, type KeyRecord } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { gcCheckResultCodec, purgeResultCodec, surveyResultCodec, sweepResultCodec } from "../messages.ts";
 import { type CheckedRow, isMarker, itemIndexKey, sameKey } from "../rows.ts";
@@ -190,9 +191,9 @@ export class ExpiryIndex {
 
   /**
    * Deletes expired rows and empties old logs. Returns an encoded result with the positions of both, for invalidating
-   * the read cache.
+   * the read cache. It stops at a row that ranks above `rankFloor`, so that the main thread raises that first.
    */
-  sweep({ expiredBeforeMs, maxRows }: SweepRequest, deps: GcDeps): Uint8Array {
+  sweep({ expiredBeforeMs, maxRows }: SweepRequest, rankFloor: Rank, deps: GcDeps): Uint8Array {
     this.#expiredBeforeMs = expiredBeforeMs;
     if (this.#currentRow !== undefined) {
       this.#skipped.add(this.#currentRow);
@@ -200,7 +201,7 @@ export class ExpiryIndex {
       this.#currentRow = undefined;
     }
     const minute = Math.floor(expiredBeforeMs / MINUTE_MS);
-    const changed = { removed: [] as Uint8Array[], trimmed: [] as Uint8Array[] };
+    const changed = { removed: [] as Uint8Array[], trimmed: [] as Uint8Array[], rank: undefined };
     const isOver = stepTimer(deps.clock);
     let remainingRows = maxRows;
     let remainingBytes = BYTES_PER_SWEEP;
@@ -219,10 +220,14 @@ export class ExpiryIndex {
         this.#currentRow = rowKey;
         const row = table.read(entry.position);
         remainingBytes -= row?.record.length ?? 0;
-        const change = this.#sweepRow(entry, row, { table, deps });
-        if (change !== undefined && table === deps.data) changed[change].push(entry.position);
+        const change = this.#sweepRow(entry, row, { table, rankFloor, deps });
         this.#currentRow = undefined;
         this.#failures.delete(rowKey);
+        if (typeof change === "object") {
+          table.addExpiryEntry(entry);
+          return encode(sweepResultCodec, { ...changed, isDone: false, rank: change });
+        }
+        if (change !== undefined && table === deps.data) changed[change].push(entry.position);
       }
     this.#skipped.clear();
     return encode(sweepResultCodec, { ...changed, isDone: remainingRows > 0 });
@@ -249,8 +254,9 @@ export class ExpiryIndex {
   #sweepRow(
     { position }: ExpiryEntry,
     row: StoredRow | undefined,
-    { table, deps: { check, hints, hash } }: { readonly table: BatchTable; readonly deps: GcDeps },
-  ): "removed" | "trimmed" | undefined {
+    { table, rankFloor, deps }: { table: BatchTable; rankFloor: Rank; deps: GcDeps },
+  ): "removed" | "trimmed" | Rank | undefined {
+    const { check, hints, hash } = deps;
     const checked = check(table, row);
     if (checked.state !== "valid") return undefined;
     if (removableAt(checked.record) > this.#expiredBeforeMs) {
@@ -262,6 +268,8 @@ export class ExpiryIndex {
       table.replace(checked.row, { ...checked.row, record, digest: hash.md5(record) });
       return "trimmed";
     }
+    const rank = highestRank(checked.record);
+    if (rank !== undefined && compareRanks(rank, rankFloor) > 0) return rank;
     table.replace(checked.row, undefined);
     table.recordChanged(position, checked.record, undefined);
     // A hint marker refers to this row, so it is deleted with it.

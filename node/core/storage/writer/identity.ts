@@ -13,6 +13,7 @@ import {
 } from "../../ports/database.ts";
 import { generateId, type Random } from "../../ports/runtime.ts";
 import { type Ballot, maxBallot } from "../../version/consensus.ts";
+import { maxRank, type Rank } from "../../version/rank.ts";
 
 /**
  * Maintains the identity rows of both databases, from which a node detects lost, replaced and rolled-back
@@ -34,6 +35,7 @@ export class DataDbIdentity {
   #pendingGcEpoch: GcEpoch | undefined;
   /** A failed commit does not discard it, so the end of a recovery is never durable without it. */
   #ballotBound: Ballot | undefined;
+  #rankFloor: Rank | undefined;
   #written: StoreIdentity | undefined;
   #commitPoint: CommitPoint;
 
@@ -61,7 +63,9 @@ export class DataDbIdentity {
       hasLocalEvidence,
     } = this.#identity;
     this.#ballotBound = this.#identity.ballotBound;
+    this.#rankFloor = this.#identity.rankFloor;
     this.opened = {
+      rankFloor: this.#rankFloor,
       ballotBound: this.#ballotBound,
       storeId: foundId,
       sequence: foundSequence,
@@ -106,6 +110,11 @@ export class DataDbIdentity {
     this.#ballotBound = maxBallot(this.#ballotBound ?? bound, bound);
   }
 
+  /** Takes effect with the next commit. */
+  raiseRankFloor(floor: Rank): void {
+    this.#rankFloor = maxRank(this.#rankFloor, floor);
+  }
+
   /** Call this once in each transaction that changes data.db. */
   advance(): void {
     const { storeId, lostStores, recovering, hasLocalEvidence } = this.#pendingIdentity ?? this.#identity;
@@ -121,6 +130,7 @@ export class DataDbIdentity {
       sequence,
       gcEpoch,
       ballotBound: this.#ballotBound,
+      rankFloor: this.#rankFloor,
       isNew,
       hints,
     };

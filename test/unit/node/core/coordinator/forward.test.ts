@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import {
   FORWARD,
   type ForwardedRequest,
@@ -15,7 +15,7 @@ import {
   decodeBody,
   encodeRequest,
   encodeResponse,
-  RESPONSE_HEADER_BYTES,
+  decodeEnvelope,
 } from "../../../../../node/core/rpc/messages.ts";
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -319,6 +319,8 @@ const write = {
   expiry: undefined,
   originMs: undefined,
   deletedMs: undefined,
+  rank: undefined,
+  replacedRank: undefined,
   dot: { actor: parseActorId("00000000000000aa#7"), n: 3 },
   modifiedMs: 1_700_000_000_000,
   replacedMs: 0,
@@ -346,6 +348,7 @@ const requests: ForwardedRequest[] = [
       tombstone: true,
       replacedMs: 6,
       deletedMs: 4,
+      rank: { era: 1, ms: 2, tieBreak: 3, step: 4 },
       contentType: "",
       value: bytes(""),
     },
@@ -401,7 +404,7 @@ describe("forwarded message codec", () => {
         context: bytes(""),
       },
     ]) {
-      const reader = new ByteReader(encodeResponse(FORWARD.response, 1, result), RESPONSE_HEADER_BYTES);
+      const reader = decodeEnvelope(encodeResponse(FORWARD.response, 1, result)).reader;
       expect(decodeBody(FORWARD.response, reader)).to.deep.equal(result);
     }
   });

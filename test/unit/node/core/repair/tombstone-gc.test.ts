@@ -318,6 +318,7 @@ describe("tombstone GC", () => {
       dots: [],
       endedMs: 0,
       consensus: undefined,
+      rank: undefined,
     };
     for (let n = 0; n <= MAX_GC_BATCH_ROWS; n++) groups.add(row, 100);
     groups.add({ ...row, key: new Uint8Array(600_000) }, 100);

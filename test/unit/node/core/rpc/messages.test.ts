@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import { RING_STATE } from "../../../../../node/core/reconfig/messages.ts";
@@ -13,7 +13,6 @@ import {
   encodeError,
   encodeRequest,
   encodeResponse,
-  RESPONSE_HEADER_BYTES,
   type SenderClocks,
 } from "../../../../../node/core/rpc/messages.ts";
 import { READ, REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
@@ -88,7 +87,7 @@ describe("peer requests", () => {
 describe("replica responses", () => {
   const stale = { kind: "stale", replicaRing: { generation: 1, epoch: 300 } } as const;
   const roundTrip = <T>(codec: BodyCodec<T>, response: T): T =>
-    decodeBody(codec, new ByteReader(encodeResponse(codec, 1, response), RESPONSE_HEADER_BYTES));
+    decodeBody(codec, decodeEnvelope(encodeResponse(codec, 1, response)).reader);
 
   it("round-trip every result of a write", () => {
     const at = { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 5_000_000_000 };

@@ -125,11 +125,11 @@ describe("StoreClient", () => {
     harness.writer.worker.post(
       encode(writerResponseCodec, {
         kind: "merged",
-        merged: [{ call: 1, result: { kind: "ok", dot, record } }],
+        merged: [{ call: 1, result: { kind: "ok", dot, record, isOtherAttempt: false } }],
       }),
     );
     harness.writer.main.deliver();
-    expect(await second.merged).to.deep.equal({ kind: "ok", dot, record });
+    expect(await second.merged).to.deep.include({ kind: "ok", dot, record });
     harness.settle(0, 2);
     expect([await first.durable, await second.durable]).to.deep.equal([committed, committed]);
   });

@@ -7,6 +7,8 @@ const dot = fc
   .map(({ actor, n }) => ({ actor: `${actor.toString(16).padStart(16, "0")}#1` as ActorId, n }));
 const name = fc.uint8Array({ maxLength: 40 });
 
+export const rank = fc.record({ era: fc.nat(), ms: fc.maxSafeNat(), tieBreak: fc.nat(), step: fc.nat() });
+
 export const gcCandidateRow: fc.Arbitrary<GcCandidateRow> = fc.record({
   position: fc.uint8Array({ minLength: 16, maxLength: 16 }),
   bucket: name,
@@ -14,6 +16,7 @@ export const gcCandidateRow: fc.Arbitrary<GcCandidateRow> = fc.record({
   vectorClock: fc.array(dot, { maxLength: 8 }).map((dots) => dots.reduce(withDot, emptyVectorClock)),
   dots: fc.array(dot, { maxLength: 4 }),
   endedMs: fc.oneof(fc.constant(Infinity), fc.nat()),
+  rank: fc.option(rank, { nil: undefined }),
   consensus: fc.option(
     fc.record({
       ballot: fc.record({ generation: fc.nat(), epoch: fc.nat(), counter: fc.nat(), member: fc.nat() }),

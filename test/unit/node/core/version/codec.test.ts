@@ -44,6 +44,7 @@ describe("golden records", () => {
       "record-last-write-wins",
       "record-live",
       "record-no-siblings",
+      "record-ranks",
       "record-siblings",
       "record-text",
       "record-tombstone",

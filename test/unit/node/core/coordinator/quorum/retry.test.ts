@@ -235,3 +235,21 @@ describe("the attempts of a document's put", () => {
     expect(await client.values()).to.deep.equal(['{"step":2}']);
   });
 });
+
+describe("a retry whose read misses the first attempt that its coordinator has", () => {
+  it("returns no context for a value that only its own read has seen", async () => {
+    const client = await connect("carts", 5);
+    const [a, b] = client.owners;
+    const stop = client.cluster.drop(
+      ({ from, to, endpoint }) => (from === a || to === a) && endpoint !== "forward",
+    );
+    const put = { text: "a", requestId: "retried", options: ALONE };
+    await client.cluster.run(client.send({ ...put, options: { ...ALONE, r: 1 } }, a));
+    await client.cluster.run(client.send({ text: "unseen", context: NONE }, b));
+    const { context } = await client.cluster.run(client.send({ ...put, attempt: 2 }, client.fallbacks[0]));
+    stop();
+    expect(await client.values()).to.deep.equal(["a", "unseen"]);
+    await client.write({ text: "next", context });
+    expect(await client.values()).to.deep.equal(["next", "unseen"]);
+  });
+});
