@@ -14,7 +14,7 @@ import {
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
-import { observeAdmission } from "./checkers/admission.ts";
+import { abandonWrites, observeAdmission } from "./checkers/admission.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
 import { CachedDigestChecker } from "./checkers/cached-digests.ts";
 import { ClockReadings } from "./checkers/clock-readings.ts";
@@ -534,7 +534,10 @@ export class Cluster {
       this.reportViolation("promise_broken", `${ports.self.slice(-2)} ${detail}`),
     );
     this.cachedDigests.set(ports.self, digests);
-    if (this.scenario.settings.maxRequests !== undefined) observeAdmission(node, this.marks);
+    if (this.scenario.settings.maxRequests !== undefined) {
+      observeAdmission(node, this.marks);
+      abandonWrites(node, (detail) => this.reportViolation("abandoned_write_applied", detail));
+    }
     this.writeObserver?.observe(node, ports);
     this.#observeClock(node, this.#clockOffsets.get(ports.self)!);
     return node;

@@ -162,6 +162,8 @@ export type ViolationKind =
   | "deadline_missed"
   /** I18: long after the last request, a node still holds a slot or part of its memory budget. */
   | "slot_or_memory_leaked"
+  /** I19: a write succeeded although its client had left before it read the key. */
+  | "abandoned_write_applied"
   /** A request with default quorums failed during a stable outage although a quorum was reachable. */
   | "unavailable_with_quorum"
   /** A valid request was rejected as invalid, or a healed cluster does not serve requests. */

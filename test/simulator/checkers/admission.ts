@@ -28,6 +28,24 @@ export function observeAdmission({ executor }: DynamoNode, marks: CoverageMarks)
   };
 }
 
+/** I19. Sends a copy of some puts and deletes as another request, whose client leaves as soon as it has started. */
+export function abandonWrites({ executor }: DynamoNode, report: (detail: string) => void): void {
+  const execute = executor.execute.bind(executor);
+  let count = 0;
+  executor.execute = <R extends Request>(request: R, caller: Caller): Promise<Result<R["op"]>> => {
+    const result = execute(request, caller);
+    const write: Request = request;
+    if ((write.op === "put" || write.op === "delete") && ++count % 16 === 0) {
+      let checks = 0;
+      const leaving = { ...caller, reservation: undefined, isGone: () => checks++ > 0 };
+      void execute({ ...write, requestId: "abandoned" }, leaving).then(({ kind }) => {
+        if (kind !== "failed") report(`a copy of ${write.op} ${write.requestId} succeeded without a client`);
+      });
+    }
+    return result;
+  };
+}
+
 /** I18. Call it when the faults have ended and the clients have stopped. */
 export async function findLeak(
   hosts: readonly SimulatedHost[],

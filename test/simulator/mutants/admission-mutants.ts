@@ -49,4 +49,9 @@ export const ADMISSION_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "abandoned_write_continues",
+    breaks: "a write whose client has left during its read replaces what that has found",
+    edits: [{ file: EXECUTOR, search: "? caller.isGone :", replace: "? undefined :" }],
+  },
 ];
