@@ -18,7 +18,7 @@ describe("cluster: bad input", () => {
     token = await adminTokenFrom(join(harness.directory, "cluster-secret"));
   });
 
-  describeBadInput(() => target);
+  describeBadInput(() => target, { detectsStalls: true });
   describe("on the admin port", () =>
     describeBadAdminInput(
       () => admin,

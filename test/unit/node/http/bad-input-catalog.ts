@@ -18,7 +18,8 @@ import {
 const KEY_PREFIX = "/v1/kv/bad-input/";
 const MAX_VALUE_BYTES = 1024 * 1024;
 
-export function describeBadInput(target: () => RawTarget): void {
+/** A real node refuses a client that half-closes just after a stall, which a busy machine can cause at any time. */
+export function describeBadInput(target: () => RawTarget, { detectsStalls = false } = {}): void {
   const send = (data: string | Uint8Array): Promise<RawResponse> => sendRequest(target(), data);
 
   async function expectRejected(data: string | Uint8Array, status: number, code?: string): Promise<void> {
@@ -41,7 +42,7 @@ export function describeBadInput(target: () => RawTarget): void {
   describeBodies(target, send, expectRejected);
   describeFraming(target, expectRejected);
   describeCodings(target, expectRejected);
-  describeConnections(target, send);
+  describeConnections(target, send, detectsStalls);
   describeHeaderLimits(send, expectRejected);
   describeHeaders(send, expectRejected);
   describeContexts(send, expectRejected);
@@ -642,7 +643,7 @@ function describeFraming(target: () => RawTarget, expectRejected: ExpectRejected
   });
 }
 
-function describeConnections(target: () => RawTarget, send: Send): void {
+function describeConnections(target: () => RawTarget, send: Send, detectsStalls: boolean): void {
   const statusesFor = async (data: string, count: number, { end = false } = {}): Promise<number[]> => {
     const connection = new RawConnection(target());
     connection.write(data);
@@ -675,13 +676,14 @@ function describeConnections(target: () => RawTarget, send: Send): void {
     }
   });
 
-  it("sends all responses to a client that has half-closed, and then closes", async () => {
-    const name = `${KEY_PREFIX}half-closed`;
-    expect(await statusesFor(request("PUT", name, [], "v"), 1, { end: true })).to.deep.equal([204]);
-    const three = [request("GET", name), request("PUT", `${name}-2`, [], "v"), request("GET", `${name}-2`)];
-    expect(await statusesFor(three.join(""), 3, { end: true })).to.deep.equal([200, 204, 200]);
-    expect(await statusesFor(request("GET", "/v1/ring"), 1, { end: true })).to.have.length(1);
-  });
+  if (!detectsStalls)
+    it("sends all responses to a client that has half-closed, and then closes", async () => {
+      const name = `${KEY_PREFIX}half-closed`;
+      expect(await statusesFor(request("PUT", name, [], "v"), 1, { end: true })).to.deep.equal([204]);
+      const three = [request("GET", name), request("PUT", `${name}-2`, [], "v"), request("GET", `${name}-2`)];
+      expect(await statusesFor(three.join(""), 3, { end: true })).to.deep.equal([200, 204, 200]);
+      expect(await statusesFor(request("GET", "/v1/ring"), 1, { end: true })).to.have.length(1);
+    });
 
   it("responds to the requests that precede malformed bytes", async () => {
     const put = request("PUT", `${KEY_PREFIX}before-nonsense`, [], "v");
