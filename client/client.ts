@@ -250,9 +250,9 @@ export class DynamoClient extends ForeignNames {
   }
 
   /**
-   * Given a bucket and key, overwrites the current values. Given an entry, replaces the values that it was read
-   * with, and keeps those written concurrently as siblings. Returns the entry as written, which can be passed to
-   * another put unless it is a document.
+   * Given a bucket and key, overwrites the current values, and of two such puts at once, the later wins. Given an
+   * entry, replaces the values that it was read with, and keeps those written concurrently as siblings. Returns the
+   * entry as written, which can be passed to another put unless it is a document.
    *
    * With `ifMatch` or `ifAbsent`, the context is not used: the put replaces all values or none.
    */

@@ -31,7 +31,7 @@ interface ReplicaSummary {
 }
 
 const KINDS: Record<BucketKind, string> = {
-  values: "This bucket holds values. Concurrent writes are all kept, as siblings.",
+  values: "This bucket holds values. Concurrent writes with a context are kept as siblings.",
   "last-write-wins": "This bucket holds last-write-wins values. Of concurrent writes, the latest is kept.",
   documents: "This bucket holds documents. Concurrent updates merge, field by field.",
 };

@@ -137,7 +137,7 @@ export function toSnapshot(result: ReadResult): Snapshot<ReadResult> {
 
 const MAX_READABLE_VALUE_BYTES = 1_024;
 const SIBLINGS_MESSAGE =
-  "This key has several values (siblings), because it was written concurrently. " +
+  "This key has several values (siblings), because a put with a context was concurrent with another. " +
   `Choose or merge them, then PUT the result with the context below in the ${CONTEXT_HEADER} header.`;
 
 export function computeEtag(siblings: readonly VisibleSibling[]): string {

@@ -97,10 +97,11 @@ for (const version of recordedVersions())
         const endpoint = endpoints.get(envelope.kind) ?? expect.fail(`${name} is no longer served`);
         const reencode = (): object => {
           const { request, ...header } = decodeRequest(endpoint, envelope);
-          const response = decodeBody(endpoint.response, open(recorded.response).reader);
+          const { reader, rankFloor } = open(recorded.response);
+          const response = decodeBody(endpoint.response, reader);
           return {
             request: toBase64(encodeRequest(endpoint, header, request)),
-            response: toBase64(encodeResponse(endpoint.response, header.call, response)),
+            response: toBase64(encodeResponse(endpoint.response, header.call, response, rankFloor)),
           };
         };
         let result: unknown;

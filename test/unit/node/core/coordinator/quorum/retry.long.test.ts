@@ -72,8 +72,9 @@ class HotKey {
       this.#acknowledged.delete(value);
       if (!this.#replacedAtMs.has(value)) this.#replacedAtMs.set(value, cluster.nowMs);
     }
-    // Only fallback nodes may have the value then. A plain write that reads the owners misses it, and becomes its sibling.
-    const mayBeMissed = this.mayBeStale && kindOf(this.client.name) === "values";
+    // Only fallback nodes may have the value then. A plain write that reads the owners misses it, and outranks
+    // it only if it had no context.
+    const mayBeMissed = this.mayBeStale && hasContext && kindOf(this.client.name) === "values";
     if (write.text !== undefined && !mayBeMissed) this.#acknowledged.add(write.text);
   }
 
