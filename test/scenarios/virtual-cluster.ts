@@ -1,3 +1,4 @@
+import { PassThrough } from "node:stream";
 import { Access } from "../../node/core/auth/acl.ts";
 import { encodeUtf8 } from "../../node/core/codec/bytes.ts";
 import type { DynamoNode } from "../../node/core/node.ts";
@@ -80,7 +81,7 @@ async function serve(
     headers: Object.fromEntries(new Headers(sent)),
     rawHeaders: [],
   };
-  const request = { ...head, body, complete: true, socket: {} } as unknown as KvRequest;
+  const request = { ...head, body, complete: true, socket: new PassThrough() } as unknown as KvRequest;
   const received = { status: 0, headers: new Headers(), text: "" };
   const write = (chunk: string | Uint8Array = "", encoding?: BufferEncoding): boolean => {
     received.text += (
