@@ -116,7 +116,11 @@ export class ExecutionChecker {
     return { node, key, request, requestHash, guarantee, available, earlier, hasRun: false };
   }
 
-  #onExecution(process: DynamoNode, { requestHash, replacedMs }: NewValue, seen: VectorClock): void {
+  #onExecution(
+    process: DynamoNode,
+    { requestHash, replacedMs, modifiedMs }: NewValue,
+    seen: VectorClock,
+  ): void {
     const cluster = this.#cluster;
     const id = cluster.registry.writeIdOf({ requestHash });
     cluster.executions.onExecution(id, seen);
@@ -124,7 +128,11 @@ export class ExecutionChecker {
     const unrecorded = attempts.find(({ hasRun }) => !hasRun);
     if (unrecorded !== undefined) {
       unrecorded.hasRun = true;
-      const laterWrites = this.#laterWrites(unrecorded, replacedMs);
+      // A write with a context is dated after what it has read, although it does not replace that.
+      const read = cluster.registry
+        .all(unrecorded.key)
+        .find((each) => each.writeId !== id && each.modifiedMs === modifiedMs - 1);
+      const laterWrites = this.#laterWrites(unrecorded, read?.modifiedMs ?? replacedMs);
       cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs, laterWrites);
     }
     const [attempt, other] = attempts;
