@@ -73,26 +73,21 @@ export async function retryBatch(
 ): Promise<Map<BatchOperation, BatchResult>> {
   const completed = new Map<BatchOperation, BatchResult>();
   let attempt: Attempt = { requestId: randomUUID(), attempt: 1 };
-  const isTransient = (error: unknown): boolean =>
-    error instanceof DynamoError && (error.retriable || error.maybeApplied);
   while (completed.size < operations.length)
-    await withRetries(
-      async () => {
-        const pending = operations.filter((operation) => !completed.has(operation));
-        const batch = pending.map((each) =>
-          withRequestId(each, `${attempt.requestId}.${operations.indexOf(each)}`),
-        );
-        const results = await client.batch(batch, { ...options, ...attempt }).catch((error: unknown) => {
-          attempt = attemptAfter(attempt, error);
-          throw error;
-        });
-        attempt = attemptAfter(attempt, results.find(({ error }) => error?.maybeApplied)?.error);
-        for (const [i, result] of results.entries())
-          if (result.error === undefined || isResult?.(result.error)) completed.set(pending[i]!, result);
-        if (!pending.some((operation) => completed.has(operation))) throw results[0]!.error!;
-      },
-      { isTransient },
-    );
+    await withRetries(async () => {
+      const pending = operations.filter((operation) => !completed.has(operation));
+      const batch = pending.map((each) =>
+        withRequestId(each, `${attempt.requestId}.${operations.indexOf(each)}`),
+      );
+      const results = await client.batch(batch, { ...options, ...attempt }).catch((error: unknown) => {
+        attempt = attemptAfter(attempt, error);
+        throw error;
+      });
+      attempt = attemptAfter(attempt, results.find(({ error }) => error?.maybeApplied)?.error);
+      for (const [i, result] of results.entries())
+        if (result.error === undefined || isResult?.(result.error)) completed.set(pending[i]!, result);
+      if (!pending.some((operation) => completed.has(operation))) throw results[0]!.error!;
+    });
   return completed;
 }
 

@@ -161,6 +161,8 @@ export class RetryingCaller {
       // An error returned by a node is more informative than another node being down.
       const last = result.code === "unreachable" ? (serverError ?? result) : result;
       const elapsedMs = performance.now() - startedMs;
+      // A repetition without any stamp could be refused as too old, although this call has sent nothing.
+      if (notSent) firstSentMs ??= Date.now();
       throw finalError(last, { attempts: retry, tried, elapsedMs, maybeApplied, context, firstSentMs });
     }
   }

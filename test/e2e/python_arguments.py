@@ -54,7 +54,7 @@ try:
 except DynamoError as error:
     assert error.maybe_applied, error
 
-with mock.patch("time.time_ns", return_value=time.time_ns() - 3600 * 10**9):
+with mock.patch("time.time", return_value=time.time() - 3600):
     # Each write needs a new client, because the first one corrects its clock.
     def document():
         return DynamoClient(sys.argv[1], timeout=20).document("arguments.doc", "wrong clock")

@@ -171,6 +171,9 @@ class Caller:
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
+                if not is_sent and first_sent_ms is None:
+                    # A repetition without any stamp could be refused as too old, although this call has sent nothing.
+                    error.first_sent_ms = int(time.time() * 1000)
                 tried.append(endpoint)
                 if error.status is not None:
                     response_error = error

@@ -96,7 +96,7 @@ describe("dynamokv bucket stats and clear", () => {
   it("clear repeats a delete that may have failed, and fails if one is refused", async () => {
     const { store, client, run } = await stores.start();
     for (const key of ["a", "b", "c"]) await client.put("b.doc", key, 1);
-    const failures = [failed("outcome_unknown", "injected", true), failed("overloaded", "injected")];
+    const failures = [failed("quorum_unreachable", "injected", true), failed("overloaded", "injected")];
     store.node.service.failure = (method) => (method === "delete" ? failures.pop() : undefined);
     expect((await run("bucket", "clear", "b.doc", "--yes")).code).to.equal(0);
     expect([store.liveValues(), failures]).to.deep.equal([{}, []]);
