@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { SIBLINGS_TYPE } from "../../common/api/http.ts";
@@ -100,6 +101,38 @@ describe("cluster: clients", () => {
     } finally {
       Date.now = now;
     }
+  });
+
+  describe("concurrent calls without a context take turns", () => {
+    const client = new DynamoClient({
+      endpoints: nodes.map((node) => `http://${node.client}`),
+      timeoutMs: 30_000,
+    });
+    const bucket = client.bucket("turns");
+    after(() => client.close());
+
+    it("200 puts all succeed and leave one value, whose delete reveals no other", async () => {
+      const entries = await Promise.all(Array.from({ length: 200 }, (_, i) => bucket.put("burst", i)));
+      const { value } = await bucket.get<number>("burst");
+      await bucket.delete(entries[value!]!);
+      expect((await bucket.get("burst")).exists).to.equal(false);
+    });
+
+    const append = (key: string) => bucket.update<string[]>(key, (list = []) => [...list, "eggs"]);
+    const put = (item: string) => (key: string) => bucket.put(key, [item]);
+    for (const [name, earlier, later, allowed] of [
+      ["two puts", put("a"), put("b"), ["a", "b"]],
+      ["an update and a delete", append, (key: string) => bucket.delete(key), [undefined, "eggs"]],
+      ["an update and a put", append, put("new"), ["new", "new,eggs"]],
+    ] as const)
+      it(name, async () => {
+        for (let delayMs = 0; delayMs < 12; delayMs++) {
+          const key = `${name} ${delayMs}`;
+          await bucket.put(key, ["old"]);
+          await Promise.all([earlier(key), sleep(delayMs).then(() => later(key))]);
+          expect((await bucket.get<string[]>(key)).value?.join(), key).to.be.oneOf(allowed);
+        }
+      });
   });
 
   describeClientCases(harness, () => new TypeScriptRunner());
