@@ -7,8 +7,8 @@
 #
 # Groups:
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
-#   faults      namespaces, Go, Chromium and Prometheus
-#   e2e         faults, Python, Java, shells, proxies, a Redis server and an S3 server
+#   faults      namespaces, Go, Python, Chromium and Prometheus
+#   e2e         faults, pip, Java, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, oauth2-proxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
 #   release     an image builder, Python, cosign and syft
@@ -53,7 +53,7 @@ go_toolchain() { has go || conda="$conda go>=1.26"; }
 faults() {
   namespaces
   go_toolchain
-  commands chromium:chromium
+  commands chromium:chromium python3:python3
   has prometheus && has promtool || prometheus=prometheus
 }
 
