@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=6e1fb484601b357f73dbcb3b8e2a64f66de1ebe4
+pinned=3481d2e5ee6c4fee01f66f896d1f6a7c25f6a20c
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
