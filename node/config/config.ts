@@ -66,6 +66,8 @@ function resolve(values: SettingValues, hostName: string, memory: MemoryLimits) 
   const settings: Omit<NodeSettings, "maxHintBytes"> = {
     ...scaledDefaults(values.timeoutScale),
     ...core,
+    // Kubernetes knows of a shutdown at once, whereas it takes failed probes to notice a leave.
+    leaveDelayMs: 2 * values.shutdownDelayMs,
     // Half, so that a restore can write the union of two sides of a network partition as one value.
     maxDocumentBytes: Math.min(MAX_DOCUMENT_BYTES, Math.floor(values.maxValueBytes / 2)),
     maxRecordBytes:

@@ -253,7 +253,8 @@ const ROWS = {
   shutdownDelayMs: {
     type: integer("ms", 0, DAY_MS),
     default: 5000,
-    description: "how long the node keeps serving after SIGTERM while reporting not ready",
+    description:
+      "how long the node keeps serving after SIGTERM while reporting not ready; a node that leaves the ring gets twice as long",
   },
 } satisfies Record<string, Row>;
 

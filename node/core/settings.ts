@@ -96,6 +96,11 @@ const DEFAULTS = {
    * (ring/ring.ts).
    */
   departedNodeTimeoutMs: 86_400_000,
+  /**
+   * How long a leaving member stays in the ring after the cutover, so that its clients can move to other nodes. The
+   * configuration derives it from the shutdown delay.
+   */
+  leaveDelayMs: 0,
   /** The size limit of hints.db. Beyond it the node rejects new hints, but never drops existing ones. */
   maxHintBytes: 4 * 1024 ** 3,
   /** The node stops coordinating new writes while its oldest queued write is older than this. */

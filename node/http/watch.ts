@@ -88,6 +88,10 @@ export class WatchHandler {
   /** Ends all waits, now and in the future, so that they do not delay the shutdown. */
   stop(): void {
     this.#isStopped = true;
+    this.interruptAll();
+  }
+
+  interruptAll(): void {
     for (const interrupt of this.#waiting) interrupt();
   }
 

@@ -74,7 +74,7 @@ describe("kubernetes: moves", function () {
 
   /** Runs the edits under load, and waits for the cluster to match the last one. */
   async function underLoad(edit: () => Promise<void>): Promise<void> {
-    await load.start(NAME);
+    await load.start(NAME, { isPlanned: true });
     const startedMs = performance.now();
     await edit();
     await namespace.untilSettled(NAME, MAX_WAIT_MS);

@@ -55,7 +55,7 @@ describe("kubernetes: a node pool upgrade", function () {
     await namespace.delete();
   });
 
-  beforeEach(() => load.start(NAME));
+  beforeEach(() => load.start(NAME, { isPlanned: true }));
 
   async function expectNoFailure(): Promise<void> {
     await namespace.untilSettled(NAME, MAX_WAIT_MS);

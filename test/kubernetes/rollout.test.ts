@@ -28,7 +28,7 @@ describe("kubernetes: a rolling update", function () {
 
   it("fails no request and loses no acknowledged write when the image changes under load", async () => {
     const before = await uids(namespace);
-    await load.start(NAME);
+    await load.start(NAME, { isPlanned: true });
     await namespace.patchCluster(NAME, { image: testImage() });
     const ready = isReadyWithin(namespace, 240).then(() => allPodsRunImage(namespace, testImage()));
     const maxUnavailable = await trackMaxUnavailable(namespace, () =>
@@ -46,7 +46,7 @@ describe("kubernetes: a rolling update", function () {
   });
 
   it("resumes where it left off when the operator is killed at each stage", async () => {
-    await load.start(NAME);
+    await load.start(NAME, { isPlanned: true });
     // The pods that stop now still have the default shutdown delay, and no client uses the new ones while
     // they stop.
     await namespace.patchCluster(NAME, { settings: { logLevel: "Warn" }, pod: QUICK_STOP });
@@ -120,7 +120,7 @@ describe("kubernetes: a rolling update across zones", function () {
   it("restarts one pod and then a zone at a time, and fails no request", async () => {
     const names = (await pods(namespace)).map(({ metadata }) => metadata!.name!).toSorted();
     const before = await uids(namespace);
-    await load.start(NAME);
+    await load.start(NAME, { isPlanned: true });
     await namespace.patchCluster(NAME, { settings: { logLevel: "Warn" } });
     const downTogether = new Set<string>();
     let first: string[] = [];

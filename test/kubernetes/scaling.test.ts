@@ -32,13 +32,15 @@ describe("kubernetes: scaling", function () {
 
   it("kubectl scale to five and back to three loses no write, fails no request and deletes the extra claims", async () => {
     const before = await claims();
-    await load.start(NAME);
+    await load.start(NAME, { isPlanned: true });
     await scaleTo(5);
     const grown = await untilSize(5);
     expect(
       grown.status?.nodes?.every(({ member, state }) => member === true && state === "serving"),
     ).to.equal(true);
     expect(await claims()).to.have.length(5);
+    expect(await load.stop()).to.deep.include({ failures: [], lost: [] });
+    await load.start(NAME, { isPlanned: true });
     await scaleTo(3);
     await untilSize(3);
     await until("the extra claims are deleted", 60_000, async () =>
@@ -54,7 +56,7 @@ describe("kubernetes: scaling", function () {
   it("reverts a scale-down when the size is raised again, and reuses the names of departed nodes", async () => {
     await scaleTo(5);
     await untilSize(5);
-    await load.start(NAME);
+    await load.start(NAME, { isPlanned: true });
     await scaleTo(3);
     await until("a scale-down is in progress", 60_000, async () => {
       const { status } = await namespace.cluster(NAME);

@@ -103,7 +103,7 @@ function keyWriteOperation(
 const ready = {
   ...readOperation("ready", "Check whether this node is ready to serve clients", Readiness),
   description:
-    "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`, or while it " +
+    "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`, after the cutover of its leave, or while it " +
     "denies all clients because it lacks the ACL. Without a quorum it stays ready, unless it was told that other nodes have one.",
 };
 const metrics = {

@@ -183,6 +183,12 @@ export function membershipStateOf(ring: Pick<Ring, "members">, self: NodeId): Ri
   return ring.members.find(({ id }) => id === self)?.state ?? "left";
 }
 
+/** Whether the node has left, or is leaving and past the point at which that can be canceled. */
+export function isRetiring(ring: Ring, id: NodeId): boolean {
+  const state = membershipStateOf(ring, id);
+  return state === "left" || (state === "leaving" && ring.change?.phase === "cutover");
+}
+
 /**
  * Returns the departed nodes, sorted. These are former members that may still have data or hints to hand off,
  * so tombstone GC rounds query them like members for as long as the ring lists them.

@@ -178,8 +178,14 @@ export class LoadPod {
     this.#namespace = namespace;
   }
 
-  /** Resolves when the first puts are acknowledged. The pod is not scheduled on `avoidHost`. */
-  async start(cluster: string, { avoidHost }: { readonly avoidHost?: string } = {}): Promise<void> {
+  /**
+   * Resolves when the first puts are acknowledged. The pod is not scheduled on `avoidHost`. An operation that
+   * `isPlanned` also gets clients that never retry.
+   */
+  async start(
+    cluster: string,
+    { avoidHost, isPlanned = false }: { readonly avoidHost?: string; readonly isPlanned?: boolean } = {},
+  ): Promise<void> {
     const source = await readFile(new URL(LOAD_PROGRAM, import.meta.url), "utf8");
     // The image contains only the compiled client.
     const program = source.replaceAll('.ts";', '.js";');
@@ -194,7 +200,7 @@ export class LoadPod {
     await this.#namespace.apply(
       pod(this.#name, {
         args: [`dist/test/kubernetes/workload/${LOAD_PROGRAM}`],
-        env,
+        env: [...env, { name: "LOAD_PLANNED", value: String(isPlanned) }],
         // Mounts only this file, by subPath, so that the program's relative imports still resolve.
         volumeMounts: [
           { name: "program", mountPath: `${LOAD_DIRECTORY}/${LOAD_PROGRAM}`, subPath: LOAD_PROGRAM },
@@ -217,10 +223,16 @@ export class LoadPod {
 
   async stop(): Promise<LoadReport> {
     await this.#namespace.kubectl(["exec", this.#name, "--", "node", "--eval", `process.kill(1, "SIGTERM")`]);
-    return until("the load prints its report", 60_000, async () => {
+    const report = await until("the load prints its report", 60_000, async () => {
       const last = (await this.#readProgressLines()).at(-1);
       return last?.includes('"slowestMs"') ? (JSON.parse(last) as LoadReport) : undefined;
     });
+    const { unretried, failed } = report;
+    if (unretried.new > 0)
+      process.stdout.write(
+        `      without retries: ${unretried.new} on new connections, ${unretried.keptAlive} kept alive; ${failed} failed\n`,
+      );
+    return report;
   }
 
   async #readProgressLines(): Promise<string[]> {

@@ -6,15 +6,22 @@
  * last acknowledged count, or a later count whose ack was lost.
  *
  * It finds the cluster through a service binding. Environment: LOAD_KEYS (default 64) and LOAD_PER_SECOND
- * (default 20 puts and as many gets).
+ * (default 20 puts and as many gets). LOAD_PLANNED=true adds plain HTTP clients that never retry.
  */
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import type { IncomingMessage } from "node:http";
+import https from "node:https";
+import { text } from "node:stream/consumers";
 import { DynamoClient } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
 
 export interface LoadReport {
   readonly puts: number;
   readonly gets: number;
-  /** The number of calls that failed after all retries. `failures` has the first twenty messages. */
+  /** The requests of the clients that never retry, by kind of connection. */
+  readonly unretried: { readonly new: number; readonly keptAlive: number };
+  /** The number of calls that failed after any retries. `failures` has the first twenty messages. */
   readonly failed: number;
   readonly failures: readonly string[];
   /** The keys whose last acknowledged count was missing, during the run or at the end. */
@@ -60,13 +67,49 @@ async function increment(key: string): Promise<void> {
     puts += 1;
     acknowledged.set(key, next);
   } catch (error) {
-    failed += 1;
-    const at = new Date().toISOString().slice(11, 23);
-    if (failures.length < MAX_REPORTED_FAILURES) failures.push(`${at} ${operation} ${key}: ${String(error)}`);
+    recordFailure(`${operation} ${key}`, error);
   } finally {
     slowestMs = Math.max(slowestMs, performance.now() - startedMs);
     busy.delete(key);
   }
+}
+
+function recordFailure(request: string, error: unknown): void {
+  failed += 1;
+  const at = new Date().toISOString().slice(11, 23);
+  if (failures.length < MAX_REPORTED_FAILURES) failures.push(`${at} ${request}: ${String(error)}`);
+}
+
+const binding = (name: string): string => readFileSync(`/bindings/cluster/${name}`, "utf8");
+const unretried = { new: 0, keptAlive: 0 };
+/** Enough connections that every node has some. */
+const agents = Array.from({ length: 15 }, () => new https.Agent({ keepAlive: true }));
+
+async function sendOnce(kind: keyof typeof unretried): Promise<void> {
+  const count = unretried[kind]++;
+  const method = count % 2 === 0 ? "PUT" : "GET";
+  const key = `${kind}-${Math.floor(count / 2)}`;
+  const name = `${method} ${key}`;
+  const options = {
+    method,
+    agent: kind === "keptAlive" && agents[count % agents.length]!,
+    ca: binding("ca.crt"),
+    auth: `${binding("username")}:${binding("password")}`,
+    signal: AbortSignal.timeout(30_000),
+  };
+  busy.add(name);
+  try {
+    const request = https.request(`${binding("uri")}/v1/kv/unretried/${key}`, options);
+    const [response] = (await once(request.end(method === "PUT" ? "value" : undefined), "response")) as [
+      IncomingMessage,
+    ];
+    const body = await text(response);
+    // A get may overtake its put.
+    if (response.statusCode! > 300 && response.statusCode !== 404) throw new Error(body);
+  } catch (error) {
+    recordFailure(name, error);
+  }
+  busy.delete(name);
 }
 
 async function finish(): Promise<void> {
@@ -78,7 +121,15 @@ async function finish(): Promise<void> {
     });
     if (found < expected) lost.push(`${key}: final value ${found} after ${expected} was acknowledged`);
   }
-  const report: LoadReport = { puts, gets, failed, failures, lost, slowestMs: Math.round(slowestMs) };
+  const report: LoadReport = {
+    puts,
+    gets,
+    unretried,
+    failed,
+    failures,
+    lost,
+    slowestMs: Math.round(slowestMs),
+  };
   process.stdout.write(`${JSON.stringify(report)}\n`);
   client.close();
 }
@@ -86,6 +137,8 @@ async function finish(): Promise<void> {
 let tick = 0;
 const timer = setInterval(() => {
   if (!stopped) void increment(`key-${tick++ % keys}`);
+  // The first put shows that this host routes the Service.
+  if (process.env["LOAD_PLANNED"] === "true" && puts > 0) void sendOnce(tick % 3 === 0 ? "new" : "keptAlive");
 }, 1_000 / perSecond);
 const progress = setInterval(() => process.stdout.write(`${JSON.stringify({ puts, failed })}\n`), 1_000);
 process.once("SIGTERM", () => {

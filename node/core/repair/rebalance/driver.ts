@@ -12,7 +12,7 @@ import {
   type Step,
 } from "../../reconfig/transitions.ts";
 import type { RingView } from "../../ring/preference-list.ts";
-import { isAdmitted, type Ring, type RingMember, votersOf } from "../../ring/ring.ts";
+import { isAdmitted, isRetiring, type Ring, type RingMember, votersOf } from "../../ring/ring.ts";
 import { empty, endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
@@ -146,9 +146,19 @@ export class ChangeDriver {
       this.#reportProgress(change.ring, this.#blockers);
       const isVoter = votersOf(change.ring).some(({ id }) => id === this.#deps.self);
       const isDue = this.#blockers.length === 0 && hasVotingMajority(change.ring, reports);
-      if (isDue && isVoter) await this.#deps.propose(nextStep(change.ring));
+      if (isDue && isVoter && !this.#areClientsMoving(change.ring))
+        await this.#deps.propose(nextStep(change.ring));
     }
     this.#isPolling = false;
+  }
+
+  /** A node rejects requests once it has left, so load balancers must first see that it is not ready. */
+  #areClientsMoving(ring: Ring): boolean {
+    const { clock, settings, isHealthy } = this.#deps;
+    return (
+      clock.monotonicMs() - this.#sinceMs < settings.leaveDelayMs &&
+      ring.members.some(({ id }) => isRetiring(ring, id) && isHealthy(id))
+    );
   }
 
   #reportProgress(ring: Ring, blockers: readonly Blocker[]): void {

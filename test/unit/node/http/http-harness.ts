@@ -74,7 +74,7 @@ export class HttpHarness {
   readonly authenticator: Authenticator;
   /** Set this before `start` to enable TLS. */
   certificate: TestCertificate | undefined;
-  hasLeft = false;
+  isWithdrawn = false;
   host = "127.0.0.1";
   port = 0;
 
@@ -124,7 +124,7 @@ export class HttpHarness {
       watches: this.watches,
       authenticator: this.authenticator,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
-      hasLeft: () => this.hasLeft,
+      isWithdrawn: () => this.isWithdrawn,
       limits: this.limits,
       observer,
     });

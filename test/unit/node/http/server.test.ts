@@ -348,10 +348,10 @@ describe("client port", () => {
       const connection = new RawConnection(harness);
       connection.write(text);
       expect((await connection.readResponse()).headers.get("connection")).not.to.equal("close");
-      harness.hasLeft = true;
+      harness.isWithdrawn = true;
       connection.write(text);
       const response = await connection.readResponse();
-      harness.hasLeft = false;
+      harness.isWithdrawn = false;
       expect(response.headers.get("connection")).to.equal("close");
       await connection.closed();
     });

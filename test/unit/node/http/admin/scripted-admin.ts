@@ -54,6 +54,8 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
   adoptionResult: ResultOf<"adoptIdentity"> | undefined;
   bootstrapResult: ResultOf<"bootstrapRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
 
+  withdrawalReason(): undefined {}
+
   ready(): ResultOf<"ready"> {
     return this.isReady ? { ready: true, reason: "serving" } : { ready: false, reason: "draining" };
   }
