@@ -97,16 +97,21 @@ export class VolumeHosts {
   }
 
   /** The existing hosts that the volume is pinned to. Undefined if it is not pinned, or cannot be read. */
-  async #hostsOf({ spec }: V1PersistentVolumeClaim): Promise<readonly V1Node[] | undefined> {
+  async #hostsOf(claim: V1PersistentVolumeClaim): Promise<readonly V1Node[] | undefined> {
     try {
-      const name = { namespace: "", name: spec!.volumeName! };
-      const pinned = getPinnedHosts(await this.#client.get<V1PersistentVolume>(RESOURCES.volumes, name));
+      const name = { namespace: "", name: claim.spec!.volumeName! };
+      const pinned = getPinnedHosts(
+        await this.#client.get<V1PersistentVolume>(RESOURCES.volumes, name),
+        claim,
+      );
       const hosts: V1Node[] = [];
-      // Volumes are pinned by this label, which can differ from the Node's name.
-      for (const host of pinned)
+      for (const { key, host } of pinned) {
+        // A label can differ from the Node's name. That of a CSI driver is missing until the driver has registered.
+        const labeled = await this.#client.list<V1Node>(RESOURCES.hosts, { labels: `${key}=${host}` });
         hosts.push(
-          ...(await this.#client.list<V1Node>(RESOURCES.hosts, { labels: `${HOST_NAME_LABEL}=${host}` })),
+          ...(labeled.length > 0 || key === HOST_NAME_LABEL ? labeled : await listNamed(this.#client, host)),
         );
+      }
       return pinned.length === 0 ? undefined : hosts;
     } catch (error) {
       if (isNotFound(error) || (error instanceof ApiError && error.status === 403)) return undefined;
@@ -143,8 +148,7 @@ export class HostZones {
 
   async #fetch(host: string, label: string): Promise<string | undefined> {
     try {
-      const hosts = await this.#client.list<V1Node>(RESOURCES.hosts, { fields: `metadata.name=${host}` });
-      return hosts.find(({ metadata }) => metadata?.name === host)?.metadata?.labels?.[label];
+      return (await listNamed(this.#client, host))[0]?.metadata?.labels?.[label];
     } catch (error) {
       if (error instanceof ApiError && error.status === 403) return undefined;
       throw error;
@@ -152,13 +156,25 @@ export class HostZones {
   }
 }
 
-/** The host names that a volume is pinned to. Empty if it is not pinned by host name. */
-export function getPinnedHosts({ spec }: V1PersistentVolume): readonly string[] {
+async function listNamed(client: KubeClient, host: string): Promise<readonly V1Node[]> {
+  const hosts = await client.list<V1Node>(RESOURCES.hosts, { fields: `metadata.name=${host}` });
+  return hosts.filter(({ metadata }) => metadata?.name === host);
+}
+
+/**
+ * The hosts that a volume is pinned to, with the label that names them. Empty unless it is certainly local. A driver's
+ * own label could as well name a rack, so it counts only if its value is the Node for which the volume was provisioned.
+ */
+function getPinnedHosts({ spec }: V1PersistentVolume, { metadata }: V1PersistentVolumeClaim) {
+  const selected = metadata?.annotations?.["volume.kubernetes.io/selected-node"];
   const terms = spec?.nodeAffinity?.required?.nodeSelectorTerms ?? [];
   const byTerm = terms.map(({ matchExpressions = [] }) =>
-    matchExpressions.flatMap(({ key, operator, values = [] }) =>
-      key === HOST_NAME_LABEL && operator === "In" ? values : [],
-    ),
+    matchExpressions.flatMap(({ key, operator, values = [] }) => {
+      const namesHost = values.some((value) => value === selected) && !/(zone|region)$/.test(key);
+      return operator === "In" && (key === HOST_NAME_LABEL || namesHost)
+        ? values.map((host) => ({ key, host }))
+        : [];
+    }),
   );
   return byTerm.some((hosts) => hosts.length === 0) ? [] : byTerm.flat();
 }

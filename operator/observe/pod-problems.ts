@@ -110,7 +110,8 @@ export function describeExit({
     const field = MEMORY_FIELDS[name] ?? "its memory limit";
     return { reason, message: `its container ${name} was OOM-killed${restarts}. Raise ${field}` };
   }
-  const cause = extractCause(message);
+  // The process had no chance to log a cause, so the end of its log is unrelated.
+  const cause = exitCode === 128 + 9 ? "it was killed with SIGKILL" : extractCause(message);
   return {
     reason: "Crashed",
     message: `its container ${name} exited with code ${exitCode}${restarts}${cause === "" ? "" : `: ${cause}`}`,

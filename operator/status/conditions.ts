@@ -27,7 +27,7 @@ import {
   quorumState,
   specDigest,
 } from "./cluster-summary.ts";
-import { explainStall } from "./progress.ts";
+import { explainStall, offerNewVolume } from "./progress.ts";
 
 /**
  * Evaluates a cluster's conditions, each as a pure function of the same summary. Reasons are
@@ -308,7 +308,10 @@ function degraded(summary: ClusterSummary): ConditionResult {
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
   if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes are serving");
   const message = `${impaired.length} of ${summary.serving.length} nodes are not serving${describeFirst(impaired)}`;
-  return yes("Degraded", "NodesDown", message);
+  // The scheduler's wording differs between versions of Kubernetes.
+  const isPinned = /volume('s)? node affinity/i.test(impaired[0]!.problem?.message ?? "");
+  const offer = isPinned ? offerNewVolume(impaired[0]!, summary) : "";
+  return yes("Degraded", "NodesDown", offer === "" ? message : message.replace(/\.$/, "") + offer);
 }
 
 const WAITING_FOR_ADMINISTRATOR: readonly StepReason[] = [

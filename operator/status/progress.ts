@@ -77,7 +77,7 @@ export function explainStall(summary: ClusterSummary, symptom: string): string |
 }
 
 /** A sentence for a pod that its volume may be tying to a host. The operator checks the other replicas first. */
-function offerNewVolume(
+export function offerNewVolume(
   { pod, problem, claim }: NodeView,
   { ring, observed: { cluster } }: ClusterSummary,
 ): string {

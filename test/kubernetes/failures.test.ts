@@ -27,7 +27,7 @@ describe("kubernetes: infrastructure failures", function () {
 
   before(async () => {
     await Promise.all([installOperator(), namespace.create()]);
-    const storage = { size: "1Gi", reclaimPolicy: "Delete" };
+    const storage = { size: "1Gi", reclaimPolicy: "Delete", ...(faultProgram() && { className: "csi" }) };
     await namespace.applyCluster(NAME, { size: 3, storage, pod: QUICK_STOP });
     await Promise.all([shell.start(), namespace.untilSettled(NAME, 90_000)]);
     const puts = `

@@ -87,6 +87,12 @@ provisioner: local/directory
 reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: csi}
+provisioner: local/directory
+volumeBindingMode: WaitForFirstConsumer
 END
   cat >"$DIR/conf/Corefile" <<END
 .:53 {

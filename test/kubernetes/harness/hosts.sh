@@ -23,7 +23,7 @@ is_host_ready() {
   local host_dir=$DIR/hosts/$1
   start "kubelet-$1" kubelet --config="$host_dir/kubelet.yaml" --kubeconfig="$DIR/conf/$1.kubeconfig" \
     --root-dir="$host_dir/kubelet" --hostname-override="$1" --node-ip=$HOST_NETWORK."$2" \
-    --node-labels="topology.kubernetes.io/zone=zone-${1#host-}"
+    --node-labels="topology.kubernetes.io/zone=zone-${1#host-},topology.topolvm.io/node=$1"
   kubectl get node "$1" -o jsonpath='{.status.conditions[?(@.type=="Ready")].status}' | grep -q True
 }
 

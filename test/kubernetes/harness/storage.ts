@@ -97,7 +97,9 @@ async function provisionVolume(
   await mkdir(path, { recursive: true });
   // mkdir applies the umask, and the containers run as users that do not exist on this machine.
   await chmod(path, 0o777);
-  const onHost = { key: "kubernetes.io/hostname", operator: "In", values: [annotations![SELECTED_NODE]!] };
+  // CSI drivers use labels of their own.
+  const key = spec!.storageClassName === "csi" ? "topology.topolvm.io/node" : "kubernetes.io/hostname";
+  const onHost = { key, operator: "In", values: [annotations![SELECTED_NODE]!] };
   const volume: V1PersistentVolume = {
     metadata: { name: `pvc-${uid}`, annotations: { [PROVISIONED_BY]: PROVISIONER } },
     spec: {

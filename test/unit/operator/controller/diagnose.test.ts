@@ -2,7 +2,6 @@ import type { EventsV1Event } from "@kubernetes/client-node";
 import { expect } from "chai";
 import {
   EventReader,
-  getPinnedHosts,
   lastCreationError,
   lastingWarning,
   VolumeHosts,
@@ -10,31 +9,40 @@ import {
 import type { KubeClient } from "../../../../operator/kube/client.ts";
 import { makeCluster, makeObservedState } from "../observed-cluster.ts";
 
-describe("operator: getPinnedHosts", () => {
-  const volumeWith = (...terms: { key: string; operator: string; values?: string[] }[][]) => ({
-    spec: {
-      nodeAffinity: {
-        required: { nodeSelectorTerms: terms.map((matchExpressions) => ({ matchExpressions })) },
-      },
-    },
-  });
-  const host = (...values: string[]) => ({ key: "kubernetes.io/hostname", operator: "In", values });
-
-  it("returns the host names from all terms", () => {
-    expect(getPinnedHosts(volumeWith([host("a")], [host("b", "c")]))).to.deep.equal(["a", "b", "c"]);
-  });
-
-  it("returns no hosts for a volume that is not pinned by host name", () => {
-    expect(getPinnedHosts({ spec: {} })).to.deep.equal([]);
-    const zone = { key: "topology.kubernetes.io/zone", operator: "In", values: ["z"] };
-    expect(getPinnedHosts(volumeWith([host("a")], [zone]))).to.deep.equal([]);
-    expect(
-      getPinnedHosts(volumeWith([{ key: "kubernetes.io/hostname", operator: "NotIn", values: ["a"] }])),
-    ).to.deep.equal([]);
-  });
-});
-
 describe("operator: VolumeHosts", () => {
+  const [HOST, DRIVER] = ["kubernetes.io/hostname", "topology.topolvm.io/node"];
+  const on = (key: string, ...values: string[]) => ({ key, operator: "In", values });
+
+  // The volume was provisioned for the Node `a`. `existing` are the selectors that find a Node.
+  for (const [volume, terms, existing, isLost] of [
+    ["is pinned to a deleted host", [on(HOST, "x")], [], true],
+    ["has a driver's label for a deleted host", [on(DRIVER, "a")], [], true],
+    ["has a driver that has not labeled its host yet", [on(DRIVER, "a")], ["metadata.name=a"], false],
+    ["has moved to another host with its label", [on(DRIVER, "a")], [`${DRIVER}=a`], false],
+    ["has one host left", [on(HOST, "a"), on(HOST, "b", "c")], [`${HOST}=c`], false],
+    ["is in a zone without hosts", [on("topology.kubernetes.io/zone", "a")], [], false],
+    ["is also available in a rack without hosts", [on(HOST, "a"), on("rack", "r")], [], false],
+    ["only excludes a host", [{ ...on(HOST, "a"), operator: "NotIn" }], [], false],
+    ["has no affinity", [], [], false],
+  ] as const)
+    it(`${isLost ? "gives up" : "keeps"} a volume that ${volume}`, async () => {
+      const nodeSelectorTerms = terms.map((term) => ({ matchExpressions: [term] }));
+      const client = {
+        get: async () => ({ spec: { nodeAffinity: { required: { nodeSelectorTerms } } } }),
+        list: async (_: unknown, { labels, fields }: Record<string, string>) =>
+          existing.filter((each) => each === (labels ?? fields)).map(() => ({ metadata: { name: "a" } })),
+      };
+      const metadata = { name: "data-demo-0", annotations: { "volume.kubernetes.io/selected-node": "a" } };
+      const observed = {
+        ...makeObservedState(),
+        pods: [],
+        claims: [{ metadata, spec: { volumeName: "pv" } }],
+      };
+      expect(await new VolumeHosts(client as unknown as KubeClient).findLost(observed)).to.have.length(
+        Number(isLost),
+      );
+    });
+
   /** `volumes` has the host of each node's volume, and `pool` the hosts that the spec selects. */
   async function findStranded(volumes: readonly string[], pool: readonly string[]) {
     const key = "kubernetes.io/hostname";

@@ -68,6 +68,11 @@ describe("operator: the cause of a failing pod", () => {
       'exited with code 1 (restarts: 4): "data.db" has schema version 2',
     ],
     [
+      "a kill, without the unrelated log",
+      container({ state: { terminated: { exitCode: 137, message: FATAL_LINE } } }),
+      "code 137 (restarts: 4): it was killed",
+    ],
+    [
       "an eviction",
       { phase: "Failed", reason: "Evicted", message: "low on resource: memory" },
       "Evicted: low on resource: memory",
@@ -84,6 +89,14 @@ describe("operator: the cause of a failing pod", () => {
     ],
   ] as const)
     it(`is reported for ${failure}`, () => expectReported(withPodStatus(down, status), text));
+
+  it("comes with the command for a new volume if no host matches the old one", () => {
+    const message = "2 node(s) didn't match PersistentVolume's node affinity.";
+    const conditions = [{ type: "PodScheduled", status: "False", message }];
+    expect(statusOf(withPodStatus(down, { conditions })).message).to.include(
+      "annotate pvc data-demo-0 dynamokv.io/lost=true",
+    );
+  });
 
   it("is reported for a volume that cannot be mounted or provisioned", () => {
     const pending = withPodStatus(down, container({ state: { waiting: { reason: "ContainerCreating" } } }));
