@@ -16,7 +16,7 @@ kubectl get dyn
 cat <<END
 
 Try:
-  export KUBECONFIG=$KUBECONFIG PATH=$BIN:\$PATH
+  export KUBECONFIG=$KUBECONFIG PATH=$PROGRAM_DIR/bin:\$PATH
   kubectl exec demo-0 -- dynamokv put greetings first hello
   kubectl exec demo-1 -- dynamokv get greetings first
   kubectl scale dyn demo --replicas=5 && kubectl get dyn --watch
