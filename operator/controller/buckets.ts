@@ -6,7 +6,12 @@ import type { KubeClient } from "../kube/client.ts";
 import { type ClusterCaches, filterByReference } from "../kube/informer.ts";
 import type { NodeClients, NodeCredentials } from "../kube/node-clients.ts";
 import { latestRing } from "../observe/members.ts";
-import { buildNodeViews, type DeclaredBuckets, type ObservedState } from "../observe/state.ts";
+import {
+  buildNodeViews,
+  type DeclaredBuckets,
+  nodesInService,
+  type ObservedState,
+} from "../observe/state.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { type BucketPlan, findChangedBuckets, planBuckets, specBuckets } from "../resources/buckets.ts";
 import { covers, grantOf } from "../resources/grants.ts";
@@ -109,11 +114,12 @@ export class BucketReconciler {
       const measured = usage.get(bucket.spec.name);
       const message =
         (measured?.usedRatio ?? 0) < 1 ? "the settings apply" : "the bucket is full and rejects writes";
-      return pending.has(bucket.spec.name)
-        ? [bucket, { reason: "Pending", message: waiting, usage: measured }]
-        : [bucket, { reason: "Applied", message, usage: measured }];
+      const result: BucketResult = pending.has(bucket.spec.name)
+        ? { reason: "Pending", message: waiting }
+        : { reason: "Applied", message };
+      return [bucket, { ...(rejected.get(bucket) ?? result), usage: measured }];
     });
-    await this.#write([...results, ...rejected]);
+    await this.#write([...new Map([...rejected, ...results])]);
   }
 
   /** Discards the state of a cluster that does not exist, and updates its buckets' status. Never rejects. */
@@ -123,12 +129,12 @@ export class BucketReconciler {
     await this.#write(this.#list(key).map((bucket) => [bucket, { reason: "ClusterNotFound", message }]));
   }
 
-  async #measure({ cluster, reports, pods }: ObservedState, credentials: NodeCredentials): Promise<void> {
+  async #measure(observed: ObservedState, credentials: NodeCredentials): Promise<void> {
     const { clock, nodes, log } = this.#deps;
-    const key = clusterKey(cluster);
+    const key = clusterKey(observed.cluster);
     const history = this.#historyOf(key);
-    const serving = reports.find((report) => report.responded && report.status.state === "serving");
-    const pod = pods.find(({ metadata }) => metadata?.name === serving?.pod);
+    const candidates = nodesInService(buildNodeViews(observed, expectedPods(observed)));
+    const pod = candidates.find(({ report }) => report!.status.state === "serving")?.object;
     if (pod === undefined || clock.nowMs() - history.measuredMs < USAGE_INTERVAL_MS) return;
     history.measuredMs = clock.nowMs();
     try {

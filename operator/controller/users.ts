@@ -1,6 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { V1Secret } from "@kubernetes/client-node";
-import type { AccessVersion } from "../../common/api/auth.ts";
+import type { AdminClient } from "../../client/admin.ts";
+import type { AccessRules, AccessVersion } from "../../common/api/auth.ts";
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
@@ -13,8 +14,9 @@ import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { type ClusterCaches, filterByReference } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import { MAX_FOREIGN_SECRET_BYTES, OversizedSecret, type PolledCache } from "../kube/polled-cache.ts";
-import type { SuccessfulReport, ObservedState, UsersState } from "../observe/state.ts";
+import { buildNodeViews, nodesInService, type ObservedState, type UsersState } from "../observe/state.ts";
 import type { BucketPlan } from "../resources/buckets.ts";
+import { notGranted } from "../resources/grants.ts";
 import { computeDigest, inheritedPatch } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import {
@@ -22,9 +24,8 @@ import {
   bindingSecret,
   type ClusterUser,
   clusterUsers,
-  explainNotGranted,
   type AclUser,
-  findRejectedUsers,
+  fitUsers,
 } from "../resources/users.ts";
 import { type UserResult, buildUserStatus } from "../status/resource-status.ts";
 import { clusterKey } from "./errors.ts";
@@ -34,7 +35,7 @@ import { writeStatuses } from "./status-writer.ts";
 /**
  * Reconciles the users of each cluster and their Secrets.
  *
- * The ACL is updated first, and a Secret is created only after all nodes have its password. An application
+ * The ACL is updated first, and a Secret is created only after all ready nodes have its password. An application
  * therefore never holds a password that does not work yet, because its pod waits for the Secret. A password
  * that someone else changes reaches the nodes within the poll interval of the Secrets.
  */
@@ -111,12 +112,17 @@ export class UserReconciler {
     const { cluster } = observed;
     const key = clusterKey(cluster);
     const resources = this.#listUsers(key);
-    const users = clusterUsers(cluster, resources, declared);
+    let state: UsersState = { kind: "synced" };
+    const fail = (error: unknown): undefined => {
+      state = { kind: "failed", message: error instanceof Error ? error.message : String(error) };
+    };
+    const current = await this.#acls.read(observed, credentials).catch(fail);
+    const requested = clusterUsers(cluster, resources, declared);
+    const { admitted: users, omitted } = fitUsers(requested, this.#acls.lastRead(key)?.users);
     const previous = this.#previous.get(key);
-    const rejections = findRejectedUsers(users);
     const secrets = new Map<string, SecretState>();
     const aclUsers = new Map<ClusterUser, AclUser>();
-    for (const user of users.filter((each) => !rejections.has(each))) {
+    for (const user of users) {
       const { name, buckets, admin, graceSeconds } = user;
       const secret = await this.#readSecret(cluster, user, previous?.get(name));
       secrets.set(name, secret);
@@ -133,18 +139,13 @@ export class UserReconciler {
       access: cluster.spec.access,
       users: users.filter(isLocal).map((user) => aclUsers.get(user)),
     };
-    let state: UsersState = { kind: "synced" };
-    let acl = NOT_SYNCED;
-    try {
-      acl = await this.#acls.reconcile(observed, credentials, { users: [...aclUsers.values()], own });
-      if (!acl.isOnAllNodes(own)) state = { kind: "pending" };
-    } catch (error) {
-      state = { kind: "failed", message: error instanceof Error ? error.message : String(error) };
-    }
+    const desired = { users: [...aclUsers.values()], own };
+    const acl = (current && (await this.#acls.write(cluster, current, desired).catch(fail))) ?? NOT_SYNCED;
+    if (!acl.isOnAllNodes(own) && state.kind === "synced") state = { kind: "pending" };
     const secretsWithoutCa: string[] = [];
-    const results: [DynamoUser, UserResult][] = [];
+    const results = new Map<DynamoUser, UserResult>(omitted);
     for (const user of users) {
-      const secret = secrets.get(user.name) ?? invalid("Failed", rejections.get(user)!);
+      const secret = secrets.get(user.name)!;
       const isApplied =
         (acl.isOnAllNodes(aclUsers.get(user)) && secret.kind !== "unknown") ||
         wasApplied(user, secret, previous?.get(user.name));
@@ -152,15 +153,13 @@ export class UserReconciler {
       if (lacksCa(secret, credentials.ca))
         secretsWithoutCa.push(`${user.secret.namespace}/${user.secret.name}`);
       if (result === PENDING && isLocal(user) && state.kind === "synced") state = { kind: "pending" };
-      if (user.resource !== undefined) results.push([user.resource, result]);
+      if (user.resource !== undefined) results.set(user.resource, withRejection(user, result));
       else if (result.reason !== "Applied" && result !== PENDING)
         state = { kind: "failed", message: result.message };
     }
-    for (const user of resources) {
-      const excess = explainNotGranted(cluster, user);
-      if (excess !== undefined) results.push([user, notGranted(key, excess)]);
-    }
-    await this.#report(results);
+    await this.#report(
+      resources.map((user) => [user, results.get(user) ?? notGranted(cluster, "any access")]),
+    );
     return { ...state, secretsWithoutCa, isPropagating: acl.isPropagating };
   }
 
@@ -262,17 +261,24 @@ function redisDisabled(key: string): UserResult {
   return { reason: "RedisDisabled", message };
 }
 
-function notGranted(key: string, excess: string): UserResult {
-  const message =
-    `cluster ${key} does not grant this namespace ${excess}, so this user has no access at all. The cluster's ` +
-    "owner can extend spec.access.grants";
-  return { reason: "NotGranted", message };
+function withRejection({ rejection, resource }: ClusterUser, result: UserResult): UserResult {
+  if (rejection === undefined || (result.reason !== "Applied" && result !== PENDING)) return result;
+  return { ...rejection, isBound: result !== PENDING || resource?.status?.binding !== undefined };
+}
+
+/** The newest ACL, a node that has it, and the versions on all nodes that receive clients. */
+interface CurrentAcl {
+  readonly rules: AccessRules;
+  readonly etag: string;
+  readonly node: AdminClient;
+  /** Newest first. */
+  readonly versions: readonly AccessVersion[];
 }
 
 /** How far the desired ACL has spread. */
 interface AclProgress {
   readonly isPropagating: boolean;
-  /** Whether every responding node has this user, or the `own` part of the ACL, as it is desired now. */
+  /** Whether every node that receives clients has this user, or the `own` part of the ACL, as it is desired now. */
   readonly isOnAllNodes: (part: object | undefined) => boolean;
 }
 
@@ -294,6 +300,7 @@ const MAX_SYNCS = 16;
  */
 class AclReconciler {
   readonly #nodes: NodeClients;
+  readonly #lastRead = new Map<string, Pick<CurrentAcl, "rules" | "etag">>();
   /** Per cluster, newest first. */
   readonly #syncs = new Map<string, readonly AclSync[]>();
   /**
@@ -305,28 +312,36 @@ class AclReconciler {
     this.#nodes = nodes;
   }
 
+  lastRead(key: string): AccessRules | undefined {
+    return this.#lastRead.get(key)?.rules;
+  }
+
+  /** Undefined if no node responds. Rejects with DynamoError. */
+  async read(observed: ObservedState, credentials: NodeCredentials): Promise<CurrentAcl | undefined> {
+    const key = clusterKey(observed.cluster);
+    const pods = observed.pods.map(({ metadata }) => metadata!.name!).sort();
+    const nodes = nodesInService(buildNodeViews(observed, pods));
+    const versions = nodes.map(({ report }) => report!.status.access).sort(compareNewestFirst);
+    const candidates = nodes.filter(({ report }) => isSameVersion(report!.status.access, versions[0]!));
+    const target = candidates[(this.#failures.get(key) ?? 0) % candidates.length];
+    if (target === undefined) return undefined;
+    const node = this.#nodes.getClient(key, target.object!, credentials);
+    if (this.#lastRead.get(key)?.etag !== `"${versions[0]!.hash}"`)
+      this.#lastRead.set(key, await node.access());
+    return { ...this.#lastRead.get(key)!, node, versions };
+  }
+
   /** `own` stands for what the cluster's owner has asked for. Rejects with DynamoError. */
-  async reconcile(
-    { cluster, reports, pods }: ObservedState,
-    credentials: NodeCredentials,
+  async write(
+    cluster: DynamoCluster,
+    { rules, etag, node, versions }: CurrentAcl,
     { users, own }: { readonly users: readonly AclUser[]; readonly own: object },
   ): Promise<AclProgress> {
-    const responses = reports.filter((report) => report.responded);
-    const [latest] = responses.toSorted(compareNewestFirst);
-    if (latest === undefined) return NOT_SYNCED;
-    const key = clusterKey(cluster);
-    const current = latest.status.access;
-    const candidates = responses.filter(({ status }) => isSameVersion(status.access, current));
-    const failures = this.#failures.get(key) ?? 0;
-    const target = candidates.toSorted((a, b) => (a.pod < b.pod ? -1 : 1))[failures % candidates.length];
-    const pod = pods.find(({ metadata }) => metadata?.name === target?.pod);
-    if (pod === undefined) return NOT_SYNCED;
+    const [key, current] = [clusterKey(cluster), versions[0]!];
     const desired = computeDigest({ own, users });
     let syncs = this.#syncs.get(key) ?? [];
     const [lastSync] = syncs;
     if (lastSync?.desired !== desired || !isSameVersion(lastSync.aclVersion, current)) {
-      const node = this.#nodes.getClient(key, pod, credentials);
-      const { rules, etag } = await node.access();
       const nowMs = Date.now();
       const timeIn = (seconds: number): string => new Date(nowMs + seconds * 1_000).toISOString();
       const next = buildAcl(cluster, users, { current: rules, timeIn });
@@ -334,7 +349,7 @@ class AclReconciler {
       const aclVersion = isUpToDate
         ? current
         : await node.setAccess(next, etag).catch((error: unknown) => {
-            this.#failures.set(key, failures + 1);
+            this.#failures.set(key, (this.#failures.get(key) ?? 0) + 1);
             throw error;
           });
       const parts = new Set([own, ...users].map(computeDigest));
@@ -342,7 +357,7 @@ class AclReconciler {
       this.#syncs.set(key, syncs);
     }
     const onNodes = new Set(
-      responses.map(({ status }) => syncs.find(({ aclVersion }) => isSameVersion(aclVersion, status.access))),
+      versions.map((version) => syncs.find(({ aclVersion }) => isSameVersion(aclVersion, version))),
     );
     return {
       isPropagating: [...onNodes].some((sync) => sync !== syncs[0]),
@@ -351,13 +366,13 @@ class AclReconciler {
   }
 
   forget(key: string): void {
+    this.#lastRead.delete(key);
     this.#syncs.delete(key);
     this.#failures.delete(key);
   }
 }
 
-function compareNewestFirst(a: SuccessfulReport, b: SuccessfulReport): number {
-  const [one, other] = [a.status.access, b.status.access];
+function compareNewestFirst(one: AccessVersion, other: AccessVersion): number {
   return other.version - one.version || (one.hash < other.hash ? 1 : -1);
 }
 

@@ -326,6 +326,16 @@ export function isIsolated({ report }: NodeView): boolean {
   return peers.length > 0 && peers.every(({ reachable }) => !reachable);
 }
 
+/**
+ * The responding nodes that receive clients, or all responding ones if none does. Isolated nodes come last, because a
+ * change that is sent to one does not spread.
+ */
+export function nodesInService(nodes: readonly NodeView[]): readonly NodeView[] {
+  const responding = nodes.filter(({ report }) => report !== undefined);
+  const ready = responding.filter(({ isReady }) => isReady);
+  return (ready.length > 0 ? ready : responding).toSorted((a, b) => +isIsolated(a) - +isIsolated(b));
+}
+
 const STATE_DESCRIPTIONS: Readonly<Record<NodeState, string>> = {
   starting: "it is starting",
   no_ring: "it has no ring yet",

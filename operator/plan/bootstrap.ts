@@ -3,6 +3,7 @@ import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { latestRing, wasBootstrapped } from "../observe/members.ts";
 import {
   isUnbound,
+  nodesInService,
   type NodeView,
   decommissionedNodeId,
   type ObservedState,
@@ -252,7 +253,7 @@ export function bucketStep(
   if (eligible.length <= members.size / 2) return undefined;
   return {
     kind: "set_buckets",
-    via: eligible[0]!.pod,
+    via: nodesInService(eligible)[0]!.pod,
     epoch: ring.epoch,
     buckets,
     reason: "ConfiguringBuckets",

@@ -4,21 +4,17 @@ import { formatQuantity, parseQuantity } from "../api/quantity.ts";
 import { MAX_QUOTA } from "../api/v1beta1/bucket-settings.ts";
 import type { DynamoBucket } from "../api/v1beta1/bucket.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
-import { covers, grantOf } from "./grants.ts";
+import { covers, grantOf, notGranted, type Rejection } from "./grants.ts";
 
 /**
  * Decides which DynamoBuckets take effect. The nodes accept or reject all settings together, so each resource that
  * they would reject is left out here.
  */
 
-export interface BucketRejection {
-  readonly reason: "NotGranted" | "NameConflict" | "Failed";
-  readonly message: string;
-}
-
 export interface BucketPlan {
   readonly accepted: ReadonlyMap<DynamoBucket, BucketSettings>;
-  readonly rejected: ReadonlyMap<DynamoBucket, BucketRejection>;
+  /** A resource is in both maps if only its quota is rejected. */
+  readonly rejected: ReadonlyMap<DynamoBucket, Rejection>;
   /**
    * By namespace, the names of its DynamoBuckets for which the nodes enforce a quota, even if it is another
    * declaration's. Those of `spec.buckets` are under ALL_NAMESPACES.
@@ -30,6 +26,8 @@ export const ALL_NAMESPACES = "*";
 
 /** Keeps one team from taking all MAX_BUCKETS. The cluster's own namespace is exempt. */
 const MAX_BUCKETS_PER_NAMESPACE = 32;
+/** Nodes measure only the buckets that have a quota, so the others get this one. */
+const NO_QUOTA = parseQuantity(MAX_QUOTA);
 
 /** `applied` is what the nodes have now. If that is unknown, no user may lose Write because of it. */
 export function planBuckets(
@@ -38,26 +36,32 @@ export function planBuckets(
   applied: readonly BucketSettings[] | undefined,
 ): BucketPlan {
   const accepted = new Map<DynamoBucket, BucketSettings>();
-  const rejected = new Map<DynamoBucket, BucketRejection>();
+  const rejected = new Map<DynamoBucket, Rejection>();
   const byAge = resources.toSorted((a, b) => (ageKey(a) < ageKey(b) ? -1 : 1));
   const byNamespace = new Map(byAge.map(({ metadata }) => [metadata.namespace, [] as DynamoBucket[]]));
   for (const bucket of byAge) byNamespace.get(bucket.metadata.namespace)!.push(bucket);
-  // A resource that asks for more than the nodes have must not displace one that does not, however old it is.
-  const settledFirst = (buckets: readonly DynamoBucket[], isSettled: (bucket: DynamoBucket) => boolean) => [
-    ...buckets.filter(isSettled),
-    ...buckets.filter((bucket) => !isSettled(bucket)),
-  ];
   const appliedQuotas = new Map(applied?.map(({ name, quotaBytes = Infinity }) => [name, quotaBytes]));
-  for (const [namespace, buckets] of byNamespace) {
-    const isSettled = (bucket: DynamoBucket) => quotaOf(bucket) <= (appliedQuotas.get(bucket.spec.name) ?? 0);
-    for (const [bucket, rejection] of checkGrant(cluster, namespace, settledFirst(buckets, isSettled)))
-      rejected.set(bucket, rejection);
-  }
-  const granted = byAge.filter((bucket) => !rejected.has(bucket));
+  const quotas = new Map(
+    [...byNamespace.values()].flatMap((buckets) => [
+      ...allotQuotas(cluster, buckets, appliedQuotas, rejected),
+    ]),
+  );
+  const granted = byAge.filter((bucket) => quotas.has(bucket));
+  const settingsOf = (bucket: DynamoBucket): BucketSettings => {
+    const { cluster: _cluster, quota: _quota, ...settings } = bucket.spec;
+    return { ...settings, quotaBytes: quotas.get(bucket) ?? NO_QUOTA };
+  };
+  // A resource with a rejected quota may keep its settings, but must not replace those of another declaration.
+  const isSettled = (bucket: DynamoBucket): boolean => {
+    const current = applied?.filter(({ name }) => name === bucket.spec.name) ?? [];
+    return rejected.has(bucket)
+      ? findChangedBuckets(current, [settingsOf(bucket)]).length === 0
+      : current.length > 0;
+  };
   // A quota that is being changed still counts, unlike the one that a bucket has only to be measured.
   const isEnforced = (name: string, quotaBytes: number): boolean => {
     const current = appliedQuotas.get(name) ?? Infinity;
-    return applied === undefined || current === quotaBytes || current < parseQuantity(MAX_QUOTA);
+    return applied === undefined || current === quotaBytes || current < NO_QUOTA;
   };
   const shared = specBuckets(cluster).flatMap(({ name, quotaBytes }) =>
     quotaBytes !== undefined && isEnforced(name, quotaBytes) ? [name] : [],
@@ -65,7 +69,8 @@ export function planBuckets(
   const withQuota = new Set(shared);
   const winners = new Map(specBuckets(cluster).map(({ name }) => [name, "spec.buckets of the cluster"]));
   let free = MAX_BUCKETS - winners.size;
-  for (const bucket of settledFirst(granted, ({ spec }) => appliedQuotas.has(spec.name))) {
+  const existingFirst = preferring(granted, ({ spec }) => appliedQuotas.has(spec.name));
+  for (const bucket of preferring(existingFirst, isSettled)) {
     const { metadata, spec } = bucket;
     const winner = winners.get(spec.name);
     if (winner !== undefined) {
@@ -75,53 +80,78 @@ export function planBuckets(
       const message = `the cluster has settings for ${MAX_BUCKETS} buckets, which is the limit. Delete some`;
       rejected.set(bucket, { reason: "Failed", message });
     } else {
-      const { cluster: _cluster, quota, ...settings } = spec;
-      // Nodes measure only the buckets that have a quota.
-      accepted.set(bucket, { ...settings, quotaBytes: quotaOf(bucket) });
+      const quota = quotas.get(bucket);
+      accepted.set(bucket, settingsOf(bucket));
       winners.set(spec.name, `DynamoBucket ${metadata.namespace}/${metadata.name}`);
-      if (quota !== undefined && isEnforced(spec.name, quotaOf(bucket))) withQuota.add(spec.name);
+      if (quota !== undefined && isEnforced(spec.name, quota)) withQuota.add(spec.name);
       free -= 1;
     }
   }
   const declared = new Map([[ALL_NAMESPACES, shared]]);
-  for (const { metadata, spec } of granted.filter((bucket) => withQuota.has(bucket.spec.name)))
+  for (const { metadata, spec } of granted.filter(
+    (each) => quotas.get(each) && withQuota.has(each.spec.name),
+  ))
     declared.set(metadata.namespace, [...(declared.get(metadata.namespace) ?? []), spec.name]);
   return { accepted, rejected, declared };
 }
 
-/** Rejects what one namespace asks for beyond its grant. Earlier buckets take precedence. */
-function checkGrant(
+/**
+ * Divides the grant of one namespace among its buckets, and adds to `rejected` what goes beyond it. Returns the quota,
+ * if any, of each resource that takes effect. Buckets first keep the quota that the nodes have, as far as it is still
+ * granted, and only the remainder goes to increases and new buckets. Earlier buckets take precedence.
+ */
+function allotQuotas(
   cluster: DynamoCluster,
-  namespace: string,
   buckets: readonly DynamoBucket[],
-): ReadonlyMap<DynamoBucket, BucketRejection> {
+  applied: ReadonlyMap<string, number>,
+  rejected: Map<DynamoBucket, Rejection>,
+): ReadonlyMap<DynamoBucket, number | undefined> {
+  const { namespace } = buckets[0]!.metadata;
   const { writable, unlimited, quotaBytes } = grantOf(cluster, namespace);
-  const rejected = new Map<DynamoBucket, BucketRejection>();
-  const subject = `cluster ${cluster.metadata.namespace}/${cluster.metadata.name}`;
+  const quotas = new Map<DynamoBucket, number | undefined>();
+  const allotted = new Map<string, number>();
   let freeBytes = quotaBytes;
-  let free = namespace === cluster.metadata.namespace ? Infinity : MAX_BUCKETS_PER_NAMESPACE;
-  for (const bucket of buckets) {
+  const limitOf = (name: string) =>
+    covers(unlimited, name) ? Infinity : freeBytes + (allotted.get(name) ?? 0);
+  const allot = (name: string, bytes: number): void => {
+    const addedBytes = bytes - (allotted.get(name) ?? 0);
+    if (addedBytes <= 0) return;
+    if (!covers(unlimited, name)) freeBytes -= addedBytes;
+    allotted.set(name, bytes);
+  };
+  for (const bucket of preferring(buckets, (each) => quotaOf(each) <= (applied.get(each.spec.name) ?? 0))) {
+    const { name } = bucket.spec;
+    const current = applied.get(name) ?? NO_QUOTA;
+    const wanted = quotaOf(bucket) >= 1 ? quotaOf(bucket) : current;
+    if (covers(writable, name) && current < NO_QUOTA) allot(name, Math.min(wanted, current, limitOf(name)));
+  }
+  for (const bucket of preferring(buckets, ({ spec }) => applied.has(spec.name))) {
     const { name, quota } = bucket.spec;
-    const bytes = covers(unlimited, name) ? 0 : quotaOf(bucket);
-    if (!covers(writable, name)) {
-      const message = `${subject} does not grant this namespace Write on ${name}. The cluster's owner can extend spec.access.grants`;
-      rejected.set(bucket, { reason: "NotGranted", message });
-    } else if (!(quotaOf(bucket) >= 1)) {
-      rejected.set(bucket, { reason: "Failed", message: "spec.quota cannot be read. Write it like 5Gi" });
-    } else if (bytes > 0 && (quota === undefined || !(bytes <= freeBytes))) {
-      const message =
-        `${subject} grants this namespace a quota of ${formatQuantity(quotaBytes)}, of which its other ` +
-        `DynamoBuckets leave ${formatQuantity(freeBytes)}. Set spec.quota to at most that`;
-      rejected.set(bucket, { reason: "NotGranted", message });
-    } else if (free === 0) {
+    const [bytes, limit] = [quotaOf(bucket), limitOf(name)];
+    if (!covers(writable, name)) rejected.set(bucket, notGranted(cluster, `Write on ${name}`));
+    else if (quotas.size === MAX_BUCKETS_PER_NAMESPACE && namespace !== cluster.metadata.namespace) {
       const message = `a namespace can have ${MAX_BUCKETS_PER_NAMESPACE} DynamoBuckets per cluster. Delete some`;
       rejected.set(bucket, { reason: "Failed", message });
+    } else if (bytes >= 1 && (quota === undefined ? Infinity : bytes) <= limit) {
+      allot(name, bytes);
+      quotas.set(bucket, quota === undefined ? undefined : bytes);
     } else {
-      freeBytes -= bytes;
-      free -= 1;
+      const kept = allotted.get(name);
+      const message =
+        `this namespace is granted a quota of ${formatQuantity(quotaBytes)}, of which its other DynamoBuckets leave ` +
+        `${formatQuantity(limit)}. Set spec.quota to at most that` +
+        (kept === undefined ? "" : `. Until then, the quota is ${formatQuantity(kept)}`);
+      rejected.set(bucket, bytes >= 1 ? { reason: "NotGranted", message } : UNREADABLE);
+      if (applied.has(name)) quotas.set(bucket, kept);
     }
   }
-  return rejected;
+  return quotas;
+}
+
+const UNREADABLE: Rejection = { reason: "Failed", message: "spec.quota cannot be read. Write it like 5Gi" };
+
+function preferring<T>(items: readonly T[], isPreferred: (item: T) => boolean): readonly T[] {
+  return [...items.filter(isPreferred), ...items.filter((item) => !isPreferred(item))];
 }
 
 function quotaOf({ spec: { quota = MAX_QUOTA } }: DynamoBucket): number {

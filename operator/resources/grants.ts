@@ -2,6 +2,18 @@ import { parseQuantity } from "../api/quantity.ts";
 import { NAMESPACE_VARIABLE } from "../api/v1beta1/access-schema.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 
+/** Why a resource does not take effect, or only in part. */
+export interface Rejection {
+  readonly reason: "NotGranted" | "NameConflict" | "Failed";
+  readonly message: string;
+}
+
+/** `excess` is a noun phrase. */
+export function notGranted({ metadata: { namespace, name } }: DynamoCluster, excess: string): Rejection {
+  const message = `cluster ${namespace}/${name} does not grant this namespace ${excess}. Ask for less, or have the cluster's owner extend spec.access.grants`;
+  return { reason: "NotGranted", message };
+}
+
 /** What `access.grants` gives one namespace. */
 export interface NamespaceGrant {
   readonly readable: readonly string[];
@@ -51,6 +63,13 @@ export function grantOf({ metadata, spec }: DynamoCluster, namespace: string): N
 /** Whether one of the patterns matches every bucket that `name` does. */
 export function covers(patterns: readonly string[], name: string): boolean {
   return patterns.some((pattern) => containsPattern(pattern, name));
+}
+
+/** Patterns for the buckets that both lists match. Two patterns are either nested or disjoint. */
+export function intersect(patterns: readonly string[], others: readonly string[]): readonly string[] {
+  return patterns.flatMap((pattern) =>
+    covers(others, pattern) ? [pattern] : others.filter((other) => containsPattern(pattern, other)),
+  );
 }
 
 /** The same rule as the nodes' (node/core/auth/acl.ts): a prefix is compared with a name without its kind suffix. */

@@ -6,7 +6,7 @@ import { CLUSTER_LABEL, USER_LABEL } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoUser } from "../api/v1beta1/user.ts";
 import { ALL_NAMESPACES, type BucketPlan } from "./buckets.ts";
-import { containsPattern, covers, grantOf } from "./grants.ts";
+import { covers, grantOf, intersect, notGranted, type Rejection } from "./grants.ts";
 import {
   appSecretName,
   clientEndpoint,
@@ -24,6 +24,8 @@ export interface ClusterUser {
   readonly buckets: readonly BucketPermissions[];
   /** The patterns for which the user asks for Write, but that match no bucket that a quota lets it write to. */
   readonly undeclared?: readonly string[];
+  /** Why the user gets less than it asks for. */
+  readonly rejection?: Rejection | undefined;
   readonly admin?: AccessUser["admin"] | undefined;
   readonly secret: { readonly namespace: string; readonly name: string };
   /**
@@ -40,7 +42,10 @@ export interface ClusterUser {
 const APP = "app";
 const DEFAULT_GRACE_SECONDS = 86_400;
 
-/** `resources` are the DynamoUsers that refer to this cluster. `declared` comes from its BucketPlan. */
+/**
+ * `resources` are the DynamoUsers that refer to this cluster, and `declared` comes from its BucketPlan. Each user gets
+ * the part of its request that is granted. Those from namespaces without a grant are left out.
+ */
 export function clusterUsers(
   cluster: DynamoCluster,
   resources: readonly DynamoUser[],
@@ -59,22 +64,12 @@ export function clusterUsers(
   return [
     ...(cluster.spec.access.app ? [app] : []),
     ...resources
-      .filter((user) => explainNotGranted(cluster, user) === undefined)
+      .filter(({ metadata }) => {
+        const { readable, writable } = grantOf(cluster, metadata.namespace);
+        return readable.length + writable.length > 0;
+      })
       .map((user) => ({ ...toClusterUser(user, graceSeconds), ...permissionsOf(cluster, user, declared) })),
   ];
-}
-
-/** What the user asks for beyond the grants for its namespace, as a noun phrase. Undefined if it is within them. */
-export function explainNotGranted(cluster: DynamoCluster, user: DynamoUser): string | undefined {
-  const { readable, writable } = grantOf(cluster, user.metadata.namespace);
-  if (readable.length + writable.length === 0) return "any access";
-  for (const { name, permissions } of requestedBuckets(user)) {
-    const missing = permissions.find(
-      (permission) => !covers(permission === "Read" ? readable : writable, name),
-    );
-    if (missing !== undefined) return `${missing} on ${name}`;
-  }
-  return undefined;
 }
 
 /**
@@ -85,28 +80,41 @@ function permissionsOf(
   cluster: DynamoCluster,
   user: DynamoUser,
   declared: BucketPlan["declared"],
-): Pick<ClusterUser, "buckets" | "undeclared"> {
+): Pick<ClusterUser, "buckets" | "admin" | "undeclared" | "rejection"> {
   const { namespace } = user.metadata;
-  const { unlimited } = grantOf(cluster, namespace);
-  const candidates = [
-    ...unlimited,
-    ...(declared.get(ALL_NAMESPACES) ?? []),
-    ...(declared.get(namespace) ?? []),
-  ];
-  const writableIn = (pattern: string): string[] =>
-    covers(unlimited, pattern) ? [pattern] : candidates.filter((name) => containsPattern(pattern, name));
-  const asking = (permission: "Read" | "Write"): string[] =>
-    requestedBuckets(user).flatMap(({ name, permissions }) =>
-      permissions.includes(permission) ? [name] : [],
-    );
-  const names = { read: new Set(asking("Read")), write: new Set(asking("Write").flatMap(writableIn)) };
+  const { readable, writable, unlimited } = grantOf(cluster, namespace);
+  const rejections: Rejection[] = [];
+  const granted = (permission: "Read" | "Write", patterns: readonly string[]): readonly string[] =>
+    requestedBuckets(user).flatMap(({ name, permissions }, index) => {
+      if (!permissions.includes(permission)) return [];
+      if (!covers(patterns, name)) rejections.push(notGranted(cluster, `${permission} on ${name}`));
+      const names = intersect([name], patterns);
+      // The API server counts characters, whereas nodes count bytes.
+      if (names.every((each) => byteLength(each.replace(/\*$/, "")) <= MAX_BUCKET_BYTES)) return names;
+      rejections.push(failed(`spec.buckets[${index}].name exceeds ${MAX_BUCKET_BYTES} bytes. Shorten it`));
+      return [];
+    });
+  const [read, write] = [granted("Read", readable), granted("Write", writable)];
+  const open = unlimited.concat(declared.get(ALL_NAMESPACES) ?? [], declared.get(namespace) ?? []);
+  const { admin } = user.spec;
+  const isForeign = namespace !== cluster.metadata.namespace;
+  if (admin !== "None" && isForeign) rejections.push(failed(FOREIGN_ADMIN));
   return {
-    buckets: [...new Set([...names.read, ...names.write])].map((name) => ({
-      name,
-      permissions: (["read", "write"] as const).filter((permission) => names[permission].has(name)),
-    })),
-    undeclared: asking("Write").filter((pattern) => writableIn(pattern).length === 0),
+    buckets: toPermissions((permission) => (permission === "read" ? read : intersect(write, open))),
+    admin: admin === "None" || isForeign ? undefined : lowerCase(admin),
+    undeclared: write.filter((pattern) => intersect([pattern], open).length === 0),
+    rejection: rejections[0],
   };
+}
+
+function toPermissions(
+  patternsFor: (permission: "read" | "write") => readonly string[],
+): BucketPermissions[] {
+  const names = { read: new Set(patternsFor("read")), write: new Set(patternsFor("write")) };
+  return [...new Set([...names.read, ...names.write])].map((name) => ({
+    name,
+    permissions: (["read", "write"] as const).filter((permission) => names[permission].has(name)),
+  }));
 }
 
 function requestedBuckets({ spec: { redis, buckets = [] } }: DynamoUser): typeof buckets {
@@ -126,7 +134,6 @@ function toClusterUser(user: DynamoUser, maxGraceSeconds: number): Omit<ClusterU
   return {
     // Namespace names cannot contain dots, so usernames are unique.
     name: `${name}.${namespace}`,
-    admin: spec.admin === "None" ? undefined : lowerCase(spec.admin),
     secret: { namespace, name },
     label: name,
     owner: { apiVersion, kind, name, uid, controller: true, blockOwnerDeletion: true },
@@ -198,7 +205,7 @@ export type AclUser = Pick<ClusterUser, "name" | "buckets" | "admin" | "graceSec
 
 /** The most passwords per user that a node accepts. */
 const MAX_PASSWORDS = 8;
-/** The limit if the ACL would be too large. `findRejectedUsers` reserves space for two passwords per user. */
+/** The limit if the ACL would be too large. `fitUsers` reserves space for two passwords per user. */
 const MAX_PASSWORDS_WHEN_FULL = 2;
 /** Nodes accept 1 MiB. */
 const MAX_RULES_BYTES = 1023 * 1024;
@@ -257,46 +264,70 @@ const MAX_NAMESPACE_BYTES = 32 * 1024;
 const PASSWORDS_BYTES = 210;
 
 /**
- * Finds the users that must be omitted from the ACL, with a reason for each: administrators from other
- * namespaces, and users that would make the nodes reject the entire ACL and so block the changes of all others.
- * The cluster's own namespace takes precedence, so that its owner can always add an administrator. After that, users
- * that are already in the ACL do, unless they outgrow the remaining space.
+ * Keeps the users within the limits of the ACL, because the nodes would reject all of it. A user that does not fit
+ * keeps what it has in the `current` ACL and still asks for, or is in `omitted` with the reason.
+ *
+ * The cluster's own namespace takes precedence, so that its owner can always add an administrator. After that, what
+ * is in the ACL goes before what is added.
  */
-export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
-  const rejections = new Map<ClusterUser, string>();
+export function fitUsers(
+  users: readonly ClusterUser[],
+  current: AccessRules["users"] = {},
+): { readonly admitted: readonly ClusterUser[]; readonly omitted: ReadonlyMap<DynamoUser, Rejection> } {
+  const admitted = new Map<string, ClusterUser>();
+  const omitted = new Map<DynamoUser, Rejection>();
   let bytes = 0;
   const bytesByNamespace = new Map<string, number>();
-  for (const user of users.toSorted((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))) {
-    // The API server counts characters, whereas nodes count bytes.
-    const tooLongIndex = user.buckets.findIndex(
-      ({ name }) => byteLength(name.replace(/\*$/, "")) > MAX_BUCKET_BYTES,
-    );
-    const userBytes =
-      byteLength(JSON.stringify({ [user.name]: { buckets: user.buckets, admin: user.admin } })) +
-      PASSWORDS_BYTES;
-    const namespaceBytes = (bytesByNamespace.get(user.secret.namespace) ?? 0) + userBytes;
-    if (user.admin !== undefined && !isInClusterNamespace(user)) rejections.set(user, FOREIGN_ADMIN);
-    else if (tooLongIndex >= 0)
-      rejections.set(
-        user,
-        `spec.buckets[${tooLongIndex}].name exceeds ${MAX_BUCKET_BYTES} bytes. Shorten it`,
-      );
-    else if (user.buckets.length > MAX_BUCKET_PATTERNS) rejections.set(user, TOO_MANY_PATTERNS);
-    else if (namespaceBytes > MAX_NAMESPACE_BYTES && !isInClusterNamespace(user))
-      rejections.set(user, SHARE_FULL);
-    else if (bytes + userBytes > MAX_USERS_BYTES) rejections.set(user, ACL_FULL);
-    else {
-      bytes += userBytes;
-      bytesByNamespace.set(user.secret.namespace, namespaceBytes);
+  const admit = (user: ClusterUser): Rejection | undefined => {
+    const addedBytes = aclBytes(user) - aclBytes(admitted.get(user.name));
+    const namespaceBytes = (bytesByNamespace.get(user.secret.namespace) ?? 0) + addedBytes;
+    if (user.buckets.length > MAX_BUCKET_PATTERNS) return failed(TOO_MANY_PATTERNS);
+    if (namespaceBytes > MAX_NAMESPACE_BYTES && !isInClusterNamespace(user)) return failed(SHARE_FULL);
+    if (bytes + addedBytes > MAX_USERS_BYTES) return failed(ACL_FULL);
+    bytes += addedBytes;
+    bytesByNamespace.set(user.secret.namespace, namespaceBytes);
+    admitted.set(user.name, user);
+    return undefined;
+  };
+  const byAge = users.toSorted((a, b) => (ageKey(a) < ageKey(b) ? -1 : 1));
+  for (const isOwn of [true, false]) {
+    const group = byAge.filter((user) => isInClusterNamespace(user) === isOwn);
+    for (const user of group)
+      if (user.resource === undefined) admit(user);
+      else if (user.name in current) admit({ ...user, buckets: stillWanted(current[user.name]!, user) });
+    for (const user of group) {
+      const kept = admitted.get(user.name);
+      // A new user that would get nothing needs no Secret.
+      const isUseless = kept === undefined && user.buckets.length === 0 && user.admin === undefined;
+      const rejection = (isUseless ? user.rejection : undefined) ?? admit(user);
+      if (rejection === undefined) continue;
+      if (kept === undefined) omitted.set(user.resource!, rejection);
+      else admitted.set(user.name, { ...kept, rejection });
     }
   }
-  return rejections;
+  return { admitted: users.flatMap(({ name }) => admitted.get(name) ?? []), omitted };
+}
+
+function stillWanted(current: AccessUser, desired: ClusterUser): BucketPermissions[] {
+  return toPermissions((permission) => {
+    const [had, wanted] = [current, desired].map(({ buckets }) =>
+      buckets.flatMap(({ name, permissions }) => (permissions.includes(permission) ? name : [])),
+    );
+    return had!.filter((name) => covers(wanted!, name));
+  });
+}
+
+function aclBytes(user: ClusterUser | undefined): number {
+  if (user === undefined) return 0;
+  const { name, buckets, admin } = user;
+  return byteLength(JSON.stringify({ [name]: { buckets, admin } })) + PASSWORDS_BYTES;
 }
 
 function isInClusterNamespace({ resource, secret }: ClusterUser): boolean {
   return (resource?.spec.cluster.namespace ?? secret.namespace) === secret.namespace;
 }
 
+const failed = (message: string): Rejection => ({ reason: "Failed", message });
 const FOREIGN_ADMIN = "spec.admin is allowed only in the namespace of the cluster. Remove it";
 const TOO_MANY_PATTERNS = `spec.buckets and the declared buckets that it matches exceed ${MAX_BUCKET_PATTERNS} names. List fewer`;
 const SHARE_FULL =
@@ -306,13 +337,8 @@ const ACL_FULL =
   "the cluster's ACL has reached its size limit. Delete some users or permissions, or cover several " +
   "buckets with one `*` pattern";
 
-/** The groups are users with a Secret and unchanged permissions, then those with changed ones, then the rest. */
-function sortKey(user: ClusterUser): string {
-  const { resource, name } = user;
-  if (resource === undefined) return "";
-  const { metadata, status } = resource;
-  const group = status?.binding === undefined ? 2 : status.observedGeneration === metadata.generation ? 0 : 1;
-  return `${isInClusterNamespace(user) ? 0 : 1} ${group} ${metadata.creationTimestamp} ${name}`;
+function ageKey({ resource, name }: ClusterUser): string {
+  return `${resource?.metadata.creationTimestamp ?? ""} ${name}`;
 }
 
 function byteLength(text: string): number {

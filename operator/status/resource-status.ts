@@ -18,6 +18,8 @@ export interface UserResult {
     | "RedisDisabled"
     | "Failed";
   readonly message: string;
+  /** The Secret works, although a part of the request was rejected. */
+  readonly isBound?: boolean;
 }
 
 /** Whether the nodes have a bucket's settings, and why. */
@@ -33,9 +35,10 @@ export function buildUserStatus(user: DynamoUser, result: UserResult, now: strin
   const isUnchecked = reason === "WaitingForOperator";
   // Keep the binding while a permission change propagates, or waits to be applied.
   const isBound =
-    reason === "Applied" || ((reason === "Pending" || isUnchecked) && status?.binding !== undefined);
+    reason === "Applied" ||
+    result.isBound === true ||
+    ((reason === "Pending" || isUnchecked) && status?.binding !== undefined);
   return {
-    // `findRejectedUsers` infers from this which permissions the ACL already has.
     observedGeneration: isUnchecked ? (status?.observedGeneration ?? 0) : metadata.generation,
     username: `${metadata.name}.${metadata.namespace}`,
     ...(isBound ? { binding: { name: metadata.name } } : {}),

@@ -168,6 +168,26 @@ describe("kubernetes: a mistake and a fault at the same time", function () {
       for (const name of ["demo-1", "demo-2"]) await fault("reconnect", name);
     }));
 
+  it("applies a new user and a new bucket while the first pod is isolated", async () => {
+    await fault("isolate", "demo-0");
+    await untilPod("demo-0", "is not ready", (found) => !isPodReady(found));
+    for (const [kind, spec] of [
+      ["DynamoUser", { buckets: [{ name: "late", permissions: ["Read"] }] }],
+      ["DynamoBucket", { name: "late", ttlSeconds: 60 }],
+    ] as const) {
+      await namespace.apply({
+        apiVersion,
+        kind,
+        metadata: { name: "late" },
+        spec: { cluster: { name: NAME }, ...spec },
+      });
+      await namespace.kubectl(["wait", `${kind}/late`, "--for=condition=Ready", "--timeout=50s"]);
+    }
+    await namespace.kubectl(["get", "secret", "late"]);
+    await fault("reconnect", "demo-0");
+    await namespace.untilSettled(NAME, WAIT_MS);
+  });
+
   it("keeps the users of its own namespace when it grants access to another", async () => {
     const buckets = [{ name: "*", permissions: ["Read", "Write"] }];
     await namespace.patchCluster(NAME, { access: { grants: [{ namespaces: ["team-a"], buckets }] } });

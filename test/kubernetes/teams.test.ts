@@ -1,12 +1,13 @@
 /** Two teams share a cluster. Each has the role `admin` in its own namespace, and no other rights. */
 import { expect } from "chai";
 
+import type { AdminRing } from "../../common/api/admin.ts";
 import type { DynamoBucket } from "../../operator/api/v1beta1/bucket.ts";
 import { installOperator } from "./harness/installed-operator.ts";
 import { kubectl } from "./harness/kubectl.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
-import { ShellPod } from "./workload/pods.ts";
+import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
 const MAX_WAIT_MS = 120_000;
 const READ_WRITE = ["Read", "Write"];
@@ -136,10 +137,35 @@ describe("kubernetes: two teams on one cluster", function () {
     expect(table).to.match(/sessions\.lww +last-write-wins +\d+ +1Gi +True/);
   });
 
-  it("keep their keys when they delete a bucket", async () => {
+  it("keep what worked when an edit is refused", async () => {
+    await shop.declare("DynamoBucket", "sessions", { name: sessions(shop), ttlSeconds: 1_800, quota: "3Gi" });
+    await shop.declare("DynamoUser", "web", {
+      buckets: [
+        { name: `${shop.name}.*`, permissions: READ_WRITE },
+        { name: "price", permissions: ["Read"] },
+      ],
+    });
+    for (const resource of ["dynamobucket/sessions", "dynamouser/web"])
+      await shop.untilReason(resource, "NotGranted");
+    // Once a later change has reached the nodes, so has any effect of the refused ones.
+    await shop.declare("DynamoBucket", "later", { name: `${shop.name}.later`, quota: "1Gi" });
+    await shop.untilStatus(`PUT ${shop.name}.later/a`, 204);
+    const key = `${sessions(shop)}/eve`;
+    expect(await shop.send(`PUT ${key}`, `GET ${key}`, `DELETE ${key}`, "GET price/a")).to.deep.equal([
+      204, 200, 204, 403,
+    ]);
+    const ring = await fetchFromNode<AdminRing>(data, "demo-0", "/admin/v1/ring");
+    expect(ring.buckets).to.deep.include({ name: sessions(shop), ttlSeconds: 1_800, quotaBytes: 2 ** 30 });
+  });
+
+  it("keep their keys when they delete a bucket, until the owner clears it", async () => {
     await shop.kubectl(["delete", "dynamobucket", "sessions"]);
     await shop.untilStatus(`PUT ${sessions(shop)}/bob`, 403);
     expect(await shop.send(`GET ${sessions(shop)}/ada`)).to.deep.equal([200]);
+    const asOwner = (...args: string[]) => data.kubectl(["exec", "demo-0", "--", "dynamokv", ...args]);
+    expect(await asOwner("count", "--by-bucket")).to.contain(sessions(shop));
+    await asOwner("bucket", "clear", sessions(shop), "--yes");
+    expect(await shop.send(`GET ${sessions(shop)}/ada`)).to.deep.equal([404]);
   });
 
   it("lose access when their grant is withdrawn", async () => {

@@ -142,11 +142,11 @@ describe("operator: users", () => {
     for (let i = 10; i <= 22; i++) createUserWithBuckets(`wide-${i}`, manyBuckets);
     await harness.until("all users are applied", () => reasonOf("shop", "wide-22") === "Applied");
     harness.api.objects.mergePatch("DynamoUser", "shop", "older", {
-      spec: { buckets: bucketsOf(manyBuckets) },
+      spec: { buckets: bucketsOf([...manyBuckets.slice(1), "carts"]) },
     });
-    await harness.until("one user is omitted", () => Object.keys(rules().users).length === 14);
-    expect(rules().users).to.include.keys("wide-22.shop");
     await harness.until("the failure is reported", () => reasonOf("shop", "older") === "Failed");
+    expect(rules().users).to.include.keys("wide-22.shop");
+    expect(rules().users["older.shop"]!.buckets.map(({ name }) => name)).to.deep.equal(["carts"]);
     // It must not displace a user whose permissions change later either.
     harness.api.objects.mergePatch("DynamoUser", "shop", "wide-22", {
       spec: { buckets: bucketsOf(manyBuckets.slice(1)) },

@@ -7,7 +7,7 @@ import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts"
 import type { DynamoUser } from "../../../../operator/api/v1beta1/user.ts";
 import { planBuckets } from "../../../../operator/resources/buckets.ts";
 import { containsPattern, grantOf } from "../../../../operator/resources/grants.ts";
-import { clusterUsers, findRejectedUsers } from "../../../../operator/resources/users.ts";
+import { clusterUsers, fitUsers } from "../../../../operator/resources/users.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
 const GIB = 2 ** 30;
@@ -107,28 +107,33 @@ describe("operator: a grant", () => {
     const cluster = clusterWith([grant(["*"], "teams.$(NAMESPACE).*")]);
     const flood = Array.from({ length: 4_000 }, (_, i) => user(`t${i % 50}`, `teams.t${i % 50}.*`));
     const users = clusterUsers(cluster, [...flood, user("shop", "x".repeat(200))]);
-    const rejected = findRejectedUsers(users);
-    expect([...rejected.values()].join()).to.include("reached its size limit");
-    expect(rejected.has(users.at(-1)!)).to.equal(false);
+    const rejected = fitUsers(users).omitted;
+    expect([...rejected.values()].map(({ message }) => message).join()).to.include("reached its size limit");
+    expect(rejected.has(users.at(-1)!.resource!)).to.equal(false);
   });
 
   it("leaves room in the ACL for others, however many users a namespace creates", () => {
     const cluster = clusterWith([grant(["till", "web"], "$(NAMESPACE).*")]);
     const flood = Array.from({ length: 4_000 }, () => user("till", "till.*"));
     const users = clusterUsers(cluster, [...flood, user("web", "web.*")]);
-    const rejected = findRejectedUsers(users);
+    const rejected = fitUsers(users).omitted;
     expect(rejected.size).to.be.within(3_850, 3_900);
-    expect(rejected.has(users.at(-1)!)).to.equal(false);
+    expect(rejected.has(users.at(-1)!.resource!)).to.equal(false);
   });
 
-  it("omits a user whose declared buckets would make the nodes reject the ACL", () => {
+  it("omits a user whose declared buckets would make the nodes reject the ACL, unless it has permissions to keep", () => {
     const names = Array.from({ length: 255 }, (_, i) => `a.${i}`);
     const users = clusterUsers(
       clusterWith([grant(["a"], "a.*", "1Gi")]),
       [user("a", "a.*", ...names)],
       new Map([["a", ["a.x"]]]),
     );
-    expect([...findRejectedUsers(users).values()].join()).to.include("exceed 256 names");
+    expect([...fitUsers(users).omitted.values()].map(({ message }) => message).join()).to.include(
+      "exceed 256 names",
+    );
+    const buckets = ["a.*", "revoked"].map((name) => ({ name, permissions: ["read" as const] }));
+    const [kept] = fitUsers(users, { [users[0]!.name]: { passwords: [], buckets } }).admitted;
+    expect([kept!.buckets, kept!.rejection?.reason]).to.deep.equal([buckets.slice(0, 1), "Failed"]);
   });
 });
 
@@ -172,6 +177,34 @@ describe("operator: DynamoBuckets", () => {
       "NotGranted",
       "Applied",
     ]);
+  });
+
+  for (const [change, asked, before, after] of [
+    ["is raised beyond the grant", ["9Gi", "2Gi"], [1, 2], [1, 2]],
+    ["is removed", [undefined, "2Gi"], [1, 2], [1, 2]],
+    ["cannot be read", ["1e-99", "2Gi"], [1, 2], [1, 2]],
+    ["would take that of another refused one", ["4Gi", "9Gi"], [1, 2], [1, 2]],
+    ["exceeds a lowered grant", ["4Gi", "2Gi"], [4, 2], [4, 1]],
+    ["has no room in a lowered grant", ["5Gi", "2Gi"], [5, 2], [5, undefined]],
+  ] as const)
+    it(`keep their TTL, and what is granted of a quota that ${change}`, () => {
+      const named = (i: number) => ({ name: `till.${i}`, ttlSeconds: 60 });
+      const settings = (quotas: readonly (number | undefined)[]) =>
+        quotas.map((gib, i) => ({ ...named(i), quotaBytes: (gib ?? 2 ** 20) * GIB }));
+      const buckets = asked.map((quota, i) => resource<DynamoBucket>("till", { ...named(i), quota }));
+      for (const applied of [before, after]) {
+        const { accepted, rejected, declared } = planBuckets(cluster, buckets, settings(applied));
+        expect([...accepted.values()]).to.have.deep.members(settings(after));
+        expect(declared.get("till")).to.deep.equal(after.flatMap((gib, i) => (gib ? named(i).name : [])));
+        expect(rejected.size).to.be.above(0);
+      }
+    });
+
+  it("do not replace another declaration's settings while they are refused", () => {
+    const refused = resource<DynamoBucket>("till", { name: "till.a", ttlSeconds: 1, quota: "9Gi" });
+    const applied = [{ name: "till.a", quotaBytes: 5 * GIB }];
+    const { accepted } = planBuckets(cluster, [refused, bucket("till", "till.a", "5Gi")], applied);
+    expect([...accepted.values()]).to.deep.equal(applied);
   });
 
   it("never add up to settings that the nodes would reject, and one namespace cannot take all of them", () => {

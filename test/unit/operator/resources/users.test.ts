@@ -2,12 +2,7 @@ import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
 import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
 import type { DynamoUser } from "../../../../operator/api/v1beta1/user.ts";
-import {
-  buildAcl,
-  clusterUsers,
-  explainNotGranted,
-  findRejectedUsers,
-} from "../../../../operator/resources/users.ts";
+import { buildAcl, clusterUsers, fitUsers } from "../../../../operator/resources/users.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
 const [NOW, TOMORROW] = ["2030-01-31T10:00:00.000Z", "2030-02-01T10:00:00.000Z"] as const;
@@ -36,8 +31,7 @@ describe("operator: the ACL", () => {
       spec: { cluster: { name: "demo", namespace: "shop" }, admin: "Write" },
     }));
     const users = clusterUsers(cluster, resources);
-    const rejected = findRejectedUsers(users);
-    const accepted = users.filter((user) => !rejected.has(user)).map((user) => ({ ...user, sha256: "new" }));
+    const accepted = fitUsers(users).admitted.map((user) => ({ ...user, sha256: "new" }));
     expect(
       buildAcl(cluster, accepted, { current: { anonymous: "none", users: {} }, timeIn }).users,
     ).to.deep.equal({
@@ -96,15 +90,17 @@ describe("operator: grants", () => {
     { namespaces: ["till", "web"], buckets: [{ name: "prices", permissions: ["Read"] }] },
   ] as const;
   const cluster = makeCluster({ access: { ...makeCluster().spec.access, grants } });
+  const userFor = (namespace: string, spec: object) =>
+    clusterUsers(cluster, [{ metadata: { namespace }, spec: { admin: "None", ...spec } } as DynamoUser])[1];
   const excess = (namespace: string, spec: object) =>
-    explainNotGranted(cluster, { metadata: { namespace }, spec } as DynamoUser);
+    userFor(namespace, spec)!.rejection?.message.replace(/.* this namespace (.*)\. Ask.*/, "$1");
   const asking = (name: string, ...permissions: string[]) => ({ buckets: [{ name, permissions }] });
 
   it("are not needed in the cluster's own namespace, even if other namespaces have some", () => {
     expect(excess("shop", asking("*", "Read", "Write"))).to.equal(undefined);
   });
 
-  it("admit a user only if they cover every permission that it asks for", () => {
+  it("name the first permission that they do not cover", () => {
     for (const name of ["till.*", "till.a*", "till.carts"])
       expect(excess("till", asking(name, "Write"))).to.equal(undefined);
     expect(excess("till", asking("prices", "Read"))).to.equal(undefined);
@@ -113,6 +109,16 @@ describe("operator: grants", () => {
       expect(excess("till", asking(name, "Read"))).to.equal(`Read on ${name}`);
     expect(excess("till", { redis: { database: 1 } })).to.equal("Read on redis.1");
     expect(excess("web", asking("till.carts", "Read"))).to.equal("Read on till.carts");
-    expect(excess("office", asking("prices", "Read"))).to.equal("any access");
+    expect(userFor("office", asking("prices", "Read"))).to.equal(undefined);
+  });
+
+  it("give a user that asks for too much exactly the part that they cover", () => {
+    expect(userFor("till", { ...asking("*", "Read", "Write"), admin: "Read" })).to.deep.include({
+      admin: undefined,
+      buckets: [
+        { name: "till.*", permissions: ["read", "write"] },
+        { name: "prices", permissions: ["read"] },
+      ],
+    });
   });
 });

@@ -14,6 +14,7 @@ export type ViolationKind =
   | "data_destroyed"
   | "replica_wasted"
   | "grant_violated"
+  | "user_delayed"
   | "restore_repeated"
   | "clients_misrouted"
   | "repair_blocked"
@@ -153,6 +154,8 @@ export class Checker {
           );
     const wrongAccess = ring.isAvailable ? this.#teams.findWrongAccess(this.#cluster) : undefined;
     this.#expect("grant_violated", "the ACL differs from the grants", wrongAccess === undefined, wrongAccess);
+    const unbound = ring.isAvailable ? this.#teams.findUnboundUser() : undefined;
+    this.#expect("user_delayed", "a user has no Secret", unbound === undefined, `${unbound} has no Secret`);
     const isSettled = this.condition("Ready") === "True" && ring.isAvailable;
     const wrongSettings = isSettled ? this.#teams.findWrongSettings(this.#cluster) : undefined;
     this.#expect(

@@ -7,13 +7,21 @@ import { fakeRingHash, type RingDouble, toAdminRing } from "../double/ring-doubl
 
 /**
  * The nodes of a simulated cluster with N = 3 and R = W = 2: their volumes, connections and ring, and a client that
- * writes to every available partition in each tick. Nodes learn rings, addresses and data only from connected nodes.
+ * writes to every available partition in each tick. Nodes learn rings, ACLs, addresses and data only from peers.
  */
 
 export const QUORUM = 2;
 /** What each node claims to store. */
 export const DATA_BYTES = 2 ** 30;
 const PARTITIONS = [0, 1, 2, 3, 4, 5, 6, 7];
+
+interface Acl {
+  readonly version: number;
+  readonly hash: string;
+  readonly rules: AccessRules;
+}
+
+const NO_ACL: Acl = { version: 0, hash: "", rules: { anonymous: "none", users: {} } };
 
 export interface Volume {
   id: string;
@@ -23,6 +31,7 @@ export interface Volume {
   readonly writes: bigint[];
   /** The node has taken over a member's ID, and has not been refilled yet. */
   isRecovering: boolean;
+  access: Acl;
 }
 
 /** A running process. */
@@ -51,7 +60,7 @@ export class RingModel {
   readonly #zones = new Map<string, string>();
   readonly #views = new WeakMap<RingDouble, { admin: AdminRing; owners: (readonly string[])[] }>();
   #nextWrite = 1n;
-  #access: { version: number; rules: AccessRules } = { version: 0, rules: { anonymous: "none", users: {} } };
+  #aclWrites = 0;
 
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs;
@@ -60,7 +69,14 @@ export class RingModel {
   createVolume(zone: string): Volume {
     const id = `node-${String(this.#zones.size).padStart(3, "0")}`;
     this.#zones.set(id, zone);
-    return { id, zone, ring: undefined, writes: PARTITIONS.map(() => 0n), isRecovering: false };
+    return {
+      id,
+      zone,
+      ring: undefined,
+      writes: PARTITIONS.map(() => 0n),
+      isRecovering: false,
+      access: NO_ACL,
+    };
   }
 
   start(pod: string, volume: Volume, isIsolated: boolean): void {
@@ -116,6 +132,7 @@ export class RingModel {
       ...group.map(({ volume, pod }) => [volume.id, pod] as const),
     ];
     for (const node of group) for (const [id, pod] of addresses) node.addresses.set(id, pod);
+    for (const { volume } of group) volume.access = latestAcl(group);
     if (ring === undefined) return;
     this.#commit(ring, group);
     const settled = group.filter(({ startedMs }) => startedMs < this.#nowMs());
@@ -144,10 +161,11 @@ export class RingModel {
       dialPeers: () => undefined,
       reportQuorum: ({ validMs }: { validMs: number }) =>
         void (node.quorumElsewhereUntilMs = this.#nowMs() + validMs),
-      access: () => ({ rules: this.#access.rules, etag: `"${this.#accessVersion.hash}"` }),
+      access: () => ({ rules: volume.access.rules, etag: `"${volume.access.hash}"` }),
       setAccess: (rules: AccessRules) => {
-        this.#access = { version: this.#access.version + 1, rules };
-        return this.#accessVersion;
+        const version = { version: volume.access.version + 1, hash: `hash-${(this.#aclWrites += 1)}` };
+        for (const each of this.groupOf(node)) each.volume.access = { ...version, rules };
+        return version;
       },
       bootstrapRing: ({ clusterId, members, replicas }: RingDouble) => {
         const group = this.groupOf(node).filter((each) => members.includes(each.volume.id));
@@ -182,11 +200,7 @@ export class RingModel {
   }
 
   get rules(): AccessRules {
-    return this.#access.rules;
-  }
-
-  get #accessVersion() {
-    return { version: this.#access.version, hash: `hash-${this.#access.version}` };
+    return latestAcl(this.#connected()).rules;
   }
 
   #connected(): NodeProcess[] {
@@ -270,7 +284,7 @@ export class RingModel {
       quorums: { readQuorum: QUORUM, writeQuorum: QUORUM },
       hints: { pending: {}, handoffAgeMs: {}, count: 0 },
       storage: { keys: countKeys(volume), bytes: DATA_BYTES, volumeFreeBytes: 2 ** 33, error: "" },
-      access: { ...this.#accessVersion, error: "" },
+      access: { version: volume.access.version, hash: volume.access.hash, error: "" },
       antiEntropy: {
         lastExchange: Object.fromEntries([...synced].map((peer) => [peer, { ageMs: 0, status: "in_sync" }])),
       },
@@ -300,6 +314,10 @@ export class RingModel {
 
 export function latestRing(holders: readonly { readonly volume: Volume }[]): RingDouble | undefined {
   return holders.flatMap(({ volume }) => volume.ring ?? []).toSorted((a, b) => b.epoch - a.epoch)[0];
+}
+
+function latestAcl(nodes: readonly NodeProcess[]): Acl {
+  return nodes.map(({ volume }) => volume.access).toSorted((a, b) => b.version - a.version)[0] ?? NO_ACL;
 }
 
 export function listedIn({ members, change }: RingDouble): string[] {

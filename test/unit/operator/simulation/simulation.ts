@@ -84,6 +84,7 @@ class Simulation {
       actions--
     ) {
       this.#log(await this.#random.pick(this.#actions())());
+      if (actions % 2 === 0) this.#log(this.#teams.edit());
       this.#tickMs = MIN_TICK_MS;
       await this.#runFor(this.#random.skewed(0, 300_000));
     }

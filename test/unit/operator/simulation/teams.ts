@@ -5,7 +5,7 @@ import { makeCluster } from "../observed-cluster.ts";
 import { type KubernetesModel, NAMESPACE } from "./kubernetes-model.ts";
 import { latestRing } from "./ring-model.ts";
 
-/** The teams that share a simulated cluster. `carts` minds its own business, and the others try to get at it. */
+/** The teams that share a simulated cluster. `carts` makes honest mistakes, and the others try to get at it. */
 
 const VICTIM = "carts";
 const RIVALS = ["cart", "carts-eu", "redis", "prices", "doc"];
@@ -27,6 +27,9 @@ export class Teams {
   readonly #model: KubernetesModel;
   readonly #random: SeededRandom;
   #created = 0;
+  #hasExcessQuota = false;
+  /** The last cluster whose nodes had the victim's settings. */
+  #appliedIn: string | undefined;
 
   constructor(model: KubernetesModel, random: SeededRandom) {
     this.#model = model;
@@ -42,6 +45,35 @@ export class Teams {
     return {
       access: { grants: [{ namespaces, buckets, ...(this.#random.chance(0.5) && { quota: "2Gi" }) }] },
     };
+  }
+
+  /** The victim adds a user, and edits its first user and its bucket, mostly in ways that are refused. */
+  edit(): string {
+    const asking = (...names: string[]) => ({
+      buckets: names.map((name) => ({ name, permissions: PERMISSIONS })),
+    });
+    const own = `${VICTIM}.*`;
+    const [kind, spec] = this.#random.pick<[string, object]>([
+      ["no mistake", { ...asking(own), admin: "None" }],
+      ["a foreign bucket", asking(own, "prices.doc")],
+      ["too wide a pattern", asking("cart*")],
+      ["too long a name", asking(own, `${VICTIM}.${"é".repeat(200)}`)],
+      ["admin", { admin: "Write" }],
+    ]);
+    const quota = this.#random.pick(["1Gi", "3Gi"]);
+    this.#hasExcessQuota = quota === "3Gi";
+    this.#model.objects.mergePatch("DynamoUser", VICTIM, "r1", { spec });
+    this.#model.objects.mergePatch("DynamoBucket", VICTIM, "r2", { spec: { quota } });
+    this.#createUser(VICTIM, [own]);
+    return `team ${VICTIM} adds a user, edits one (${kind}), and asks for ${quota}`;
+  }
+
+  /** The name of a user of the victim whose application cannot start. */
+  findUnboundUser(): string | undefined {
+    return this.#model.objects
+      .list("DynamoUser")
+      .find(({ metadata, status }) => metadata.namespace === VICTIM && status?.["binding"] === undefined)
+      ?.metadata.name;
   }
 
   attack(): string {
@@ -71,6 +103,7 @@ export class Teams {
     for (const { metadata } of this.#model.objects.list("DynamoUser")) {
       const user = `${metadata.name}.${metadata.namespace}`;
       const { principal } = access.authenticate(user, rules.users[user]?.passwords[0]?.sha256 ?? "", 0) ?? {};
+      if (rules.users[user]?.admin !== undefined) return `${user} is an administrator`;
       for (const [bucket, owner] of Object.entries(OWNERS))
         for (const permission of ["read", "write"] as const) {
           const has = principal?.hasPermission(permission, Buffer.from(bucket)) === true;
@@ -87,9 +120,14 @@ export class Teams {
 
   /** Describes settings on the nodes that do not come from the bucket's owner, or that the victim lacks. */
   findWrongSettings(cluster: DynamoCluster): string | undefined {
-    const { buckets = [] } = latestRing([...this.#model.ring.processes.values()]) ?? {};
-    if (buckets.find(({ name }) => OWNERS[name] === VICTIM)?.ttlSeconds !== 60)
+    const { buckets = [], clusterId } = latestRing([...this.#model.ring.processes.values()]) ?? {};
+    const { ttlSeconds, quotaBytes = 0 } = buckets.find(({ name }) => OWNERS[name] === VICTIM) ?? {};
+    const hasQuota = cluster.spec.access.grants![0]!.quota !== undefined;
+    if (ttlSeconds === 60) this.#appliedIn = clusterId;
+    // A rebuilt cluster has no settings that a refused DynamoBucket could keep.
+    else if (this.#appliedIn === clusterId || !(hasQuota && this.#hasExcessQuota))
       return "the victim lacks its TTL";
+    if (hasQuota && quotaBytes > 2 ** 31) return "the victim's quota exceeds its grant";
     const foreign = buckets.find(({ name }) => name in OWNERS && !isGranted(cluster, OWNERS[name]!));
     return foreign && `${foreign.name} has settings from a team that does not own it`;
   }
