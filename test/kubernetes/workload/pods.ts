@@ -173,6 +173,7 @@ export async function fetchAllFromNode<T>(
 export class LoadPod {
   readonly #namespace: TestNamespace;
   readonly #name = "steady-load";
+  #isPlanned = false;
 
   constructor(namespace: TestNamespace) {
     this.#namespace = namespace;
@@ -186,6 +187,7 @@ export class LoadPod {
     cluster: string,
     { avoidHost, isPlanned = false }: { readonly avoidHost?: string; readonly isPlanned?: boolean } = {},
   ): Promise<void> {
+    this.#isPlanned = isPlanned;
     const source = await readFile(new URL(LOAD_PROGRAM, import.meta.url), "utf8");
     // The image contains only the compiled client.
     const program = source.replaceAll('.ts";', '.js";');
@@ -228,7 +230,9 @@ export class LoadPod {
       return last?.includes('"slowestMs"') ? (JSON.parse(last) as LoadReport) : undefined;
     });
     const { unretried, failed } = report;
-    if (unretried.new > 0)
+    if (this.#isPlanned && (unretried.new === 0 || unretried.keptAlive === 0))
+      throw new Error(`a client without retries sent nothing: ${JSON.stringify(report)}`);
+    if (this.#isPlanned)
       process.stdout.write(
         `      without retries: ${unretried.new} on new connections, ${unretried.keptAlive} kept alive; ${failed} failed\n`,
       );

@@ -105,7 +105,8 @@ async function sendOnce(kind: keyof typeof unretried): Promise<void> {
     ];
     const body = await text(response);
     // A get may overtake its put.
-    if (response.statusCode! > 300 && response.statusCode !== 404) throw new Error(body);
+    if (response.statusCode! > 300 && !(method === "GET" && response.statusCode === 404))
+      throw new Error(body);
   } catch (error) {
     recordFailure(name, error);
   }

@@ -356,5 +356,32 @@ describe("client port", () => {
       await connection.closed();
     });
 
+  it("sheds an idle connection while others are busy, and lets those finish", async () => {
+    const [idle, watching, uploading] = [
+      new RawConnection(harness),
+      new RawConnection(harness),
+      new RawConnection(harness),
+    ];
+    // The first request attaches Node's parser, and the second returns the connection to the fast path.
+    for (const connection of [idle, watching])
+      for (const path of ["/v1/time", "/v1/kv/b/shed"]) {
+        connection.write(request("GET", path));
+        await connection.readResponse();
+      }
+    const put = request("PUT", "/v1/kv/b/shed", [], "value");
+    await send(put);
+    const etag = (await send(request("GET", "/v1/kv/b/shed"))).headers.get("etag")!;
+    watching.write(request("GET", "/v1/kv/b/shed?wait_ms=60000", [`If-None-Match: ${etag}`]));
+    uploading.write(put.slice(0, -1));
+    await send(request("GET", "/v1/kv/b/shed"));
+    harness.server.shedConnections();
+    idle.write(request("GET", "/v1/time", ["Connection: close"]));
+    await idle.closed();
+    expect(idle.unread).to.equal("");
+    expect((await watching.readResponse({ bodyless: true })).status).to.equal(304);
+    uploading.write(put.slice(-1));
+    expect((await uploading.readResponse()).status).to.equal(204);
+  });
+
   describe("invalid input", () => describeBadInput(() => harness));
 });
