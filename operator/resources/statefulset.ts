@@ -53,6 +53,9 @@ export function statefulSet(
   { share, template, live, orphanedPods = 0 }: StatefulSetInput,
 ): V1StatefulSet {
   const { zone } = share;
+  const { metadata } = template.template;
+  // A template cannot be rebuilt from its pod, which admission has changed, so each pod carries a copy.
+  const annotations = { ...metadata?.annotations, ...saveTemplates({ [share.statefulSet]: template }) };
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
@@ -70,7 +73,7 @@ export function statefulSet(
       selector: {
         matchLabels: { ...selectorLabels(cluster), ...(zone === "" ? {} : { [ZONE_LABEL]: zone }) },
       },
-      template: template.template,
+      template: { ...template.template, metadata: { ...metadata, annotations } },
       volumeClaimTemplates: [claimTemplate(cluster, live)],
     },
   };
@@ -123,12 +126,17 @@ interface TemplateSources {
   readonly provenTemplates: ProvenTemplates;
 }
 
-/** The annotations in which the ConfigMap keeps the templates. */
+/** The annotations in which the ConfigMap keeps the templates, and a pod its own. */
 export function saveTemplates(templates: ProvenTemplates): Labels {
   return { [PROVEN_TEMPLATES]: JSON.stringify(templates) };
 }
 
-/** If the ConfigMap has no copy, a StatefulSet's template counts as proven once a pod that has it is ready. */
+/**
+ * If the ConfigMap has no copy, a StatefulSet's template counts as proven once a pod that has it is ready.
+ *
+ * Pods can outlive both: their StatefulSet is being recreated, the cluster is deleted, and is then applied again. The
+ * template of the oldest ready one then counts, because a younger one may be a canary.
+ */
 export function readProvenTemplates(
   configMap: V1ConfigMap | undefined,
   statefulSets: readonly V1StatefulSet[],
@@ -137,12 +145,22 @@ export function readProvenTemplates(
   const running = statefulSets
     .filter(({ spec }) => readyPods.some((pod) => templateHash(pod) === templateHash(spec?.template)))
     .map((set) => [set.metadata!.name!, liveTemplate(set)] as const);
-  const saved = JSON.parse(configMap?.metadata?.annotations?.[PROVEN_TEMPLATES] ?? "{}") as ProvenTemplates;
-  return { ...Object.fromEntries(running), ...saved };
+  const createdAt = ({ metadata }: V1Pod): string => String(metadata?.creationTimestamp);
+  const orphaned = readyPods
+    .filter(({ metadata }) => !metadata?.ownerReferences?.length && metadata?.deletionTimestamp === undefined)
+    .toSorted((a, b) => (createdAt(a) > createdAt(b) ? -1 : 1))
+    .flatMap((pod) => Object.entries(savedTemplates(pod)));
+  return { ...Object.fromEntries([...orphaned, ...running]), ...savedTemplates(configMap) };
+}
+
+function savedTemplates(object: V1ConfigMap | V1Pod | undefined): ProvenTemplates {
+  return JSON.parse(object?.metadata?.annotations?.[PROVEN_TEMPLATES] ?? "{}") as ProvenTemplates;
 }
 
 function liveTemplate({ metadata, spec }: V1StatefulSet): SpecTemplate {
-  return { template: spec!.template, specHash: metadata?.annotations?.[SPEC_HASH] ?? "" };
+  const { [PROVEN_TEMPLATES]: _copy, ...annotations } = spec!.template.metadata?.annotations ?? {};
+  const template = { ...spec!.template, metadata: { ...spec!.template.metadata, annotations } };
+  return { template, specHash: metadata?.annotations?.[SPEC_HASH] ?? "" };
 }
 
 /**

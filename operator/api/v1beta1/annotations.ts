@@ -30,7 +30,7 @@ export const RESTORING_LABEL = "dynamokv.io/restoring";
 export const HIBERNATED_PODS = "dynamokv.io/hibernated-pods";
 /** The keys of `spec.inheritedMetadata` that a PVC or Secret has received, so that they can be removed again. */
 export const INHERITED_KEYS = "dynamokv.io/inherited-keys";
-/** Set on the ConfigMap. The value is the last pod templates that are known to work, as JSON. */
+/** Pod templates as JSON: on the ConfigMap the last ones that are known to work, and on a pod its own. */
 export const PROVEN_TEMPLATES = "dynamokv.io/proven-templates";
 /** Set on a PVC once its node has a ring. The value lists the immutable fields of the spec. */
 export const LAYOUT_ANNOTATION = "dynamokv.io/layout";

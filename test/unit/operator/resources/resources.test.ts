@@ -223,6 +223,7 @@ describe("operator: desired objects", () => {
 });
 
 describe("operator: pod templates", () => {
+  const original = podTemplate(makeCluster(), { zone: "", image: IMAGE });
   const live = statefulSetOf();
 
   it("change with the settings and the image, but not with the size", () => {
@@ -252,7 +253,7 @@ describe("operator: pod templates", () => {
       { tls: { names: ["kv.example.com"] } },
     ]) {
       const { template } = resolveTemplate(makeCluster(spec), { zone: "", image: IMAGE, live });
-      expect(template, JSON.stringify(spec)).not.to.equal(live.spec!.template);
+      expect(template, JSON.stringify(spec)).not.to.deep.equal(original);
     }
   });
 
@@ -266,9 +267,9 @@ describe("operator: pod templates", () => {
 
   it("are unchanged by an operator upgrade unless update.policy is Automatic or the spec changes", () => {
     const newer = { zone: "", image: "example/dynamokv:2", live };
-    expect(resolveTemplate(makeCluster(), newer)).to.include({
+    expect(resolveTemplate(makeCluster(), newer)).to.deep.include({
       isDeferred: true,
-      template: live.spec!.template,
+      template: original,
     });
     expect(
       resolveTemplate(makeCluster({ update: { policy: "Automatic", canarySeconds: 0 } }), newer).isDeferred,
