@@ -117,7 +117,9 @@ export class BucketReconciler {
       const result: BucketResult = pending.has(bucket.spec.name)
         ? { reason: "Pending", message: waiting }
         : { reason: "Applied", message };
-      return [bucket, { ...(rejected.get(bucket) ?? result), usage: measured }];
+      const shown = rejected.get(bucket) ?? result;
+      const note = shown !== result && result.reason === "Pending" ? `. Also, ${waiting}` : "";
+      return [bucket, { reason: shown.reason, message: shown.message + note, usage: measured }];
     });
     await this.#write([...new Map([...rejected, ...results])]);
   }

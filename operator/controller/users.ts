@@ -107,7 +107,7 @@ export class UserReconciler {
   async #reconcile(
     observed: ObservedState,
     credentials: NodeCredentials,
-    { declared }: BucketPlan,
+    { declared, undecided }: BucketPlan,
   ): Promise<UsersState> {
     const { cluster } = observed;
     const key = clusterKey(cluster);
@@ -117,8 +117,9 @@ export class UserReconciler {
       state = { kind: "failed", message: error instanceof Error ? error.message : String(error) };
     };
     const current = await this.#acls.read(observed, credentials).catch(fail);
-    const requested = clusterUsers(cluster, resources, declared);
-    const { admitted: users, omitted } = fitUsers(requested, this.#acls.lastRead(key)?.users);
+    const existing = this.#acls.lastRead(key)?.users;
+    const requested = clusterUsers(cluster, resources, declared, { undecided, current: existing });
+    const { admitted: users, omitted } = fitUsers(requested, existing);
     const previous = this.#previous.get(key);
     const secrets = new Map<string, SecretState>();
     const aclUsers = new Map<ClusterUser, AclUser>();

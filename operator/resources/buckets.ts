@@ -20,6 +20,8 @@ export interface BucketPlan {
    * declaration's. Those of `spec.buckets` are under ALL_NAMESPACES.
    */
   readonly declared: ReadonlyMap<string, readonly string[]>;
+  /** While the nodes' settings are unknown, the rejected resources, which may still have an earlier quota. */
+  readonly undecided: readonly DynamoBucket[];
 }
 
 export const ALL_NAMESPACES = "*";
@@ -54,9 +56,12 @@ export function planBuckets(
   // A resource with a rejected quota may keep its settings, but must not replace those of another declaration.
   const isSettled = (bucket: DynamoBucket): boolean => {
     const current = applied?.filter(({ name }) => name === bucket.spec.name) ?? [];
-    return rejected.has(bucket)
-      ? findChangedBuckets(current, [settingsOf(bucket)]).length === 0
-      : current.length > 0;
+    if (!rejected.has(bucket)) return current.length > 0;
+    const unbeaten = granted.filter(
+      (each) => each.spec.name === bucket.spec.name && !reports(each, "NameConflict"),
+    );
+    const hasWon = unbeaten.length === 1 && unbeaten[0] === bucket;
+    return hasWon || findChangedBuckets(current, [settingsOf(bucket)]).length === 0;
   };
   // A quota that is being changed still counts, unlike the one that a bucket has only to be measured.
   const isEnforced = (name: string, quotaBytes: number): boolean => {
@@ -92,7 +97,7 @@ export function planBuckets(
     (each) => quotas.get(each) && withQuota.has(each.spec.name),
   ))
     declared.set(metadata.namespace, [...(declared.get(metadata.namespace) ?? []), spec.name]);
-  return { accepted, rejected, declared };
+  return { accepted, rejected, declared, undecided: applied === undefined ? [...rejected.keys()] : [] };
 }
 
 /**
@@ -119,12 +124,20 @@ function allotQuotas(
     if (!covers(unlimited, name)) freeBytes -= addedBytes;
     allotted.set(name, bytes);
   };
-  for (const bucket of preferring(buckets, (each) => quotaOf(each) <= (applied.get(each.spec.name) ?? 0))) {
-    const { name } = bucket.spec;
-    const current = applied.get(name) ?? NO_QUOTA;
-    const wanted = quotaOf(bucket) >= 1 ? quotaOf(bucket) : current;
-    if (covers(writable, name) && current < NO_QUOTA) allot(name, Math.min(wanted, current, limitOf(name)));
-  }
+  // The nodes' quota may be another declaration's, and must then not displace a bucket that works.
+  const fixed = new Set(cluster.spec.buckets?.map(({ name }) => name));
+  const holders = preferring(
+    preferring(buckets, (each) => reports(each, "Applied")),
+    (each) => quotaOf(each) <= (applied.get(each.spec.name) ?? 0),
+  ).filter(({ spec }) => covers(writable, spec.name) && !fixed.has(spec.name));
+  for (const mayShrink of [false, true])
+    for (const bucket of holders) {
+      const { name } = bucket.spec;
+      const current = applied.get(name) ?? NO_QUOTA;
+      const wanted = quotaOf(bucket) >= 1 ? Math.min(quotaOf(bucket), current) : current;
+      if (current < NO_QUOTA && (mayShrink || wanted <= limitOf(name)))
+        allot(name, Math.min(wanted, limitOf(name)));
+    }
   for (const bucket of preferring(buckets, ({ spec }) => applied.has(spec.name))) {
     const { name, quota } = bucket.spec;
     const [bytes, limit] = [quotaOf(bucket), limitOf(name)];
@@ -152,6 +165,10 @@ const UNREADABLE: Rejection = { reason: "Failed", message: "spec.quota cannot be
 
 function preferring<T>(items: readonly T[], isPreferred: (item: T) => boolean): readonly T[] {
   return [...items.filter(isPreferred), ...items.filter((item) => !isPreferred(item))];
+}
+
+function reports({ status }: DynamoBucket, reason: "Applied" | "NameConflict"): boolean {
+  return status?.conditions?.some((condition) => condition.reason === reason) === true;
 }
 
 function quotaOf({ spec: { quota = MAX_QUOTA } }: DynamoBucket): number {

@@ -24,6 +24,8 @@ export interface ClusterUser {
   readonly buckets: readonly BucketPermissions[];
   /** The patterns for which the user asks for Write, but that match no bucket that a quota lets it write to. */
   readonly undeclared?: readonly string[];
+  /** The patterns that the user could get by asking. */
+  readonly allowed?: Readonly<Record<"read" | "write", readonly string[]>>;
   /** Why the user gets less than it asks for. */
   readonly rejection?: Rejection | undefined;
   readonly admin?: AccessUser["admin"] | undefined;
@@ -44,12 +46,17 @@ const DEFAULT_GRACE_SECONDS = 86_400;
 
 /**
  * `resources` are the DynamoUsers that refer to this cluster, and `declared` comes from its BucketPlan. Each user gets
- * the part of its request that is granted. Those from namespaces without a grant are left out.
+ * the part of its request that is granted. Those from namespaces without a grant are left out. On an `undecided`
+ * bucket, a user has Write only if the `current` ACL lists it.
  */
 export function clusterUsers(
   cluster: DynamoCluster,
   resources: readonly DynamoUser[],
   declared: BucketPlan["declared"] = new Map(),
+  {
+    undecided = [],
+    current,
+  }: { undecided?: BucketPlan["undecided"]; current?: AccessRules["users"] | undefined } = {},
 ): readonly ClusterUser[] {
   const { passwordGraceSeconds: graceSeconds = DEFAULT_GRACE_SECONDS } = cluster.spec.access;
   const app: ClusterUser = {
@@ -68,7 +75,15 @@ export function clusterUsers(
         const { readable, writable } = grantOf(cluster, metadata.namespace);
         return readable.length + writable.length > 0;
       })
-      .map((user) => ({ ...toClusterUser(user, graceSeconds), ...permissionsOf(cluster, user, declared) })),
+      .map((user) => {
+        const { namespace } = user.metadata;
+        const base = toClusterUser(user, graceSeconds);
+        const kept = patternsWith("write", current?.[base.name]?.buckets).filter((name) =>
+          undecided.some(({ metadata, spec }) => metadata.namespace === namespace && spec.name === name),
+        );
+        const withQuota = kept.concat(declared.get(ALL_NAMESPACES) ?? [], declared.get(namespace) ?? []);
+        return { ...base, ...permissionsOf(cluster, user, withQuota) };
+      }),
   ];
 }
 
@@ -79,8 +94,8 @@ export function clusterUsers(
 function permissionsOf(
   cluster: DynamoCluster,
   user: DynamoUser,
-  declared: BucketPlan["declared"],
-): Pick<ClusterUser, "buckets" | "admin" | "undeclared" | "rejection"> {
+  withQuota: readonly string[],
+): Pick<ClusterUser, "allowed" | "buckets" | "admin" | "undeclared" | "rejection"> {
   const { namespace } = user.metadata;
   const { readable, writable, unlimited } = grantOf(cluster, namespace);
   const rejections: Rejection[] = [];
@@ -95,13 +110,14 @@ function permissionsOf(
       return [];
     });
   const [read, write] = [granted("Read", readable), granted("Write", writable)];
-  const open = unlimited.concat(declared.get(ALL_NAMESPACES) ?? [], declared.get(namespace) ?? []);
+  const open = unlimited.concat(withQuota);
   const { admin } = user.spec;
   const isForeign = namespace !== cluster.metadata.namespace;
   if (admin !== "None" && isForeign) rejections.push(failed(FOREIGN_ADMIN));
   return {
     buckets: toPermissions((permission) => (permission === "read" ? read : intersect(write, open))),
     admin: admin === "None" || isForeign ? undefined : lowerCase(admin),
+    allowed: { read: readable, write: intersect(writable, open) },
     undeclared: write.filter((pattern) => intersect([pattern], open).length === 0),
     rejection: rejections[0],
   };
@@ -308,12 +324,17 @@ export function fitUsers(
   return { admitted: users.flatMap(({ name }) => admitted.get(name) ?? []), omitted };
 }
 
+function patternsWith(permission: "read" | "write", buckets: readonly BucketPermissions[] = []): string[] {
+  return buckets.flatMap(({ name, permissions }) => (permissions.includes(permission) ? name : []));
+}
+
+/** A granted pattern stays whole if a part of it is wanted, because the list of those parts may be what does not fit. */
 function stillWanted(current: AccessUser, desired: ClusterUser): BucketPermissions[] {
   return toPermissions((permission) => {
-    const [had, wanted] = [current, desired].map(({ buckets }) =>
-      buckets.flatMap(({ name, permissions }) => (permissions.includes(permission) ? name : [])),
+    const wanted = patternsWith(permission, desired.buckets);
+    return patternsWith(permission, current.buckets).filter(
+      (name) => covers(desired.allowed?.[permission] ?? wanted, name) && intersect([name], wanted).length > 0,
     );
-    return had!.filter((name) => covers(wanted!, name));
   });
 }
 

@@ -310,7 +310,10 @@ function degraded(summary: ClusterSummary): ConditionResult {
   const message = `${impaired.length} of ${summary.serving.length} nodes are not serving${describeFirst(impaired)}`;
   // The scheduler's wording differs between versions of Kubernetes.
   const isPinned = /volume('s)? node affinity/i.test(impaired[0]!.problem?.message ?? "");
-  const offer = isPinned ? offerNewVolume(impaired[0]!, summary) : "";
+  // A drain or a reboot looks the same.
+  const offer = isPinned
+    ? offerNewVolume(impaired[0]!, summary, "the pod's host or disk is gone for good")
+    : "";
   return yes("Degraded", "NodesDown", offer === "" ? message : message.replace(/\.$/, "") + offer);
 }
 

@@ -80,11 +80,12 @@ export function explainStall(summary: ClusterSummary, symptom: string): string |
 export function offerNewVolume(
   { pod, problem, claim }: NodeView,
   { ring, observed: { cluster } }: ClusterSummary,
+  condition = "the pod cannot run where its volume is",
 ): string {
   const isReplicated =
     ring !== undefined && !hasSingleReplica(ring) && cluster.spec.replication.writeQuorum > 1;
   if (problem?.reason !== "Unschedulable" || claim === undefined || isUnbound(claim) || !isReplicated)
     return "";
   const command = `kubectl -n ${cluster.metadata.namespace} annotate pvc ${claimName(pod)} ${LOST_ANNOTATION}=true`;
-  return `. If the pod cannot run where its volume is, give it a new one, which the other nodes refill: \`${command}\``;
+  return `. If ${condition}, give it a new volume, which the other nodes refill: \`${command}\``;
 }

@@ -70,7 +70,7 @@ export function explainDenial(user: string, permission: Permission, bucket: Uint
   const fix =
     user === ""
       ? "authenticate as a user who has it"
-      : "in Kubernetes, see the DynamoUser and, under a quota, the DynamoBucket; elsewhere, use `dynamokv user set`";
+      : "with the operator, see the DynamoUser and, under a quota, the DynamoBucket; otherwise, use `dynamokv user set`";
   return `permission denied: ${who} has no ${permission} permission on ${where}; ${fix}`;
 }
 

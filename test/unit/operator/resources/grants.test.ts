@@ -31,6 +31,9 @@ const bucket = (namespace: string, name: string, quota?: string) =>
 const user = (namespace: string, ...names: string[]) =>
   resource<DynamoUser>(namespace, { admin: "None", buckets: names.map((name) => ({ name, permissions })) });
 
+const reporting = (reason: string, each: DynamoBucket) =>
+  ({ ...each, status: { conditions: [{ reason }] } }) as unknown as DynamoBucket;
+
 function reasons(cluster: DynamoCluster, buckets: DynamoBucket[], applied: object[] = []): string[] {
   const { rejected } = planBuckets(cluster, buckets.toReversed(), applied as never);
   return buckets.map((each) => rejected.get(each)?.reason ?? "Applied");
@@ -121,6 +124,22 @@ describe("operator: a grant", () => {
     expect(rejected.has(users.at(-1)!.resource!)).to.equal(false);
   });
 
+  it("keeps a granted pattern that a user replaces with too long a list", () => {
+    const names = Array.from({ length: 250 }, (_, i) => `a.${"x".repeat(150)}${i}`);
+    const buckets = [{ name: "a.*", permissions: ["read" as const, "write" as const] }];
+    const keptUnder = (pattern: string, quota?: string) => {
+      const users = clusterUsers(
+        clusterWith([grant(["a"], pattern, quota)]),
+        [user("a", ...names)],
+        new Map([["a", names]]),
+      );
+      return fitUsers(users, { [users[0]!.name]: { passwords: [], buckets } }).admitted[0]!.buckets;
+    };
+    expect(keptUnder("a.*")).to.deep.equal(buckets);
+    expect(keptUnder("a.*", "1Gi")).to.deep.equal([{ name: "a.*", permissions: ["read"] }]);
+    expect(keptUnder("a.x*")).to.deep.equal([]);
+  });
+
   it("omits a user whose declared buckets would make the nodes reject the ACL, unless it has permissions to keep", () => {
     const names = Array.from({ length: 255 }, (_, i) => `a.${i}`);
     const users = clusterUsers(
@@ -205,6 +224,46 @@ describe("operator: DynamoBuckets", () => {
     const applied = [{ name: "till.a", quotaBytes: 5 * GIB }];
     const { accepted } = planBuckets(cluster, [refused, bucket("till", "till.a", "5Gi")], applied);
     expect([...accepted.values()]).to.deep.equal(applied);
+  });
+
+  for (const [source, gib, spec, reason] of [
+    ["spec.buckets", 5, { buckets: [{ name: "x.big", quota: "5Gi" }] }, "Pending"],
+    ["another team, beyond the grant", 10, {}, "Pending"],
+    ["another team, within the grant", 5, {}, "Applied"],
+  ] as const)
+    it(`keep their quota when a refused one's bucket gets one from ${source}`, () => {
+      const shared = clusterWith([grant(["till"], "x.*", "5Gi"), grant(["web"], "x.*")], spec);
+      const big = ["till", "web"].map((namespace) => bucket(namespace, "x.big", `${gib}Gi`));
+      const working = reporting(reason, bucket("till", "x.a", "1Gi"));
+      const applied = [
+        { name: "x.a", quotaBytes: GIB },
+        { name: "x.big", quotaBytes: gib * GIB },
+      ];
+      expect(reasons(shared, [...big, working], applied).at(-1)).to.equal("Applied");
+    });
+
+  it("stay ahead of a duplicate when one edit changes the TTL and asks for too much", () => {
+    const edited = resource<DynamoBucket>("till", { name: "till.a", ttlSeconds: 2, quota: "9Gi" });
+    const duplicate = reporting("NameConflict", bucket("till", "till.a", "1Gi"));
+    const before = { name: "till.a", ttlSeconds: 1, quotaBytes: GIB };
+    const { accepted } = planBuckets(cluster, [edited, duplicate], [before]);
+    expect([...accepted.values()]).to.deep.equal([{ ...before, ttlSeconds: 2 }]);
+  });
+
+  it("neither cost nor give Write while they are refused and the nodes' settings are unknown", () => {
+    const refused = ["till.old", "till.new", "revoked"].map((name) => bucket("till", name, "9Gi"));
+    const app = user("till", "till.*", "revoked");
+    const buckets = ["till.old", "till.deleted", "revoked"].map((name) => ({
+      name,
+      permissions: ["write" as const],
+    }));
+    const current = { [`${app.metadata.name}.till`]: { passwords: [], buckets } };
+    const writable = (applied?: []) => {
+      const { declared, undecided } = planBuckets(cluster, refused, applied);
+      return clusterUsers(cluster, [app], declared, { undecided, current })[0]!.buckets.slice(1);
+    };
+    expect(writable()).to.deep.equal(buckets.slice(0, 1));
+    expect(writable([])).to.deep.equal([]);
   });
 
   it("never add up to settings that the nodes would reject, and one namespace cannot take all of them", () => {

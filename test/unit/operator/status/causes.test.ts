@@ -93,8 +93,8 @@ describe("operator: the cause of a failing pod", () => {
   it("comes with the command for a new volume if no host matches the old one", () => {
     const message = "2 node(s) didn't match PersistentVolume's node affinity.";
     const conditions = [{ type: "PodScheduled", status: "False", message }];
-    expect(statusOf(withPodStatus(down, { conditions })).message).to.include(
-      "annotate pvc data-demo-0 dynamokv.io/lost=true",
+    expect(statusOf(withPodStatus(down, { conditions })).message).to.match(
+      /host or disk is gone for good.*annotate pvc data-demo-0 dynamokv.io\/lost=true/,
     );
   });
 
