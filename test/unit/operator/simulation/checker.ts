@@ -145,13 +145,16 @@ export class Checker {
     const { spec } = this.#cluster;
     this.#previousSize = spec.size;
     const serving = nodes.filter((node) => ring.stateOf(node) === "serving" && ring.canCoordinate(node));
+    // A pod that was scaled away never finishes terminating on a dead host. `checkScaling` verifies that it had left.
+    const remaining = [...pods.values()].filter(
+      ({ name, disk }) =>
+        this.#isWanted(name) || !this.#model.isTerminating("Pod", name) || disk?.hostState !== "down",
+    );
     const isComplete =
       spec.hibernated === true
         ? pods.size === 0
         : serving.length === spec.size &&
-          [...pods.values()].every(
-            (pod) => pod.spec.containers[0]!.image === spec.image && this.#hasMoved(pod.name),
-          );
+          remaining.every((pod) => pod.spec.containers[0]!.image === spec.image && this.#hasMoved(pod.name));
     const wrongAccess = ring.isAvailable ? this.#teams.findWrongAccess(this.#cluster) : undefined;
     this.#expect("grant_violated", "the ACL differs from the grants", wrongAccess === undefined, wrongAccess);
     const unbound = ring.isAvailable ? this.#teams.findUnboundUser() : undefined;
