@@ -46,7 +46,8 @@ export async function coordinateRenewal(
   if (record === undefined || lifetimes.length === 0) return notFound;
   const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(lifetimes);
-  const untilMs = nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK));
+  // An expiry that is late enough is only replicated, so that it does not depend on which owners had it.
+  const untilMs = isLongEnough ? 0 : nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK));
   const extended = lifetimes.map(({ expiresAtMs, renewableUntilMs }) => ({
     expiresAtMs: Math.max(expiresAtMs, Math.min(untilMs, renewableUntilMs)),
     renewableUntilMs,
