@@ -1,6 +1,6 @@
 import { TOMBSTONE_GC } from "../../../node/core/repair/gc-protocol.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
-import { rowKeyFor } from "../checkers/durable-records.ts";
+import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
@@ -263,7 +263,21 @@ async function run(cluster: Cluster, scripts: Record<string, Script>): Promise<v
     await cluster.complete(`the race ${name}`, script(race, a!, b!, c));
     race.end();
     await awaitConvergence(cluster, `after the race ${name}`);
+    // A read shows only the higher ranked of two conditional puts that have missed each other.
+    const committed = mergeAllReplicas(cluster.hosts, history.key)?.siblings.filter(
+      ({ rank, lifetime }) => rank !== undefined && rank.step > 0 && lifetime.expiresAtMs === Infinity,
+    );
     await cluster.complete("the final get", history.readFinal());
+    // An exemption removes the requests after it, and so the final get.
+    const { length } = history.requests;
+    history.judge((requests) =>
+      (committed?.length ?? 0) > 1 && requests[length - 1]?.attempts[0]?.response !== undefined
+        ? {
+            kind: "not_linearizable",
+            detail: "two conditional puts were committed without seeing each other",
+          }
+        : undefined,
+    );
     judgeLinearizable(cluster, history);
     cluster.marks.hit("scripted race checked");
     if (cluster.scenario.awaitsGc) await cluster.complete("the removal", checkRemoved(cluster, history));
