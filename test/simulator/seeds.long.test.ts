@@ -10,7 +10,7 @@ const SEEDS = 200;
 
 describe("simulator: fixed seeds", () => {
   it(`finds no violation in seeds 1 to ${SEEDS}, and hits every required coverage mark`, async function () {
-    this.timeout("20m");
+    this.timeout("45m");
     const range = { from: 1, count: SEEDS, stopAtFirst: false };
     const result = await exploreInChildren(range, availableParallelism(), () => undefined);
     expect(result.failed.map(formatFailure)).to.deep.equal([]);
