@@ -37,11 +37,12 @@ const DEFAULTS: RequestOptions = {
   timeoutMs: defaultSettings.requestTimeoutMs,
 };
 
+const REDIS_BUCKET = utf8.encode(redisBucket(0));
 const BUCKET_KINDS = [
   { bucket: BUCKET, timeToLive: undefined },
   { bucket: BUCKET, timeToLive: { ttlMs: YEAR_MS, maxAgeMs: 2 * YEAR_MS } },
   { bucket: utf8.encode(LATEST_BUCKET), timeToLive: undefined },
-  { bucket: utf8.encode(redisBucket(0)), timeToLive: undefined },
+  { bucket: REDIS_BUCKET, timeToLive: undefined },
 ];
 
 interface AcknowledgedPut {
@@ -133,7 +134,7 @@ async function exerciseKey(
   const common = { bucket, key: utf8.encode(key), requestId: key, attempt: 1, options: DEFAULTS };
   const send = <T extends { kind: string }>(
     operation: string,
-    needs: { r: number; w: number },
+    needs: Request<T>["needs"],
     invoke: (node: DynamoNode) => Promise<T | RequestError>,
   ) =>
     request(cluster, { host, outage, label: `${operation} ${key}`, needs, invoke }, random.fork(operation));
@@ -143,7 +144,8 @@ async function exerciseKey(
     return createKey(cluster, { host, outage, common }, random);
   // A put without a context reads first, but must not need that read.
   const context = random.fork("context").pick([undefined, new Uint8Array(0)]);
-  const put = await send("put", { r: 0, w }, (node) =>
+  const ownersOf = bucket === REDIS_BUCKET ? positionOf(common, simulatedHash) : undefined;
+  const put = await send("put", { r: 0, w, ownersOf }, (node) =>
     execute(node, { op: "put", ...common, value, contentType: "", context, timeToLive }),
   );
   await send("get", { r, w: 0 }, (node) => execute(node, { op: "get", ...common }));
@@ -204,9 +206,10 @@ interface Request<T> {
   readonly outage: Outage;
   readonly label: string;
   /**
-   * How many members must be reachable (`r`) and writable (`w`) for the request to be required to succeed.
+   * How many members must be reachable (`r`) and writable (`w`) for the request to be required to succeed. In
+   * a Redis database, a put counts only the owners of its position (docs/reference/guarantees.md).
    */
-  readonly needs: { readonly r: number; readonly w: number };
+  readonly needs: { readonly r: number; readonly w: number; readonly ownersOf?: Uint8Array | undefined };
   readonly invoke: (node: DynamoNode) => Promise<T | RequestError>;
 }
 
@@ -220,6 +223,12 @@ async function request<T extends { kind: string }>(
     const ids = host.node!.ring.current()!.members.map(({ id }) => id);
     const reachable = ids.filter((id) => outage.canReach(host.id, id));
     const writable = reachable.filter(outage.isWritable);
+    const { ownersOf } = needs;
+    const sets = ownersOf
+      ? host.node!.ring.routes(partitionOf(ownersOf, cluster.scenario.partitions)).writeSets
+      : [];
+    if (sets.some(({ owners }) => owners.filter((id) => writable.includes(id)).length < needs.w))
+      return false;
     return ids.includes(host.id) && reachable.length >= needs.r && writable.length >= needs.w;
   };
   const hadQuorum = hasQuorum();
