@@ -509,7 +509,7 @@ async function collectResponses({ host, port }: HttpHarness, chunks: readonly st
 }
 
 const VARYING =
-  /^(?:Date|Retry-After|X-Dynamo-Modified|X-Dynamo-Request-Id): .*\r\n|"(?:modified|requestId)":"[^"]*"/gim;
+  /^(?:Date|Retry-After|X-Dynamo-Context|X-Dynamo-Modified|X-Dynamo-Request-Id|X-Dynamo-Time-Ms): .*\r\n|"(?:context|modified|requestId)":"[^"]*"/gim;
 
 /** Far more than the kernel buffers for a client, which is about 4 MiB and varies between runs. */
 const VALUE_BYTES = 12 * 1024 * 1024;

@@ -43,7 +43,11 @@ describe("operator: permissions and CRDs", () => {
     optIn("true");
     await harness.until("backups are resumed", () => cronJob().join() === "false,deployer");
     optIn(null);
-    await harness.until("backups are suspended", () => cronJob().join() === "true,demo-nodes");
+    // If the label goes in the middle of a pass, the operator deletes the CronJob, and the next pass creates it again.
+    await harness.until(
+      "backups are suspended",
+      () => count("CronJob") === 1 && cronJob().join() === "true,demo-nodes",
+    );
     harness.api.objects.create({ apiVersion: API_VERSION, kind: "DynamoRestore", metadata, spec });
     await harness.until("the restore is refused", () => restore().includes("has not opted in"));
     expect(count("Job")).to.equal(0);
