@@ -158,6 +158,13 @@ function allotQuotas(
       if (applied.has(name)) quotas.set(bucket, kept);
     }
   }
+  // During the initial restore, the nodes have no quota that a refused bucket could keep, so it gets what is left.
+  for (const bucket of holders.filter((each) => rejected.has(each) && quotas.has(each))) {
+    const { name } = bucket.spec;
+    if (applied.get(name) !== Infinity || limitOf(name) === Infinity) continue;
+    allot(name, limitOf(name));
+    quotas.set(bucket, allotted.get(name));
+  }
   return quotas;
 }
 
