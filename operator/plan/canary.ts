@@ -140,6 +140,8 @@ export function findTemplateBlocker(
   if (trial?.isUndisturbed === false) return "Another pod must get the new template first";
   if (trial?.spared.includes(node.pod) === true)
     return "Another pod is down too, so it has two minutes to recover before it gets the new template";
+  if (trial !== undefined && isLost(observed, node))
+    return "Its volume is lost, so it cannot try the new template";
   // Its host may be dead, and would then create the pod at an unknown time.
   if (trial !== undefined && node.report === undefined && node.problem === undefined)
     return `It cannot be the first to get the new template: ${node.noReportReason}`;
