@@ -37,6 +37,7 @@ export class Administrator {
   /** The spec without mistakes. */
   #valid: Spec;
   #mistakes: string[] = [];
+  #mistakesAtRevert: readonly string[] = [];
   readonly #restores: { readonly name: string; readonly spec: Spec }[] = [];
   #edits = 0;
 
@@ -68,6 +69,11 @@ export class Administrator {
 
   get mayCostPod(): boolean {
     return this.#mistakes.some((mistake) => BAD_EDITS[mistake]!.costsPod);
+  }
+
+  /** Whether a revert that the operator asked for cannot take effect, because the same StatefulSet is invalid. */
+  get isRevertRejected(): boolean {
+    return this.#mistakesAtRevert.includes("invalid StatefulSet");
   }
 
   /** Like `kubectl apply` of all manifests. */
@@ -130,6 +136,7 @@ export class Administrator {
 
   revert(): string {
     this.#mistakes = [];
+    this.#mistakesAtRevert = [];
     this.apply();
     return "revert all mistakes";
   }
@@ -174,13 +181,17 @@ export class Administrator {
     } = this.#valid as unknown as DynamoCluster["spec"];
     if (step.includes('"whenUnschedulable":"Replace"') && storage.whenUnschedulable === undefined)
       return this.edit({ storage: { whenUnschedulable: "Replace" } });
-    if (nodeSelector !== undefined && step.includes("Revert pod.nodeSelector"))
+    if (nodeSelector !== undefined && step.includes("Revert pod.nodeSelector")) {
+      this.#mistakesAtRevert = [...this.#mistakes];
       return this.edit({ pod: { nodeSelector: undefined } });
+    }
     const [command, pod] =
       new RegExp(`kubectl (?:-n ${NAMESPACE} )?delete pvc/\\S+ pod/(\\S+)`).exec(message) ?? [];
-    if (pod === undefined || !this.#model.pods.has(pod)) return undefined;
+    const claims = this.#model.objects.list("PersistentVolumeClaim");
+    const hasClaim = claims.some(({ metadata }) => metadata.name === `data-${pod}`);
+    if (pod === undefined || !(hasClaim || this.#model.pods.has(pod))) return undefined;
     this.#model.delete("PersistentVolumeClaim", `data-${pod}`);
-    this.#model.delete("Pod", pod, { force: true });
+    if (this.#model.pods.has(pod)) this.#model.delete("Pod", pod, { force: true });
     return command;
   }
 }

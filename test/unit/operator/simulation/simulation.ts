@@ -274,7 +274,8 @@ class Simulation {
       [checker.condition("Ready"), checker.condition("Stalled")].includes("True");
     await this.#runFor(CONVERGENCE_MS, () => isReported() && (!mustRepair || isRepaired()), true);
     if (!isReported()) checker.fail("stall_not_reported", this.#lastMessage);
-    if (mustRepair && !isRepaired()) checker.fail("repair_blocked", this.#lastMessage);
+    if (mustRepair && !isRepaired() && !this.#administrator.isRevertRejected)
+      checker.fail("repair_blocked", this.#lastMessage);
   }
 
   #hasAllObjects(): boolean {
