@@ -150,17 +150,24 @@ export class BatchImporter {
     const { dryRun, onOutcome } = this.#options;
     // A get does not show the tombstone of a document. Only the refusal of its put does.
     const notNew = new Set<KeyLine>();
+    // Such a put may have been applied and replaced since, so it must not be sent again under a new ID.
+    const uncertain = new Map<KeyLine, DynamoError>();
     for (let round = 1, pending = batch; pending.length > 0; round++) {
       const readAt = new Date(this.#options.startedAt.getTime() + performance.now() - this.#startedMs);
       const current = await this.#readFromOwners(pending);
       const decisions = await Promise.all(
-        pending.map((line, i) => this.#decide(line, current[i]!, { readAt, isRefused: notNew.has(line) })),
+        pending.map(async (line, i): Promise<Decision> => {
+          const decision = await this.#decide(line, current[i]!, { readAt, isRefused: notNew.has(line) });
+          const error = uncertain.get(line);
+          return error !== undefined && decision.puts !== undefined ? { outcome: error } : decision;
+        }),
       );
       const rejections = dryRun ? [] : await this.#apply(decisions);
       const undecided: KeyLine[] = [];
       for (const [i, line] of pending.entries()) {
         const rejection = rejections[i];
         if (rejection?.code === "precondition_failed") notNew.add(line);
+        if (rejection?.code === "outcome_unknown") uncertain.set(line, rejection);
         if (rejection !== undefined && NEEDS_NEW_READ.has(rejection.code) && round < MAX_ROUNDS) {
           undecided.push(line);
           continue;

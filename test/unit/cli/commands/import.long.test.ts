@@ -150,7 +150,7 @@ describe("dynamokv export and import", () => {
     expect((await client.get("b.doc", "k")).json()).to.deep.equal({ new: 1 });
   });
 
-  it("import reads a document again if the outcome of its put is unknown, or its stamp was refused", async () => {
+  it("import puts a document again if its stamp was refused, but only reads it if the outcome is unknown", async () => {
     const { store, run } = await stores.start();
     writeFileSync(file, ["applied", "dropped", "refused"].map((key) => lineOf("b.doc", key, "1")).join(""));
     const { service } = store.node;
@@ -165,8 +165,11 @@ describe("dynamokv export and import", () => {
         ? failed("stamp_refused", "injected")
         : failed("outcome_unknown", "injected", true);
     };
-    expect(await run("import", file)).to.include({ code: 0, out: "imported 2 keys\n1 already present\n" });
-    expect(Object.values(store.liveValues())).to.deep.equal([["1"], ["1"], ["1"]]);
+    expect(await run("import", file)).to.include({
+      code: 1,
+      out: "imported 1 keys\n1 already present\n1 rejected\n",
+    });
+    expect(store.liveValues()).to.have.all.keys("b.doc/applied", "b.doc/refused");
   });
 
   it("import --into copies a bucket to one of documents and back, and rejects each key that does not fit", async () => {
