@@ -75,6 +75,11 @@ export interface UpdateExecution {
   readonly nowMs: number;
   /** The timestamp of the write, which is not before that of any head that was read. */
   readonly modifiedMs: number;
+  /**
+   * The logged requests that had missed the latest put or delete. Their counter cells are not continued, because another
+   * attempt of that write may have read and dropped such a cell, and this increment would go with it.
+   */
+  readonly concurrent?: readonly LoggedRequest[];
   readonly settings: DocumentSettings;
 }
 
@@ -303,7 +308,7 @@ function increment(
   path: Path,
   { op, path: names, by: amount }: Extract<DocumentOperation, { by: bigint }>,
 ): readonly Cell[] | DocumentError {
-  const { dot, nowMs, settings, markers } = draft;
+  const { dot, nowMs, settings, markers, concurrent = [] } = draft;
   const before = counterValue(old);
   if (before === undefined) return wrongType(op, names, "register");
   const by = op === "take" ? -amount : amount;
@@ -318,6 +323,7 @@ function increment(
     cell.kind === "counter" &&
     cell.path === path &&
     cell.dot.actor === dot.actor &&
+    !concurrent.some((each) => each.dot.actor === dot.actor && each.dot.n === cell.last) &&
     cell.canceled.size < recordLimits.canceled &&
     cell.modifiedMs > nowMs - settings.documentIdleMs / 2;
   const own = old.findLast(isOwn) ?? markers.findLast(isOwn);

@@ -246,10 +246,11 @@ function forgotAttempt(
 function wasBuiltOnEnded(run: Execution, base: Execution, { past, rules }: Write): boolean {
   const parts = rules.allows("built on a deleted base") ? [base, ...basesOf(base)] : [run];
   const beganMs = Math.min(...parts.map(({ earliestMs }) => earliestMs));
-  // To know one attempt is to know all with its date. But each drops the counters that it has read.
+  // To know one attempt is to know all with its date. But each drops the counters that it has read, and only the
+  // log tells which those can be.
   const isKnown = (end: Execution): boolean =>
     run.saw.has(end) ||
-    (!end.saw.has(base) &&
+    (!(end.saw.has(base) && (base === run || forgotAttempt(base, [run], past.possible, rules))) &&
       [...run.saw].some((each) => each.request === end.request && haveOneDate([each, end])));
   return past.possible.some(
     (end) => isEnd(end) && end.request !== run.request && !isKnown(end) && beganMs <= end.latestMs,

@@ -104,6 +104,14 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "counter_continued_across_attempts",
+    breaks: "an increment that follows one attempt of a delete goes into a cell that another attempt drops",
+    scenario: "retries.txt",
+    edits: [
+      { file: "node/core/coordinator/update.ts", search: "endedMs < found.ended.ms", replace: "false" },
+    ],
+  },
+  {
     name: "merge_keeps_one_log",
     breaks: "a merge keeps only one record's log of retries",
     needs: ["registers"],
