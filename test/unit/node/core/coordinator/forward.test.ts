@@ -68,6 +68,15 @@ describe("failover", () => {
     expect((await put).kind).to.equal("written");
   });
 
+  it("coordinates a write itself if it reaches PW owners, but they do not reach each other", async () => {
+    const harness = startNonOwner();
+    void harness.put("v", { pw: 2 });
+    const [first] = await harness.sent();
+    await harness.respondToForward(first!, failed("quorum_unreachable", true));
+    const replicas = (await harness.sent()).filter(({ request }) => request.kind === "replicate");
+    expect(replicas.map(({ to }) => to)).to.include.members([harness.node(0), harness.node(1)]);
+  });
+
   it("sends the same dot, timestamp and request hash to every node that may execute a write", async () => {
     const harness = startNonOwner();
     void harness.put("v");
