@@ -464,7 +464,7 @@ export class Client {
       } else {
         if (result !== undefined) this.#checkErrorCode(result.code, `${kind} ${id}`);
         if (result !== undefined && result.context.length > 0) {
-          this.#cluster.registry.onFailedWrite(key, decodeContextClock(result.context));
+          this.#cluster.registry.onFailedWrite(key, id, decodeContextClock(result.context));
           if (random.chance(0.3)) this.#saveContext(operation, call.write, result.context);
         }
         maybeApplied ||= result === undefined ? response.kind === "no_response" : result.maybeApplied;
