@@ -17,6 +17,7 @@ import {
   majorFaultsOf,
   stolenMs,
   type SystemUnderTest,
+  warmPageCache,
 } from "./system.ts";
 import { loadOf, supports, type Workload, WORKLOADS } from "./workloads.ts";
 
@@ -72,7 +73,11 @@ export interface WorkloadResult {
   readonly rounds: readonly (readonly (Sample | null)[])[];
   /** One per system, if it was measured. */
   readonly latencies?: readonly (Latency | null)[] | undefined;
+  /** Like `rounds`, at the fixed rate. */
+  readonly fixedRateRounds?: readonly (readonly (TimedSample | null)[])[];
 }
+
+export type TimedSample = Sample & Pick<Latency, "p50Ms" | "p99Ms">;
 
 /** How quickly one system responded while the others were idle. */
 export interface Latency {
@@ -141,7 +146,7 @@ export async function compare(
     results.push({
       workload,
       rounds,
-      latencies: hasLatency ? await run.measureLatency(workload) : undefined,
+      ...(hasLatency && (await run.measureLatency(workload))),
     });
     save(comparison);
   }
@@ -200,7 +205,9 @@ class Run {
     );
     const rounds = [];
     for (let round = 1; round <= plan.rounds; round += 1) {
-      const samples = await onAll((send, system) => takeSample(system, send, plan.seconds));
+      const samples = await onAll(
+        async (send, system) => (await takeSample(system, send, { seconds: plan.seconds })).sample,
+      );
       const costs = samples.flatMap((sample, i) =>
         sample ? [`${this.#systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`] : [],
       );
@@ -210,7 +217,7 @@ class Run {
     return rounds;
   }
 
-  async measureLatency(workload: Workload): Promise<(Latency | null)[]> {
+  async measureLatency(workload: Workload): Promise<Pick<WorkloadResult, "latencies" | "fixedRateRounds">> {
     showProgress(`${workload}: measuring latency`);
     const { rounds, seconds } = this.#plan;
     const half = Math.ceil(seconds / 2);
@@ -227,20 +234,31 @@ class Run {
     // Code that runs once per batch is rarely called at saturation, so it is compiled only now.
     for (const { system } of turns)
       await this.#step(system, workload, (send) => send({ ...openLoop, seconds: half }));
-    for (let round = 1; round <= rounds; round += 1) {
+    const fixedRateRounds = Array.from({ length: rounds }, () =>
+      this.#systems.map((): TimedSample | null => null),
+    );
+    for (const samples of fixedRateRounds) {
       for (const turn of turns) {
-        await this.#step(turn.system, workload, async (send) => {
-          const [faultsBefore, stolenBefore] = [majorFaultsOf(turn.system), stolenMs()];
-          turn.requests = turn.requests.concat(await send(openLoop));
-          turn.majorFaults += majorFaultsOf(turn.system) - faultsBefore;
-          turn.stolenMs += stolenMs() - stolenBefore;
-        });
+        samples[this.#systems.indexOf(turn.system)] = await this.#step(
+          turn.system,
+          workload,
+          async (send) => {
+            await warmPageCache(turn.system);
+            const [faultsBefore, stolenBefore] = [majorFaultsOf(turn.system), stolenMs()];
+            const { sample, requests } = await takeSample(turn.system, send, openLoop);
+            turn.requests = turn.requests.concat(requests);
+            turn.majorFaults += majorFaultsOf(turn.system) - faultsBefore;
+            turn.stolenMs += stolenMs() - stolenBefore;
+            return { ...sample, p50Ms: percentileMs(requests, 50), p99Ms: percentileMs(requests, 99) };
+          },
+        );
       }
     }
-    return this.#systems.map((system) => {
+    const latencies = this.#systems.map((system) => {
       const turn = turns.find((candidate) => candidate.system === system);
       return turn && turn.requests.length > 0 ? summarizeTurn(turn, rate) : null;
     });
+    return { latencies, fixedRateRounds };
   }
 
   /** Returns null if the system has no such workload, or if the step fails. */
@@ -272,15 +290,20 @@ class Run {
   }
 }
 
-async function takeSample(system: SystemUnderTest, send: Send, seconds: number): Promise<Sample> {
+async function takeSample(
+  system: SystemUnderTest,
+  send: Send,
+  pace: Partial<Load>,
+): Promise<{ sample: Sample; requests: SentRequest[] }> {
   const [cpuBefore, compilerBefore] = [cpuSecondsOf(system), compilerSecondsOf(system)];
-  const requests = await send({ seconds });
-  return {
+  const requests = await send(pace);
+  const sample = {
     ...countOutcomes(requests),
     cpuSeconds: Number((cpuSecondsOf(system) - cpuBefore).toFixed(2)),
     compilerSeconds: Number((compilerSecondsOf(system) - compilerBefore).toFixed(2)),
     memoryMib: Math.round(Math.max(...system.pids.map(anonymousMibOf))),
   };
+  return { sample, requests };
 }
 
 /** What is known so far about one system's latency. */

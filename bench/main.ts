@@ -50,9 +50,7 @@ const program = new Command("npm run bench --")
       .choices(Object.keys(PEERS))
       .default(["etcd"], "etcd"),
   )
-  .addOption(
-    new Option("--commit <revision>", "compare with this commit of DynamoKV instead").conflicts("peer"),
-  )
+  .option("--commit <revision>", "compare with this commit of DynamoKV instead, or also if --peer is given")
   .addOption(
     new Option("--nodes <n...>", "compare DynamoKV clusters of these sizes instead, each from 3 to 9")
       .argParser(collectCounts)
@@ -81,7 +79,7 @@ const program = new Command("npm run bench --")
     parseCount,
     3_600,
   )
-  .option("--rounds <n>", "measurements per workload", parseCount, 3)
+  .option("--rounds <n>", "measurements per workload", parseCount, 7)
   .option("--seconds <n>", "length of a round", parseCount, 5)
   .option("--no-latency", "measure only CPU time")
   .addOption(
@@ -145,14 +143,15 @@ async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise
       cluster(i, { name: `${formatInteger(keys)} keys`, checkout, preloadedKeys: keys }),
     );
   const own = cluster(0, { name: "DynamoKV", checkout });
-  if (commit !== undefined)
-    return [cluster(1, { name: commit, checkout: await prepareCheckout(commit) }), own];
+  const older =
+    commit === undefined ? [] : [cluster(1, { name: commit, checkout: await prepareCheckout(commit) })];
+  if (commit !== undefined && program.getOptionValueSource("peer") === "default") return [...older, own];
   const others = peer.map(
     (name): StartSystem =>
       (directory, interrupted) =>
         startPeer(PEERS[name], directory, interrupted),
   );
-  return [...others, own];
+  return [...others, ...older, own];
 }
 
 /** `index` gives the cluster a directory and ports of its own. */

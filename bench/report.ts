@@ -1,4 +1,4 @@
-import { type Comparison, cpuUsPerRequest, type WorkloadResult } from "./comparison.ts";
+import { type Comparison, cpuUsPerRequest, type TimedSample, type WorkloadResult } from "./comparison.ts";
 import { type JitWarmup, WARM_SHARE } from "./jit.ts";
 import { median } from "./median.ts";
 import { WORKLOADS } from "./workloads.ts";
@@ -24,9 +24,7 @@ function summarize({ rounds }: WorkloadResult, systems: Comparison["systems"]): 
     return {
       name,
       cpuUs: median(samples.map(cpuUsPerRequest)),
-      ratios: rounds.flatMap(({ 0: baseline, [i]: own }) =>
-        i > 0 && baseline && own ? cpuUsPerRequest(own) / cpuUsPerRequest(baseline) : [],
-      ),
+      ratios: ratiosOf(rounds, i, cpuUsPerRequest),
       memoryMib: Math.max(...samples.map(({ memoryMib }) => memoryMib)),
       failed: samples.reduce((sum, { failed }) => sum + failed, 0),
     };
@@ -82,10 +80,15 @@ export function markdownReport(comparison: Comparison): string {
   const { systems, results } = comparison;
   const rows = results.flatMap((result) =>
     summarize(result, systems).map(({ name, cpuUs, ratios, memoryMib, failed }, i) => {
-      const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
       const title = i === 0 ? WORKLOADS[result.workload].title : "";
-      const ratio = ratios.length === 0 ? "" : `${median(ratios).toFixed(2)} (${range})`;
-      return [title, name, formatInteger(cpuUs), ratio, formatInteger(memoryMib), formatInteger(failed)];
+      return [
+        title,
+        name,
+        formatInteger(cpuUs),
+        formatRatios(ratios),
+        formatInteger(memoryMib),
+        formatInteger(failed),
+      ];
     }),
   );
   const headings = [
@@ -97,10 +100,18 @@ export function markdownReport(comparison: Comparison): string {
     "Failed requests",
   ];
   const latencyRows = results.flatMap((result) => formatLatencies(result, systems));
+  const fixedRateRows = results.flatMap((result) => formatFixedRate(result, systems));
+  const fixedRateHeadings = [
+    "At the fixed rate",
+    "System",
+    "CPU µs per request",
+    ...["CPU", "p50", "p99"].map((name) => `${name} ratio (range)`),
+  ];
   return [
     markdownTable(headings, rows, 2),
     "",
     ...(latencyRows.length === 0 ? [] : [markdownTable(LATENCY_HEADINGS, latencyRows, 2), ""]),
+    ...(fixedRateRows.length === 0 ? [] : [markdownTable(fixedRateHeadings, fixedRateRows, 2), ""]),
     ...listConditions(comparison).map((condition) => `- ${condition}.`),
   ].join("\n");
 }
@@ -167,6 +178,36 @@ function formatLatencies(
     ...[p50Ms, p99Ms, maxMs].map(formatMs),
     formatInteger(failed),
   ]);
+}
+
+function formatFixedRate(
+  { workload, fixedRateRounds: rounds = [] }: WorkloadResult,
+  systems: Comparison["systems"],
+): string[][] {
+  const measures = [cpuUsPerRequest, ({ p50Ms }: TimedSample) => p50Ms, ({ p99Ms }: TimedSample) => p99Ms];
+  return systems
+    .flatMap(({ name }, i) => {
+      const costs = rounds.flatMap((round) => round[i] ?? []).map(cpuUsPerRequest);
+      const ratios = measures.map((measure) => formatRatios(ratiosOf(rounds, i, measure)));
+      return costs.length === 0 ? [] : [[name, formatInteger(median(costs)), ...ratios]];
+    })
+    .map((cells, row) => [row === 0 ? WORKLOADS[workload].title : ""].concat(cells));
+}
+
+/** The measure of system `i`, divided by the baseline's, for each round that has both. */
+function ratiosOf<S>(
+  rounds: readonly (readonly (S | null)[])[],
+  i: number,
+  measure: (sample: S) => number,
+): number[] {
+  return rounds.flatMap(({ 0: baseline, [i]: own }) =>
+    i > 0 && baseline && own ? measure(own) / measure(baseline) : [],
+  );
+}
+
+function formatRatios(ratios: readonly number[]): string {
+  if (ratios.length === 0) return "";
+  return `${median(ratios).toFixed(2)} (${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)})`;
 }
 
 /** In pixels. */

@@ -1,6 +1,16 @@
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import {
+  createReadStream,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+} from "node:fs";
 import { availableParallelism, cpus, totalmem } from "node:os";
 import { join } from "node:path";
+import { finished } from "node:stream/promises";
 import { fileURLToPath } from "node:url";
 
 /** A system under test, its resource usage, and its lifecycle. */
@@ -53,6 +63,20 @@ export function findCompilerThreads(pid: number): string[] {
 
 /** How often the nodes have waited for the disk to read a page of their code or of a mapped file. */
 export const majorFaultsOf = (system: SystemUnderTest): number => sumStatFields(system.pids, [12]);
+
+/** Reads the nodes' executables and open files. Some virtual machines drop the cached pages of an idle system. */
+export async function warmPageCache({ pids }: SystemUnderTest): Promise<void> {
+  const inodes = new Set<number>();
+  for (const pid of pids)
+    for (const entry of ["exe", ...readdirSync(`/proc/${pid}/fd`).map((fd) => `fd/${fd}`)]) {
+      const path = `/proc/${pid}/${entry}`;
+      const stat = statSync(path, { throwIfNoEntry: false });
+      if (stat?.isFile() !== true || inodes.has(stat.ino)) continue;
+      inodes.add(stat.ino);
+      // The node may have closed the file since.
+      await finished(createReadStream(path, { highWaterMark: 1 << 20 }).resume()).catch(() => undefined);
+    }
+}
 
 /** Fields are numbered as in proc_pid_stat(5). The second is the command, which may contain spaces. */
 function sumStatFields(entries: readonly (number | string)[], fields: readonly number[]): number {
