@@ -27,7 +27,7 @@ import { ClaimChecker } from "./checkers/false-claims.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
 import type { KeyHistory, Span } from "./checkers/key-history.ts";
 import { HintChecker } from "./checkers/hints.ts";
-import { findRegression, MergeLawChecker } from "./checkers/merge-laws.ts";
+import { checkSwap, findRegression, MergeLawChecker } from "./checkers/merge-laws.ts";
 import { checkPromises } from "./checkers/promises.ts";
 import { SiblingLimitChecker } from "./checkers/sibling-limit.ts";
 import { DataLossChecker } from "./checkers/data-loss.ts";
@@ -474,6 +474,11 @@ export class Cluster {
           if (regression !== undefined)
             this.reportViolation("row_regressed", `${id.slice(-2)} ${regression}`);
           markLimits(record, marks);
+        },
+        onSwap: (row, replaced) => {
+          marks.hit("record swapped");
+          const problem = checkSwap(decodeValidRecord(replaced), decodeValidRecord(row));
+          if (problem !== undefined) this.reportViolation("wrong_swap", `${id.slice(-2)} ${problem}`);
         },
         onCommitStart: (durationMs) => {
           trace.line(loop.nowMs, `${id.slice(-2)} commits for ${durationMs.toFixed(3)} ms`);

@@ -71,6 +71,7 @@ export const REQUIRED_MARKS = [
   "crash in commit, commit survived",
   "crash in commit, commit lost",
   "commit failed",
+  "record swapped",
   "disk full",
   "read failed",
   "ring lost",

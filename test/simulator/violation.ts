@@ -148,6 +148,8 @@ export type ViolationKind =
   | "invalid_record"
   /** I17: a node replaced a record with one that lacks some of it. */
   | "row_regressed"
+  /** I20: a replica swapped a record although merging it would have had another effect. */
+  | "wrong_swap"
   /** A node forwarded a write that had been forwarded to it. */
   | "forwarded_twice"
   /** A node marked a peer down based on time during which the node itself was paused. */

@@ -104,7 +104,7 @@ export function isMisplaced(row: StoredRow, hash: Digester): boolean {
   }
 }
 
-interface RecordKey {
+export interface RecordKey {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
 }

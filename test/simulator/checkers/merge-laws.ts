@@ -2,7 +2,7 @@ import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { summarize } from "../../../node/core/version/consensus.ts";
 import { applyGc } from "../../../node/core/version/gc.ts";
-import { type KeyRecord, merge } from "../../../node/core/version/record.ts";
+import { isTombstone, type KeyRecord, merge, removableAt } from "../../../node/core/version/record.ts";
 import { stripSuperseded } from "../../../node/core/version/superseded.ts";
 import { keyText } from "../workload/bucket.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -55,6 +55,16 @@ export function findRegression(before: KeyRecord | undefined, written: KeyRecord
   const after = stripSuperseded(written);
   if (!differ(merge(before, after), after) || !differ(prune(before), after)) return undefined;
   return `wrote a record of ${keyText(after)} that lacks a part of the one that it replaced`;
+}
+
+/** I20: a swap leaves what a merge would have. A record is undefined if it is corrupt. */
+export function checkSwap(before: KeyRecord | undefined, after: KeyRecord | undefined): string | undefined {
+  if (after === undefined) return "swapped in a corrupt record";
+  if (before === undefined) return undefined;
+  if (differ(merge(before, after), after))
+    return `swapped ${keyText(after)}, but a merge gives another record`;
+  const isMisindexed = isTombstone(before) !== isTombstone(after) || removableAt(after) < removableAt(before);
+  return isMisindexed ? `swapped ${keyText(after)}, which needs other index entries` : undefined;
 }
 
 /** The record after a GC round that has found it live, and the same on all owners. */

@@ -3,7 +3,7 @@ import type { Mutant } from "./mutant.ts";
 const cache = "node/core/storage/cache.ts";
 const client = "node/core/storage/client.ts";
 
-/** Mutants of the digests that a replica keeps in memory. */
+/** Mutants of the digests that a replica keeps in memory, or compares in place of records. */
 export const DIGEST_MUTANTS: readonly Mutant[] = [
   {
     name: "digest_of_failed_commit",
@@ -32,5 +32,43 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
     breaks: "a replica vouches for a row that its Merkle tree shows to be lost",
     needs: ["registers", "lost_row"],
     edits: [{ file: client, search: "read.invalidLeaves.length > 0", replace: "false" }],
+  },
+  {
+    name: "swap_of_any_record",
+    breaks: "a replica swaps a record that is not the one on which the put was built",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "const { baseDigest, digest } = swap;",
+        replace: "const [{ digest }, baseDigest] = [swap, this.read(position)?.digest ?? swap.baseDigest];",
+      },
+    ],
+  },
+  {
+    name: "swap_of_tombstone",
+    breaks: "a replica swaps a value and a tombstone, and leaves its indexes as they were",
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "visibleLifetimes(record, 0).length > 0 && isRemovedByExpiry(record)",
+        replace: "true",
+      },
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "isCollectable(after, 0) === isCollectable(before, 0)",
+        replace: "true",
+      },
+    ],
+  },
+  {
+    name: "metadata_taken_for_record",
+    breaks: "a read repair stores a record whose values were omitted",
+    edits: [
+      {
+        file: "node/core/coordinator/quorum/read-round.ts",
+        search: "const { digest, record, cached, hintFor, metadata } = read;",
+        replace: "const { digest, metadata, record = metadata?.bytes, cached, hintFor } = read;",
+      },
+    ],
   },
 ];

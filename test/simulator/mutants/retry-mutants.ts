@@ -84,9 +84,9 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: PREPARE,
-        search: "  const found = read?.found?.decode();\n",
+        search: " : read?.found?.decode();\n",
         replace:
-          "  const found = read?.found?.decode();\n" +
+          " : read?.found?.decode();\n" +
           '  if (tombstone && given === undefined && found === undefined) return { kind: "written", context: new Uint8Array(0) };\n',
       },
     ],

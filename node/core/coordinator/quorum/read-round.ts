@@ -27,7 +27,7 @@ import { selectSloppyQuorum } from "./sloppy-quorum.ts";
  * which responses count.
  */
 
-export type KeyQuery = Pick<ReplicaQuery, "bucket" | "key" | "retry">;
+export type KeyQuery = Pick<ReplicaQuery, "bucket" | "key" | "retry" | "omitsValues">;
 
 /** The merged responses of the replicas of one key. */
 export interface ReadRoundResult {
@@ -44,6 +44,8 @@ export interface ReadRoundResult {
   readonly corrupt: ReadonlySet<NodeId>;
   /** Undefined if none of the nodes that were counted has the key. */
   readonly merged: { readonly record: EncodedRecord; readonly digest: Uint8Array } | undefined;
+  /** Takes the place of `merged` if the query omits values and the replicas agree. See `ReplicaRead`. */
+  readonly metadata: Uint8Array | undefined;
 }
 
 /**
@@ -61,7 +63,7 @@ export async function readReplicas(
     const reached = await round.awaitQuorum();
     if (!reached) return round.result(false);
     const unknown = round.nodesWithUnknownRecord();
-    if (unknown.length === 0) return round.result(true);
+    if (unknown.length === 0 || round.agreedMetadata() !== undefined) return round.result(true);
     await round.fetchRecords(unknown);
   }
 }
@@ -82,6 +84,7 @@ class ReadRound {
   #hasUnlistedFallbacks = false;
   readonly #corrupt = new Set<NodeId>();
   #failures: Map<NodeId, string> | undefined;
+  #metadata: { readonly bytes: Uint8Array; readonly digest: Uint8Array } | undefined;
   #started = false;
   #timer: CancelTimer | undefined;
   #finish: ((reached: boolean) => void) | undefined;
@@ -132,7 +135,7 @@ class ReadRound {
 
   #send(node: NodeId, want: "record" | "digest"): void {
     this.#tracker.recordSent(node);
-    void this.#read(node, want).then((read) => {
+    void this.#read(node, want, this.#key.omitsValues).then((read) => {
       void this.#onResponse(node, read);
       this.#check();
     });
@@ -160,7 +163,8 @@ class ReadRound {
   #count(node: NodeId, read: ReplicaRead): void {
     const countsForQuorum = !("recovering" in read && read.recovering) && this.#countsForQuorum(node);
     if (read.kind === "found") {
-      const { digest, record, cached, hintFor } = read;
+      const { digest, record, cached, hintFor, metadata } = read;
+      if (metadata !== undefined) this.#metadata = { bytes: metadata.bytes, digest };
       const found = { kind: "found", digest, record, cached, hintFor: hintFor as NodeId[] } as const;
       if (countsForQuorum) this.#tracker.recordResponse(node, found);
       else this.#tracker.recordRecovering(node, found);
@@ -180,9 +184,9 @@ class ReadRound {
     (this.#failures ??= new Map()).set(node, cause);
   }
 
-  #read(node: NodeId, want: "record" | "digest"): Promise<ReplicaRead | StaleRing> {
+  #read(node: NodeId, want: "record" | "digest", omitsValues = false): Promise<ReplicaRead | StaleRing> {
     const { bucket, key, retry } = this.#key;
-    const query = { bucket, key, position: this.#plan.position, want, retry };
+    const query = { bucket, key, position: this.#plan.position, want, retry, omitsValues };
     if (node !== this.#deps.self) return this.#readFromPeer(node, query);
     const pending = this.#deps.store.read(query);
     // The read finds nothing, the row arrives and completes the recovery, and the miss would then count toward R.
@@ -207,8 +211,9 @@ class ReadRound {
       return readError(isBusy ? FAILURE_CAUSES.busy : causeOfSilence(node, this.#deps));
     }
     if (read.kind !== "found") return read;
-    if ((read.record === undefined) !== (body.want === "digest")) return readError(FAILURE_CAUSES.corrupt);
-    if (read.record === undefined || compareBytes(hash.md5(read.record), read.digest) === 0) return read;
+    const { bytes = read.record, checksum = read.digest } = (body.omitsValues && read.metadata) || {};
+    if ((bytes === undefined) !== (body.want === "digest")) return readError(FAILURE_CAUSES.corrupt);
+    if (bytes === undefined || compareBytes(hash.md5(bytes), checksum) === 0) return read;
     observer.event({
       kind: "peer_message_rejected",
       peerId: node,
@@ -260,6 +265,15 @@ class ReadRound {
       this.#scheduleHedge(shouldHedge ? deps.clock.monotonicMs() : sinceMs);
       this.#check();
     });
+  }
+
+  /** Undefined if any replica differs, because merging and read repair need the values. */
+  agreedMetadata(): Uint8Array | undefined {
+    if (this.#metadata === undefined || this.#corrupt.size > 0) return undefined;
+    const { bytes, digest } = this.#metadata;
+    let agrees = [...this.#tracker.responses.values()].every(({ kind }) => kind === "found");
+    this.#tracker.forEachFound((_, found) => (agrees &&= compareBytes(found.digest, digest) === 0));
+    return agrees ? bytes : undefined;
   }
 
   /** Returns one node for each digest whose record has not been read yet. */
@@ -317,6 +331,7 @@ class ReadRound {
       responses,
       corrupt: this.#corrupt,
       merged: first && { record: first.cached ?? new EncodedRecord(first.record), digest: first.digest },
+      metadata: first === undefined ? this.agreedMetadata() : undefined,
     };
     if (first === undefined || others.length === 0) return result;
     // A response that arrives while the merge waits is not part of it.

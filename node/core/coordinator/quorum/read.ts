@@ -31,6 +31,8 @@ export type MergedRead =
       readonly kind: "merged";
       /** Undefined if none of the replicas that were counted has the key. */
       readonly found: EncodedRecord | undefined;
+      /** Can take the place of `found` if the query omits values. */
+      readonly metadata: Uint8Array | undefined;
       /** The nodes that returned exactly this record. The others lack part of it. */
       readonly holders: readonly Holder[];
       readonly ownersResponded: number;
@@ -65,8 +67,15 @@ export async function readMerged(
     );
   }
   deps.readRepair.repairStale(round, plan);
-  const { merged, ownersResponded } = round;
-  return { kind: "merged", found: merged?.record, holders: findHolders(round), ownersResponded, plan };
+  const { merged, metadata, ownersResponded } = round;
+  return {
+    kind: "merged",
+    found: merged?.record,
+    metadata,
+    holders: findHolders(round),
+    ownersResponded,
+    plan,
+  };
 }
 
 /**

@@ -6,7 +6,7 @@ import { redisBucket } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
 import { execute, userNamed } from "../../../../simulator/world/execute.ts";
-import { connect, type KeyClient, textsOf } from "./key-client.ts";
+import { connect, type KeyClient, NONE, textsOf } from "./key-client.ts";
 
 /** The work and the memory for records at the limits. `make bench-limits` measures the time. */
 
@@ -122,5 +122,30 @@ describe("a large record", () => {
     );
     const results = await client.cluster.run(Promise.all(gets));
     expect(results.filter(({ kind }) => kind === "read").length).to.be.within(1, 10);
+  });
+});
+
+describe("a node that forwards an overwrite of a large value", () => {
+  const large = "x".repeat(10_000);
+
+  it("does not fetch that value", async () => {
+    const client = await connect("carts", 4);
+    await client.write({ text: large, context: NONE });
+    const sizes: number[] = [];
+    client.cluster.observe(({ endpoint, bytes }) => endpoint === "read" && sizes.push(bytes.length));
+    expect(await client.write({ text: "new" }, client.fallbacks[0])).to.equal("ok");
+    expect(Math.max(...sizes)).to.be.within(1, 500);
+    expect((await client.get()).values).to.deep.equal(["new"]);
+  });
+
+  it("replicates all of it if it finds its own request there", async () => {
+    const client = await connect("carts", 4);
+    const heal = client.cluster.drop(
+      ({ endpoint, to }) => endpoint === "replicate" && to === client.owners[2],
+    );
+    await client.write({ text: large, requestId: "twice" });
+    heal();
+    expect(await client.write({ text: large, requestId: "twice" }, client.fallbacks[0])).to.equal("ok");
+    expect((await client.get({ r: 1 }, client.owners[2])).values).to.deep.equal([large]);
   });
 });

@@ -125,7 +125,7 @@ describe("StoreClient", () => {
     harness.writer.worker.post(
       encode(writerResponseCodec, {
         kind: "merged",
-        merged: [{ call: 1, result: { kind: "ok", dot, record, isOtherAttempt: false } }],
+        merged: [{ call: 1, result: { kind: "ok", dot, record, isOtherAttempt: false, swap: undefined } }],
       }),
     );
     harness.writer.main.deliver();
