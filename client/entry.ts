@@ -1,8 +1,9 @@
+import { isJsonType, isTextType } from "../common/api/content-type.ts";
 import { bucketKind } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import { isObject, nameBytes, pathSegment } from "./http.ts";
 import type { BucketKey, Name, Untyped } from "./options.ts";
-import { findRoundedNumber, isJsonType, isTextType } from "./value.ts";
+import { findRoundedNumber } from "./value.ts";
 
 /** Entries and siblings, and their JSON representation in scans and exports. */
 

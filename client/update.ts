@@ -1,3 +1,4 @@
+import { isJsonType } from "../common/api/content-type.ts";
 import {
   assertNotDocument,
   Entry,
@@ -17,7 +18,7 @@ import {
   withDefaults,
 } from "./options.ts";
 import { backoffMs, defaultRetryLimits, pause } from "./retry.ts";
-import { encodeJson, encodeValue, isJsonType, LEASE_TYPE, type Value } from "./value.ts";
+import { encodeJson, encodeValue, LEASE_TYPE, type Value } from "./value.ts";
 
 /** Read-modify-write of a value. `DynamoClient.update` describes the behavior. */
 
@@ -112,12 +113,10 @@ function encodeResult(
   if (given !== undefined || current === undefined || current === null) return encodeValue(value, given);
   const [kept, ...others] = new Set(siblings.map(({ contentType }) => contentType));
   const [before, after] = [formOf(current), formOf(value)];
-  const remedy = "Return the whole new value; to change its type, also pass contentType";
   if (before !== after)
-    throw invalid(`the value is ${before} (${kept}), but the function returned ${after}. ${remedy}`);
-  if (typeof current === "string" && typeof value === "string" && isConcatenatedNumber(current, value))
     throw invalid(
-      `the value is the text "${current}", not a number, and the function returned "${value}". ${remedy}`,
+      `the value is ${before} (${kept}), but the function returned ${after}. ` +
+        "Return the whole new value; to change its type, also pass contentType",
     );
   if (others.length > 0 || formOf(siblings[0]!.value) !== after) return encodeValue(value, undefined);
   return isJsonType(kept!) ? encodeJson(value, kept) : encodeValue(value, kept);
@@ -128,12 +127,6 @@ function formOf(value: unknown): string {
   if (value === null) return "null";
   if (typeof value === "object") return Array.isArray(value) ? "an array" : "an object";
   return typeof value === "string" ? "text" : `a ${typeof value}`;
-}
-
-/** Whether `"41" + 1` has happened, as it does to a number that the CLI has stored as text. */
-function isConcatenatedNumber(before: string, after: string): boolean {
-  const isNumber = (text: string): boolean => /^-?\d+(?:\.\d+)?$/.test(text.trim());
-  return isNumber(before) && after.startsWith(before) && isNumber(after.slice(before.length));
 }
 
 /** The options that give the new value the times of its siblings, where `options` has no new ones. */

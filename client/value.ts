@@ -1,3 +1,4 @@
+import { JSON_TYPE, TEXT_TYPE } from "../common/api/content-type.ts";
 import { DynamoError } from "./errors.ts";
 import { LONE_SURROGATE } from "./http.ts";
 
@@ -29,7 +30,7 @@ export function encodeValue(value: Value, contentType: string | undefined): Enco
   if (typeof value === "string") {
     if (LONE_SURROGATE.test(value))
       throw invalidValue("the value contains a lone surrogate, which UTF-8 cannot encode; store it as bytes");
-    return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? "text/plain; charset=utf-8" };
+    return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? TEXT_TYPE };
   }
   return encodeJson(value, contentType);
 }
@@ -45,7 +46,6 @@ export function encodeJson(value: unknown, contentType = JSON_TYPE): EncodedValu
   }
 }
 
-const JSON_TYPE = "application/json";
 export const LEASE_TYPE = "application/vnd.dynamokv.lease+json";
 
 /**
@@ -152,12 +152,3 @@ function isRounded(token: string): boolean {
 /** Some languages print every double with this many digits, so only longer numbers are more precise. */
 const MAX_DOUBLE_DIGITS = 17;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-
-export function isJsonType(contentType: string): boolean {
-  return /^[^;]*[/+]json\s*(?:;|$)/i.test(contentType);
-}
-
-/** Whether the content type is one for text in UTF-8. */
-export function isTextType(contentType: string): boolean {
-  return /^text\//i.test(contentType) && !/charset=(?!"?utf-?8)/i.test(contentType);
-}

@@ -1,6 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { DocumentOperation } from "../../client/client.ts";
 import { keyOf } from "../../client/options.ts";
+import { isJson } from "../../common/api/content-type.ts";
 import { parseSeconds, parseTtl } from "../duration.ts";
 import { parseExactJson } from "../exact-json.ts";
 import { globalOptions, openClient } from "../global-options.ts";
@@ -131,12 +132,8 @@ function parsePath(text: string): string[] {
 }
 
 function checkJson(text: string): string {
-  try {
-    JSON.parse(text);
-  } catch {
-    throw new InvalidArgumentError(`Expected JSON. A string needs quotes: '"text"'.`);
-  }
-  return text;
+  if (isJson(text)) return text;
+  throw new InvalidArgumentError(`Expected JSON. A string needs quotes: '"text"'.`);
 }
 
 function parseAmount(text: string): number {

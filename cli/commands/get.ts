@@ -1,5 +1,6 @@
 import { type Command, Option } from "commander";
 import type { Entry, Sibling } from "../../client/entry.ts";
+import { isJsonType, isTextType } from "../../common/api/content-type.ts";
 import { formatBytes } from "../../common/format.ts";
 import { keyOf } from "../../client/options.ts";
 import { parseExactJson } from "../exact-json.ts";
@@ -119,9 +120,8 @@ export function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>>
     renewableUntil: renewableUntil?.toISOString(),
   };
   try {
-    if (/^application\/(?:.*\+)?json\b/.test(contentType))
-      return { ...plain, json: parseExactJson(sibling.text()) };
-    if (contentType.startsWith("text/")) return { ...plain, text: sibling.text() };
+    if (isJsonType(contentType)) return { ...plain, json: parseExactJson(sibling.text()) };
+    if (isTextType(contentType)) return { ...plain, text: sibling.text() };
   } catch {
     // The content type is only the writer's claim. The base64 value is included either way.
   }

@@ -1,8 +1,10 @@
+import { isUtf8 } from "node:buffer";
 import { readFile } from "node:fs/promises";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { Entry } from "../../client/entry.ts";
 import { type Condition, keyOf } from "../../client/options.ts";
-import { bucketKind } from "../../common/api/http.ts";
+import { inferContentType, isJson, isJsonType, JSON_TYPE } from "../../common/api/content-type.ts";
+import { bucketKind, DEFAULT_CONTENT_TYPE } from "../../common/api/http.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, isStandardStream, UsageError } from "../io.ts";
@@ -35,10 +37,7 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addOption(
       new Option("--if-absent", "only if the key has no value").conflicts([...UNCONDITIONAL, "ifMatch"]),
     )
-    .option(
-      "--content-type <type>",
-      "content type (default: JSON in a .doc bucket, text/plain for an argument, otherwise application/octet-stream)",
-    )
+    .option("--content-type <type>", "content type (default: JSON, text or bytes, whichever the value is)")
     .addOption(
       new Option("--ttl <duration>", "time to live, such as 90s, 30m, 12h, 7d or never").argParser(parseTtl),
     )
@@ -54,6 +53,9 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addHelpText(
       "after",
       `
+Clients read valid JSON, such as [1], 41 or true, as JSON, other text as a string, and anything else as bytes. An ID
+that would not survive as a number stays text. To store 41 as a string, pass --content-type text/plain.
+
 A put overwrites the key's value, with its expiry, maximum age and content type. With --context, it replaces only what
 that get showed, and a value that was written since stays as a sibling. In a .lww bucket, the later one wins,
 but the put has no effect if the key was deleted since that get.
@@ -81,10 +83,11 @@ Examples:
         const putOptions = {
           // The put of a document needs a read, which must not need more replicas than the write does.
           ...(isDocument && options.w !== undefined && { r: options.w }),
-          ...(isDocument && { contentType: "application/json" }),
+          contentType: isDocument
+            ? (options.contentType ?? JSON_TYPE)
+            : chooseContentType(content, options.contentType),
           ...(ifMatch === undefined ? {} : { ifMatch }),
           ...(ifAbsent === undefined ? {} : { ifAbsent }),
-          ...(options.contentType === undefined ? {} : { contentType: options.contentType }),
           ...(options.ttl === undefined ? {} : { ttlSeconds: options.ttl }),
           ...(options.maxAge === undefined ? {} : { maxAgeSeconds: options.maxAge }),
           ...(options.w === undefined ? {} : { w: options.w }),
@@ -132,14 +135,24 @@ export function formatWriteResult(
   return `${verb}\n${context && `context: ${context}\n`}${etag && `etag: ${etag}\n`}`;
 }
 
-async function readValue(
-  value: string | undefined,
-  file: string | undefined,
-  io: CliIo,
-): Promise<string | Uint8Array> {
+/** Throws UsageError if clients could not read the value as the `given` type. */
+function chooseContentType(value: Buffer, given: string | undefined): string {
+  // An archive or a serialized message can be valid UTF-8, but then has control characters.
+  const isText = isUtf8(value) && !value.some((byte) => byte < 0x20 && !WHITESPACE.includes(byte));
+  if (given === undefined) return isText ? inferContentType(value.toString()) : DEFAULT_CONTENT_TYPE;
+  if (isJsonType(given) && !(isText && isJson(value.toString())))
+    throw new UsageError(
+      `--content-type is ${given}, but the value is not JSON; a string needs quotes: '"text"'`,
+    );
+  return given;
+}
+
+const WHITESPACE = Buffer.from("\t\n\r");
+
+async function readValue(value: string | undefined, file: string | undefined, io: CliIo): Promise<Buffer> {
   if (value !== undefined && file !== undefined)
     throw new UsageError("pass either a value or --file, not both");
-  if (value !== undefined) return value;
+  if (value !== undefined) return Buffer.from(value);
   if (file !== undefined && !isStandardStream(file)) return readFile(file);
   if (file === undefined && io.stdinIsTerminal)
     throw new UsageError("no value given; pass it as an argument, with --file, or on stdin");

@@ -2,8 +2,9 @@ import { isUtf8 } from "node:buffer";
 import { hash } from "node:crypto";
 import { decodeName, parseSibling, Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { isObject, LONE_SURROGATE, namePath, parseJson, pathSegment } from "../../client/http.ts";
+import { isObject, LONE_SURROGATE, namePath, pathSegment } from "../../client/http.ts";
 import type { BucketKey, Name } from "../../client/options.ts";
+import { isJson, isJsonType, JSON_TYPE, TEXT_TYPE } from "../../common/api/content-type.ts";
 import { bucketKind, DEFAULT_CONTENT_TYPE, MAX_BUCKET_BYTES, MAX_KEY_BYTES } from "../../common/api/http.ts";
 
 /**
@@ -163,14 +164,14 @@ function parsePlain(record: Fields, source: string | undefined, bucket: Name): C
     throw new LineError(
       '"contentType" names another charset, but "value" is stored as UTF-8; use "base64" instead',
     );
-  const isJsonType = /^[^;]*[/+]json\s*(?:;|$)/i.test(type ?? "");
-  if (typeof value !== "string" || (isDocument && !isJsonType))
-    return toContent(Buffer.from(source), "application/json");
+  const hasJsonType = isJsonType(type ?? "");
+  if (typeof value !== "string" || (isDocument && !hasJsonType))
+    return toContent(Buffer.from(source), JSON_TYPE);
   if (LONE_SURROGATE.test(value))
     throw new LineError('"value" has a lone surrogate, which UTF-8 cannot encode');
-  if (isJsonType && parseJson(Buffer.from(value)) === undefined)
+  if (hasJsonType && !isJson(value))
     throw new LineError(`"value" is a string, which is stored as its text, but that is not ${type}`);
-  return toContent(Buffer.from(value), "text/plain; charset=utf-8");
+  return toContent(Buffer.from(value), TEXT_TYPE);
 }
 
 function parseExported(record: Fields, bucket: Name): Content {

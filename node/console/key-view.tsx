@@ -1,4 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
+import { inferContentType, isJson, isJsonType, JSON_TYPE } from "../../common/api/content-type.ts";
 import { type BucketKind, bucketKind } from "../../common/api/http.ts";
 import { apiGet, callAdmin, replaceKey } from "./api.tsx";
 import { Failure } from "./failure.tsx";
@@ -222,10 +223,11 @@ function KeyEditor({ path, stored: { siblings, context }, isDocument, onChange }
   /** Undefined until the user has chosen or entered a value, so that an untouched form discards nothing. */
   const [text, setText] = useState(suggestion);
   // A binary content type, such as an image's, would be wrong for the text that the user enters.
-  const [contentType, setContentType] = useState(
+  const [chosenType, setContentType] = useState(
     siblings.find((sibling) => sibling.text !== undefined)?.contentType ??
-      (isDocument ? "application/json" : "text/plain"),
+      (isDocument ? JSON_TYPE : undefined),
   );
+  const contentType = chosenType ?? inferContentType(text ?? "");
   const [isDeleting, setIsDeleting] = useState(false);
   const [error, setError] = useState("");
   const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
@@ -244,7 +246,10 @@ function KeyEditor({ path, stored: { siblings, context }, isDocument, onChange }
   };
   const write = (event: Event): void => {
     event.preventDefault();
-    if (text !== undefined) void replace({ text, contentType });
+    if (text === undefined) return;
+    if (isJsonType(contentType) && !isJson(text))
+      setError("Nothing was written, because the value is not valid JSON, as its content type requires.");
+    else void replace({ text, contentType });
   };
   const startFrom = (sibling: SiblingJson): void => {
     setText(editableText(sibling));

@@ -190,6 +190,24 @@ describe("cluster: the web console", function () {
     await tab.close();
   });
 
+  it("writes JSON that a client reads as JSON, and refuses an edit that would make it unreadable", async () => {
+    const client = connectToSurvivors();
+    // A separate tab, because the browser reports the owners' 404s as errors.
+    const tab = await browser.newPage();
+    tab.setDefaultTimeout(WAIT_MS);
+    await tab.goto(printedUrl);
+    await tab.getByRole("link", { name: "Data" }).click();
+    await openKey("lists", "ada", tab);
+    for (const [form, text] of Object.entries({ "Write a value": '["apples"]', "Edit value": '["apples",]' })) {
+      await tab.getByText(form).click();
+      await tab.getByLabel("New value").fill(text);
+      await tab.getByRole("button", { name: "Write" }).click();
+    }
+    await tab.getByText("the value is not valid JSON").waitFor();
+    expect((await client.get("lists", "ada").finally(() => client.close())).value).to.deep.equal(["apples"]);
+    await tab.close();
+  });
+
   it("replaces a document and keeps its lifetime, unless it has changed since it was read", async () => {
     const client = connectToSurvivors();
     const cart = client.document("carts.doc", "ada");

@@ -71,10 +71,10 @@ describe("dynamokv on a real cluster", () => {
     expectCode(await run("put", "tickets", "s", "1", ...flags), 0);
     const { expires, renewableUntil } = (await read())[0]!;
     expect(Date.parse(renewableUntil!) - Date.parse(expires!)).to.equal(50 * 60_000);
-    expectCode(await run("put", "tickets", "s", "2"), 0);
+    expectCode(await run("put", "tickets", "s", "two"), 0);
     const [value, ...others] = await read();
     expect(others).to.deep.equal([]);
-    expect(value).to.include({ text: "2" }).and.not.to.have.property("expires");
+    expect(value).to.include({ text: "two" }).and.not.to.have.property("expires");
   });
 
   it("puts, changes and deletes a document, which has no context", async () => {

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import enum
 import itertools
-import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -28,7 +27,6 @@ _MAX_PLAIN_ATTEMPTS = 10
 _MAX_ATOMIC_ATTEMPTS = 30  # of the atomic updates that compete for a key, only one succeeds at a time
 _FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool"), ((int, float), "a number"),
                                  ((list, tuple), "a list"), (dict, "a dict")]
-_NUMBER = re.compile(r"\s*-?\d+(\.\d+)?\s*")
 
 
 async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., Awaitable[Entry]], runtime: Runtime,
@@ -86,10 +84,6 @@ def _encode_result(siblings: Sequence[Sibling], current: object, value: Any, giv
     remedy = "Return the whole new value; to change its type, also pass content_type"
     if before != after:
         raise invalid(f"the value is {before} ({kept}), but the function returned {after}. {remedy}")
-    # `"41" * 2` happens to a number that the CLI has stored as text.
-    if isinstance(current, str) and value.startswith(current) and all(
-            _NUMBER.fullmatch(text) for text in (current, value[len(current):])):
-        raise invalid(f"the value is the text {current!r}, not a number, and the function returned {value!r}. {remedy}")
     if others or _form_of(siblings[0].value) != after:
         return encode_value(value, None)
     return (encode_json(value), kept) if is_json_type(kept) else encode_value(value, kept)

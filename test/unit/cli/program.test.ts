@@ -210,7 +210,7 @@ describe("dynamokv", () => {
       expect(server.requests.map((request) => request.headers["content-type"])).to.deep.equal([
         "text/plain; charset=utf-8",
         "text/css",
-        "application/octet-stream",
+        "text/plain; charset=utf-8",
       ]);
     });
 
