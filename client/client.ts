@@ -816,7 +816,7 @@ class Items extends View {
   }
 
   /**
-   * Yields the first `limit` items of a range, and then again after each change to them. It fails, retries and
+   * Yields up to `limit` items of a range, and then again after each change to them. It fails, retries and
    * ends like `DynamoClient.watch`.
    */
   watchRange(options?: WatchRangeOptions): Watch<WatchedRange> {

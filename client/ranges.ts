@@ -29,12 +29,12 @@ export type WatchRange = (
   options: WatchOptions,
 ) => Watch<WatchedRange>;
 
-/** The first `limit` items of a range. */
+/** The items of a range, or the first `limit` of them. */
 export interface WatchedRange {
   readonly items: readonly Entry[];
   /**
-   * Whether the node has stopped short of both `limit` and the end of the range, at 1 MiB of values or after
-   * half of the timeout. Further items may exist, and are not watched.
+   * Whether the items end at a limit that the caller has not chosen: 1,000 items, 1 MiB of values, or half of the
+   * timeout. Further items may exist, and are not watched.
    */
   readonly truncated: boolean;
 }
@@ -59,7 +59,7 @@ export class Ranges {
   }
 
   watch(options: WatchRangeOptions): Watch<WatchedRange> {
-    const { limit = DEFAULT_PAGE_ITEMS } = options;
+    const { limit = Infinity } = options;
     const parse = (result: WatchResult): WatchedRange => {
       const { items, next } = parseRangePage(this.#collection, { ...result, writes: false });
       return {
@@ -67,7 +67,11 @@ export class Ranges {
         truncated: next !== undefined && items.length < limit,
       };
     };
-    return this.#watch(buildQuery({ ...rangeParameters(options), limit }), parse, options);
+    return this.#watch(
+      buildQuery({ ...rangeParameters(options), limit: Math.min(limit, MAX_PAGE_ITEMS) }),
+      parse,
+      options,
+    );
   }
 
   sortKeys(options: RangeOptions): AsyncGenerator<Name, void, undefined> {

@@ -49,8 +49,8 @@ Prints one sort key a line. To read or write one item, pass --sort to get, put, 
 With --output json, each line is an item: {"sort" (percent-encoded), "siblings" and "context" (as in get)}.
 With --delete and --output json: {"deleted": 42}.
 
---watch covers the first --limit items (100 by default, at most 1,000), and warns if a listing ends early, as it
-does at 1 MiB. An empty line follows each listing. With --output json, each listing is one line:
+--watch covers at most 1,000 items or 1 MiB, and warns if that cuts a listing short.
+An empty line follows each listing. With --output json, each listing is one line:
 {"items": [...], "truncated": false}.
 
 Examples:

@@ -143,7 +143,8 @@ def run_step(step, client, bucket, target):
         return entries[-1] if entries else target
     if step["do"] == "watchRange":
         page = next(client.items(bucket, key).watch_range(**bounds))
-        assert [entry.sort for entry in page.items] == list(map(to_value, step["sorts"])), page
+        sorts = [entry.sort for entry in page.items]
+        assert len(sorts) == step["count"] if "count" in step else sorts == list(map(to_value, step["sorts"])), sorts
         assert page.truncated == step.get("truncated", False)
         return target
     if step["do"] == "failWatches":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import math
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _OMITTED: Any = object()
-_DEFAULT_PAGE_ITEMS = 100
 _MAX_PAGE_ITEMS = 1000
 
 
@@ -332,12 +332,12 @@ class AsyncBucket(AsyncView):
 
 @dataclass(frozen=True)
 class WatchedRange:
-    """The first `limit` items of a range."""
+    """The items of a range, or the first `limit` of them."""
 
     items: Sequence[Entry]
     truncated: bool
-    """Whether the node has stopped short of both `limit` and the end of the range, at 1 MiB of values or after half
-    of the timeout. Further items may exist, and are not watched."""
+    """Whether the items end at a limit that the caller has not chosen: 1,000 items, 1 MiB of values, or half of the
+    timeout. Further items may exist, and are not watched."""
 
 
 class AsyncItems(AsyncView):
@@ -363,18 +363,18 @@ class AsyncItems(AsyncView):
         return self._read(self._options("keys", RangeOptions, options), "false", lambda item: decode_name(item["sort"]))
 
     def watch_range(self, **options: Unpack[WatchRangeOptions]) -> AsyncWatch[WatchedRange]:
-        """Yields the first `limit` items of a range (at most 1,000), and then again after each change to them.
+        """Yields up to `limit` items of a range, and then again after each change to them.
 
         It fails, retries and ends like the client's `watch`.
         """
         checked = self._options("watch_range", WatchRangeOptions, options)
-        limit = checked.get("limit", _DEFAULT_PAGE_ITEMS)
+        limit = checked.get("limit", math.inf)
 
         def parse(result: Result) -> WatchedRange:
             page = _parse_page(result, "items", self._parse_item)
             return WatchedRange(page.items, truncated=page.next is not None and len(page.items) < limit)
 
-        call = Call("GET", self._path, {**_range_query(checked), "limit": limit}, checked)
+        call = Call("GET", self._path, {**_range_query(checked), "limit": min(limit, _MAX_PAGE_ITEMS)}, checked)
         return AsyncWatch(self._client._caller, call, parse)
 
     async def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:

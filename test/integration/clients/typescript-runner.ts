@@ -123,7 +123,8 @@ async function runStep(
     }
     case "watchRange": {
       const { items, truncated } = await firstOf(client.items(bucket, key).watchRange(step.range));
-      expect(items.map((entry) => entry.sort)).to.deep.equal(step.sorts!.map(valueOf));
+      if (step.count !== undefined) expect(items).to.have.length(step.count);
+      else       expect(items.map((entry) => entry.sort)).to.deep.equal(step.sorts!.map(valueOf));
       expect(truncated).to.equal(step.truncated ?? false);
       return target!;
     }
