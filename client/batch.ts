@@ -3,7 +3,14 @@ import { REQUEST_ID_HEADER } from "../common/api/http.ts";
 import { contextOf, Entry, type OwnersResponded, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { type RequestMeta, isObject, parseJson, pathSegment } from "./http.ts";
-import { assertDefined, type BucketKey, type ReadOptions, type WriteOptions } from "./options.ts";
+import {
+  assertDefined,
+  type BucketKey,
+  type Key,
+  type ReadOptions,
+  toBucketKey,
+  type WriteOptions,
+} from "./options.ts";
 import type { Call, CallResult } from "./retry.ts";
 import { encodeValue, type Value } from "./value.ts";
 
@@ -44,16 +51,24 @@ function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
     // A context is valid only for its own key or item. Without one, nothing else limits a delete.
     if (operation.op === "delete" && context === undefined)
       assertDefined("a delete in a batch", operation, ["sort"]);
+    const { bucket, key, sort } = targetOf(operation);
     const names = {
-      bucket: pathSegment(operation.bucket, "bucket"),
-      key: pathSegment(operation.key, "key"),
-      sort: operation.sort === undefined ? undefined : pathSegment(operation.sort, "sort key"),
+      bucket: pathSegment(bucket, "bucket"),
+      key: pathSegment(key, "key"),
+      sort: sort === undefined ? undefined : pathSegment(sort, "sort key"),
     };
     if (operation.op !== "put") return { ...operation, ...names, context };
     const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
     return { ...operation, ...names, context, value: toBase64(bytes), contentType };
   });
   return Buffer.from(JSON.stringify({ operations: encoded }));
+}
+
+function targetOf({ bucket, key, sort }: BatchOperation): BucketKey {
+  const name = toBucketKey(bucket, key);
+  if (name.sort !== undefined && sort !== undefined)
+    throw new DynamoError("the key already names an item; omit sort", { code: "invalid_argument" });
+  return { sort, ...name };
 }
 
 /**
@@ -95,7 +110,8 @@ function parseResult(
   meta: RequestMeta & Pick<CallResult, "firstSentMs">,
   maybeAppliedBefore: boolean,
 ): BatchResult {
-  const { bucket, key, sort, op } = operation;
+  const { op } = operation;
+  const { bucket, key, sort } = targetOf(operation);
   const { status, error, siblings, owners, context: rawContext } = result;
   const context = typeof rawContext === "string" ? rawContext : "";
   if (isObject(error)) {
@@ -144,8 +160,7 @@ function toBase64(bytes: Uint8Array): string {
 }
 
 /** One operation in a batch. The fields have the same meaning as in the corresponding single call. */
-export type BatchOperation = BucketKey &
-  (
+export type BatchOperation = Omit<BucketKey, "key"> & { readonly key: Key } & (
     | { readonly op: "get" }
     | {
         readonly op: "put";

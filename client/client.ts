@@ -678,7 +678,7 @@ export class DynamoClient extends ForeignNames {
 }
 
 /** The methods of DynamoClient for one key or item, bound to a bucket or collection and to default options. */
-abstract class View extends ForeignNames {
+abstract class View<K extends Key> extends ForeignNames {
   readonly #bucket: Name;
   readonly #client: DynamoClient;
   readonly #options: UpdateOptions;
@@ -690,13 +690,13 @@ abstract class View extends ForeignNames {
     this.#options = options;
   }
 
-  protected abstract resolveKey(name: Name): Key;
+  protected abstract resolveKey(name: K | Name): Key;
 
-  get<T = Untyped>(key: Name, options?: GetOptions): Promise<Entry<T>> {
+  get<T = Untyped>(key: K, options?: GetOptions): Promise<Entry<T>> {
     return this.#client.get(this.#bucket, this.resolveKey(key), withDefaults("get", this.#options, options));
   }
 
-  watch<T = Untyped>(key: Name, options?: WatchOptions): Watch<Entry<T>> {
+  watch<T = Untyped>(key: K, options?: WatchOptions): Watch<Entry<T>> {
     return this.#client.watch(
       this.#bucket,
       this.resolveKey(key),
@@ -704,13 +704,13 @@ abstract class View extends ForeignNames {
     );
   }
 
-  async put(target: Target | Name, value: Value, options?: PutOptions): Promise<Entry> {
+  async put(target: Target | K, value: Value, options?: PutOptions): Promise<Entry> {
     const all = withDefaults("put", this.#options, options);
-    if (!isName(target)) return this.#client.put(this.#own(target), value, all);
+    if (isTarget(target)) return this.#client.put(this.#own(target), value, all);
     return this.#client.put(this.#bucket, this.resolveKey(target), value, all);
   }
 
-  putBlind(key: Name, value: Value, options?: PutOptions): Promise<Entry> {
+  putBlind(key: K, value: Value, options?: PutOptions): Promise<Entry> {
     return this.#client.putBlind(
       this.#bucket,
       this.resolveKey(key),
@@ -719,7 +719,7 @@ abstract class View extends ForeignNames {
     );
   }
 
-  renew(key: Name, options?: RenewOptions): Promise<Date | undefined> {
+  renew(key: K, options?: RenewOptions): Promise<Date | undefined> {
     return this.#client.renew(
       this.#bucket,
       this.resolveKey(key),
@@ -727,13 +727,13 @@ abstract class View extends ForeignNames {
     );
   }
 
-  async delete(target: Target | Name, options?: DeleteOptions): Promise<Entry> {
+  async delete(target: Target | K, options?: DeleteOptions): Promise<Entry> {
     const all = withDefaults("delete", this.#options, options);
-    if (!isName(target)) return this.#client.delete(this.#own(target), all);
+    if (isTarget(target)) return this.#client.delete(this.#own(target), all);
     return this.#client.delete(this.#bucket, this.resolveKey(target), all);
   }
 
-  document<T = Untyped>(key: Name, options?: DocumentOptions): DocumentHandle<T> {
+  document<T = Untyped>(key: K, options?: DocumentOptions): DocumentHandle<T> {
     return this.#client.document<T>(
       this.#bucket,
       this.resolveKey(key),
@@ -741,7 +741,7 @@ abstract class View extends ForeignNames {
     );
   }
 
-  update<T = Untyped>(key: Name, change: Change<T>, options?: UpdateOptions): Promise<Entry<T>> {
+  update<T = Untyped>(key: K, change: Change<T>, options?: UpdateOptions): Promise<Entry<T>> {
     return this.#client.update(
       this.#bucket,
       this.resolveKey(key),
@@ -764,7 +764,7 @@ abstract class View extends ForeignNames {
 }
 
 /** A DynamoClient bound to one bucket. */
-class Bucket extends View {
+class Bucket extends View<Key> {
   readonly name: Name;
   readonly #client: DynamoClient;
   readonly #options: UpdateOptions;
@@ -789,13 +789,13 @@ class Bucket extends View {
     return this.#client.lease(this.name, key, options, ...excess);
   }
 
-  protected resolveKey(key: Name): Key {
+  protected resolveKey(key: Key): Key {
     return key;
   }
 }
 
 /** A DynamoClient bound to the items of one key. Its methods take a sort key in place of a key. */
-class Items extends View {
+class Items extends View<Name> {
   readonly #key: Name;
   readonly #ranges: Ranges;
   readonly #options: UpdateOptions;
@@ -839,6 +839,11 @@ class Items extends View {
   protected resolveKey(sort: Name): Key {
     return { key: this.#key, sort };
   }
+}
+
+/** Tells an entry from the name of a key or item, which has neither a bucket nor a context. */
+function isTarget(target: Target | Key): target is Target {
+  return typeof target === "object" && target !== null && ("bucket" in target || "context" in target);
 }
 
 function createHeaderSource({

@@ -113,8 +113,8 @@ async function* readBatches(lines: AsyncIterable<KeyLine>): AsyncGenerator<Batch
   if (batch.size > 0) yield take();
 }
 
-type Get = BatchOperation & { readonly op: "get" };
-type Put = Extract<BatchOperation, { op: "put" }> & { readonly value: Uint8Array };
+type Get = BucketKey & { readonly op: "get" };
+type Put = BucketKey & Extract<BatchOperation, { op: "put" }> & { readonly value: Uint8Array };
 
 /** What the store has for a key. */
 type Current = Pick<Entry, "siblings" | "context">;

@@ -41,6 +41,11 @@ for context in [None, ""]:
     expect_rejected(client.batch, [Operation("put", "arguments", "k", "v", context=context)])
     expect_rejected(client.batch, [Operation("delete", "arguments", "k", context=context)])
 expect_rejected(client.batch, [Operation("delete", "arguments", "k", sort=None)])
+expect_rejected(client.batch, [Operation("delete", "arguments", ("k", None))])
+expect_rejected(client.batch, [Operation("delete", "arguments", ("k", "a"), sort="b")])
+[result] = client.batch([Operation("put", "arguments", ("ada", "m1"), value="x")])
+assert (result.entry.key, result.entry.sort) == ("ada", "m1"), result
+assert client.bucket("arguments").get(("ada", "m1")).value == client.items("arguments", "ada").get("m1").value == "x"
 expect_rejected(client.document("arguments.doc", "k").increment, "n", attempt=2)
 expect_rejected(client.items("arguments", "k").delete_range, start=None, stop="z")
 assert not client.update("arguments", "k", lambda value: NO_CHANGE)

@@ -12,9 +12,9 @@ from types import EllipsisType
 from typing import Any, Literal
 
 from ._caller import MIN_ATTEMPT_S, Call, Caller, Result, backoff
-from ._entry import Entry, Sibling, checked_context, parse_entry, parse_time
+from ._entry import Entry, Sibling, checked_context, parse_entry, parse_time, split_key
 from ._error import DynamoError, invalid, parsing_response
-from ._names import Key, Name, encode_segment
+from ._names import Key, Name, encode_segment, key_path
 from ._options import PutOptions, check_options, to_query, to_seconds
 from ._runtime import Stop
 from ._value import Value, encode_value
@@ -26,7 +26,7 @@ class Operation:
 
     op: Literal["get", "put", "delete", "renew"]
     bucket: Name
-    key: Name
+    key: Key
     value: Value | None = None
     context: str | EllipsisType = ...
     """The context of the entry to replace or delete. Without it, a put overwrites and a delete removes everything."""
@@ -34,7 +34,7 @@ class Operation:
     ttl: int | timedelta | None = None
     max_age: int | timedelta | None = None
     sort: Name | EllipsisType | None = ...
-    """Selects an item of the key. None stands for the key itself, except in a delete without a context."""
+    """The `sort` of an entry, if `key` is not a tuple. None is the key itself, except in a delete without a context."""
     if_new: bool = False
 
 
@@ -94,12 +94,13 @@ def _to_json(operation: Operation, request_id: str | None) -> dict[str, Any]:
     context = None if operation.context is ... else checked_context(operation.bucket, operation.context)
     if operation.op == "delete" and context is None and operation.sort is None:
         raise invalid("sort is None; pass a value, or omit it")
-    key = _key_of(operation)
+    key_path(operation.bucket, _key_of(operation))
+    key, sort = split_key(_key_of(operation))
     fields = {
         "op": operation.op,
         "bucket": encode_segment(operation.bucket, "bucket"),
-        "key": encode_segment(operation.key, "key"),
-        "sort": encode_segment(key[1], "sort key") if isinstance(key, tuple) else None,
+        "key": encode_segment(key, "key"),
+        "sort": None if sort is None else encode_segment(sort, "sort key"),
         "value": None if body is None else base64.b64encode(body).decode(),
         "contentType": content_type,
         "context": context,
@@ -113,7 +114,11 @@ def _to_json(operation: Operation, request_id: str | None) -> dict[str, Any]:
 
 def _key_of(operation: Operation) -> Key:
     sort = operation.sort
-    return operation.key if sort is None or isinstance(sort, EllipsisType) else (operation.key, sort)
+    if sort is None or isinstance(sort, EllipsisType):
+        return operation.key
+    if isinstance(operation.key, tuple):
+        raise invalid("the key already names an item; omit sort")
+    return operation.key, sort
 
 
 def _parse_result(operation: Operation, result: Mapping[str, Any], response: Result, request_id: str) -> BatchResult:

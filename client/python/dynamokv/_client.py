@@ -271,37 +271,37 @@ class AsyncView(ForeignNames):
     def __init__(self, client: AsyncDynamoClient, bucket: Name, defaults: Mapping[str, Any]) -> None:
         self._client, self._bucket, self._defaults = client, bucket, defaults
 
-    async def get(self, key: Name, **options: Unpack[GetOptions]) -> Entry:
+    async def get(self, key: Key, **options: Unpack[GetOptions]) -> Entry:
         return await self._client.get(*self._name(key), **self._options("get", GetOptions, options))
 
-    def watch(self, key: Name, **options: Unpack[WatchOptions]) -> AsyncWatch[Entry]:
+    def watch(self, key: Key, **options: Unpack[WatchOptions]) -> AsyncWatch[Entry]:
         return self._client.watch(*self._name(key), **self._options("watch", WatchOptions, options))
 
-    async def put(self, key: Name | Entry, value: Value, **options: Unpack[PutOptions]) -> Entry:
+    async def put(self, key: Key | Entry, value: Value, **options: Unpack[PutOptions]) -> Entry:
         checked = self._options("put", PutOptions, options)
         if isinstance(key, Entry):
             return await self._client.put(self._own(key), value, **checked)
         return await self._client.put(*self._name(key), value, **checked)
 
-    async def put_blind(self, key: Name, value: Value, **options: Unpack[PutOptions]) -> Entry:
+    async def put_blind(self, key: Key, value: Value, **options: Unpack[PutOptions]) -> Entry:
         return await self._client.put_blind(*self._name(key), value, **self._options("put", PutOptions, options))
 
-    async def delete(self, key: Name | Entry, **options: Unpack[DeleteOptions]) -> Entry:
+    async def delete(self, key: Key | Entry, **options: Unpack[DeleteOptions]) -> Entry:
         checked = self._options("delete", DeleteOptions, options)
         if isinstance(key, Entry):
             return await self._client.delete(self._own(key), **checked)
         return await self._client.delete(*self._name(key), **checked)
 
-    async def renew(self, key: Name, **options: Unpack[RenewOptions]) -> datetime | None:
+    async def renew(self, key: Key, **options: Unpack[RenewOptions]) -> datetime | None:
         return await self._client.renew(*self._name(key), **self._options("renew", RenewOptions, options))
 
-    async def update(self, key: Name, change: Callable[[Any], object], **options: Unpack[UpdateOptions]) -> Entry:
+    async def update(self, key: Key, change: Callable[[Any], object], **options: Unpack[UpdateOptions]) -> Entry:
         return await self._client.update(*self._name(key), change, **self._options("update", UpdateOptions, options))
 
-    def document(self, key: Name, **options: Unpack[DocumentOptions]) -> AsyncDocument[Any]:
+    def document(self, key: Key, **options: Unpack[DocumentOptions]) -> AsyncDocument[Any]:
         return self._client.document(*self._name(key), **self._options("document", DocumentOptions, options))
 
-    def _name(self, key: Name) -> tuple[Name, Key]:
+    def _name(self, key: Key) -> tuple[Name, Key]:
         return self._bucket, key
 
     def _own(self, entry: Entry) -> Entry:
@@ -398,7 +398,9 @@ class AsyncItems(AsyncView):
                 return count
             query["after"] = page["next"]
 
-    def _name(self, key: Name) -> tuple[Name, Key]:
+    def _name(self, key: Key) -> tuple[Name, Key]:
+        if isinstance(key, tuple):
+            raise invalid("this view is bound to a key; pass only the sort key")
         return self._bucket, (self._key, key)
 
     async def _read(self, options: Mapping[str, Any], values: str | None,

@@ -5,6 +5,7 @@ import { type Change, DynamoClient, type Lease, type Watch } from "../../../clie
 import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { keyOf } from "../../../client/options.ts";
+import { keyOf } from "../../../client/options.ts";
 import { encodeValue, type Value } from "../../../client/value.ts";
 import type { CaseJob, ClientRunner, Content, Step } from "./client-case.ts";
 
@@ -197,7 +198,8 @@ async function runStep(
         items.map((item) => ({ op: "put", ...at(item), value: item, ...options })),
       );
       for (const { error } of puts) if (error !== undefined) throw error;
-      const gets = items.map((item) => ({ op: "get", ...at(item) }) as const);
+      // The puts and the gets name an item in the two possible ways.
+      const gets = items.map((item) => ({ op: "get", bucket, key: keyOf(at(item)) }) as const);
       const read = await client.batch([...gets, { op: "renew", bucket, key, ttlSeconds: 60 }]);
       expect(read.pop()!.error!.code).to.equal("key_not_found");
       return new Entry({ bucket, key, context: "", siblings: read.flatMap(({ entry }) => entry!.siblings) });

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
 import { type Script, ScriptedServer } from "./scripted-server.ts";
+import { TestStore } from "./test-store.ts";
 
 describe("DynamoClient.batch", () => {
   const cleanups: (() => unknown)[] = [];
@@ -19,6 +20,23 @@ describe("DynamoClient.batch", () => {
   const json = (body: object): { status: number; body: string } => ({
     status: 200,
     body: JSON.stringify(body),
+  });
+
+  it("names an item as the single calls and a bucket's view do", async () => {
+    const store = await TestStore.start();
+    const client = new DynamoClient({ endpoints: [store.server.endpoint] });
+    cleanups.push(
+      () => client.close(),
+      () => store.stop(),
+    );
+    const [mail, key] = [client.bucket("mail"), { key: "ada", sort: "m1" }];
+    await mail.put(key, "x");
+    const ambiguous = client.batch([{ op: "delete", bucket: "mail", key, sort: "m2" }]);
+    expect(await ambiguous.catch(String)).to.include("omit sort");
+    const [read] = await client.batch([{ op: "get", bucket: "mail", key }]);
+    expect(read!.entry).to.include({ ...key, value: "x" });
+    await mail.delete(key);
+    expect((await client.get("mail", key)).exists).to.equal(false);
   });
 
   it("sends percent-encoded names and base64 values, and returns entries", async () => {
