@@ -213,13 +213,15 @@ export interface DeleteRangeOptions extends Bounds, Pick<WriteOptions, "w" | "pw
 export interface KeysOptions extends Omit<CallOptions, "requestId"> {
   /** Returns only keys with this prefix. This shrinks the response but does not reduce the server's work. */
   readonly prefix?: Name;
+  /** Also returns the keys that have items, but no value of their own. */
+  readonly includeItems?: boolean;
   /** The number of replicas that must respond for each key. With 1, keys may be missed. */
   readonly r?: number;
   /** Called after each page with the fraction of the store scanned so far, from 0 to 1. */
   readonly onProgress?: (progress: number) => void;
 }
 
-export type EntriesOptions = Omit<KeysOptions, "prefix" | "onProgress">;
+export type EntriesOptions = Omit<KeysOptions, "prefix" | "includeItems" | "onProgress">;
 
 export interface ScanOptions extends CallOptions {
   /** Default: all buckets. */
@@ -268,7 +270,7 @@ const OPTIONS = {
   "document.apply": [...CALL, ...READ, ...WRITE, ...EXPIRY, "ifExists", ...RETRY],
   "document.delete": [...CALL, ...READ, ...WRITE, ...RETRY],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
-  keys: [...CALL, "r", "prefix", "onProgress"],
+  keys: [...CALL, "r", "prefix", "includeItems", "onProgress"],
   entries: [...CALL, "r"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
   watchRange: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit", "onError"],
@@ -301,7 +303,7 @@ export function assertOptions(call: CallKind, options: object): void {
   }
   // These limit what a call destroys. An undefined one is a mistake, and must not lift the limit.
   assertDefined(call, options, call === "deleteRange" ? ["from", "to", "prefix"] : CONDITION);
-  for (const name of ["ifAbsent", "ifNew", "consistent", "atomic"]) {
+  for (const name of ["ifAbsent", "ifNew", "consistent", "atomic", "includeItems"]) {
     const { [name]: flag = false } = options as Record<string, unknown>;
     if (typeof flag !== "boolean") throw invalid(`needs true or false for ${name}`);
   }

@@ -164,14 +164,26 @@ export class Scanner {
 
   async *keys(bucket: Name, options: KeysOptions): AsyncGenerator<Name, void, undefined> {
     assertOptions("keys", options);
-    const { prefix = "", r, onProgress, ...callOptions } = options;
+    const { prefix = "", r, includeItems = false, onProgress, ...callOptions } = options;
     const path = `/v1/kv/${pathSegment(bucket, "bucket")}`;
-    const parameters = { prefix: prefix.length === 0 ? undefined : pathSegment(prefix, "key"), r };
+    const parameters = {
+      prefix: prefix.length === 0 ? undefined : pathSegment(prefix, "key"),
+      include_items: includeItems ? "true" : undefined,
+      r,
+    };
+    /** The progress at which each recent key was listed. */
+    const recent = new Map<string, number>();
     let after: string | undefined;
     do {
       const result = await this.#read(path, buildQuery({ ...parameters, after }), callOptions);
       const { items, progress, next } = parseKeyPage(result.response, result);
-      yield* items;
+      for (const key of items) {
+        const name = pathSegment(key, "key");
+        if (!recent.has(name)) yield key;
+        recent.set(name, progress);
+      }
+      // The items of a key can span pages, but lie within 1/4,096 of the store.
+      for (const [name, at] of recent) if (at < progress - 0.001) recent.delete(name);
       onProgress?.(progress);
       after = next;
     } while (after !== undefined);

@@ -33,7 +33,7 @@ export function addListCommand(program: Command, io: CliIo, exit: (code: ExitCod
       "after",
       `${SCAN_COST_HELP}
 
-A key that has only items is not listed; \`dynamokv items\` lists the items of a key.
+A key that has only items is listed too; \`dynamokv items\` lists the items of a key.
 
 With --output json: {"keys": ["alice", "a%2Fb"]}. Names in JSON are percent-encoded, which preserves every byte.
 
@@ -50,11 +50,11 @@ Examples:
         const { prefix, r } = options;
         const filter = { ...(prefix === undefined ? {} : { prefix }), ...(r === undefined ? {} : { r }) };
         const onProgress = (fraction: number): void => progress.show(fraction, () => `${names.count} keys`);
-        for await (const key of client.keys(bucket, { ...filter, onProgress })) names.add(key);
+        for await (const key of client.keys(bucket, { ...filter, includeItems: true, onProgress }))
+          names.add(key);
         progress.close();
         names.end();
-        if (names.count === 0 && options.output === "text")
-          io.err("No keys found. A key that has only items is not listed; see `dynamokv items`.\n");
+        if (names.count === 0 && options.output === "text") io.err("No keys found.\n");
         if (!names.areSorted)
           io.err("There were too many keys to sort in memory; pipe the output to `sort`.\n");
         exit(EXIT.ok);

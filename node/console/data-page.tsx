@@ -40,11 +40,15 @@ export function DataPage() {
     setIsLoading(true);
     const after = from.next === undefined ? "" : `&after=${from.next}`;
     const prefixParam = from.prefix === "" ? "" : `&prefix=${encodeURIComponent(from.prefix)}`;
-    const page = await apiGet<KeyPage>(`/v1/kv/${from.bucket}?limit=1000${prefixParam}${after}`);
+    const page = await apiGet<KeyPage>(
+      `/v1/kv/${from.bucket}?limit=1000&include_items=true${prefixParam}${after}`,
+    );
     if (latest.current !== from) return;
     setIsLoading(false);
     if ("error" in page) return setError(page.error);
-    const keys = [...from.keys, ...page.keys].toSorted((a, b) => decodeName(a).localeCompare(decodeName(b)));
+    const keys = [...new Set([...from.keys, ...page.keys])].toSorted((a, b) =>
+      decodeName(a).localeCompare(decodeName(b)),
+    );
     const updated = { ...from, keys, progress: page.progress, next: page.next };
     setListing(updated);
     if (updated.next !== undefined && keys.length < TARGET_KEY_COUNT && pages < MAX_AUTO_PAGES)
@@ -136,13 +140,7 @@ export function DataPage() {
 function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
   const { keys, prefix, progress, next } = listing;
   const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}${prefix === "" ? "" : ` starting with “${prefix}”`}`;
-  if (next === undefined)
-    return (
-      <p role="status">
-        {count}.{" "}
-        <span class="note">A key that has only items is not listed, but you can open it by name.</span>
-      </p>
-    );
+  if (next === undefined) return <p role="status">{count}.</p>;
   return (
     <p role="status">
       {count} found in {Math.min(99, Math.round(progress * 100))} % of the store, so keys are missing

@@ -458,7 +458,7 @@ const MAX_LIMIT = 10_000;
 const MAX_LIMIT_WITH_VALUES = 1_000;
 const MAX_SEGMENTS = 1_024;
 
-const LIST_PARAMETERS = ["prefix", "limit", "after", "r", "timeout_ms"] as const;
+const LIST_PARAMETERS = ["prefix", "include_items", "limit", "after", "r", "timeout_ms"] as const;
 const SCAN_PARAMETERS = [
   "bucket",
   "limit",
@@ -508,7 +508,8 @@ export function parsePageTarget(target: string, maxTimeoutMs: number): PageReque
   const bucketName = bucketText === undefined ? undefined : decodeSegment(bucketText, bucketRules);
   const prefix = decodePrefix(text("prefix") ?? "");
   const withValues = parseBoolean(params, "values") ?? true;
-  const projection = bucket !== undefined ? "keys" : withValues ? "records" : "metadata";
+  const listing = parseBoolean(params, "include_items") === true ? "names" : "keys";
+  const projection = bucket !== undefined ? listing : withValues ? "records" : "metadata";
   const limit = parseIntegerParam(params, "limit", {
     max: projection === "records" ? MAX_LIMIT_WITH_VALUES : MAX_LIMIT,
   });

@@ -200,7 +200,7 @@ export function sendPage(
   }
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   headers.push("Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
-  if (projection !== "keys") {
+  if (projection === "records" || projection === "metadata") {
     const toJson = (record: ScannedRecord): object => recordToJson(record, projection === "records");
     ctx.endStreaming(
       200,
@@ -373,7 +373,7 @@ function* decodeUtf8Chunks(value: Uint8Array): Generator<string, void, void> {
 type Page = Extract<PageResult, { kind: "page" }>;
 
 function serializeKeys({ records, next }: Page): string {
-  const keys = records.map(({ key }) => percentEncode(key));
+  const keys = [...new Set(records.map((record) => percentEncode(toClientName(record).key)))];
   // Positions are uniformly distributed, so the cursor's position approximates the fraction scanned.
   const progress = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
   return JSON.stringify({ keys, progress: Math.round(progress * 1e4) / 1e4, next: encodeCursor(next) });

@@ -198,7 +198,10 @@ describe("cluster: the web console", function () {
     await tab.goto(printedUrl);
     await tab.getByRole("link", { name: "Data" }).click();
     await openKey("lists", "ada", tab);
-    for (const [form, text] of Object.entries({ "Write a value": '["apples"]', "Edit value": '["apples",]' })) {
+    for (const [form, text] of Object.entries({
+      "Write a value": '["apples"]',
+      "Edit value": '["apples",]',
+    })) {
       await tab.getByText(form).click();
       await tab.getByLabel("New value").fill(text);
       await tab.getByRole("button", { name: "Write" }).click();
@@ -240,14 +243,20 @@ describe("cluster: the web console", function () {
     await page.getByText("Write a document").waitFor();
   });
 
-  it("pages through the items of a key, and deletes the item that is opened", async () => {
+  it("lists the keys that have items, pages through those, and deletes the item that is opened", async () => {
     const client = connectToSurvivors();
     const inbox = client.items("mail", "ada");
     await client.putBlind("mail", "ada", "settings");
     await Promise.all(
       Array.from({ length: 30 }, (_, i) => inbox.putBlind(`m/${10 + i}`, `message ${10 + i}`, { w: 3 })),
     );
-    await openKey("mail", "ada");
+    await client.items("mail", "bob").put("m/1", "hello");
+    await page.getByLabel("Key or prefix").fill("");
+    await page.getByLabel("Bucket").fill("mail");
+    await page.keyboard.press("Enter");
+    await page.getByText("2 keys.").waitFor();
+    expect(await page.locator(".keys button").allInnerTexts()).to.deep.equal(["ada", "bob"]);
+    await page.getByRole("button", { name: "ada", exact: true }).click();
     await page.getByRole("button", { name: "Next" }).click();
     const row = page.getByRole("button", { name: "m/37" });
     await row.click();

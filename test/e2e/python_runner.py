@@ -190,7 +190,7 @@ def run_step(step, client, bucket, target):
         client.update(bucket, name, lambda _: value, merge=lambda values: values[0], **options)
         return client.get(bucket, name)
     if step["do"] == "keys":
-        found = client.keys(bucket, prefix=key)
+        found = client.keys(bucket, prefix=key, **extra)
         return Entry(bucket, key, None, tuple(Sibling(value, kind) for kind, value in map(encode_content, found)), "")
 
     if step["do"] == "batch":

@@ -175,18 +175,27 @@ class AsyncDynamoClient(ForeignNames):
         return await run_batch(self._caller, list(operations), check_options("batch", WriteOptions, options))
 
     async def keys(self, bucket: Name, **options: Unpack[KeysOptions]) -> AsyncIterator[Name]:
-        """Yields each key in the bucket that has a value, once and in no particular order.
+        """Yields each key in the bucket that has a value, or with `include_items` an item, once and in no particular order.
 
         A key is returned as str, or as bytes if it is not UTF-8. A complete iteration reads every key in the cluster
         on `r` replicas, regardless of the bucket and prefix. `timeout` applies to each page.
         """
         checked = check_options("keys", KeysOptions, options)
         prefix = encode_segment(checked["prefix"], "prefix") if checked.get("prefix") else None
-        path, query = f"/v1/kv/{encode_segment(bucket, 'bucket')}", {"prefix": prefix, "r": checked.get("r")}
+        path = f"/v1/kv/{encode_segment(bucket, 'bucket')}"
+        query = {"prefix": prefix, "include_items": checked.get("include_items"), "r": checked.get("r")}
+        recent: dict[Name, float] = {}  # the progress at which each was listed
         while True:
-            page = _parse_page(await self._send(Call("GET", path, query, checked)), "keys", decode_name)
+            result = await self._send(Call("GET", path, query, checked))
+            page = _parse_page(result, "keys", decode_name)
+            with parsing_response():
+                progress = float(json.loads(result.body)["progress"])
             for key in page.items:
-                yield key
+                if key not in recent:
+                    yield key
+                recent[key] = progress
+            # The items of a key can span pages, but lie within 1/4,096 of the store.
+            recent = {key: at for key, at in recent.items() if at >= progress - 0.001}
             if page.next is None:
                 return
             query["after"] = page.next

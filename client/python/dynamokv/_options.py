@@ -106,6 +106,7 @@ class LeaseOptions(TypedDict, total=False):
 
 class KeysOptions(ListOptions, total=False):
     prefix: Name | None
+    include_items: bool
 
 
 class ScanOptions(ListOptions, total=False):
@@ -114,7 +115,8 @@ class ScanOptions(ListOptions, total=False):
     limit: int | None
 
 
-class RangeOptions(KeysOptions, total=False):
+class RangeOptions(ListOptions, total=False):
+    prefix: Name | None
     start: Name | None
     stop: Name | None
     after: Name | None
@@ -135,7 +137,7 @@ class DeleteRangeOptions(ListOptions, total=False):
     pw: int | None
 
 
-_FLAGS = ("consistent", "atomic", "if_absent", "if_new", "if_exists", "reverse", "all")
+_FLAGS = ("consistent", "atomic", "if_absent", "if_new", "if_exists", "reverse", "all", "include_items")
 _FOR_VALUES_ONLY = ("if_match", "if_absent", "context", "consistent", "atomic")
 
 

@@ -438,6 +438,10 @@ export const LIST_KEYS: Operation = {
   parameters: [
     BUCKET,
     stringQuery("prefix", "Return only keys that start with these bytes."),
+    booleanQuery(
+      "include_items",
+      "Set to `true` to also list the keys that have only items. A key with items can then appear on several pages.",
+    ),
     query("limit", "Maximum number of keys per page. Defaults to 1,000.", { minimum: 1, maximum: 10_000 }),
     AFTER,
     R,

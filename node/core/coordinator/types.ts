@@ -151,8 +151,8 @@ export interface PageRequest {
   /** For parallel scans, selects one of `of` equal segments of the hash space, numbered from 0. */
   readonly segment?: { readonly index: number; readonly of: number } | undefined;
   readonly limit: number;
-  /** "metadata" returns the siblings without their values. "keys" omits items. */
-  readonly projection: "keys" | "metadata" | "records";
+  /** "metadata" returns the siblings without their values. "names" returns no siblings, and "keys" also omits items. */
+  readonly projection: "keys" | "names" | "metadata" | "records";
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;

@@ -5,7 +5,6 @@ import { type Change, DynamoClient, type Lease, type Watch } from "../../../clie
 import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { keyOf } from "../../../client/options.ts";
-import { keyOf } from "../../../client/options.ts";
 import { encodeValue, type Value } from "../../../client/value.ts";
 import type { CaseJob, ClientRunner, Content, Step } from "./client-case.ts";
 
@@ -125,7 +124,7 @@ async function runStep(
     case "watchRange": {
       const { items, truncated } = await firstOf(client.items(bucket, key).watchRange(step.range));
       if (step.count !== undefined) expect(items).to.have.length(step.count);
-      else       expect(items.map((entry) => entry.sort)).to.deep.equal(step.sorts!.map(valueOf));
+      else expect(items.map((entry) => entry.sort)).to.deep.equal(step.sorts!.map(valueOf));
       expect(truncated).to.equal(step.truncated ?? false);
       return target!;
     }
@@ -182,7 +181,7 @@ async function runStep(
       return client.get(bucket, key);
     case "keys": {
       const siblings: Sibling[] = [];
-      for await (const found of client.keys(bucket, { prefix: key }))
+      for await (const found of client.keys(bucket, { prefix: key, ...step.options }))
         siblings.push(
           new Sibling({ ...encodeValue(found, undefined), modified: undefined, expires: undefined }),
         );

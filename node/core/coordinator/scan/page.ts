@@ -192,7 +192,7 @@ class PageScan {
   ): void {
     const { hash } = this.#deps;
     const nowMs = this.#deps.clusterTimeMs();
-    if (this.#request.projection === "keys") {
+    if (this.#request.projection === "keys" || this.#request.projection === "names") {
       if (visibleLifetimes(record.decode(), nowMs).length === 0) return;
       this.#records.push({ bucket, key, siblings: [], context: undefined });
       this.#bytes += bucket.length + key.length;

@@ -10,6 +10,16 @@ describe("dynamokv list", () => {
   });
   afterEach(() => stores.close());
 
+  it("lists a key once, whether it has a value, items or both", async () => {
+    const { client, run } = await stores.start();
+    for (const key of ["both", "value"]) await client.put("mail", key, "v");
+    for (const key of ["both", "items"])
+      for (const sort of ["1", "2"]) await client.put("mail", { key, sort }, "v");
+    await client.delete(await client.put("mail", { key: "emptied", sort: "1" }, "v"));
+    expect((await run("list", "mail")).out).to.equal("both\nitems\nvalue\n");
+    expect((await run("list", "mail", "--prefix", "it")).out).to.equal("items\n");
+  });
+
   it("prints sorted names: raw to a pipe, escaped on a terminal, percent-encoded in JSON", async () => {
     const { store, client, run } = await stores.start();
     for (const key of ["b", "a/b", "ü", "two\nlines", "\u001b[31m"]) await client.putBlind("carts", key, "v");
