@@ -1,5 +1,6 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { Principal } from "../core/auth/acl.ts";
+import { ownExpiryMs } from "../core/version/lifetime.ts";
 import { toKeyword } from "./commands/command.ts";
 import { scanAll } from "./commands/scan.ts";
 import { BUCKETS, Keyspace, type RedisBackend } from "./keyspace.ts";
@@ -131,7 +132,7 @@ export class ServerInfo {
             const count = databases[BUCKETS.findIndex((each) => each.equals(bucket))];
             if (count === undefined) continue;
             count.keys += 1;
-            const { expiresAtMs } = siblings[0]!.lifetime;
+            const expiresAtMs = ownExpiryMs(siblings[0]!.lifetime);
             if (expiresAtMs === Infinity) continue;
             count.expires += 1;
             count.ttlSumMs += Math.max(0, expiresAtMs - node.nowMs());

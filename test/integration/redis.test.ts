@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { expect } from "chai";
 import { RedisStore } from "connect-redis";
@@ -58,17 +59,54 @@ describe("Redis clients", () => {
     expect(await client.srem("odd", ...members)).to.equal(4);
   });
 
-  it("get the database's default TTL for a new hash or set, and keep a TTL through later writes", async () => {
-    expectCode(await harness.cli(1, ["bucket", "set", "redis.8", "--ttl", "1d"]), 0);
-    const client = connect(portOf(1), { db: 8 });
-    await client.sadd("tags", "a");
-    await client.hset("cart", "tea", "1");
-    await client.eval("redis.call('SET', KEYS[1], 1)", 1, "scripted");
-    for (const key of ["tags", "cart", "scripted"])
-      expect(await client.ttl(key)).to.be.within(80_000, 86_400);
-    await client.persist("cart");
-    await client.hset("cart", "jam", "1");
-    expect(await client.ttl("cart")).to.equal(-1);
+  describe("in a database with a default TTL", () => {
+    const url = (key: string): string => `http://${harness.nodes(1)[0]!.client}/v1/kv/redis.8/${key}`;
+    /** Undefined if the value never expires. */
+    const storedExpiryMs = async (key: string): Promise<number | undefined> => {
+      const time = (await fetch(url(key), { method: "HEAD" })).headers.get("x-dynamo-expires");
+      return time === null ? undefined : Date.parse(time);
+    };
+    before(async () => void expectCode(await harness.cli(1, ["bucket", "set", "redis.8", "--ttl", "1d"]), 0));
+
+    it("see only the TTLs that they have set, however the key was created", async () => {
+      const client = connect(portOf(1), { db: 8 });
+      await client.hincrby("window", "n", 1);
+      await client.sadd("tags", "a", "b");
+      await client.srem("tags", "b");
+      await client.mset("plain", "1", "old", "1");
+      await client.rename("old", "renamed");
+      await client.eval("redis.call('SET', KEYS[1], 1)", 1, "scripted");
+      await fetch(url("http"), { method: "PUT", body: "1" });
+      for (const key of ["window", "tags", "plain", "renamed", "scripted", "http"]) {
+        expect(await storedExpiryMs(key), key).to.be.closeTo(Date.now() + 86_400_000, 600_000);
+        const replies = [
+          await client.ttl(key),
+          await client.eval("return redis.call('PTTL', KEYS[1])", 1, key),
+          await client.expire(key, 600, "XX"),
+          await client.expire(key, 999_999, "GT"),
+          await client.expire(key, 600, "NX"),
+          await client.expire(key, 900, "NX"),
+        ];
+        expect(replies, key).to.deep.equal([-1, -1, 0, 0, 1, 0]);
+        expect(await client.ttl(key), key).to.be.within(1, 600);
+      }
+      const shortest = await client.multi().set("short", "1", "PX", 1).pttl("short").exec();
+      expect(shortest![1]).to.deep.equal([null, 1]);
+    });
+
+    it("restart the default with each write, and remove it with PERSIST or INCR", async () => {
+      const client = connect(portOf(1), { db: 8 });
+      await client.hset("cart", "tea", "1");
+      const firstMs = (await storedExpiryMs("cart"))!;
+      await sleep(100);
+      await client.hset("cart", "tea", "2");
+      expect(await storedExpiryMs("cart")).to.be.above(firstMs);
+      expect(await client.persist("cart")).to.equal(0);
+      await client.hset("cart", "jam", "1");
+      await client.set("sequence", "1000");
+      await client.incr("sequence");
+      for (const key of ["cart", "sequence"]) expect(await storedExpiryMs(key), key).to.equal(undefined);
+    });
   });
 
   it("can load a script on one node, call it on all, and flush it on another", async () => {

@@ -36,6 +36,22 @@ export const MAX_CLOCK_SKEW_MS = 1_000;
 /** The expiry times that a put specifies. */
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 
+/**
+ * The default TTL of a Redis database stands in for eviction, so commands must tell it from a TTL that the application
+ * has set. Its mark is a maximum age that is this much longer, which no command or TTL in seconds produces. Unlike a
+ * flag, that survives whatever copies the two times: a backup, an export, or an update over HTTP.
+ */
+export const EVICTION_MARK_MS = 1;
+
+export function isEviction({ expiresAtMs, renewableUntilMs }: Expiry): boolean {
+  return renewableUntilMs - expiresAtMs === EVICTION_MARK_MS;
+}
+
+/** The expiry time that Redis commands see: Infinity unless the application has set one. */
+export function ownExpiryMs(expiry: Expiry): number {
+  return isEviction(expiry) ? Infinity : expiry.expiresAtMs;
+}
+
 /** The lifetime of a value without a TTL. It is never removed, so what it superseded is irrelevant. */
 export const NO_EXPIRY: Lifetime = {
   expiresAtMs: Infinity,

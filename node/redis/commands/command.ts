@@ -8,6 +8,7 @@ import {
 } from "../../core/coordinator/conditional/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import { MAX_DOCUMENT_BYTES } from "../../core/version/document.ts";
+import { EVICTION_MARK_MS, isEviction } from "../../core/version/lifetime.ts";
 import { recordLimits } from "../../core/version/limits.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
@@ -177,7 +178,8 @@ const LATEST_EXPIRY_MS = Date.UTC(9999, 0, 1);
 export function expiryAt(timeMs: number, nowMs: number): RequestedTimeToLive {
   const expiresAtMs = Math.max(1, Math.min(timeMs, LATEST_EXPIRY_MS));
   const renewableUntilMs = Math.min(expiresAtMs + Math.max(0, expiresAtMs - nowMs), LATEST_EXPIRY_MS);
-  return { expiry: { expiresAtMs, renewableUntilMs } };
+  const expiry = { expiresAtMs, renewableUntilMs };
+  return { expiry: isEviction(expiry) ? { expiresAtMs } : expiry };
 }
 
 /** The ways to specify an expiry, named after the options of SET. */
@@ -207,7 +209,7 @@ export function toTimeToLive(
   // A relative TTL starts when the command is executed, which may be much later than `nowMs`.
   return nowMs + 2 * ttlMs > LATEST_EXPIRY_MS
     ? expiryAt(nowMs + ttlMs, nowMs)
-    : { ttlMs, maxAgeMs: 2 * ttlMs };
+    : { ttlMs, maxAgeMs: ttlMs === EVICTION_MARK_MS ? ttlMs : 2 * ttlMs };
 }
 
 /** Like `toTimeToLive`, for the commands that accept only positive amounts. */

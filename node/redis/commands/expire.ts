@@ -1,5 +1,6 @@
 import type { ExpiryCondition, KeyType } from "../../core/coordinator/conditional/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
+import { ownExpiryMs } from "../../core/version/lifetime.ts";
 import { RedisError } from "../resp.ts";
 import {
   type Command,
@@ -21,6 +22,9 @@ import {
 
 /** The Redis commands that read and change a key's TTL. */
 
+const oneIfExpiring: Step["reply"] = ({ before }) =>
+  Number(before !== undefined && ownExpiryMs(before.lifetime) < Infinity);
+
 export const EXPIRY_COMMANDS: Readonly<Record<string, Command>> = {
   TTL: readTtl("EX"),
   PTTL: readTtl("PX"),
@@ -34,7 +38,7 @@ export const EXPIRY_COMMANDS: Readonly<Record<string, Command>> = {
     arity: 2,
     keys: ONE_KEY,
     permissions: ["write"],
-    toSteps: ([key]) => [expireStep(key!, NO_TTL, ["ifExpiring"], oneIfApplied)],
+    toSteps: ([key]) => [expireStep(key!, NO_TTL, ["ifExpiring"], oneIfExpiring)],
   },
   GETEX: { arity: -2, keys: ONE_KEY, permissions: ["read", "write"], toSteps: getAndExpire },
 };
@@ -44,7 +48,7 @@ function readTtl(unit: TimeUnit): Command {
   const { unitMs, isAbsolute } = TIME_UNITS[unit];
   const reply: Step["reply"] = ({ before }, nowMs) => {
     if (before === undefined) return -2;
-    const { expiresAtMs } = before.lifetime;
+    const expiresAtMs = ownExpiryMs(before.lifetime);
     if (expiresAtMs === Infinity) return -1;
     // A negative reply would mean that the key has no expiry.
     return Math.max(0, Math.round((expiresAtMs - (isAbsolute ? 0 : nowMs)) / unitMs));

@@ -5,6 +5,7 @@ import {
   parseInt64,
 } from "../../core/coordinator/conditional/key-operations.ts";
 import { versionTag } from "../../core/version/context.ts";
+import { isEviction } from "../../core/version/lifetime.ts";
 import { type Keyspace, retryableError, toKeyName } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
@@ -262,12 +263,10 @@ async function rename(keyspace: Keyspace, [from, to]: readonly Buffer[]): Promis
     const current = await scoped.read(from!, true);
     if (current === undefined && !isCopied) throw new RedisError("ERR", "no such key");
     if (current === undefined || from!.equals(to!)) return true;
-    const {
-      value,
-      contentType,
-      lifetime: { expiresAtMs },
-    } = current;
-    const timeToLive = expiresAtMs === Infinity ? NO_TTL : expiryAt(expiresAtMs, scoped.node.nowMs());
+    const { value, contentType, lifetime } = current;
+    const { expiresAtMs } = lifetime;
+    const ownTtl = expiresAtMs === Infinity ? NO_TTL : expiryAt(expiresAtMs, scoped.node.nowMs());
+    const timeToLive = isEviction(lifetime) ? {} : ownTtl;
     const copyIf = (kind: "absent" | "present"): Promise<boolean> =>
       scoped.writeIf(to!, { kind }, { value, contentType, timeToLive });
     if (!(await copyIf("absent")) && !(await copyIf("present"))) return false;

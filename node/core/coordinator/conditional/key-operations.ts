@@ -16,7 +16,7 @@ import { compactJson, parseString, quotedBytes, splitArray, splitObject } from "
 import { isError } from "../../errors.ts";
 import type { BucketSettings } from "../../ring/ring.ts";
 import { DOCUMENT_CONTENT_TYPE, formatInteger } from "../../version/document.ts";
-import { type Expiry, expiryCodec, NO_EXPIRY } from "../../version/lifetime.ts";
+import { type Expiry, expiryCodec, isEviction, NO_EXPIRY, ownExpiryMs } from "../../version/lifetime.ts";
 import { recordLimits } from "../../version/limits.ts";
 import { resolveTimeToLive, timeToLiveCodec, toExpiry } from "../quorum/plan.ts";
 import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "../types.ts";
@@ -47,14 +47,14 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       /** If set, it is applied only if the key has this string. */
       readonly ifEqual?: Uint8Array | undefined;
       readonly timeToLive: Ttl;
-      /** Whether `timeToLive` applies only if the key has no value. */
+      /** Whether `timeToLive` applies only if the key has no value, or only the default TTL. */
       readonly keepsExpiry: boolean;
     }
   /** Removes the value, and also earlier writes that the conditional write could not read. */
   | { readonly kind: "delete" }
   /** Removes only the value that it read, so that it never discards a value that no client has received. */
   | { readonly kind: "take"; readonly type: "string"; readonly ifEqual?: Uint8Array | undefined }
-  /** Adds to a 64-bit decimal integer (0 if absent) and keeps its expiry. */
+  /** Adds to a 64-bit decimal integer (0 if absent) and keeps its expiry, unless that is the default. */
   | { readonly kind: "increment"; readonly type: "string"; readonly amount: string }
   /** Changes the expiry of an existing value if all conditions hold. */
   | {
@@ -69,7 +69,7 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       readonly type: CollectionType;
       readonly names: readonly string[] | undefined;
     }
-  /** Here and in "incrementField", `timeToLive` applies only if the key has no value. */
+  /** Here and in "incrementField", `timeToLive` applies only if the key has no value, or only the default TTL. */
   | {
       readonly kind: "putElements";
       readonly type: CollectionType;
@@ -194,9 +194,11 @@ export function toBriefOutcome(operation: KeyOperation, outcome: Outcome): Outco
   const { before, after, elements } = outcome;
   const brief = (value: TypedValue | undefined): TypedValue | undefined =>
     value && { ...value, value: EMPTY, lifetime: NO_EXPIRY };
+  // The reply to PERSIST depends on what kind of expiry it has removed.
+  const briefBefore = kind === "expire" && before ? { ...before, value: EMPTY } : brief(before);
   return {
     ...outcome,
-    before: returnsOldString(operation) ? before : brief(before),
+    before: returnsOldString(operation) ? before : briefBefore,
     after: kind === "increment" && after ? { ...after, lifetime: NO_EXPIRY } : brief(after),
     elements:
       kind === "putElements" || outcome.error !== undefined
@@ -332,7 +334,7 @@ export class KeyState {
         const { value, condition, timeToLive, keepsExpiry } = operation;
         if (!this.#equals(operation.ifEqual)) return "unchanged";
         if (condition === (current === undefined ? "ifPresent" : "ifAbsent")) return "unchanged";
-        const lifetime = (keepsExpiry ? current?.lifetime : undefined) ?? this.#toLifetime(timeToLive);
+        const lifetime = keepsExpiry ? this.#keptLifetime(timeToLive) : this.#toLifetime(timeToLive);
         return this.#replace({ type: "string", value, size: 0, lifetime });
       }
       case "delete":
@@ -351,8 +353,11 @@ export class KeyState {
       case "expire": {
         if (current === undefined) return "unchanged";
         const lifetime = this.#toLifetime(operation.timeToLive);
+        // Conditions do not see the default TTL, but a key that is made persistent must lose it too.
+        const oldMs =
+          operation.timeToLive === undefined ? current.lifetime.expiresAtMs : ownExpiryMs(current.lifetime);
         const isAllowed = operation.conditions.every((condition) =>
-          EXPIRY_CONDITIONS[condition](current.lifetime.expiresAtMs, lifetime.expiresAtMs),
+          EXPIRY_CONDITIONS[condition](oldMs, lifetime.expiresAtMs),
         );
         if (isAllowed) this.#current = { ...current, lifetime };
         return isAllowed ? "applied" : "unchanged";
@@ -374,7 +379,7 @@ export class KeyState {
         if (found.size === 0) return "unchanged";
         if (this.#elementBytes !== undefined) this.#elementBytes -= countBytes(found);
         for (const name of found.keys()) this.#elements.delete(name);
-        return this.#update(operation.type, EMPTY, undefined);
+        return this.#update(operation.type, EMPTY, current!.lifetime);
       case "incrementField": {
         const { name, amount, timeToLive } = operation;
         const digits = found.get(name)?.slice(0, MAX_INTEGER_BYTES + 1);
@@ -406,7 +411,7 @@ export class KeyState {
 
   #update(type: KeyType, value: Uint8Array, timeToLive: TimeToLive | Expiry | undefined): Effect {
     const { size } = this.#elements;
-    const lifetime = this.#current?.lifetime ?? this.#toLifetime(timeToLive);
+    const lifetime = this.#keptLifetime(timeToLive);
     this.#current = type !== "string" && size === 0 ? undefined : { type, value, size, lifetime };
     this.#content = undefined;
     return "applied";
@@ -418,6 +423,12 @@ export class KeyState {
     this.#elementBytes = 0;
     this.#content = undefined;
     return "applied";
+  }
+
+  /** The default TTL starts anew, or a key that is in constant use would vanish, although it shows no TTL. */
+  #keptLifetime(timeToLive: TimeToLive | Expiry | undefined): Expiry {
+    const { lifetime } = this;
+    return lifetime === undefined || isEviction(lifetime) ? this.#toLifetime(timeToLive) : lifetime;
   }
 
   #toLifetime(timeToLive: TimeToLive | Expiry | undefined): Expiry {

@@ -20,6 +20,7 @@ import {
   compareRings,
   fence,
   isEvicted,
+  isRedisBucket,
   partitionOf,
   positionOf,
   type Ring,
@@ -29,7 +30,7 @@ import type { MeasuredKind, Rpc } from "../../rpc/rpc.ts";
 import { type StepQueue, withTimeout } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { type CausalContext, verifyContext } from "../../version/context.ts";
-import { type Expiry, expiryCodec, timeCodec } from "../../version/lifetime.ts";
+import { EVICTION_MARK_MS, type Expiry, expiryCodec, timeCodec } from "../../version/lifetime.ts";
 import type { Rank } from "../../version/rank.ts";
 import type {
   RequestedTimeToLive,
@@ -332,6 +333,8 @@ export function resolveTimeToLive(
   const ttlMs = requested?.ttlMs ?? Math.min(defaultMs, requested?.maxAgeMs ?? Infinity);
   if (requested?.maxAgeMs !== undefined && (ttlMs === 0 || requested.maxAgeMs < ttlMs)) return invalidMaxAge;
   if (ttlMs === 0) return undefined;
+  if ((requested?.ttlMs ?? requested?.maxAgeMs) === undefined && isRedisBucket(settings!.name))
+    return { ttlMs: ttlMs + marginMs, maxAgeMs: ttlMs + marginMs + EVICTION_MARK_MS };
   const maxAgeMs =
     requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? defaultLimitMs));
   return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
