@@ -63,7 +63,7 @@ export class ServerInfo {
   }
 
   #nodeSections(): Record<string, Fields> {
-    const { hasRing, connections, maxConnections } = this.#deps;
+    const { node, hasRing, connections, maxConnections } = this.#deps;
     const rss = process.memoryUsage.rss();
     const { user, system } = process.cpuUsage();
     return {
@@ -89,6 +89,8 @@ export class ServerInfo {
         total_commands_processed: this.commandsProcessed,
         total_error_replies: this.errorReplies,
         evicted_keys: 0,
+        keyspace_hits: node.lookups.hits,
+        keyspace_misses: node.lookups.misses,
       },
       Replication: { role: "master", connected_slaves: 0 },
       CPU: { used_cpu_sys: (system / 1e6).toFixed(6), used_cpu_user: (user / 1e6).toFixed(6) },

@@ -41,6 +41,8 @@ export interface RedisBackend {
   readonly admission: Admission;
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
   readonly ownerQuorums: () => Pick<RequestOptions, "pr" | "pw">;
+  /** How many reads of a key have found it, and how many have not, for INFO. */
+  readonly lookups: { hits: number; misses: number };
   readonly maxValueBytes: number;
   /** The time limit for each key of a command. */
   readonly keyTimeoutMs: number;

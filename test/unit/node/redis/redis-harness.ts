@@ -37,6 +37,7 @@ export class RedisHarness {
         checkQuota: () => undefined,
         admission: this.http.admission,
         ownerQuorums: () => ({ pr: 2, pw: 2 }),
+        lookups: { hits: 0, misses: 0 },
         maxValueBytes: 1024 * 1024,
         keyTimeoutMs: options.keyTimeoutMs ?? 800,
         scanTimeoutMs: 10_000,

@@ -246,6 +246,17 @@ describe("RedisServer", () => {
     ]);
   });
 
+  it("counts a hit or a miss in INFO for each key that a command reads", async () => {
+    await start();
+    const client = await harness.connect();
+    client.send(["SET", "a", "1"], ["INCR", "a"], ["HSET", "h", "f", "1"], ["MGET", "a", "b"]);
+    client.send(["HGET", "h", "other"], ["GETDEL", "a"], ["MULTI"], ["GET", "a"], ["EXEC"], ["PING"]);
+    await until("all commands have replies", () => client.text.includes("PONG"));
+    client.send(["INFO", "stats"]);
+    await until("INFO has a reply", () => client.text.includes("# Stats"));
+    expect(client.text).to.include("keyspace_hits:3\r\nkeyspace_misses:2\r\n");
+  });
+
   it("runs no line of an HTTP request or of a binary protocol", async () => {
     await start();
     for (const head of [
