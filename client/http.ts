@@ -252,11 +252,11 @@ class Attempt implements Dispatcher.DispatchHandler {
 }
 
 /**
- * Unwraps an AggregateError, which has no message of its own and occurs when a host has several addresses.
+ * Unwraps an AggregateError, which has no message of its own and occurs when a host has several addresses. In Jest's
+ * sandbox, `instanceof` would not recognize it.
  */
-function messageOf(error: unknown): string {
-  if (error instanceof AggregateError) return error.errors.map(messageOf).join("; ");
-  return error instanceof Error ? error.message : String(error);
+function messageOf(error: Error & { errors?: Error[] }): string {
+  return error.errors?.map(messageOf).join("; ") ?? error.message;
 }
 
 function codeOf(error: Error): string {

@@ -1,3 +1,4 @@
+import { types } from "node:util";
 import { JSON_TYPE, TEXT_TYPE } from "../common/api/content-type.ts";
 import { DynamoError } from "./errors.ts";
 import { LONE_SURROGATE } from "./http.ts";
@@ -58,7 +59,7 @@ export const LEASE_TYPE = "application/vnd.dynamokv.lease+json";
 function toJson(original: unknown, path: string, ancestors: Set<object>): string {
   const reject = (what: string, suggestion: string): DynamoError =>
     invalidValue(`${path}: ${what} cannot be stored as JSON. ${suggestion}`);
-  if (original instanceof Date && Number.isNaN(original.getTime())) throw reject("an invalid Date", USE_NULL);
+  if (types.isDate(original) && Number.isNaN(original.getTime())) throw reject("an invalid Date", USE_NULL);
   // The toJSON of a Buffer returns a list of numbers, which would not read back as bytes.
   const value = hasToJson(original) && !(original instanceof Uint8Array) ? original.toJSON() : original;
   if (value === null || typeof value === "string" || typeof value === "boolean") return JSON.stringify(value);

@@ -84,7 +84,7 @@ describe("architecture: licenses", () => {
 });
 
 describe("architecture: package versions", () => {
-  it("gives the client package and the chart the repository's version, and the client the same undici", () => {
+  it("gives the client package and the chart the repository's version, and the client a range from the same undici", () => {
     const { version, dependencies } = readJson("package.json") as LockedPackage;
     const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
     const client = readJson("client/package.json") as LockedPackage;
@@ -95,7 +95,7 @@ describe("architecture: package versions", () => {
       ...chart.match(/(?<=ersion: )\d+\.\d+\.\d+$/gm)!,
     ];
     expect(versions).to.deep.equal(Array(4).fill(version));
-    expect(client.dependencies).to.deep.equal({ undici: dependencies!["undici"] });
+    expect(client.dependencies).to.deep.equal({ undici: `^${dependencies!["undici"]}` });
   });
 
   it("gives the Python package the same version, no dependencies and a py.typed marker", () => {

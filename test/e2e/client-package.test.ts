@@ -52,8 +52,8 @@ describe("the dynamokv npm package", function () {
   }
 
   /** Runs a program in the directory where the package is installed. */
-  async function runProgram(source: string, type: "module" | "commonjs" = "module"): Promise<string> {
-    const args = [`--input-type=${type}`, "--eval", source];
+  async function runProgram(source: string): Promise<string> {
+    const args = ["--input-type=module", "--eval", source];
     return (await run(CLIENT_NODE, args, { cwd: shop })).stdout.trim();
   }
 
@@ -66,14 +66,14 @@ describe("the dynamokv npm package", function () {
     expect(lockfile).not.to.include("hasInstallScript");
   });
 
-  it("can be imported and required", async () => {
-    const printTypes = "console.log(typeof DynamoClient, typeof DynamoError, typeof Entry)";
-    const names = "{ DynamoClient, DynamoError, Entry }";
-    expect(await runProgram(`import ${names} from "dynamokv"; ${printTypes}`)).to.equal(
-      "function function function",
+  it("gives `import` and `require` the same exports", async () => {
+    const program = `import * as imported from "dynamokv";
+      import { createRequire } from "node:module";
+      const required = createRequire(process.cwd() + "/")("dynamokv");
+      console.log(Object.keys(required).filter((name) => imported[name] === required[name]).join())`;
+    expect((await runProgram(program)).split(",")).to.have.members(
+      Object.keys(await import("../../client/client.ts")),
     );
-    const required = await runProgram(`const ${names} = require("dynamokv"); ${printTypes}`, "commonjs");
-    expect(required).to.equal("function function function");
   });
 
   it("has types with which the README's example compiles", () => {
