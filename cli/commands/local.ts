@@ -14,9 +14,11 @@ import {
   LOCAL_DIRECTORY,
   MAX_LOCAL_NODES,
   type LocalNode,
+  localEnvironment,
   localNode,
   localSecretFile,
 } from "../local/layout.ts";
+import { localRun } from "../local/run.ts";
 import { formatTable } from "../output.ts";
 import { consoleTokenFrom } from "../secrets.ts";
 import { consoleUrl } from "./console.ts";
@@ -35,17 +37,11 @@ export interface LocalOptions {
 export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const local = program.command("local").description("run a cluster on this machine, without Kubernetes");
   const progress = (line: string): void => io.err(`${line}\n`);
-  withPortOffsetOption(
+  withClusterOptions(
     local
       .command("up")
       .description("start any nodes that are not running and wait until the cluster is ready"),
   )
-    .addOption(
-      new Option(
-        "--nodes <n>",
-        `number of nodes, 1 to ${MAX_LOCAL_NODES} (default: the current size, or 3)`,
-      ).argParser((text) => parseCount(text, { min: 1, max: MAX_LOCAL_NODES })),
-    )
     .addHelpText(
       "after",
       "\nNode i listens on 127.0.0.1, with HTTP port 808i, Redis port 638i, admin port 908i and peer port 708i.",
@@ -61,6 +57,15 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
       );
       exit(EXIT.ok);
     });
+  local
+    .command("run")
+    .description("run a command, such as your tests, against a temporary node on free ports")
+    .usage("[options] -- <command...>")
+    .argument("<command...>", "gets DYNAMOKV_ENDPOINTS and REDIS_URL, and determines the exit code")
+    .addOption(nodesOption("1"))
+    .action(async (command: string[], { nodes = 1 }: Pick<LocalOptions, "nodes">) =>
+      exit((await localRun(command, nodes)) as ExitCode),
+    );
   withDirectory(local.command("down").description("stop all nodes and keep their data")).action(
     async (_: unknown, command: Command) => {
       await localDown({ directory: command.opts<LocalOptions>().dir, progress });
@@ -95,13 +100,22 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
 }
 
 /** Adds the options of a command that may create a new cluster. */
-export function withPortOffsetOption(command: Command): Command {
-  return withDirectory(command).addOption(
-    new Option(
-      "--port-offset <n>",
-      "offset added to every port, to run a second cluster on this machine",
-    ).argParser((text) => parseCount(text, { min: 0, max: 50_000 })),
-  );
+export function withClusterOptions(command: Command): Command {
+  return withDirectory(command)
+    .addOption(nodesOption("the current size, or 3"))
+    .addOption(
+      new Option(
+        "--port-offset <n>",
+        "offset added to every port, to run a second cluster on this machine",
+      ).argParser((text) => parseCount(text, { min: 0, max: 50_000 })),
+    );
+}
+
+function nodesOption(byDefault: string): Option {
+  return new Option(
+    "--nodes <n>",
+    `number of nodes, 1 to ${MAX_LOCAL_NODES} (default: ${byDefault})`,
+  ).argParser((text) => parseCount(text, { min: 1, max: MAX_LOCAL_NODES }));
 }
 
 function withDirectory(command: Command): Command {
@@ -111,13 +125,10 @@ function withDirectory(command: Command): Command {
 /** Commands use the default local cluster unless these variables point to another one. */
 function formatEnvHint(nodes: readonly LocalNode[], directory: string): string {
   if (directory === LOCAL_DIRECTORY) return "";
-  const urls = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join();
-  return (
-    "To use this cluster for all commands in this shell:\n" +
-    `  export DYNAMOKV_ENDPOINTS=${urls("client")}\n` +
-    `  export DYNAMOKV_ADMIN_ENDPOINTS=${urls("admin")}\n` +
-    `  export DYNAMOKV_CLUSTER_SECRET_FILE=${localSecretFile(directory)}\n\n`
+  const lines = Object.entries(localEnvironment(directory, nodes)).map(
+    ([name, value]) => `  export ${name}=${value}\n`,
   );
+  return `To use this cluster for all commands in this shell:\n${lines.join("")}\n`;
 }
 
 function formatStopHint(directory: string): string {

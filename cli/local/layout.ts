@@ -65,6 +65,16 @@ export function localSecretFile(directory: string): string {
   return path.resolve(directory, "cluster-secret");
 }
 
+/** The variables that point the CLI and the clients to this cluster. */
+export function localEnvironment(directory: string, nodes: readonly LocalNode[]): Record<string, string> {
+  const urls = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join();
+  return {
+    [CLI_ENV.endpoints]: urls("client"),
+    [CLI_ENV.adminEndpoints]: urls("admin"),
+    DYNAMOKV_CLUSTER_SECRET_FILE: localSecretFile(directory),
+  };
+}
+
 /** The path of the StoredCluster file, which is written before the first node starts. */
 export function localClusterFile(directory: string): string {
   return path.resolve(directory, "cluster.json");

@@ -4,11 +4,16 @@ import net from "node:net";
 /** Checks whether a port is free, and identifies the process that is using it. */
 
 export async function isPortFree(address: string): Promise<boolean> {
-  const { host, port } = hostAndPort(address);
-  const server = net.createServer();
+  const server = await tryListen(address);
+  return server !== undefined && new Promise((resolve) => server.close(() => resolve(true)));
+}
+
+/** Occupies a port, or resolves with undefined if it is not free. */
+export function tryListen(address: string): Promise<net.Server | undefined> {
+  const server = net.createServer((socket) => socket.destroy());
   return new Promise((resolve) => {
-    server.once("error", () => resolve(false));
-    server.listen({ host, port, exclusive: true }, () => server.close(() => resolve(true)));
+    server.once("error", () => resolve(undefined));
+    server.listen({ ...hostAndPort(address), exclusive: true }, () => resolve(server));
   });
 }
 

@@ -5,7 +5,8 @@ import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import { readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
+import { load } from "js-yaml";
+import { readBlocks, readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -47,6 +48,8 @@ const HOT_KEYS = "docs/how-to/hot-keys.md";
 const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** documented-ca.test.ts covers it. */
 const TLS = "docs/how-to/tls-and-secrets.md";
+/** client-projects.ts covers its commands and fixtures. */
+const TESTING = "docs/how-to/test-your-application.md";
 /** generated-clients.ts covers them. */
 const GENERATED_CLIENTS = ["docs/how-to/go.md", "docs/how-to/java.md"];
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
@@ -103,6 +106,7 @@ describe("the commands in the documentation run as written", function () {
       HOT_KEYS,
       THREE_MACHINES,
       TLS,
+      TESTING,
       ...GENERATED_CLIENTS,
       ...IN_KUBERNETES,
     ]).to.have.members(withCommands);
@@ -130,6 +134,28 @@ describe("the commands in the documentation run as written", function () {
     expect(output.split("\n").filter((line) => /^(\[|\{[ '])/.test(line))).to.deep.equal(
       results.flatMap((lines) => [...lines, ...lines]),
     );
+  });
+
+  it(`the Compose service of ${TESTING}, without its container`, async () => {
+    type Service = {
+      command: string[];
+      environment: Record<string, string>;
+      healthcheck: { test: string[] };
+    };
+    const { services } = load(readBlocks(TESTING, "yaml")[0]!) as {
+      services: Record<"dynamokv" | "tests", Service>;
+    };
+    const { command, environment, healthcheck } = services.dynamokv;
+    const variables = Object.entries(environment).map((pair) => pair.join("="));
+    const { DYNAMOKV_ENDPOINTS, REDIS_URL } = services.tests.environment;
+    const output = await shell(`export DYNAMOKV_LOCAL_LISTEN=0.0.0.0 ${variables.join(" ")}
+      ./dynamokv ${command.join(" ")} >&2 &
+      trap "kill $!; wait" EXIT
+      until ./${healthcheck.test.slice(1).join(" ")} >&2; do kill -0 $!; done
+      curl -sSf --noproxy '*' --connect-to dynamokv::127.0.0.2: -X PUT -d tea ${DYNAMOKV_ENDPOINTS}/v1/kv/carts/ada
+      redis-cli -u ${REDIS_URL!.replace("dynamokv", "127.0.0.2")} incr visits
+      ./dynamokv local status | grep -c Running`);
+    expect(output).to.equal("1\n1\n");
   });
 
   it(HOT_KEYS, async () => {
