@@ -163,15 +163,16 @@ export class Throttle {
 
   /**
    * How long to pause after a step that began at `startedMs` on the monotonic clock and has just finished.
+   * `travelMs` of it went to round trips to other sites, which are no work.
    */
-  pauseMs(startedMs: number): number {
+  pauseMs(startedMs: number, travelMs = 0): number {
     if (this.#lastRequestMs < startedMs - RECENT_REQUEST_MS) return 0;
-    return Math.min(MAX_PAUSE_MS, this.#runtime.clock.monotonicMs() - startedMs);
+    return Math.min(MAX_PAUSE_MS, Math.max(0, this.#runtime.clock.monotonicMs() - startedMs - travelMs));
   }
 
-  /** Waits for `pauseMs(startedMs)`. */
-  async afterStep(startedMs: number): Promise<void> {
-    const pauseMs = this.pauseMs(startedMs);
+  /** Waits for `pauseMs`. */
+  async afterStep(startedMs: number, travelMs = 0): Promise<void> {
+    const pauseMs = this.pauseMs(startedMs, travelMs);
     if (pauseMs > 0) await sleep(pauseMs, this.#runtime.timers);
   }
 }

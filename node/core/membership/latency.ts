@@ -5,7 +5,8 @@ import { MEASURED_KINDS, type MeasuredKind, type Wait } from "../rpc/rpc.ts";
  * Measures how long peers take to respond, and decides which are slow. Slow means slower than the others, so a
  * cluster on slow disks has no slow node, and neither has one that is overloaded everywhere.
  *
- * - A peer's *round trip* is its fastest recent response. That is distance, which says nothing about health.
+ * - A peer's *round trip* is its fastest recent response. It says nothing about health.
+ * - Its *distance* is the round trip without the noise, so that the peers of one site compare as equal.
  * - Its *delay* is what a call takes beyond the round trip: a moving average of the worst call in each tick of the
  *   failure detector. Pings, reads and writes each have their own, because peers get different mixes of them.
  * - The *typical* delay is the median over the peers, so a sick minority does not raise it.
@@ -32,6 +33,8 @@ export const LATENCY = {
   roundTripTicks: 1_500,
   /** About the longest on Earth. It limits the error while a new connection has had only slow responses. */
   maxRoundTripMs: 300,
+  /** Round trips that differ by no more than this are the same distance. */
+  distanceGapMs: 10,
   /** Typical delays beyond these mean that most peers are short of CPU or disk bandwidth. */
   overloadMs: { ping: 100, read: 250, replicate: 500 },
 } as const;
@@ -61,6 +64,8 @@ export class PeerLatencies {
   readonly #typicalMs: Record<MeasuredKind, number> = { ping: 0, read: 0, replicate: 0 };
   readonly #slowDisk = new Verdict();
   readonly #overload = new Verdict();
+  /** Undefined after a round trip has changed, which is rare. */
+  #distancesMs: Map<NodeId, number> | undefined;
   #tick = 0;
 
   constructor(timeoutScale: number) {
@@ -81,11 +86,15 @@ export class PeerLatencies {
 
   disconnected(id: NodeId): void {
     this.#peers.delete(id);
+    this.#distancesMs = undefined;
   }
 
   recordResponse(id: NodeId, kind: MeasuredKind | undefined, wait: Wait): void {
     const peer = this.#peers.get(id);
-    if (peer !== undefined) peer.fastestMs = Math.min(peer.fastestMs, wait.elapsedMs);
+    if (peer !== undefined && wait.elapsedMs < peer.fastestMs) {
+      peer.fastestMs = wait.elapsedMs;
+      this.#distancesMs = undefined;
+    }
     if (kind !== undefined) this.recordDelay(id, kind, wait);
   }
 
@@ -122,6 +131,24 @@ export class PeerLatencies {
   roundTripMs(id: NodeId): number {
     const peer = this.#peers.get(id);
     return peer === undefined ? 0 : roundTripOf(peer);
+  }
+
+  /** The shortest round trip among the peers that are about as far away as this one. 0 within this node's site. */
+  distanceMs(id: NodeId): number {
+    return (this.#distancesMs ??= this.#groupByDistance()).get(id) ?? 0;
+  }
+
+  /** A group ends at a gap. Fixed steps would separate 29.9 from 30.1 ms, and one of the two would get all reads. */
+  #groupByDistance(): Map<NodeId, number> {
+    const distancesMs = new Map<NodeId, number>();
+    let [distanceMs, previousMs] = [0, 0];
+    for (const [id, peer] of [...this.#peers].sort(([, a], [, b]) => roundTripOf(a) - roundTripOf(b))) {
+      const roundTripMs = roundTripOf(peer);
+      if (roundTripMs - previousMs > LATENCY.distanceGapMs * this.#timeoutScale) distanceMs = roundTripMs;
+      distancesMs.set(id, distanceMs);
+      previousMs = roundTripMs;
+    }
+    return distancesMs;
   }
 
   /** Excludes the round trip, like `lateMs`. 0 before the first response. */

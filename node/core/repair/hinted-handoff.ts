@@ -42,6 +42,8 @@ import type { NodeSettings } from "../settings.ts";
 export interface HintedHandoffDeps extends HintDeliveryDeps {
   readonly settings: NodeSettings;
   readonly throttle: Throttle;
+  /** See `PeerLatencies.distanceMs`. */
+  readonly distanceMs: (peer: NodeId) => number;
   /** Called when hints were delivered to this owner and no deliverable ones remain. */
   readonly onCompleted: (owner: NodeId) => void;
   /** Called when a hint for this owner is corrupt and cannot be delivered. */
@@ -58,6 +60,8 @@ export const HANDOFF = {
   maxSettleMs: 700,
   /** The size of one batch. Only one per owner is in flight, which is far below a peer's send window. */
   batchBytes: 1024 * 1024,
+  /** A batch for another site has this many times the rows, which is still less than half of `maxCallsPerPeer`. */
+  distantRowsFactor: 3,
   /** How many owners are served concurrently, which is also the number of batches in memory. */
   maxOwners: 4,
   acknowledgeTimeoutMs: 10_000,
@@ -186,7 +190,9 @@ export class HintedHandoff {
     if (state.ring !== ring) Object.assign(state, { ring, after: undefined });
     while (this.#canStart(owner) && this.#deps.ring.current() === ring) {
       const startMs = this.#deps.clock.monotonicMs();
-      const limits = { rows: settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
+      const distanceMs = this.#deps.distanceMs(owner);
+      const rows = settings.handoffBatchRows * (distanceMs > 0 ? HANDOFF.distantRowsFactor : 1);
+      const limits = { rows, bytes: HANDOFF.batchBytes };
       const batch = await store.hintsFor({ owner, after: state.after, limits });
       if (batch.kind === "failed") return this.#onRoundInterrupted(owner, state, round);
       await this.#repairHints(batch.corruptHints, owner);
@@ -211,7 +217,7 @@ export class HintedHandoff {
         state.hasDisplaced = state.displacedSoFar;
         return this.#onRoundCompleted(owner, state, round);
       }
-      await this.#deps.throttle.afterStep(startMs);
+      await this.#deps.throttle.afterStep(startMs, distanceMs);
     }
     this.#onRoundInterrupted(owner, state, round);
   }

@@ -48,6 +48,8 @@ export interface TombstoneGcDeps extends Runtime {
   readonly expiredBeforeMs: () => number;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
+  /** See `PeerLatencies.distanceMs`. */
+  readonly distanceMs: (peer: NodeId) => number;
   /** Nodes that have left the ring but may still hand off data or hints to members. */
   readonly departed: () => readonly NodeId[];
   /**
@@ -118,8 +120,8 @@ export class TombstoneGc {
     const { ring, throttle, observer } = this.#deps;
     const digest = ring.hash();
     const throttledUntilMs = this.#nowMs() + THROTTLED_FOR_MS;
-    const afterStep = async (startMs: number): Promise<void> => {
-      if (this.#nowMs() < throttledUntilMs) await throttle.afterStep(startMs);
+    const afterStep = async (startMs: number, travelMs?: number): Promise<void> => {
+      if (this.#nowMs() < throttledUntilMs) await throttle.afterStep(startMs, travelMs);
     };
     const deps = { ...this.#deps, throttle: { afterStep } };
     const scan = new CollectableScan(deps, deps.expiredBeforeMs());
@@ -327,11 +329,10 @@ class Round {
       group.marks,
     );
     const startMs = this.#deps.clock.monotonicMs();
-    await Promise.all(
-      Array.from(this.#byOwner(covered), ([id, rows]) => this.#call(id, { kind: "purge", rows })),
-    );
+    const byOwner = this.#byOwner(covered);
+    await Promise.all(Array.from(byOwner, ([id, rows]) => this.#call(id, { kind: "purge", rows })));
     this.#counts.collected += covered.length;
-    await this.#deps.throttle.afterStep(startMs);
+    await this.#deps.throttle.afterStep(startMs, this.#farthestMs(byOwner.keys()));
   }
 
   /** Resolves to the rows that all their owners have confirmed. */
@@ -351,8 +352,12 @@ class Round {
       for (const [i, row] of byOwner.get(id)!.entries())
         if (response.covered[i] !== true) covered.delete(row);
     }
-    await this.#deps.throttle.afterStep(startMs);
+    await this.#deps.throttle.afterStep(startMs, this.#farthestMs(byOwner.keys()));
     return { covered: [...covered], marks };
+  }
+
+  #farthestMs(nodes: Iterable<NodeId>): number {
+    return Math.max(0, ...Array.from(nodes, this.#deps.distanceMs));
   }
 
   #survey(first: Survey | undefined): Promise<Survey> {

@@ -79,14 +79,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/anti-entropy/sync.ts",
-        search:
-          "else\n" +
-          "        directions.push(\n" +
-          '          remoteVersions === undefined ? "push" : chooseDirection(localVersions, remoteVersions),\n' +
-          "        );",
-        replace:
-          'else if (remoteVersions === undefined) directions.push("push");\n' +
-          '        else directions.push(chooseDirection(localVersions, remoteVersions).replace("both", "neither"));',
+        search: "chooseDirection(localVersions, remoteVersions)",
+        replace: 'chooseDirection(localVersions, remoteVersions).replace("both", "neither")',
       },
     ],
   },

@@ -33,6 +33,15 @@ export interface NetworkConditions {
   readonly duplicateRate: number;
   /** The maximum bytes in flight per direction and priority. Beyond that, `send` returns false. */
   readonly windowBytes: number;
+  readonly distances?: Distances | undefined;
+}
+
+/** Three sites, whose distance adds to the latency of every message between them. */
+export interface Distances {
+  /** 0, 1 or 2 for each node. */
+  readonly sites: Readonly<Record<NodeId, number>>;
+  /** Between sites 0 and 1, 0 and 2, and 1 and 2. */
+  readonly roundTripsMs: readonly number[];
 }
 
 export interface NetworkHooks {
@@ -110,6 +119,10 @@ export class SimulatedNetwork {
   /** Caps the delay that is added to the minimum latency from now on. */
   limitLatency(maxMs: number): void {
     this.#conditions = { ...this.#conditions, maxLatencyMs: Math.min(this.#conditions.maxLatencyMs, maxMs) };
+  }
+
+  setDistances(distances: Distances | undefined): void {
+    this.#conditions = { ...this.#conditions, distances };
   }
 
   get areFaultsEnabled(): boolean {
@@ -268,9 +281,17 @@ export class SimulatedNetwork {
     const { minLatencyMs, maxLatencyMs, jitter } = this.#conditions;
     const spread = random.chance(jitter) ? random.between(0, maxLatencyMs) : random.between(0, minLatencyMs);
     const cloggedUntilMs = this.#clogged.get(linkName(from, to)) ?? 0;
-    const arrivalMs = Math.max(this.#loop.nowMs, cloggedUntilMs) + minLatencyMs + spread;
+    const arrivalMs =
+      Math.max(this.#loop.nowMs, cloggedUntilMs) + minLatencyMs + spread + this.#travelMs(from, to);
     this.#latestArrivalMs = Math.max(this.#latestArrivalMs, arrivalMs);
     return arrivalMs;
+  }
+
+  #travelMs(from: NodeId, to: NodeId): number {
+    const { distances } = this.#conditions;
+    if (distances === undefined) return 0;
+    const [a, b] = [distances.sites[from]!, distances.sites[to]!];
+    return a === b ? 0 : distances.roundTripsMs[a + b - 1]! / 2;
   }
 
   #deliver(connection: Connection, { from, to, priority, payload }: Omit<Packet, "random">): void {

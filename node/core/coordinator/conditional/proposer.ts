@@ -240,11 +240,14 @@ export class Proposer {
     // hold a proposal.
     const isUnchanged = next.record === before && next.log === log && proposal === undefined;
     if (isUnchanged && deps.isRingSettled(ring)) {
+      const majority = majorityOf(plan.routes.writeOwners, plan.quorum);
       // A round that could have written would stay open for as long as an owner is down.
-      const isSafe = (await promises.awaitAll()) || (seesAllProposals && prepare.intent === INTENT.read);
+      const isMajorityEnough = seesAllProposals && prepare.intent === INTENT.read;
+      const skipsRest =
+        isMajorityEnough && promises.isRestFarther() && promises.countHolders(found) >= majority;
+      const isSafe = skipsRest || (await promises.awaitAll()) || isMajorityEnough;
       const holders = isSafe ? promises.countHolders(found) : 0;
-      if (holders >= majorityOf(plan.routes.writeOwners, plan.quorum))
-        return { result: "unchanged", responses };
+      if (holders >= majority) return { result: "unchanged", responses };
     }
 
     const decided: Consensus = {
@@ -398,6 +401,13 @@ class Poll {
     const isExpected = (node: NodeId): boolean => isHealthy(node) && !isSlow(node);
     while (this.#pending.size > 0 && [...this.#pending].every(isExpected) && (await this.#nextResponse()));
     return this.#plan.routes.writeOwners.every((node) => this.#counts(node));
+  }
+
+  /** Whether an owner that has yet to vote is farther away than all that have. */
+  isRestFarther(): boolean {
+    const farthestMs = (nodes: Iterable<NodeId>): number =>
+      Math.max(...Array.from(nodes, (node) => this.#deps.latency.distanceMs(node)));
+    return farthestMs(this.#pending) > farthestMs(this.#granted.keys());
   }
 
   /** Whether the votes so far tell of every proposal that a current owner can have (open-rounds.ts). */

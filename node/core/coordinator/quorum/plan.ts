@@ -70,6 +70,7 @@ export interface CoordinatorDeps extends Runtime {
   /** See `PeerLatencies` in membership/latency.ts. */
   readonly latency: {
     roundTripMs(node: NodeId): number;
+    distanceMs(node: NodeId): number;
     typicalMs(kind: MeasuredKind): number;
     lateMs(kind: MeasuredKind): number;
   };
@@ -153,7 +154,7 @@ export function planRequest(
     isGone,
     ring,
     routes,
-    zoneOf: createZoneLookup(ring),
+    zoneOf: zoneLookupOf(ring),
     quorum,
     deadlineMs: deps.clock.monotonicMs() + timeoutMs,
     unresponsive: noNodes,
@@ -185,7 +186,7 @@ export function replan(plan: RequestPlan, deps: CoordinatorDeps): RequestPlan | 
     ...plan,
     ring,
     routes,
-    zoneOf: createZoneLookup(ring),
+    zoneOf: zoneLookupOf(ring),
     quorum,
     replans: replans + 1,
   };
@@ -221,10 +222,15 @@ export async function catchUpWithSender(
   return clock.monotonicMs() - startedMs;
 }
 
-/** The map is built lazily, because zones are not needed while all owners are healthy. */
-function createZoneLookup({ members }: Ring): (node: NodeId) => string {
-  let zones: Map<NodeId, string> | undefined;
-  return (node) => (zones ??= new Map(members.map(({ id, zone }) => [id, zone]))).get(node) ?? "";
+const zoneLookups = new WeakMap<Ring, RingPlan["zoneOf"]>();
+
+function zoneLookupOf(ring: Ring): RingPlan["zoneOf"] {
+  let lookup = zoneLookups.get(ring);
+  if (lookup === undefined) {
+    const zones = new Map(ring.members.map(({ id, zone }) => [id, zone]));
+    zoneLookups.set(ring, (lookup = (node) => zones.get(node) ?? ""));
+  }
+  return lookup;
 }
 
 export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, deps: CoordinatorDeps): number {
@@ -240,33 +246,47 @@ export function beforeDeadline<T>(
   return withTimeout(promise, remainingMs(plan, deps), deps.timers, undefined);
 }
 
-/** A node with a longer round trip is in another data center. `timeoutScale` multiplies it. */
-const MAX_NEARBY_MS = 10;
+/** What a node adds to its distance in milliseconds. Each exceeds everything that it takes precedence over. */
+const PENALTY = { otherNode: 1, otherZone: 2, slow: 1e4, unresponsive: 2e4 } as const;
 
 /**
- * Returns the healthy nodes in order of preference: nearby nodes, distant ones, slow ones, and finally those that
- * did not respond to this request. Each group keeps the given order, except that this node leads its group,
- * because it needs no message.
+ * Returns the healthy nodes in order of preference. Slow nodes follow the others, and those that did not respond to
+ * this request come last. Within each group: this node, then by distance, then this node's zone first, then as given.
  */
 export function rankNodes(
   nodes: readonly NodeId[],
-  { unresponsive }: Pick<RequestPlan, "unresponsive">,
+  { unresponsive, zoneOf }: Pick<RequestPlan, "unresponsive" | "zoneOf">,
+  { self, isHealthy, isSlow, latency }: CoordinatorDeps,
+): NodeId[] {
+  const ranked: NodeId[] = [];
+  const costs: number[] = [];
+  const ownZone = zoneOf(self);
+  for (const node of nodes) {
+    if (!isHealthy(node)) continue;
+    let cost = isSlow(node) ? PENALTY.slow : 0;
+    if (node !== self) {
+      if (unresponsive.has(node)) cost = PENALTY.unresponsive;
+      cost += latency.distanceMs(node) + (zoneOf(node) === ownZone ? PENALTY.otherNode : PENALTY.otherZone);
+    }
+    // An insertion sort, because this runs for every request, nearly always on three nodes.
+    let at = ranked.length;
+    for (; at > 0 && costs[at - 1]! > cost; at--) {
+      ranked[at] = ranked[at - 1]!;
+      costs[at] = costs[at - 1]!;
+    }
+    ranked[at] = node;
+    costs[at] = cost;
+  }
+  return ranked;
+}
+
+/** Like `rankNodes`, but does not prefer this node's zone, where a hint would be the second copy of a write. */
+export function rankFallbacks(
+  nodes: readonly NodeId[],
+  { unresponsive }: RequestPlan,
   deps: CoordinatorDeps,
 ): NodeId[] {
-  const best: NodeId[] = [];
-  let distant: NodeId[] | undefined;
-  let slow: NodeId[] | undefined;
-  let last: NodeId[] | undefined;
-  for (const node of nodes) {
-    if (!deps.isHealthy(node)) continue;
-    if (node === deps.self) (deps.isSlow(node) ? (slow ??= []) : best).unshift(node);
-    else if (unresponsive.has(node)) (last ??= []).push(node);
-    else if (deps.isSlow(node)) (slow ??= []).push(node);
-    else if (deps.latency.roundTripMs(node) > MAX_NEARBY_MS * deps.timeoutScale) (distant ??= []).push(node);
-    else best.push(node);
-  }
-  // This runs for every request and almost always all nodes are fast, so avoid the extra allocation.
-  return (distant ?? slow ?? last) === undefined ? best : best.concat(distant ?? [], slow ?? [], last ?? []);
+  return rankNodes(nodes, { unresponsive, zoneOf: () => "" }, deps);
 }
 
 /**

@@ -11,6 +11,7 @@ import { attachSuperseded, findReplacedAttempts } from "../../version/superseded
 import { hedgeDelayMs, mayReplace } from "./hedging.ts";
 import {
   beforeDeadline,
+  rankFallbacks,
   rankNodes,
   type CoordinatorDeps,
   isFencedLocally,
@@ -102,7 +103,7 @@ class ReadRound {
     this.#candidates = owners;
     this.#hasUnlistedFallbacks = owners.length === list.owners.length;
     if (this.#hasUnlistedFallbacks) return;
-    const others = rankNodes(list.fallbacks, plan, deps);
+    const others = rankFallbacks(list.fallbacks, plan, deps);
     // Reads must use the same first N healthy nodes as writes, or R + W > N would not hold while an owner is
     // down.
     const firstN = selectSloppyQuorum({ list, zoneOf, isHealthy: deps.isHealthy }).map(({ node }) => node);
@@ -239,7 +240,7 @@ class ReadRound {
     if (this.#candidates.length === 0 && this.#hasUnlistedFallbacks) {
       this.#hasUnlistedFallbacks = false;
       const { fallbacks } = this.#plan.routes.read;
-      this.#candidates.push(...rankNodes(fallbacks, this.#plan, this.#deps));
+      this.#candidates.push(...rankFallbacks(fallbacks, this.#plan, this.#deps));
     }
     return this.#candidates.length > 0;
   }

@@ -10,6 +10,7 @@ import {
   ANTI_ENTROPY,
   type ExchangeRejection,
   type ExchangeRequest,
+  PIPELINE_DEPTH,
   type RingId,
 } from "./messages.ts";
 
@@ -93,6 +94,8 @@ export function readOrAbort<T extends { readonly kind: "read" }>(read: T | ReadE
 export interface ExchangeClientDeps extends Runtime {
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
+  /** See `PeerLatencies.distanceMs`. */
+  readonly distanceMs: (peer: NodeId) => number;
 }
 
 /** A request without its `ring` field, which the client adds. */
@@ -114,6 +117,7 @@ export class ExchangeClient {
   readonly #timeLimit: TimeLimit;
   readonly #deps: ExchangeClientDeps;
   #extendedMs = 0;
+  #inFlight = 0;
 
   constructor(
     { peer, ring, ...timeLimit }: { peer: NodeId; ring: RingId } & TimeLimit,
@@ -125,6 +129,29 @@ export class ExchangeClient {
     this.counters = counters;
     this.#timeLimit = timeLimit;
     this.#deps = deps;
+  }
+
+  get distanceMs(): number {
+    return this.#deps.distanceMs(this.peer);
+  }
+
+  /** How many requests to keep in flight. Within a site, more than one would only take the disks from clients. */
+  get depth(): number {
+    return this.distanceMs > 0 ? PIPELINE_DEPTH : 1;
+  }
+
+  /**
+   * Takes the items from `queue`, fetches up to `depth` at once, and yields each with its result, in order. The caller
+   * may add to the queue meanwhile. If it stops early, the remaining results are discarded.
+   */
+  async *pipeline<T, R>(queue: T[], fetch: (item: T) => Promise<R>): AsyncGenerator<[T, R]> {
+    const started: [T, Promise<R>][] = [];
+    while (queue.length + started.length > 0) {
+      for (const item of queue.splice(0, this.depth - started.length))
+        started.push([item, awaitedLater(fetch(item))]);
+      const [item, result] = started.shift()!;
+      yield [item, await result];
+    }
   }
 
   /**
@@ -144,7 +171,8 @@ export class ExchangeClient {
         "the exchange timed out; the next exchange will continue the repair",
       );
     const timeoutMs = backoffMs(attempt, RESPONSE_TIMEOUT_MS, MAX_RESPONSE_TIMEOUT_MS);
-    return Math.min(timeoutMs * this.#deps.timeoutScale, remainingMs);
+    // On a narrow link, a response waits for those before it. Retrying it then would add to the congestion.
+    return Math.min((1 + this.#inFlight) * timeoutMs * this.#deps.timeoutScale, remainingMs);
   }
 
   /** Runs one bounded step, and postpones the deadline by its duration if it succeeds. */
@@ -179,14 +207,15 @@ export class ExchangeClient {
     attempt: number,
   ): Promise<ExchangeResponse<K> | NoResponse> {
     const { rpc, observer } = this.#deps;
+    const options = { timeoutMs: this.timeoutMs(attempt) };
+    this.#inFlight += 1;
     const result = await rpc.call<ExchangeRequest, ExchangeResponse<K>>(
       this.peer,
       ANTI_ENTROPY[kind],
       request,
-      {
-        timeoutMs: this.timeoutMs(attempt),
-      },
+      options,
     );
+    this.#inFlight -= 1;
     if (result.status === "not_sent")
       return { kind: "not_sent", message: "the send queue to the peer is full" };
     this.counters.bytesSent += result.requestBytes;
@@ -199,6 +228,12 @@ export class ExchangeClient {
     observer.event({ kind: "peer_message_rejected", peerId: this.peer, reason });
     throw invalidResponse(reason);
   }
+}
+
+/** Keeps a rejection from counting as unhandled while the exchange waits for something else, or after it has failed. */
+export function awaitedLater<T>(promise: Promise<T>): Promise<T> {
+  promise.catch(() => undefined);
+  return promise;
 }
 
 /** The indexes in a response refer to the request. Returns an error message if one could be out of range. */

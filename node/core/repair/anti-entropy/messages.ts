@@ -33,6 +33,8 @@ import { consensusSummaryCodec } from "../../version/record.ts";
 
 /** The maximum number of positions in one request. */
 export const MAX_POSITIONS = 256;
+/** How many requests an exchange keeps in flight to another site. With 1 MiB for each response, that is 8 MiB. */
+export const PIPELINE_DEPTH = 8;
 /** The maximum number of rows in one response (256 KiB). */
 export const MAX_ROWS_PER_RESPONSE = 8_192;
 const MAX_PARTITIONS = 65_536;

@@ -3,7 +3,7 @@ import type { MerkleStore } from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
 import type { Throttle } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
-import { ExchangeAborted, type ExchangeClient, readOrAbort } from "./client.ts";
+import { awaitedLater, ExchangeAborted, type ExchangeClient, readOrAbort } from "./client.ts";
 import { MAX_POSITIONS } from "./messages.ts";
 import { type DifferingRow, findDiffering } from "./sync.ts";
 
@@ -55,19 +55,22 @@ export class Prefill {
     this.#cursors.set(client.peer, cursors);
     const lookUp = async (positions: readonly Uint8Array[]) => readOrAbort(await merkle.digestsAt(positions));
     let afterId = Math.min(...partitions.map((partition) => cursors.get(partition) ?? 0));
+    const list = (id: number) => client.send({ kind: "file_rows", partitions, afterId: id });
+    let prefetched: ReturnType<typeof list> | undefined;
     for (let endId = Infinity; afterId < endId;) {
-      const { rows, nextId, lastId } = await client.extendDeadlineBy(() =>
-        client.send({ kind: "file_rows", partitions, afterId }),
-      );
+      const { rows, nextId, lastId } = await client.extendDeadlineBy(() => prefetched ?? list(afterId));
       // Rows that arrive later are also sent to this node, and following them might never end.
       endId = Math.min(endId, lastId);
       if (nextId <= afterId && afterId < endId)
         throw new ExchangeAborted("failed", "the peer's row cursor did not advance");
-      for (let at = 0; at < rows.length; at += MAX_POSITIONS)
+      prefetched = client.depth > 1 && nextId < endId ? awaitedLater(list(nextId)) : undefined;
+      const rowsPerStep = client.depth * MAX_POSITIONS;
+      for (let at = 0; at < rows.length; at += rowsPerStep)
         await client.extendDeadlineBy(async () => {
           const startMs = clock.monotonicMs();
-          await repair(await findDiffering(rows.slice(at, at + MAX_POSITIONS), "theirs", lookUp));
-          await throttle.afterStep(startMs);
+          const differing = await findDiffering(rows.slice(at, at + rowsPerStep), "theirs", lookUp);
+          await repair(differing);
+          await throttle.afterStep(startMs, differing.length > 0 ? client.distanceMs : 0);
         });
       client.counters.rowsCompared += rows.length;
       observer.event({ kind: "rows_prefilled", peerId: client.peer, rows: rows.length });

@@ -269,8 +269,20 @@ export class AntiEntropy {
       // The exchange in progress resets the timer when it finishes.
       if (this.#activeExchange !== undefined) return;
       if (!isReachable(first.peer)) return this.#scheduleNext();
-      void this.#exchange(first.peer, { timeoutMs: MAX_EXCHANGE_MS, isWanted: () => true });
+      void this.#exchange(this.#nearestSource(first.peer), {
+        timeoutMs: MAX_EXCHANGE_MS,
+        isWanted: () => true,
+      });
     });
+  }
+
+  /** In a refill, the first exchange moves the data. So a nearer peer that awaits its turn goes before the due one. */
+  #nearestSource(due: NodeId): NodeId {
+    const { ring, self, isReachable, distanceMs, lacksOwnedData } = this.#deps;
+    if (!lacksOwnedData()) return due;
+    return peerReplicas(ring, self)
+      .filter((peer) => isReachable(peer) && this.#schedule.isRequested(peer) && !this.#last.has(peer))
+      .reduce((nearest, peer) => (distanceMs(peer) < distanceMs(nearest) ? peer : nearest), due);
   }
 
   /** Resolves to undefined if the caller gave up while the exchange was queued. */
@@ -390,6 +402,11 @@ export class ExchangeSchedule {
   scheduleBy(peer: NodeId, atMs: number): void {
     const dueMs = Math.min(this.#peers.get(peer)?.dueMs ?? atMs, atMs);
     this.#peers.set(peer, { dueMs, status: "in_sync", streak: 0 });
+  }
+
+  /** Whether no exchange with the peer has ended since `scheduleBy`. */
+  isRequested(peer: NodeId): boolean {
+    return this.#peers.get(peer)?.streak === 0;
   }
 
   /** `jitter` is uniform in [0, 1). */

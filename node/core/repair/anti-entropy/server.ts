@@ -17,6 +17,7 @@ import {
   type ExchangeRejection,
   type ExchangeRequest,
   MAX_ROWS_PER_RESPONSE,
+  PIPELINE_DEPTH,
 } from "./messages.ts";
 
 /**
@@ -48,9 +49,9 @@ export interface ExchangeServerDeps extends Runtime {
   readonly onRootsWrong: (leaves: readonly number[]) => void;
 }
 
-/** Limits on concurrent requests. A peer gets two, because its first may have timed out. */
-const MAX_CONCURRENT_REQUESTS = 4;
-const MAX_CONCURRENT_REQUESTS_PER_PEER = 2;
+/** A full pipeline, the next list of rows, and a request that has timed out. Storage reads for one at a time. */
+const MAX_CONCURRENT_REQUESTS_PER_PEER = PIPELINE_DEPTH + 2;
+const MAX_CONCURRENT_REQUESTS = 2 * MAX_CONCURRENT_REQUESTS_PER_PEER;
 /** A response is truncated before its records would exceed this size. */
 const MAX_RESPONSE_BYTES = 1024 * 1024;
 /** Few enough that their pages are still cached when the peer asks for the records. */

@@ -222,7 +222,8 @@ export class MisplacedCleanup {
     const results = await this.#offer(page, owners, ring);
     if (!this.#isCurrent(ring)) return undefined;
     await this.#rebuildRejected([...results.values()].flatMap(({ rejected }) => rejected));
-    await this.#deps.throttle.afterStep(startMs);
+    const travelMs = [...results.keys()].reduce((sum, owner) => sum + this.#deps.distanceMs(owner), 0);
+    await this.#deps.throttle.afterStep(startMs, travelMs);
     const rows = droppableRows(page, owners, results);
     if (!(await this.#drop(rows, ring))) return undefined;
     return { rowsDropped: rows.length, failed: owners.filter((owner) => !results.has(owner)) };

@@ -35,6 +35,8 @@ export interface TransferDeps extends Runtime {
   /** Whether the node has persisted and activated the epoch that began the current change, or a later one. */
   readonly isFencing: (node: NodeId) => boolean;
   readonly isReachable: (peer: NodeId) => boolean;
+  /** See `PeerLatencies.distanceMs`. */
+  readonly distanceMs: (peer: NodeId) => number;
   /** False while the peer is still recovering its own partitions after losing data. */
   readonly hasOwnedData: (peer: NodeId) => boolean;
   readonly exchange: (
@@ -130,6 +132,7 @@ export class Transfer {
         w: this.#deps.settings.writeQuorum,
         isFencing: this.#deps.isFencing,
         isUsable: (source) => this.#isUsable(source),
+        distanceMs: this.#deps.distanceMs,
         isBusy: (partition) => this.#isBusy(partition),
         syncedWith: (partition) => this.#ledger.syncedWith(partition),
         rotation: this.#rotation++,
@@ -266,6 +269,7 @@ export interface TransferView {
   readonly isFencing: (node: NodeId) => boolean;
   /** Whether an exchange with the source could start now. */
   readonly isUsable: (source: NodeId) => boolean;
+  readonly distanceMs: (source: NodeId) => number;
   /** Whether another exchange is syncing the partition, in which case the same records would arrive twice. */
   readonly isBusy: (partition: number) => boolean;
   readonly syncedWith: (partition: number) => ReadonlySet<NodeId>;
@@ -299,7 +303,10 @@ export function nextTransfer(view: TransferView): NextTransfer | undefined {
 function chooseSource(moves: readonly PartitionMove[], view: TransferView): NextTransfer | undefined {
   const wanted = new Map<NodeId, number[]>();
   for (const move of moves) {
-    for (const source of remainingSources(move, view)) {
+    // The first source sends the data, and the others only confirm it.
+    const sources = remainingSources(move, view);
+    const nearestMs = Math.min(...sources.map(view.distanceMs));
+    for (const source of sources.filter((id) => view.distanceMs(id) === nearestMs)) {
       const partitions = wanted.get(source);
       if (partitions === undefined) wanted.set(source, [move.partition]);
       else partitions.push(move.partition);

@@ -37,6 +37,8 @@ export interface ClusterOptions {
   /** Installed on its members by `start`. */
   readonly ring?: Ring;
   readonly settings?: Partial<NodeSettings>;
+  /** Puts node `n` in site `n % 3`. See `Distances`. */
+  readonly roundTripsMs?: readonly number[];
   readonly interpreter?: NodePorts["interpreter"];
   /** The tasks that run on every node. The others are off, so that they do not repair what a test has set up. */
   readonly tasks?: readonly Task[];
@@ -115,6 +117,9 @@ export class ClusterHarness {
   constructor(options: ClusterOptions) {
     this.options = options;
     this.nodes = Array.from({ length: options.nodes }, (_, n) => new TestNode(this, nodeId(n)));
+    const { roundTripsMs } = options;
+    const sites = Object.fromEntries(this.nodes.map(({ id }, n) => [id, n % 3]));
+    this.network.setDistances(roundTripsMs && { sites, roundTripsMs });
   }
 
   get nowMs(): number {

@@ -45,7 +45,7 @@ describe("StepQueue", () => {
 
 describe("Throttle", () => {
   /** The pause after a step from 1,000 ms to `endMs`. */
-  function pauseMs(requestAtMs: number | undefined, endMs: number): number {
+  function pauseMs(requestAtMs: number | undefined, endMs: number, travelMs = 0): number {
     let nowMs = requestAtMs ?? 0;
     const throttle = new Throttle({
       clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
@@ -53,7 +53,7 @@ describe("Throttle", () => {
     });
     if (requestAtMs !== undefined) throttle.recordRequest();
     nowMs = endMs;
-    return throttle.pauseMs(1_000);
+    return throttle.pauseMs(1_000, travelMs);
   }
 
   it("does not pause an idle node", () => {
@@ -62,6 +62,10 @@ describe("Throttle", () => {
 
   it("pauses as long as the step took if a request arrived during it or in the 100 ms before", () => {
     expect([pauseMs(900, 1_040), pauseMs(1_030, 1_040)]).to.deep.equal([40, 40]);
+  });
+
+  it("does not count the round trip to another site", () => {
+    expect([pauseMs(900, 1_040, 30), pauseMs(900, 1_040, 80)]).to.deep.equal([10, 0]);
   });
 
   it("pauses for at most 5 s", () => {

@@ -188,15 +188,14 @@ describe("anti-entropy server", () => {
     expect(await response).to.equal("ok");
   });
 
-  it("handles two concurrent requests per peer, and responds busy to a third", async () => {
+  it("handles ten concurrent requests per peer, and responds busy to more", async () => {
     const harness = new ServerHarness();
-    const first = harness.send(nodeId(1), leavesRequest(0));
-    const second = harness.send(nodeId(1), leavesRequest(0));
+    const admitted = Array.from({ length: 10 }, () => harness.send(nodeId(1), leavesRequest(0)));
     expect(await harness.send(nodeId(1), leavesRequest(0))).to.equal("busy");
     for (const completeRead of harness.pendingReads) completeRead(readError("disk"));
-    expect(await Promise.all([first, second])).to.deep.equal(["failed", "failed"]);
-    const third = harness.send(nodeId(1), leavesRequest(0));
+    expect(await Promise.all(admitted)).to.deep.equal(admitted.map(() => "failed"));
+    const later = harness.send(nodeId(1), leavesRequest(0));
     harness.pendingReads.at(-1)!({ kind: "read", leaves: [], invalidRoots: [] });
-    expect(await third).to.equal("ok");
+    expect(await later).to.equal("ok");
   });
 });

@@ -224,6 +224,7 @@ function view(overrides: Partial<TransferView>): TransferView {
     w: 2,
     isFencing: () => true,
     isUsable: () => true,
+    distanceMs: () => 0,
     isBusy: () => false,
     syncedWith: () => new Set(),
     rotation: 0,
@@ -240,6 +241,15 @@ describe("transfer selection", () => {
       source: B,
       partitions: [5],
     });
+  });
+
+  it("starts with the nearest usable source", () => {
+    const distant = {
+      moves: [move(1, A, B, C)],
+      distanceMs: (id: string) => (id === A ? 80 : id === B ? 30 : 0),
+    };
+    expect(nextTransfer(view(distant))?.source).to.equal(C);
+    expect(nextTransfer(view({ ...distant, isUsable: (id) => id !== C }))?.source).to.equal(B);
   });
 
   it("rotates among equally good sources", () => {
