@@ -318,6 +318,7 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
     networkConditions: {
       ...generateNetworkConditions(random.fork("weather")),
       ...overrides?.networkConditions,
+      ...generateDistances(random.fork("distances"), [...nodes, ...unjoinedNodes]),
     },
     maxPipeDelayMs: random.fork("pipes").pick([0.05, 0.5, 5]),
     ...(idle && { idleMs: idle.idleMs }),
@@ -373,6 +374,7 @@ const TRAITS = {
     nodes.length - unjoinedNodes.length > replicas,
   five_members: ({ nodes, unjoinedNodes }: Scenario) => nodes.length >= 5 && unjoinedNodes === undefined,
   file_order: ({ settings }: Scenario) => (settings.minFileOrderKeys ?? Infinity) < 10,
+  distances: ({ networkConditions }: Scenario) => networkConditions.distances !== undefined,
   few_slots: ({ settings }: Scenario) => settings.maxRequests !== undefined,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
   overlapping_quorums: ({ readQuorum, writeQuorum, replicas }: Scenario) =>
@@ -565,6 +567,17 @@ function generateNetworkConditions(random: SeededRandom): NetworkConditions {
   };
 }
 
+/** Spreads one in four seeds over three sites. The nodes take turns, as they do in zones. */
+function generateDistances(
+  random: SeededRandom,
+  nodes: Scenario["nodes"],
+): Pick<NetworkConditions, "distances"> {
+  if (!random.chance(0.25)) return {};
+  const sites = Object.fromEntries(nodes.map(({ id }, i) => [id, i % 3]));
+  const roundTripsMs = random.shuffled([random.pick([2, 15, 30]), random.pick([40, 60]), 80]);
+  return { distances: { sites, roundTripsMs } };
+}
+
 /** Describes a scenario in one line. */
 export function describe(scenario: Scenario): string {
   const { nodes, replicas, readQuorum, writeQuorum, networkConditions, clients, operationsPerClient } =
@@ -572,6 +585,9 @@ export function describe(scenario: Scenario): string {
   const zones = new Set(nodes.map(({ zone }) => zone)).size;
   return (
     `${nodes.length} nodes in ${zones} zones, N=${replicas} R=${readQuorum} W=${writeQuorum}, ` +
+    (networkConditions.distances
+      ? `sites ${networkConditions.distances.roundTripsMs.join("/")} ms apart, `
+      : "") +
     `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
     `operations on ${scenario.keys.length} keys, ` +
     `workloads: ${scenario.workloads.join(" ")}, phases: ${scenario.phases.join(" ") || "none"}, ` +

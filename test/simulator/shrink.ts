@@ -144,4 +144,5 @@ const NETWORK_SIMPLIFICATIONS: readonly Partial<NetworkConditions>[] = [
   { duplicateRate: 0 },
   { jitter: 0 },
   { maxLatencyMs: 1 },
+  { distances: undefined },
 ];

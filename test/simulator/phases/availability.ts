@@ -61,7 +61,7 @@ interface AcknowledgedPut {
  * is completed or canceled, and every acknowledged put must remain on W nodes until W owners have it.
  */
 export async function checkAvailability(cluster: Cluster): Promise<void> {
-  await removeLimits(cluster);
+  await removeLimits(cluster, { keepsDistances: true });
   for (let round = 1; round <= (cluster.changesRing ? 2 : 1) && cluster.violations.length === 0; round++) {
     const random = cluster.random.fork("availability", round);
     await reconnect(cluster);

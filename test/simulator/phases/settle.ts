@@ -28,9 +28,10 @@ export async function reconnect({ loop, hosts, network }: Cluster): Promise<void
 }
 
 /** Restores default limits, for a phase that assumes them. Some seeds have tiny hint limits or long delays. */
-export async function removeLimits(cluster: Cluster): Promise<void> {
+export async function removeLimits(cluster: Cluster, { keepsDistances = false } = {}): Promise<void> {
   const { maxHintBytes } = defaultSettings;
   cluster.network.limitLatency(MAX_LATENCY_MS);
+  if (!keepsDistances) cluster.network.setDistances(undefined);
   if (cluster.settings.maxHintBytes >= 2 ** 20) return settle(cluster);
   for (const host of cluster.hosts) {
     cluster.recordDisruption("crash", [host.id]);
