@@ -1,4 +1,4 @@
-import { Gauge, type Registry } from "prom-client";
+import { Counter, Gauge, type Registry } from "prom-client";
 import { memoryLimitBytes } from "../../common/heap.ts";
 import { ScrapeTimeMetrics } from "../../common/metrics.ts";
 import type { TransportCounters } from "../adapters/peers/connection.ts";
@@ -168,7 +168,6 @@ const PEER_COUNTERS: MetricTable<TransportCounters["peers"][number]> = {
     "messages received from this peer",
     (peer) => peer.messagesReceived,
   ],
-  dynamokv_peer_sent_bytes_total: ["message bytes sent to this peer", (peer) => peer.bytesSent],
   dynamokv_peer_received_bytes_total: ["message bytes received from this peer", (peer) => peer.bytesReceived],
   dynamokv_peer_disconnects_total: ["connections to this peer that were lost", (peer) => peer.disconnects],
   dynamokv_peer_window_full_total: [
@@ -241,6 +240,19 @@ export function registerGauges(registry: Registry, deps: GaugeDeps): void {
       read: () => node.quotas.rejectedWrites(),
     },
   );
+  metrics.gauges(
+    "dynamokv_peer_round_trip_seconds",
+    "this peer's fastest response in the last 5 to 10 minutes",
+    {
+      label: "peer",
+      read: () =>
+        transport
+          .peers()
+          .map(({ id }) => [id, node.membership.roundTripMs(id) / 1_000] as const)
+          .filter(([, seconds]) => seconds > 0),
+    },
+  );
+  registerSentBytes(registry, deps);
   registerMembers(registry, node);
   registerHealthIssues(registry, deps);
 }
@@ -270,6 +282,22 @@ function lastSyncAges({ antiEntropy }: DynamoNode): (readonly [peer: string, sec
     .flatMap(({ peer, lastSyncAgeMs }) =>
       lastSyncAgeMs === undefined ? [] : [[peer, lastSyncAgeMs / 1_000]],
     );
+}
+
+function registerSentBytes(registry: Registry, { node, transport }: GaugeDeps): void {
+  new Counter({
+    name: "dynamokv_peer_sent_bytes_total",
+    help: "message bytes sent to this peer",
+    labelNames: ["peer", "cross_zone"],
+    registers: [registry],
+    collect() {
+      this.reset();
+      const ownZone = node.membership.own().zone;
+      const zones = new Map(transport.peers().map(({ id, zone }) => [id, zone]));
+      for (const { id, bytesSent } of transport.counters().peers)
+        this.inc({ peer: id, cross_zone: String(zones.get(id) !== ownZone) }, bytesSent);
+    },
+  });
 }
 
 const PEER_STATES = ["up", "slow", "down"] as const;

@@ -109,6 +109,11 @@ export class Membership {
     this.#deps.health.probe(id, this.#deps.rpc);
   }
 
+  /** See `PeerLatencies.roundTripMs`. */
+  roundTripMs(id: NodeId): number {
+    return this.#deps.health.detector.latency.roundTripMs(id);
+  }
+
   peerConnected(id: NodeId): void {
     this.#gossip.peerConnected(id);
   }

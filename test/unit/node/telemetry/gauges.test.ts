@@ -17,7 +17,11 @@ describe("gauges", () => {
       node: {
         clusterClock: { offsetMs: () => 1_500 },
         ring: { current: () => ({ epoch: 4, members: [{ id: PEER, zone: "a" }, { id: "self" }] }) },
-        membership: { own: () => ({ id: "self" }), view: () => ({ status: "up" }) },
+        membership: {
+          own: () => ({ id: "self", zone: "b" }),
+          roundTripMs: () => 30,
+          view: () => ({ status: "up" }),
+        },
         recovery: { isRecovering: true, partitionsRemaining: () => 5 },
         transfers: { blockerCount: 4, misplaced: () => ({ keys: 3 }) },
         tombstoneGc: { blockedMs: () => 0 },
@@ -32,6 +36,7 @@ describe("gauges", () => {
         store: { oldestWriteAgeMs: () => 1_500 },
       },
       transport: {
+        peers: () => [{ id: PEER, zone: "a" }],
         counters: () => ({
           peers: [counters],
           unauthenticated: 0,
@@ -66,6 +71,7 @@ describe("gauges", () => {
       "dynamokv_storage_oldest_write_age_seconds 1.5",
       "dynamokv_http_requests_queued 4",
       `dynamokv_peer_messages_sent_total{peer="${PEER}"} 9`,
+      `dynamokv_peer_round_trip_seconds{peer="${PEER}"} 0.03`,
       `dynamokv_anti_entropy_last_sync_age_seconds{peer="${PEER}"} 2.5`,
       'dynamokv_peer_handshakes_failed_total{code="garbage"} 17',
       `dynamokv_peer_info{peer="${PEER}",id="${PEER}",zone="a"} 1`,
