@@ -156,6 +156,7 @@ export interface DynamoClientOptions {
   /**
    * Sends requests directly to the key's owners. The nodes' advertised addresses must be reachable from the
    * client, which is true inside the cluster's network but rarely through a port-forward or an ingress.
+   * Plain requests prefer the owner in the zone of `endpoints`, so list nearby ones.
    * Default: false. Ignored for endpoints with a path, where the proxy chooses the node.
    */
   readonly routing?: boolean;
@@ -596,7 +597,11 @@ export class DynamoClient extends ForeignNames {
       pr: options.pr,
       consistent: options.consistent ? "true" : undefined,
     });
-    return this.#keyCall({ method: "GET", ...name, query, expected: [200, 300, 404] }, options);
+    return this.#keyCall(
+      { method: "GET", ...name, query, expected: [200, 300, 404] },
+      options,
+      options.consistent,
+    );
   }
 
   #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
@@ -633,7 +638,8 @@ export class DynamoClient extends ForeignNames {
       ...(options.ifMatch !== undefined && { "If-Match": options.ifMatch }),
       ...(options.ifAbsent === true && { "If-None-Match": "*" }),
     };
-    const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options);
+    const isConditional = options.ifMatch !== undefined || options.ifAbsent === true;
+    const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options, isConditional);
     const { attempt: firstAttempt = 1, firstSentMs } = options;
     return {
       ...call,
@@ -646,9 +652,9 @@ export class DynamoClient extends ForeignNames {
     };
   }
 
-  #keyCall({ bucket, key, sort, ...fields }: KeyCall, options: CallOptions): Call {
+  #keyCall({ bucket, key, sort, ...fields }: KeyCall, options: CallOptions, isConditional = false): Call {
     const names = { bucket: nameBytes(bucket, "bucket"), key: nameBytes(key, "key") };
-    const preferred = this.#routes?.ownersOf(names.bucket, names.key, performance.now()) ?? [];
+    const preferred = this.#routes?.ownersOf(names.bucket, names.key, isConditional, performance.now()) ?? [];
     return this.#call({ ...fields, path: keyPath({ ...names, sort }), preferred }, options);
   }
 

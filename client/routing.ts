@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import type { RoutingTable } from "../common/api/http.ts";
+import type { RoutingMember, RoutingTable } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 
 /** Chooses the endpoint for each request, from endpoint health and the cached routing table. */
@@ -216,17 +216,20 @@ export class RoutingTableCache {
 
   /**
    * The key's owners that were reachable when the table was built, in preference order. Empty without a
-   * table.
+   * table. Those in the zone that the table came from are first, except for a conditional request, which every node
+   * would forward to the first owner.
    */
-  ownersOf(bucket: Uint8Array, key: Uint8Array, nowMs: number): readonly string[] {
+  ownersOf(bucket: Uint8Array, key: Uint8Array, isConditional: boolean, nowMs: number): readonly string[] {
     if (nowMs >= this.#loadAtMs && !this.#loading) void this.#refresh(nowMs);
     const table = this.#table;
     if (table === undefined) return [];
     const partition = partitionOf(positionOf(bucket, key), table.partitions);
+    const isNearby = ({ zone }: RoutingMember): boolean => !isConditional && zone === table.zone;
     return (table.owners[partition] ?? [])
-      .map((index) => table.members[index])
-      .filter((member) => member !== undefined && member.reachable && member.address !== "")
-      .map((member) => `${this.#scheme}//${member!.address}`);
+      .flatMap((index) => table.members[index] ?? [])
+      .filter(({ reachable, address }) => reachable && address !== "")
+      .sort((a, b) => Number(isNearby(b)) - Number(isNearby(a)))
+      .map(({ address }) => `${this.#scheme}//${address}`);
   }
 
   /** Marks the table as possibly stale, so that a later call refreshes it, at most once per second. */

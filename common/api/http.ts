@@ -82,6 +82,8 @@ export interface RoutingTable {
   /** A key's position is md5(LEB128 length of bucket · bucket · key). The top bits select the partition, which also holds the key's items. */
   readonly partitions: number;
   readonly replicas: number;
+  /** The zone of the responding node. Empty if it has none. */
+  readonly zone: string;
   readonly members: readonly RoutingMember[];
   /** For each partition, the indexes into `members` of its owners, preferred coordinator first. */
   readonly owners: readonly (readonly number[])[];

@@ -164,6 +164,7 @@ export const RoutingTableSchema = Type.Object(
         "partition, which also holds the key's items.",
     }),
     replicas: Type.Integer(),
+    zone: Type.String({ description: "The zone of the responding node. Empty if it has none." }),
     members: Type.Array(
       Type.Object({
         id: Type.String(),

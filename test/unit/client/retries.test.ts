@@ -301,6 +301,31 @@ describe("DynamoClient: retries", () => {
     expect(server.requests.length - before).to.be.at.most(calls * 1.5);
   });
 
+  it("with routing, sends plain requests to the endpoint's zone, and conditional ones to the first owner", async () => {
+    const zones = ["far", "near"];
+    const owners = await Promise.all(
+      zones.map((zone) => serve(({ method }) => (method === "GET" ? oneValue(zone) : written))),
+    );
+    const members = owners.map(({ endpoint }, i) => ({
+      address: new URL(endpoint).host,
+      zone: zones[i],
+      reachable: true,
+    }));
+    const body = JSON.stringify({ partitions: 1, zone: "near", members, owners: [[0, 1]] });
+    const seed = await serve(({ target }) =>
+      target.startsWith("/v1/ring") ? { status: 200, body } : oneValue("seed"),
+    );
+    const client = connect({ routing: true }, seed.endpoint);
+    while ((await client.get("b", "k")).text() === "seed");
+    await client.get("b", "k", { consistent: true });
+    await client.putBlind("b", "k", "v", { ifAbsent: true });
+    await client.delete("b", "k");
+    expect(owners.map(({ requests }) => requests.map(({ method }) => method))).to.deep.equal([
+      ["GET", "PUT"],
+      ["GET", "DELETE"],
+    ]);
+  });
+
   it("with routing, sends requests to the key's owners, and elsewhere while they are down", async () => {
     const owner = await serve(() => oneValue("from owner"));
     const table = {

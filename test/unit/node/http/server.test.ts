@@ -318,6 +318,7 @@ describe("client port", () => {
       hash: "00",
       partitions: 8,
       replicas: 1,
+      zone: "",
       members: [],
       owners: [],
     };

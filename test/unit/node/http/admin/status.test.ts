@@ -90,6 +90,7 @@ describe("routing table", () => {
     const read = (): RoutingTable => JSON.parse(table.read()!) as RoutingTable;
     expect(read().members).to.deep.equal([{ id: "n1", zone: "z", address: "h:2", reachable: true }]);
     expect(read().owners).to.deep.equal(Array.from({ length: 8 }, () => [0]));
+    expect(read().zone).to.equal("z");
     expect(lists).to.equal(8);
     isUp = false;
     expect(read().members[0]!.reachable).to.equal(false);
