@@ -53,6 +53,9 @@ export const MODIFIED_HEADER = "X-Dynamo-Modified";
  */
 export const EXPIRES_HEADER = "X-Dynamo-Expires";
 
+/** In the response to a conditional put: a decimal integer that rises with each such put of the key. */
+export const FENCING_TOKEN_HEADER = "X-Dynamo-Fencing-Token";
+
 /** The latest time to which a renewal can extend the single value of a 200 response (ISO 8601). */
 export const RENEWABLE_UNTIL_HEADER = "X-Dynamo-Renewable-Until";
 

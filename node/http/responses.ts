@@ -6,6 +6,7 @@ import {
   CONTEXT_HEADER,
   DEFAULT_CONTENT_TYPE,
   EXPIRES_HEADER,
+  FENCING_TOKEN_HEADER,
   MODIFIED_HEADER,
   EMPTY_CONTEXT_TOKEN,
   OWNERS_HEADER,
@@ -278,6 +279,8 @@ export function sendWriteResult(
   if (result.kind === "written" && result.context.length > 0)
     headers.push(CONTEXT_HEADER, base64url(result.context));
   if (result.kind === "written" && result.etag !== undefined) headers.push("ETag", formatEtag(result.etag));
+  if (result.kind === "written" && result.fencingToken !== undefined)
+    headers.push(FENCING_TOKEN_HEADER, String(result.fencingToken));
   if (result.expiresAtMs !== undefined) headers.push(EXPIRES_HEADER, isoTime(result.expiresAtMs));
   if (nowMs !== undefined) headers.push(TIME_HEADER, String(nowMs()));
   ctx.end(204, headers);

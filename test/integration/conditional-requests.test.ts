@@ -83,6 +83,19 @@ describe("cluster: conditional requests on four nodes", () => {
     expect(await send("GET", target)).to.include({ text: "1", etag });
   });
 
+  it("returns a higher fencing token for each conditional put through any node, and none for other writes", async () => {
+    const tokenOf = async (method: string, headers = {}) =>
+      (await send(method, "kv/cas/fenced", headers)).headers.get("X-Dynamo-Fencing-Token");
+    for (let i = 0, last = 0; i < nodes.length; i++) {
+      const token = Number(await tokenOf("PUT", ABSENT));
+      expect(token).to.be.above(last);
+      last = token;
+      expect(await tokenOf("PUT", ABSENT)).to.equal(null);
+      expect(await tokenOf("DELETE", { "If-Match": "*" })).to.equal(null);
+    }
+    expect(await tokenOf("PUT")).to.equal(null);
+  });
+
   it("grants an expired lease to the next client, and no longer extends it for the first", async () => {
     const lease = await send("PUT", "kv/cas/lease?ttl_s=1", ABSENT, "first");
     expect(lease.headers.get("X-Dynamo-Expires")).to.be.a("string");

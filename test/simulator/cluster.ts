@@ -126,6 +126,8 @@ export class Cluster {
   readonly mergeLaws = new MergeLawChecker();
   readonly rings = new RingChecker();
   readonly ringChanges: RingChangeChecker;
+  /** By row key, the virtual times at which a sweep or tombstone GC has removed the row from some disk. */
+  readonly collectedMs = new Map<string, number[]>();
   readonly #droppedRows = new DroppedRowChecker({
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
@@ -500,6 +502,9 @@ export class Cluster {
       this.losses.onDataCommit(host);
       this.executions.onDataCommit(id, changes);
       this.#droppedRows.onDataCommit(host, changes);
+      for (const [rowKey, row] of changes)
+        if (row === undefined && host.purgedClocks.has(rowKey))
+          this.collectedMs.set(rowKey, [...(this.collectedMs.get(rowKey) ?? []), loop.nowMs]);
       this.hints.onDataCommit(host, changes, loop.nowMs);
       this.#antiEntropy.onDataCommit(host, changes, loop.nowMs);
     };

@@ -119,6 +119,8 @@ export type ViolationKind =
   | "not_linearizable"
   /** C2: two attempts of one conditional request got different definite answers. */
   | "attempts_disagree"
+  /** C8, C9: a conditional put got a fencing token that is not above an earlier one. */
+  | "token_not_rising"
   /** C7: an acceptor granted a ballot below one that it had promised. */
   | "promise_broken"
   /** Every forwarded put of a key has added an entry to its vector clock. */

@@ -3,6 +3,7 @@ import {
   ATTEMPT_HEADER,
   CONTEXT_HEADER,
   EXPIRES_HEADER,
+  FENCING_TOKEN_HEADER,
   FIRST_SENT_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
@@ -201,6 +202,10 @@ const EXPIRES = responseHeader(
   EXPIRES_HEADER,
   "When the value, or the earliest of several, expires (ISO 8601). Omitted if it never expires.",
 );
+const FENCING_TOKEN = responseHeader(
+  FENCING_TOKEN_HEADER,
+  "Only for a conditional put: a decimal integer below 2^53 that rises with each such put of the key.",
+);
 export const NEW_ETAG = responseHeader(
   "ETag",
   "The ETag that the key has as long as it shows this write alone.",
@@ -324,7 +329,7 @@ const put: Operation = {
   responses: {
     204: {
       description: "W replicas have persisted the value.",
-      headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...EXPIRES, ...TIME },
+      headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...FENCING_TOKEN, ...EXPIRES, ...TIME },
     },
   },
   errors: {

@@ -136,14 +136,16 @@ const siblingCodec = struct({
   lifetime: expiryCodec,
 });
 
+const writtenFields = {
+  kind: literal("written"),
+  context: payload,
+  expiresAtMs: optional(timeCodec),
+  etag: optional(text(MAX_NAME_BYTES)),
+};
+
 const plainResults = {
   failed: errorCodec,
-  written: struct({
-    kind: literal("written"),
-    context: payload,
-    expiresAtMs: optional(timeCodec),
-    etag: optional(text(MAX_NAME_BYTES)),
-  }),
+  written: struct(writtenFields),
   read: struct({
     kind: literal("read"),
     context: optional(payload),
@@ -160,7 +162,15 @@ const resultCodec = oneOf(
     decided: struct({
       kind: literal("decided"),
       isFinal: bool,
-      result: oneOf({ ...plainResults, applied: appliedCodec, found: foundCodec }, ({ kind }) => kind),
+      result: oneOf(
+        {
+          ...plainResults,
+          written: struct({ ...writtenFields, fencingToken: optional(varint) }),
+          applied: appliedCodec,
+          found: foundCodec,
+        },
+        ({ kind }) => kind,
+      ),
     }),
     writtenAfterGap: struct({
       kind: literal("written"),

@@ -216,6 +216,8 @@ export type WriteResult =
        * empty if it has been superseded since.
        */
       readonly etag?: string | undefined;
+      /** Of a conditional put: an integer below 2^53 that is higher than that of the key's previous one. */
+      readonly fencingToken?: number | undefined;
       /** For the node that has assigned the dot: the first counter of its actor that the record lacks, if it has later ones (`DotAllocator`). */
       readonly gapAt?: number;
     }

@@ -18,6 +18,8 @@ export interface DecidedRequest {
 }
 
 export interface DecisionLog extends TrimTimes {
+  /** The fencing token of the latest conditional put, or 0. It stays when the requests are dropped. */
+  readonly lastToken: number;
   /** The latest stamp comes first. */
   readonly requests: readonly DecidedRequest[];
 }
@@ -29,15 +31,15 @@ const requestCodec: Codec<DecidedRequest> = struct({
   result: byteString(64 * 1024),
 });
 
-const timeFields = { trimmedMs: varint, trimmedRetryMs: varint };
+const headerFields = { trimmedMs: varint, trimmedRetryMs: varint, lastToken: varint };
 
 export const decisionLogCodec: Codec<DecisionLog> = struct({
-  ...timeFields,
+  ...headerFields,
   requests: list(requestCodec, Infinity),
 });
 
 /** The start of an encoded log. */
-const headerCodec = struct({ ...timeFields, count: varint });
+const headerCodec = struct({ ...headerFields, count: varint });
 
 /** The latest stamp in the record's log. Infinity if that is empty, or belongs to a proposal. */
 export function logEndMs({ consensus }: KeyRecord): number {
@@ -57,6 +59,6 @@ export function logEndMs({ consensus }: KeyRecord): number {
 export function withEmptiedLog(record: KeyRecord): KeyRecord {
   const consensus = record.consensus!;
   const log = decode(decisionLogCodec, consensus.log);
-  const emptied = trimLog(log, log.requests, { maxLoggedRequests: 0 }, () => false);
+  const emptied = { ...log, ...trimLog(log, log.requests, { maxLoggedRequests: 0 }, () => false) };
   return withConsensus(record, { ...consensus, log: encode(decisionLogCodec, emptied) });
 }

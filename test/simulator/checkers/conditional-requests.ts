@@ -45,9 +45,37 @@ export function findDisagreement(request: Request): Finding | undefined {
   const answers = request.attempts
     .filter((attempt) => isBinding(attempt, request))
     .map(({ response }) => toAnswer(response!.result)!)
-    .map(({ reply, tagged, expiresAtMs }) => [reply, tagged?.etag, expiresAtMs].join(" "));
+    .map(({ reply, tagged, expiresAtMs, fencingToken }) =>
+      [reply, tagged?.etag, expiresAtMs, fencingToken].join(" "),
+    );
   if (new Set(answers).size <= 1) return undefined;
   return { kind: "attempts_disagree", detail: `${request.id} got the answers ${answers.join(", ")}` };
+}
+
+/**
+ * C8, C9: fencing tokens differ, and rise from one put to any that starts after it. The one exception needs both a
+ * collection of the row between the two, at one of the virtual times `collectedMs`, and a cluster time behind the token.
+ */
+export function checkTokens(
+  requests: readonly Request[],
+  collectedMs: readonly number[],
+): Finding | undefined {
+  const grants = requests.flatMap(({ id, attempts }) =>
+    attempts.flatMap(({ response }) => {
+      const token = toAnswer(response?.result)?.fencingToken;
+      return token === undefined ? [] : { ...response!, id, token, startMs: attempts[0]!.startMs };
+    }),
+  );
+  for (const a of grants)
+    for (const b of grants) {
+      const isWrong =
+        a.endMs < b.startMs ? b.token <= a.token : b.token === a.token && a.startMs <= b.startMs;
+      if (a.id === b.id || !isWrong) continue;
+      const wasCollected = collectedMs.some((atMs) => a.startMs <= atMs && atMs <= b.endMs);
+      if (wasCollected && 1_000 * b.minClockMs <= a.token) continue;
+      return { kind: "token_not_rising", detail: `${a.id} got ${a.token}, and then ${b.id} got ${b.token}` };
+    }
+  return undefined;
 }
 
 /** `texts` has the value for each ETag that some response has explained. */

@@ -19,6 +19,35 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "token_from_clock_alone",
+    breaks: "a fencing token falls when the clocks are set back",
+    needs: ["removal_races", "default_quorums"],
+    edits: [requests("Math.max(last + 1, ", "Math.max(1, ")],
+  },
+  {
+    name: "token_from_counter_alone",
+    breaks: "fencing tokens start over when the key's row is collected",
+    needs: ["removal_races", "default_quorums"],
+    edits: [requests("1_000 * nowMs", "0")],
+  },
+  {
+    name: "release_forgets_token",
+    breaks: "the last fencing token is deleted with the value",
+    needs: ["removal_races", "default_quorums"],
+    edits: [
+      requests(
+        "return this.#written(NO_ENTITY_TAG);",
+        "this.lastToken = 0; return this.#written(NO_ENTITY_TAG);",
+      ),
+    ],
+  },
+  {
+    name: "repeat_gets_latest_token",
+    breaks: "a retry gets the fencing token of the lease's next holder",
+    needs: ["removal_races", "default_quorums"],
+    edits: [requests("first.fencingToken", "first.fencingToken && this.lastToken")],
+  },
+  {
     name: "eviction_keeps_floor",
     breaks: "an acceptor evicts promises without raising its floor",
     needs: ["owner_races", "default_quorums"],

@@ -42,7 +42,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
 export function checkRemovalRaces(cluster: Cluster): Promise<void> {
   if (cluster.hosts.some(hasClockJumped)) return Promise.resolve();
   const withGc = cluster.hasTombstoneGc && cluster.random.fork("removal race").chance(0.4);
-  return run(cluster, withGc ? { unrepairedProposal } : { strandedProposal });
+  return run(cluster, { ...(withGc ? { unrepairedProposal } : { strandedProposal }), successiveLeases });
 }
 
 /** The response to the release of a lock is lost, and `b` repeats the release when the lock has its next holder. */
@@ -239,6 +239,32 @@ const strandedProposal: Script = async (race, a, b, c) => {
   await race.awaitRemoval(b, c);
 };
 
+/** A lease is taken after its row was collected, and then, with the clocks set back, after a release and an expiry. */
+const successiveLeases: Script = async (race, a, b, c) => {
+  const { cluster, history } = race;
+  const acquire = (host: SimulatedHost) =>
+    race.send(host, put("absent", `"v${history.requests.length}"`, RESTART_MS));
+  const shiftClocks = (byMs: number): Promise<void> => {
+    for (const { hardwareClock } of cluster.hosts) hardwareClock.wallOffsetMs += byMs;
+    return race.sleep(RECOVERY_LIMIT_MS);
+  };
+  await acquire(a);
+  await race.awaitRemoval(a, b, c);
+  await acquire(a);
+  await race.send(a, remove("present"));
+  await shiftClocks(-CLOCK_SHIFT_MS);
+  await acquire(a);
+  const repeated = history.requests.at(-1);
+  race.isolate(a);
+  await race.sleep(2 * RESTART_MS);
+  await acquire(b);
+  await history.repeat(c, repeated);
+  cluster.network.heal();
+  await shiftClocks(CLOCK_SHIFT_MS);
+};
+
+/** Too little for the nodes to suspend their sweeps. */
+const CLOCK_SHIFT_MS = 15_000;
 const REQUESTS = ["forward", "conditional.prepare", "conditional.accept", "replicate"] as const;
 const TIMEOUT_MS = 8_000;
 /** Enough for a step of a round. */

@@ -1,4 +1,4 @@
-import { checkConditionalRequests } from "../checkers/conditional-requests.ts";
+import { checkConditionalRequests, checkTokens } from "../checkers/conditional-requests.ts";
 import { rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import { MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
@@ -229,14 +229,17 @@ class ConditionalKey implements Workload {
 }
 
 export function judgeLinearizable(
-  { clocks, marks }: Cluster,
+  { clocks, collectedMs, marks }: Cluster,
   history: ConditionalHistory,
   forgeries?: readonly [Forgery, Answer][],
 ): void {
   const onTooLarge = (): void => marks.hit("conditional history too large to search");
   history.judge((requests, allows) => {
     const ttlMarginMs = allows("clock skew") ? clocks.maxTtlMarginMs : 0;
-    return checkConditionalRequests(requests, { clocks, ttlMarginMs, onTooLarge });
+    return (
+      checkConditionalRequests(requests, { clocks, ttlMarginMs, onTooLarge }) ??
+      checkTokens(requests, collectedMs.get(rowKeyFor(history.key)) ?? [])
+    );
   }, forgeries);
 }
 

@@ -55,6 +55,8 @@ export interface Answer {
   readonly tagged?: Tagged;
   /** Of the value that failed the condition. */
   readonly currentEtag?: string;
+  /** Of a conditional put. */
+  readonly fencingToken?: number | undefined;
   /** Of a get. */
   readonly context?: Uint8Array;
 }
@@ -133,8 +135,15 @@ function httpWrite(
 
 function toWritten(result: WriteResult, text: string | undefined): Answer | RequestError {
   if (result.kind === "failed") return result;
-  const { expiresAtMs = Infinity, etag } = result;
-  return { kind: "answer", reply: "written", isChange: true, expiresAtMs, tagged: { text, etag: etag! } };
+  const { expiresAtMs = Infinity, etag, fencingToken } = result;
+  return {
+    kind: "answer",
+    reply: "written",
+    isChange: true,
+    expiresAtMs,
+    fencingToken,
+    tagged: { text, etag: etag! },
+  };
 }
 
 /** `pr` is a majority of the owners, or undefined for a sloppy read. */

@@ -1,4 +1,4 @@
-import { findDisagreement } from "../checkers/conditional-requests.ts";
+import { checkTokens, findDisagreement } from "../checkers/conditional-requests.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -131,7 +131,7 @@ export class SharedKey implements Workload {
     const swaps = writes.filter(({ kind, ackedMs }) => kind === "conditional" && ackedMs < Infinity);
     if (new Set(swaps.map(({ base }) => base.etag)).size < swaps.length)
       report("not_linearizable", "two conditional puts replaced the same value");
-    return findings[0];
+    return findings[0] ?? checkTokens(requests, []);
   }
 }
 

@@ -477,19 +477,36 @@ describe("conditional requests", () => {
     });
   });
 
+  it("give rising fencing tokens after a plain put, an emptied log, and any jump of the clocks", async () => {
+    const client = await connect(SIBLINGS);
+    const { cluster } = client;
+    let last = 0;
+    for (const jumpMs of [0, -60 * MINUTE_MS, 1e13, 0]) {
+      await client.put("plain", {});
+      await cluster.advance(3 * MINUTE_MS);
+      for (const { hardwareClock } of cluster.nodes) hardwareClock.wallOffsetMs += jumpMs;
+      await cluster.advance(10_000);
+      const result = await cluster.run(client.startPut("a", { precondition: PRESENT }));
+      if (result.kind === "failed") throw new Error(result.message);
+      expect(result.fencingToken).to.be.within(last + 1, Number.MAX_SAFE_INTEGER);
+      last = result.fencingToken!;
+    }
+  });
+
   describe("and expiry", () => {
-    it("leave nothing of a lease without tombstone GC", async () => {
-      const client = await connect(REDIS);
-      await client.put("a", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
-      await client.delete(PRESENT);
-      await client.put("b", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
-      await client.cluster.advance(3 * MINUTE_MS);
-      expect(client.owners.map((node) => client.recordOn(node))).to.deep.equal([
-        undefined,
-        undefined,
-        undefined,
-      ]);
-    });
+    for (const bucket of [SIBLINGS, REDIS])
+      it(`leave nothing of a lease in "${bucket}" without tombstone GC`, async () => {
+        const client = await connect(bucket);
+        await client.put("a", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
+        await client.delete(PRESENT);
+        await client.put("b", { precondition: ABSENT, timeToLive: { ttlMs: 1_000 } });
+        await client.cluster.advance(3 * MINUTE_MS);
+        expect(client.owners.map((node) => client.recordOn(node))).to.deep.equal([
+          undefined,
+          undefined,
+          undefined,
+        ]);
+      });
 
     it("do not hide a later put that continues an expired value", async () => {
       const client = await connect(LWW);
