@@ -32,7 +32,7 @@ import {
   parseJson,
   buildQuery,
 } from "./http.ts";
-import { acquireLease, type Lease, type LeaseRequests } from "./lease.ts";
+import { Lease, type LeaseRequests } from "./lease.ts";
 import {
   type ApplyOptions,
   assertOptions,
@@ -184,6 +184,7 @@ export class DynamoClient extends ForeignNames {
   readonly #closed = new AbortController();
   /** Leases have a queue of their own, so that a burst of other calls cannot delay an extension. */
   #leaseClient: DynamoClient | undefined;
+  readonly #acquisitions = new Set<Promise<Lease>>();
 
   /**
    * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence.
@@ -373,19 +374,20 @@ export class DynamoClient extends ForeignNames {
       ...this.#options,
       maxConcurrency: DEFAULT_MAX_CONCURRENCY,
     }));
+    const name = { bucket, key };
     const requests: LeaseRequests = {
       get: (call) => client.get(bucket, key, { ...call, consistent: true }),
-      put: (claim, call) => client.put(bucket, key, claim, call),
+      put: (claim, call) => client.#send(client.#write({ method: "PUT", ...name, ...claim }, call)),
       delete: (call) => client.delete(bucket, key, call),
-      drawToken: async (call) => {
-        const nowMs = (await client.time(call)).getTime();
-        const next = (last = 0): number => Math.max(last + 1, nowMs);
-        const counter = { key, sort: "lease-token" };
-        return (await client.update<number>(bucket, counter, next, { ...call, ttlSeconds: 0 })).value!;
+      poll: async (etag, waitMs, call) => {
+        const result = await client.#watcher.poll(client.#getCall(name, call), etag, waitMs);
+        return result && client.#toEntry(name, result);
       },
       closed: this.#closed.signal,
     };
-    return acquireLease({ bucket, key }, requests, options);
+    const acquisition = Lease.acquire(nameOf(name), requests, options);
+    this.#acquisitions.add(acquisition);
+    return acquisition.finally(() => this.#acquisitions.delete(acquisition));
   }
 
   /**
@@ -558,7 +560,8 @@ export class DynamoClient extends ForeignNames {
   /** Closes all connections and ends all watches and leases. In-flight and later calls fail with the code aborted. */
   close(): void {
     this.#closed.abort();
-    this.#leaseClient?.close();
+    // An aborted acquisition still has to withdraw its claim.
+    void Promise.allSettled(this.#acquisitions).then(() => this.#leaseClient?.close());
     this.#connections.close();
     this.#watchConnections.close();
     this.#watcher.close();
@@ -880,7 +883,7 @@ type KeyCall = Pick<Call, "method" | "query" | "expected"> & BucketKey;
 type Write = BucketKey &
   Partial<Pick<Call, "body">> & {
     readonly method: "PUT" | "POST" | "DELETE";
-    readonly context: string | undefined;
+    readonly context?: string | undefined;
     readonly contentType?: string;
   };
 

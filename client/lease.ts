@@ -1,126 +1,89 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { hostname } from "node:os";
-import { type Entry, nameOf } from "./entry.ts";
+import { FENCING_TOKEN_HEADER } from "../common/api/http.ts";
+import type { Entry } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
-import { isObject, parseJson } from "./http.ts";
-import type { CallOptions, DeleteOptions, LeaseOptions, Name, PutOptions } from "./options.ts";
-import { pause } from "./retry.ts";
+import { getHeader, isObject, parseJson } from "./http.ts";
+import type { CallOptions, DeleteOptions, LeaseOptions, PutOptions } from "./options.ts";
+import { type CallResult, pause } from "./retry.ts";
 import { LEASE_TYPE } from "./value.ts";
 
-/**
- * A lease is a value with a TTL that is written only with conditions. Its fencing token comes from a counter in the key's
- * item "lease-token", which outlives it. A token is at least the cluster time in milliseconds, so tokens keep rising after
- * the counter was deleted or restored. The Python client uses the same layout, so the two can compete for a lease.
- */
-
-/** The requests for the key of one lease. */
+/** The requests for the key of one lease. Its value, the claim, has the same form as in the Python client. */
 export interface LeaseRequests {
   /** A consistent read. */
   readonly get: (options: CallOptions) => Promise<Entry>;
-  readonly put: (value: Claim, options: PutOptions) => Promise<Entry>;
+  readonly put: (
+    claim: { body: Uint8Array; contentType: string },
+    options: PutOptions,
+  ) => Promise<CallResult>;
   readonly delete: (options: DeleteOptions) => Promise<Entry>;
-  readonly drawToken: (options: CallOptions) => Promise<number>;
+  readonly poll: (etag: string, waitMs: number, options: CallOptions) => Promise<Entry | undefined>;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
-}
-
-type Claim = {
-  readonly holder: string;
-  /** Unique for each acquisition. */
-  readonly id: string;
-  readonly token?: number;
-};
-
-interface Grant {
-  readonly entry: Entry;
-  readonly claim: Required<Claim>;
-  readonly ttlSeconds: number;
-  /** The time since the write was started. Its TTL cannot have begun earlier. */
-  readonly sinceSentMs: () => number;
 }
 
 const DEFAULT_TTL_SECONDS = 10;
 /** The holder gives up after this share of the TTL. The rest allows for differences between the nodes' clocks. */
 const TRUSTED_SHARE = 0.9;
-const POLL_MS = 200;
 const RETRY_MS = 50;
 const MAX_RELEASE_ATTEMPTS = 3;
-
-export async function acquireLease(
-  name: { readonly bucket: Name; readonly key: Name },
-  requests: LeaseRequests,
-  options: LeaseOptions,
-): Promise<Lease> {
-  const { ttlSeconds = DEFAULT_TTL_SECONDS, holder = `${hostname()}:${process.pid}`, signal } = options;
-  const { waitMs = 2_000 * ttlSeconds, onLost } = options;
-  // A TTL of 0 would never expire.
-  if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || typeof waitMs !== "number" || !(waitMs >= 0))
-    throw new DynamoError("a lease needs an integer ttlSeconds of at least 1, and a waitMs of at least 0", {
-      code: "invalid_argument",
-    });
-  const deadlineMs = performance.now() + waitMs;
-  const call = signal === undefined ? {} : { signal };
-  const write = { ...call, ...claimOptions(ttlSeconds) };
-  for (let isFirst = true; ; isFirst = false) {
-    const id = randomUUID();
-    const reserved = await unlessFailed(requests.put({ holder, id }, { ...write, ifAbsent: true }));
-    if (reserved !== undefined) {
-      const claim = { holder, id, token: await requests.drawToken(call) };
-      const sinceSentMs = startStopwatch();
-      // This proves that the token was drawn during the lease, so every later holder gets a higher one.
-      const entry = await unlessFailed(requests.put(claim, { ...write, ifMatch: reserved.etag }));
-      // After a late response, the lease may have expired and have another holder.
-      if (entry !== undefined && sinceSentMs() < trustedMs(ttlSeconds))
-        return new Lease(requests, { entry, claim, ttlSeconds, sinceSentMs }, onLost);
-      if (performance.now() >= deadlineMs)
-        throw new DynamoError(
-          `the lease ${nameOf(name)} ended while it was acquired; try a longer ttlSeconds`,
-          {
-            code: "lease_lost",
-            retriable: true,
-          },
-        );
-    } else if (isFirst && (await requests.get(call)).siblings.some(({ expires }) => expires === undefined))
-      throw new DynamoError(
-        `${nameOf(name)} has a value that is no lease; a lease needs a key of its own, as in the bucket "locks"`,
-        { code: "invalid_argument" },
-      );
-    const remainingMs = deadlineMs - performance.now();
-    if (remainingMs <= 0) break;
-    await pause(Math.min(remainingMs, POLL_MS * (0.5 + Math.random())), signal);
-  }
-  const other = readClaim(await requests.get(call))?.["holder"];
-  throw new DynamoError(
-    `${nameOf(name)} is held by ${typeof other === "string" ? other : "someone else"}, and was not released ` +
-      `within ${waitMs} ms; to wait longer, pass waitMs, which may be Infinity`,
-    { code: "lease_held", retriable: true },
-  );
-}
+/** With a long TTL, several short calls are more likely to get through than one long one. */
+const MAX_EXTENSION_MS = 5_000;
+/** A waiter leaves a free key to others for these steps, less one for each holder that it has waited for. */
+const [YIELD_STEPS, YIELD_STEP_MS] = [4, 30];
+const FREE = 'W/"none"';
+/** For how long to yield each lease that this process has just released. A loop would otherwise beat every waiter. */
+const justReleased = new Map<string, number>();
 
 /** A lock that is extended in the background until it is released or lost. */
 export class Lease {
-  /** Higher than that of every earlier holder. The protected resource should reject writes with a lower one. */
-  readonly token: number;
+  readonly #name: string;
   readonly #requests: LeaseRequests;
-  readonly #grant: Grant;
+  readonly #ttlSeconds: number;
   readonly #loss = new AbortController();
-  /** Aborted by the loss or the release. */
+  /** Aborted by the loss, the release, or the failure of the acquisition. */
   readonly #end = new AbortController();
-  #etag: string;
-  #sinceExtendedMs: () => number;
+  #claim = { holder: "", id: "" };
+  #token = 0;
+  #etag = "";
+  #sinceClaimedMs = startStopwatch();
+  /** The time since the last write was started. Its TTL cannot have begun earlier. */
+  #sinceExtendedMs = this.#sinceClaimedMs;
   #lastError: unknown;
 
-  constructor(requests: LeaseRequests, grant: Grant, onLost: LeaseOptions["onLost"]) {
-    this.token = grant.claim.token;
-    this.#requests = requests;
-    this.#grant = grant;
-    this.#etag = grant.entry.etag;
-    this.#sinceExtendedMs = grant.sinceSentMs;
-    this.signal.addEventListener("abort", () => onLost?.(this.signal.reason as DynamoError));
+  static async acquire(name: string, requests: LeaseRequests, options: LeaseOptions): Promise<Lease> {
+    const { ttlSeconds = DEFAULT_TTL_SECONDS, holder = `${hostname()}:${process.pid}` } = options;
+    const { waitMs = 2_000 * ttlSeconds, onLost, signal } = options;
+    // A TTL of 0 would never expire.
+    if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || typeof waitMs !== "number" || !(waitMs >= 0))
+      throw failure(
+        "invalid_argument",
+        "a lease needs an integer ttlSeconds of at least 1, and a waitMs of at least 0",
+      );
+    const lease = new Lease(name, requests, ttlSeconds);
+    const abort = (): void => lease.#end.abort();
+    if (signal?.aborted) abort();
+    if (signal !== undefined) setMaxListeners(0, signal);
+    signal?.addEventListener("abort", abort);
+    const acquired = lease.#acquire(holder, waitMs);
+    acquired.catch(abort);
+    await acquired.finally(() => signal?.removeEventListener("abort", abort));
+    lease.signal.addEventListener("abort", () => onLost?.(lease.signal.reason as DynamoError));
+    void lease.#keepAlive();
+    return lease;
+  }
+
+  private constructor(name: string, requests: LeaseRequests, ttlSeconds: number) {
+    [this.#name, this.#requests, this.#ttlSeconds] = [name, requests, ttlSeconds];
     const onClose = (): void => this.#lose("the client was closed");
     requests.closed.addEventListener("abort", onClose, { signal: this.#end.signal });
-    void this.#keepAlive();
+  }
+
+  /** Higher than that of every earlier holder. The protected resource should reject writes with a lower one. */
+  get token(): number {
+    return this.#token;
   }
 
   /** Aborted when the lease is lost, with DynamoError lease_lost as the reason. A release does not abort it. */
@@ -142,12 +105,10 @@ export class Lease {
   async release(): Promise<boolean> {
     if (!this.held) return !this.lost;
     this.#end.abort();
-    for (let attempt = 0; attempt < MAX_RELEASE_ATTEMPTS; attempt++) {
-      if (await unlessFailed(this.#requests.delete({ ifMatch: this.#etag }))) break;
-      if (await this.#isStillOurs({})) continue;
-      this.#loss.abort(this.#lostError("it was deleted or taken over"));
-      break;
-    }
+    if (!(await this.#delete())) this.#loss.abort(this.#lostError("it was deleted or taken over"));
+    const yieldMs = Math.min(this.#sinceClaimedMs(), YIELD_STEPS * YIELD_STEP_MS);
+    justReleased.set(this.#name, yieldMs);
+    setTimeout(() => justReleased.delete(this.#name), yieldMs).unref();
     return !this.lost;
   }
 
@@ -156,21 +117,76 @@ export class Lease {
     if (!(await this.release())) throw this.signal.reason;
   }
 
+  async #acquire(holder: string, waitMs: number): Promise<void> {
+    const deadlineMs = performance.now() + waitMs;
+    const call = { signal: this.#end.signal };
+    let [etag, steps, yieldMs] = [FREE, YIELD_STEPS, justReleased.get(this.#name) ?? 0];
+    let other: Record<string, unknown> | undefined;
+    do {
+      const pollMs = Math.min(deadlineMs - performance.now(), etag === FREE ? yieldMs : Infinity);
+      let entry = pollMs > 0 ? await this.#requests.poll(etag, Math.ceil(pollMs), call) : undefined;
+      if (entry === undefined && etag === FREE) {
+        if (await this.#tryClaim(holder, deadlineMs)) return;
+        entry = await this.#requests.poll(FREE, 1, call);
+      }
+      if (entry?.siblings.some(({ expires }) => expires === undefined))
+        throw failure(
+          "invalid_argument",
+          `${this.#name} has a value that is no lease; a lease needs a key of its own, as in the bucket "locks"`,
+        );
+      if (entry !== undefined) etag = entry.exists ? entry.etag : FREE;
+      const claim = entry && readClaim(entry);
+      if (claim && claim["id"] !== other?.["id"]) [other, steps] = [claim, Math.max(1, steps - 1)];
+      yieldMs = YIELD_STEP_MS * (steps - Math.random());
+    } while (performance.now() < deadlineMs);
+    throw failure(
+      "lease_held",
+      `${this.#name} is held by ${typeof other?.["holder"] === "string" ? other["holder"] : "someone else"}, and was ` +
+        `not released within ${waitMs} ms; to wait longer, pass waitMs, which may be Infinity`,
+    );
+  }
+
+  async #tryClaim(holder: string, deadlineMs: number): Promise<boolean> {
+    [this.#claim, this.#sinceClaimedMs] = [{ holder, id: randomUUID() }, startStopwatch()];
+    const put = { ifAbsent: true, requestId: this.#claim.id };
+    const token = await this.#write({ ...put, signal: this.#end.signal }).catch(
+      async (error: DynamoError) => {
+        if (error.maybeApplied) await this.#withdraw(put);
+        throw error;
+      },
+    );
+    if (token === undefined) return false;
+    this.#token = token;
+    // After a late response, the lease may have expired and have another holder.
+    if (token > 0 && this.#remainingMs() > 0 && !this.#end.signal.aborted) return true;
+    await this.#delete();
+    if (!(token > 0))
+      throw failure("invalid_response", `no ${FENCING_TOKEN_HEADER}; does a proxy remove it?`);
+    if (performance.now() < deadlineMs) return false;
+    throw failure(
+      "lease_lost",
+      `the lease ${this.#name} ended while it was acquired; try a longer ttlSeconds`,
+    );
+  }
+
+  /** The put may still be on its way, and only a retry settles it. If this fails too, the claim expires. */
+  async #withdraw(put: PutOptions): Promise<void> {
+    await this.#write({ ...put, attempt: 2 }, 1).catch(() => {});
+    await this.#isStillOurs({})
+      .then((isOurs) => isOurs && this.#delete())
+      .catch(() => {});
+  }
+
   async #keepAlive(): Promise<void> {
-    const { claim, ttlSeconds } = this.#grant;
     const { signal } = this.#end;
     for (;;) {
-      await pause(Math.max(RETRY_MS, (1_000 * ttlSeconds) / 3 - this.#sinceExtendedMs()), signal);
+      await pause(Math.max(RETRY_MS, (1_000 * this.#ttlSeconds) / 3 - this.#sinceExtendedMs()), signal);
       if (!this.held) return;
-      const sinceSentMs = startStopwatch();
       const expiry = setTimeout(() => this.#lose("it could not be extended in time"), this.#remainingMs());
       const call = { signal, timeoutMs: Math.min(this.#remainingMs(), MAX_EXTENSION_MS) };
       try {
-        const write = { ...call, ...claimOptions(ttlSeconds), ifMatch: this.#etag };
-        const entry = await unlessFailed(this.#requests.put(claim, write));
-        if (entry !== undefined)
-          [this.#etag, this.#sinceExtendedMs, this.#lastError] = [entry.etag, sinceSentMs, undefined];
-        else if (!(await this.#isStillOurs(call))) this.#lose("it was deleted or taken over");
+        if ((await this.#write({ ...call, ifMatch: this.#etag })) !== undefined) continue;
+        if (!(await this.#isStillOurs(call))) this.#lose("it was deleted or taken over");
       } catch (error) {
         if (!signal.aborted) this.#lastError = error;
       } finally {
@@ -179,16 +195,40 @@ export class Lease {
     }
   }
 
+  /** Resolves with the put's fencing token, or with undefined if its condition is false. */
+  async #write(options: PutOptions, ttlSeconds = this.#ttlSeconds): Promise<number | undefined> {
+    const sinceSentMs = startStopwatch();
+    const claim = { body: Buffer.from(JSON.stringify(this.#claim)), contentType: LEASE_TYPE };
+    const put = this.#requests.put(claim, { ...options, ttlSeconds, maxAgeSeconds: ttlSeconds });
+    const response = (await unlessFailed(put))?.response;
+    if (response === undefined) return undefined;
+    [this.#etag, this.#sinceExtendedMs, this.#lastError] = [
+      getHeader(response, "etag"),
+      sinceSentMs,
+      undefined,
+    ];
+    return Number(getHeader(response, FENCING_TOKEN_HEADER));
+  }
+
+  /** Resolves with false if the claim was gone. */
+  async #delete(): Promise<boolean> {
+    for (let attempt = 0; attempt < MAX_RELEASE_ATTEMPTS; attempt++) {
+      if (await unlessFailed(this.#requests.delete({ ifMatch: this.#etag }))) break;
+      if (!(await this.#isStillOurs({}))) return false;
+    }
+    return true;
+  }
+
   /** After a failed condition. An extension that has failed or was interrupted may have changed the ETag. */
   async #isStillOurs(options: CallOptions): Promise<boolean> {
     const entry = await this.#requests.get(options);
-    if (readClaim(entry)?.["id"] !== this.#grant.claim.id) return false;
+    if (readClaim(entry)?.["id"] !== this.#claim.id) return false;
     this.#etag = entry.etag;
     return true;
   }
 
   #remainingMs(): number {
-    return trustedMs(this.#grant.ttlSeconds) - this.#sinceExtendedMs();
+    return TRUSTED_SHARE * 1_000 * this.#ttlSeconds - this.#sinceExtendedMs();
   }
 
   #lose(reason: string): void {
@@ -200,20 +240,13 @@ export class Lease {
   #lostError(reason: string): DynamoError {
     const cause = this.#lastError;
     const detail = cause instanceof Error ? ` (${cause.message})` : "";
-    const message = `the lease ${nameOf(this.#grant.entry)} is lost, because ${reason}${detail}`;
+    const message = `the lease ${this.#name} is lost, because ${reason}${detail}`;
     return new DynamoError(message, { code: "lease_lost", cause });
   }
 }
 
-/** With a long TTL, several short calls are more likely to get through than one long one. */
-const MAX_EXTENSION_MS = 5_000;
-
-function claimOptions(ttlSeconds: number): PutOptions {
-  return { ttlSeconds, maxAgeSeconds: ttlSeconds, contentType: LEASE_TYPE };
-}
-
-function trustedMs(ttlSeconds: number): number {
-  return TRUSTED_SHARE * 1_000 * ttlSeconds;
+function failure(code: DynamoError["code"], message: string): DynamoError {
+  return new DynamoError(message, { code, retriable: code.startsWith("lease_") });
 }
 
 /** The monotonic clock stands still while the machine is suspended, and the wall clock can be set back. */
@@ -223,7 +256,7 @@ function startStopwatch(): () => number {
 }
 
 /** Resolves with undefined if the write's condition is false. */
-function unlessFailed(write: Promise<Entry>): Promise<Entry | undefined> {
+function unlessFailed<T>(write: Promise<T>): Promise<T | undefined> {
   return write.catch((error: unknown) => {
     if (error instanceof DynamoError && error.code === "precondition_failed") return undefined;
     throw error;

@@ -127,7 +127,7 @@ export interface LeaseOptions {
   readonly holder?: string;
   /** Called once, if the lease is lost before its release. */
   readonly onLost?: (error: DynamoError) => void;
-  /** Aborts the wait. It has no effect on a lease that has been acquired. */
+  /** Aborts the acquisition, which first withdraws its claim. It has no effect on a lease that has been acquired. */
   readonly signal?: AbortSignal;
 }
 

@@ -59,6 +59,12 @@ export class Watcher {
     return watch;
   }
 
+  /** One long poll of at most `waitMs`. Resolves with undefined if the ETag has stayed the same. */
+  async poll(read: Call, etag: string, waitMs: number): Promise<WatchResult | undefined> {
+    const result = await this.#send({ ...toWatchCall(read, etag), waitMs: Math.min(waitMs, WAIT_MS) });
+    return result.response.status === 304 ? undefined : { ...result, requestId: read.requestId };
+  }
+
   close(): void {
     for (const stop of this.#running) stop();
   }
@@ -106,7 +112,7 @@ async function* poll(
   }
 }
 
-function toWatchCall(call: Call, etag: string, endpoint: string | undefined): Call {
+function toWatchCall(call: Call, etag: string, endpoint?: string): Call {
   return {
     ...call,
     waitMs: WAIT_MS,

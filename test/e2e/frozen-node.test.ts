@@ -27,6 +27,7 @@ const [key, ...endpoints] = process.argv.slice(1);
 const options = { ttlSeconds: 3, onLost: ({ code }) => console.log(code) };
 const leases = [];
 for (const i of [0, 1, 2, 3]) leases.push(await new DynamoClient({ endpoints }).lease("leases", key + i, options));
+for (const [i, { token }] of leases.entries()) await new DynamoClient({ endpoints }).put("tokens", key + i, token);
 console.log("ready");
 await once(process.stdin, "data");
 console.log(String((await Promise.all(leases.map((lease) => lease.release()))).filter(Boolean).length));`,
@@ -40,6 +41,7 @@ from dynamokv import DynamoClient
 key, *endpoints = sys.argv[1:]
 report = lambda error: sys.stdout.write(error.code + "\\n")
 leases = [DynamoClient(endpoints).lease("leases", f"{key}{i}", ttl=3, on_lost=report) for i in range(4)]
+for i, lease in enumerate(leases): DynamoClient(endpoints).put("tokens", f"{key}{i}", lease.token)
 print("ready")
 input()
 print(sum(lease.release() for lease in leases))`,
@@ -54,6 +56,7 @@ async def main(key, *endpoints):
     clients = [AsyncDynamoClient(endpoints) for _ in range(4)]
     report = lambda error: print(error.code)
     leases = [await client.lease("leases", f"{key}{i}", ttl=3, on_lost=report) for i, client in enumerate(clients)]
+    for i, lease in enumerate(leases): await clients[i].put("tokens", f"{key}{i}", lease.token)
     print("ready")
     await asyncio.to_thread(input)
     print(sum(await asyncio.gather(*(lease.release() for lease in leases))))
@@ -127,9 +130,7 @@ describe("clients while nodes are frozen", function () {
     const client = new DynamoClient({ endpoints, timeoutMs: 30_000 });
     try {
       const keys = Object.keys(HOLDERS).flatMap((kind) => [0, 1, 2, 3].map((i) => `stalled-${kind}-${i}`));
-      const earlier = await Promise.all(
-        keys.map((key) => client.get("leases", { key, sort: "lease-token" })),
-      );
+      const earlier = await Promise.all(keys.map((key) => client.get("tokens", key)));
       const leases = await Promise.all(keys.map((key) => client.lease("leases", key, { waitMs: Infinity })));
       for (const [i, { token }] of leases.entries()) expect(token).to.be.above(earlier[i]!.value);
       holders.signal("SIGCONT");

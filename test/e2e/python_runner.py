@@ -9,6 +9,7 @@ import inspect
 import json
 import queue
 import re
+import signal
 import sys
 import threading
 import time
@@ -74,7 +75,7 @@ def run(job):
         if "ifMatch" in step:
             options["ifMatch"] = saved[step["ifMatch"]].etag
         try:
-            entry = run_step({**step, "options": options}, client, job["bucket"], target)
+            entry = run_step({**step, "options": options, "endpoints": endpoints}, client, job["bucket"], target)
         except DynamoError as error:
             retry = {"requestId": error.request_id, "firstSentMs": error.first_sent_ms, "attempt": 9}
             expected = (step.get("fails"), step.get("maybeApplied", False))
@@ -120,6 +121,10 @@ def run_step(step, client, bucket, target):
         assert lease.token > (leases[step["from"]][0].token if "from" in step else 0), lease.token
         leases[step["as"]] = lease, losses
         return target
+    if step["do"] == "takeTurns":
+        return take_turns(step["endpoints"], bucket, key, step["count"])
+    if step["do"] == "abortLease":
+        return abort_lease(step["endpoints"], bucket, key, value == "close", client.watch(bucket, f"{key} sent"))
     if step["do"] == "release":
         assert leases[step["from"]][0].release() is step["returns"]
         return target
@@ -211,6 +216,58 @@ def run_step(step, client, bucket, target):
     items = make_items(step["items"])
     with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:
         return list(threads.map(add, items))[-1]
+
+
+def take_turns(endpoints, bucket, key, count):
+    tokens = [0]
+
+    def work(worker):
+        client, turns = connect(endpoints[worker % len(endpoints)], timeout=20), 0
+        while len(tokens) <= count:
+            lease = client.lease(bucket, key, ttl=600)
+            assert lease.token > tokens[-1]
+            tokens.append(lease.token)
+            time.sleep(0.1)
+            lease.release()
+            turns += 1
+        client.close()
+        return turns
+
+    with ThreadPoolExecutor(4) as threads:
+        turns = list(threads.map(work, range(4)))
+    assert min(turns) >= count / 8, turns
+
+
+def abort_lease(endpoints, bucket, key, closes, sent):
+    async def cancel():
+        async with AsyncDynamoClient(endpoints) as client:
+            task = asyncio.create_task(client.lease(bucket, key, ttl=600))
+            await asyncio.to_thread(any, sent)
+            if closes:
+                await client.close()
+            # A cancel scope of AnyIO also cancels again and again.
+            while not closes and task.cancel():
+                await asyncio.sleep(0)
+            await task
+
+    def interrupt():
+        any(sent)
+        client.close() if closes else signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    try:
+        if loop is not None:
+            asyncio.run(cancel())
+        else:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            with DynamoClient(endpoints) as client:
+                threading.Thread(target=interrupt).start()
+                client.lease(bucket, key, ttl=600)
+    except (KeyboardInterrupt, asyncio.CancelledError):
+        return
+    except DynamoError as error:
+        assert closes and error.code == "aborted", error
+        return
+    raise AssertionError("the lease was acquired")
 
 
 def send_puts(client, puts):

@@ -54,10 +54,14 @@ class AsyncioRuntime:
     async def resolve(self, result: Any) -> Any:
         return await result if inspect.isawaitable(result) else result
 
-    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
+    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def shield(self, coroutine: Coroutine[Any, Any, object]) -> None:
+        await asyncio.shield(self.spawn(coroutine))
 
     def slot(self) -> AbstractAsyncContextManager[object]:
         return self._slots

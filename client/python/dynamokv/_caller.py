@@ -85,8 +85,9 @@ class Caller:
         self._user, self._password = options.get("user"), options.get("password", "")
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
-        self._pool = EndpointPool([endpoints] if isinstance(endpoints, str) else endpoints, self.runtime,
-                                  lambda: self._auth_headers()[0] | self._headers)
+        urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
+        self._pool = EndpointPool(urls, self.runtime, lambda: self._auth_headers()[0] | self._headers)
+        self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
         # When a node fails, all its watches retry at once, which must not cost the writes their retries.
         self.budget, self._background_budget = RetryBudget(), RetryBudget()

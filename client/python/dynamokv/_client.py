@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import json
 import math
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
@@ -18,12 +17,12 @@ from ._document import AsyncDocument
 from ._entry import (EMPTY_CONTEXT, SIBLINGS_FORMAT, BucketKey, Entry, Page, Sibling, checked_context, holds_documents,
                      key_of, name_of, parse_entry, parse_read, parse_time, reject_document, split_key)
 from ._error import DynamoError, ForeignNames, invalid, parsing_response
-from ._lease import Acquisition, AsyncLease, LeaseRequests
+from ._lease import Acquisition, AsyncLease
 from ._names import Key, Name, decode_name, encode_segment, key_path, range_path
 from ._options import (CallOptions, ClientOptions, DeleteOptions, DeleteRangeOptions, DocumentOptions, GetOptions,
                        KeysOptions, LeaseOptions, ListOptions, PutOptions, RangeOptions, RenewOptions, ScanOptions,
                        UpdateOptions, WatchOptions, WatchRangeOptions, WriteOptions, check_options, to_query)
-from ._runtime import CaFile, Runtime, Stop
+from ._runtime import CaFile, Runtime
 from ._update import update_value
 from ._value import Value, encode_value
 from ._watch import AsyncWatch
@@ -44,7 +43,7 @@ class AsyncDynamoClient(ForeignNames):
 
     def __init__(self, endpoints: str | Iterable[str], **options: Unpack[ClientOptions]) -> None:
         self._caller = Caller(endpoints, self._create_runtime, options)
-        self._stop: Stop | None = None
+        self._send = self._caller.call
 
     @staticmethod
     def _create_runtime(ca: CaFile | None) -> Runtime:
@@ -133,20 +132,9 @@ class AsyncDynamoClient(ForeignNames):
 
         Raises `lease_held` if another holder keeps it for longer than `wait` seconds.
         """
-        def bind(stop: Stop) -> LeaseRequests:
-            client = copy.copy(self)
-            client._stop = stop
-
-            async def draw_token() -> Entry:
-                now_ms = round((await client.time()).timestamp() * 1000)
-                return await client.update(bucket, (key, "lease-token"), lambda last: max((last or 0) + 1, now_ms), ttl=0)
-
-            return LeaseRequests(partial(client.get, bucket, key, consistent=True), partial(client.put, bucket, key),
-                                 partial(client.delete, bucket, key), draw_token)
-
         range_path(bucket, key)
         checked = check_options("lease", LeaseOptions, options)
-        return Acquisition(AsyncLease(BucketKey(bucket, key, None), self._caller, bind, checked))
+        return Acquisition(AsyncLease(BucketKey(bucket, key, None), self._caller, checked))
 
     def document(self, bucket: Name, key: Key, **options: Unpack[DocumentOptions]) -> AsyncDocument[Any]:
         """Returns a handle to the document at a key, with default options. The bucket's name must end in ".doc".
@@ -244,9 +232,6 @@ class AsyncDynamoClient(ForeignNames):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
-
-    async def _send(self, call: Call) -> Result:
-        return await self._caller.call(call, self._stop)
 
     async def _write(self, method: str, target: Name | Entry, key: Any, options: Mapping[str, Any],
                      content: tuple[bytes, str] | None) -> Entry:

@@ -1,9 +1,4 @@
-"""A lease is a value with a TTL that is written only with conditions.
-
-Its fencing token comes from a counter in the key's item "lease-token", which outlives it. A token is at least the cluster
-time in milliseconds, so tokens keep rising after the counter was deleted or restored. The Node.js client uses the same
-layout, so the two can compete for a lease.
-"""
+"""A lease is a value with a TTL that is written only with conditions. That claim is the same as in the Node.js client."""
 
 from __future__ import annotations
 
@@ -13,35 +8,29 @@ import random
 import socket
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
+from collections.abc import Callable, Coroutine, Generator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
-from ._caller import Caller
-from ._entry import BucketKey, Entry, name_of
-from ._error import DynamoError, invalid
+from ._caller import Call, Caller, Result
+from ._entry import SIBLINGS_FORMAT, BucketKey, Entry, name_of, parse_read
+from ._error import DynamoError, invalid, parsing_response
+from ._names import key_path
 from ._options import to_seconds
 from ._runtime import Stop
 from ._value import LEASE_TYPE
 
 _DEFAULT_TTL_S = 10
 _TRUSTED_SHARE = 0.9  # of the TTL; the rest allows for differences between the nodes' clocks
-_POLL_S = 0.2
+_MAX_POLL_S = 10
 _RETRY_S = 0.05
 _MAX_EXTENSION_S = 5  # with a long TTL, several short calls are more likely to get through than one long one
 _MAX_RELEASE_ATTEMPTS = 3
-
-
-@dataclass(frozen=True)
-class LeaseRequests:
-    """The requests for the key of one lease."""
-
-    get: Callable[..., Awaitable[Entry]]
-    """A consistent read."""
-    put: Callable[..., Awaitable[Entry]]
-    delete: Callable[..., Awaitable[Entry]]
-    draw_token: Callable[[], Awaitable[Entry]]
+# A waiter leaves a free key to others for these steps, less one for each holder that it has waited for.
+_YIELD_STEPS, _YIELD_STEP_S = 4, 0.03
+_FREE = 'W/"none"'
+# Until when to yield each lease that this process has just released. A loop would otherwise beat every waiter.
+_just_released: dict[str, float] = {}
 
 
 class AsyncLease:
@@ -50,12 +39,11 @@ class AsyncLease:
     token: int
     """Higher than that of every earlier holder. The protected resource should reject writes with a lower one."""
 
-    def __init__(self, name: BucketKey, caller: Caller, bind: Callable[[Stop], LeaseRequests],
-                 options: Mapping[str, Any]) -> None:
-        self._name, self._runtime, self._options = name_of(name), caller.runtime, options
-        # Only the extensions can be interrupted, so that the release can follow.
+    def __init__(self, key: BucketKey, caller: Caller, options: Mapping[str, Any]) -> None:
+        self._key, self._name, self._path = key, name_of(key), key_path(key.bucket, key.key)
+        self._caller, self._runtime, self._options = caller, caller.runtime, options
+        # Only the wait and the extensions can be interrupted, so that the release can follow.
         self._stop = caller.create_stop()
-        self._requests, self._extensions = bind(Stop()), bind(self._stop)
         self._ttl = to_seconds(options.get("ttl", _DEFAULT_TTL_S), "ttl") or 0
         self._wait = options.get("wait", 2 * self._ttl)
         # A TTL of 0 would never expire, and a wait of True would pass for one second.
@@ -80,17 +68,17 @@ class AsyncLease:
 
     async def release(self) -> bool:
         """Frees the lease for others. Returns False if it had been lost. If it raises, the lease expires by itself."""
+        global _just_released
         if not self.held:
             return not self.lost
         self._is_released = True
         self._stop.set()
-        for _ in range(_MAX_RELEASE_ATTEMPTS):
-            if await _unless_failed(self._requests.delete(if_match=self._etag)) is not None:
-                break
-            if not self._is_still_ours(await self._requests.get()):
-                self._loss = self._lost_error("it was deleted or taken over")
-                await self._report_loss()
-                break
+        if not await self._delete():
+            self._loss = self._lost_error("it was deleted or taken over")
+            await self._report_loss()
+        now = time.monotonic()
+        recent = {name: until for name, until in _just_released.items() if until > now}
+        _just_released = recent | {self._name: now + min(self._since_claimed(), _YIELD_STEPS * _YIELD_STEP_S)}
         return not self.lost
 
     async def __aenter__(self) -> AsyncLease:
@@ -115,31 +103,61 @@ class AsyncLease:
 
     async def _acquire(self) -> AsyncLease:
         deadline = time.monotonic() + self._wait
-        holder = self._options.get("holder", f"{socket.gethostname()}:{os.getpid()}")
-        is_first = True
+        etag, steps, yield_for = _FREE, _YIELD_STEPS, _just_released.get(self._name, 0) - time.monotonic()
+        other: Mapping[str, Any] = {}
         while True:
-            self._claim = {"holder": holder, "id": str(uuid.uuid4())}
-            reserved = await self._write(self._requests, if_absent=True)
-            if reserved:
-                self.token = self._claim["token"] = (await self._requests.draw_token()).value
-                # This proves that the token was drawn during the lease, so every later holder gets a higher one.
-                is_confirmed = await self._write(self._requests, if_match=self._etag)
-                # After a late response, the lease may have expired and have another holder.
-                if is_confirmed and self._remaining() > 0:
-                    self._runtime.spawn(self._keep_alive())
+            wait = min(deadline - time.monotonic(), yield_for if etag == _FREE else _MAX_POLL_S)
+            entry = await self._poll(etag, wait) if wait > 0 else None
+            if entry is None and etag == _FREE:
+                if await self._try_claim(deadline):
                     return self
-                if time.monotonic() >= deadline:
-                    raise DynamoError(f"the lease {self._name} ended while it was acquired; try a longer ttl",
-                                      "lease_lost", retriable=True)
-            elif is_first and any(sibling.expires is None for sibling in (await self._requests.get()).siblings):
-                raise invalid(f"{self._name} has a value that is no lease; a lease needs a key of its own, as in the "
-                              'bucket "locks"')
+                entry = await self._poll(_FREE, 0)
+            if entry is not None:
+                if any(sibling.expires is None for sibling in entry.siblings):
+                    raise invalid(f"{self._name} has a value that is no lease; a lease needs a key of its own, as in the "
+                                  'bucket "locks"')
+                etag = entry.etag if entry else _FREE
+                if (claim := _read_claim(entry)) and claim != other:
+                    other, steps = claim, max(1, steps - 1)
+            yield_for = _YIELD_STEP_S * (steps - random.random())
             if time.monotonic() >= deadline:
-                other = _read_claim(await self._requests.get()).get("holder", "someone else")
-                raise DynamoError(f"{self._name} is held by {other}, and was not released within {self._wait} s; to wait "
-                                  "longer, pass wait, which may be math.inf", "lease_held", retriable=True)
-            await self._runtime.sleep(min(deadline - time.monotonic(), _POLL_S * (0.5 + random.random())), self._stop)
-            is_first = False
+                raise DynamoError(f"{self._name} is held by {other.get('holder', 'someone else')}, and was not released "
+                                  f"within {self._wait} s; to wait longer, pass wait, which may be math.inf", "lease_held",
+                                  retriable=True)
+
+    async def _try_claim(self, deadline: float) -> bool:
+        holder = self._options.get("holder", f"{socket.gethostname()}:{os.getpid()}")
+        self._claim, self._since_claimed = {"holder": holder, "id": str(uuid.uuid4())}, _start_stopwatch()
+        grant = None
+        try:
+            if not (grant := await self._put(_FREE, self._ttl, Stop(), request_id=self._claim["id"])):
+                return False
+            self._stop.check()
+            with parsing_response():
+                self.token = int(grant.headers["x-dynamo-fencing-token"])
+            # After a late response, the lease may have expired and have another holder.
+            if self._remaining() > 0:
+                self._runtime.spawn(self._keep_alive())
+                return True
+            await self._delete()
+        except BaseException as error:
+            if not isinstance(error, GeneratorExit) and (grant or getattr(error, "maybe_applied", True)):
+                await self._runtime.shield(self._withdraw())
+            raise
+        if time.monotonic() < deadline:
+            return False
+        raise DynamoError(f"the lease {self._name} ended while it was acquired; try a longer ttl", "lease_lost",
+                          retriable=True)
+
+    async def _withdraw(self) -> None:
+        """The put may still be on its way, and only a retry settles it. If this fails too, the claim expires."""
+        self._caller = self._caller.clone()  # the client may have been closed
+        with suppress(DynamoError):
+            await self._put(_FREE, 1, Stop(), request_id=self._claim["id"], attempt=2)
+        with suppress(DynamoError):
+            if await self._is_still_ours(Stop()):
+                await self._delete()
+        await self._caller.close()
 
     async def _keep_alive(self) -> None:
         try:
@@ -147,8 +165,8 @@ class AsyncLease:
                 try:
                     due_in = self._ttl / 3 - self._since_extended()
                     await self._runtime.sleep(max(_RETRY_S, due_in), self._stop)
-                    if self.held and not await self._write(self._extensions, if_match=self._etag, **self._in_time()):
-                        if not self._is_still_ours(await self._extensions.get(**self._in_time())):
+                    if self.held and not await self._put(self._etag, self._ttl, self._stop, **self._in_time()):
+                        if not await self._is_still_ours(self._stop, **self._in_time()):
                             self._lose("it was deleted or taken over")
                 except DynamoError as error:
                     self._last_error = error
@@ -157,18 +175,37 @@ class AsyncLease:
         if not self._is_released:
             await self._report_loss()
 
-    async def _write(self, requests: LeaseRequests, **options: Any) -> bool:
-        """Returns False if the condition is."""
-        # The TTL cannot begin earlier than this.
-        since_sent = _start_stopwatch()
-        entry = await _unless_failed(
-            requests.put(self._claim, ttl=self._ttl, max_age=self._ttl, content_type=LEASE_TYPE, **options))
-        if entry is not None:
-            self._etag, self._since_extended, self._last_error = entry.etag, since_sent, None
-        return entry is not None
+    async def _poll(self, etag: str, wait: float) -> Entry | None:
+        """Returns None if the key has kept this ETag for `wait` seconds."""
+        call = Call("GET", self._path, {"wait_ms": int(1000 * wait) + 1}, {}, {**SIBLINGS_FORMAT, "If-None-Match": etag},
+                    expected=(200, 304), wait=wait)
+        result = await self._caller.call(call, self._stop)
+        return None if result.status == 304 else parse_read(self._key.bucket, self._key.key, result)
 
-    def _is_still_ours(self, entry: Entry) -> bool:
+    async def _put(self, etag: str, ttl: int, stop: Stop, **options: Any) -> Result | None:
+        """Returns None unless the key had this ETag."""
+        since_sent = _start_stopwatch()  # the TTL cannot begin earlier
+        call = Call("PUT", self._path, {"ttl_s": ttl, "max_age_s": ttl}, options,
+                    {"If-Match": etag, "Content-Type": LEASE_TYPE}, json.dumps(self._claim).encode(), (204, 412))
+        if (result := await self._caller.call(call, stop)).status == 412:
+            return None
+        self._etag, self._since_extended, self._last_error = result.headers.get("etag", ""), since_sent, None
+        return result
+
+    async def _delete(self) -> bool:
+        """Returns False if the claim was gone."""
+        for _ in range(_MAX_RELEASE_ATTEMPTS):
+            call = Call("DELETE", self._path, {}, {}, {"If-Match": self._etag}, expected=(204, 412))
+            if (await self._caller.call(call, Stop())).status == 204:
+                break
+            if not await self._is_still_ours(Stop()):
+                return False
+        return True
+
+    async def _is_still_ours(self, stop: Stop, **options: Any) -> bool:
         """After a failed condition. An extension that has failed or was interrupted may have changed the ETag."""
+        result = await self._caller.call(Call("GET", self._path, {"consistent": True}, options, SIBLINGS_FORMAT), stop)
+        entry = parse_read(self._key.bucket, self._key.key, result)
         if _read_claim(entry).get("id") != self._claim["id"]:
             return False
         self._etag = entry.etag
@@ -224,15 +261,6 @@ def _start_stopwatch() -> Callable[[], float]:
     """The monotonic clock stands still while the machine is suspended, and the wall clock can be set back."""
     monotonic, wall = time.monotonic(), time.time()
     return lambda: max(time.monotonic() - monotonic, time.time() - wall)
-
-
-async def _unless_failed(write: Awaitable[Entry]) -> Entry | None:
-    try:
-        return await write
-    except DynamoError as error:
-        if error.code != "precondition_failed":
-            raise
-        return None
 
 
 def _read_claim(entry: Entry) -> Mapping[str, Any]:

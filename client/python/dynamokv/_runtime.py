@@ -126,7 +126,10 @@ class Runtime(Protocol):
     async def resolve(self, result: Any) -> Any:
         """Awaits the result of an application's function, if that is asynchronous."""
 
-    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None: ...
+    def spawn(self, coroutine: Coroutine[Any, Any, object]) -> object: ...
+
+    def shield(self, coroutine: Coroutine[Any, Any, object]) -> Awaitable[object]:
+        """It runs to its end even if the task that awaits it is canceled."""
 
     def slot(self) -> AbstractAsyncContextManager[object]:
         """Is held during a call, and may limit their number."""

@@ -63,6 +63,9 @@ class BlockingRuntime:
     def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
         threading.Thread(target=run, args=[coroutine], name="dynamokv", daemon=True).start()
 
+    async def shield(self, coroutine: Coroutine[Any, Any, object]) -> None:
+        await coroutine
+
     def slot(self) -> AbstractAsyncContextManager[object]:
         return nullcontext()
 

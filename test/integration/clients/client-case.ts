@@ -28,6 +28,8 @@ export interface Step {
    * to a list, "replace" is an update that returns `value`, and "change" one that applies `function`. "lease"
    * acquires the lease of the key without waiting, and expects a higher token than that of the lease saved as `from`, on
    * which "release" and "awaitLoss" act. "rewrite" gives a value a new ETag, like an extension whose response was lost.
+   * In "takeTurns", four workers hold a lease `count` times in all, and each must get half of its share. "abortLease"
+   * interrupts an acquisition once the key "KEY sent" exists: by closing its client if `value` is "close".
    */
   readonly do:
     | "get"
@@ -44,6 +46,8 @@ export interface Step {
     | "change"
     | "rewrite"
     | "lease"
+    | "takeTurns"
+    | "abortLease"
     | "release"
     | "awaitLoss"
     | "sleep"

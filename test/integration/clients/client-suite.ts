@@ -2,7 +2,13 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { terminateNodes } from "../../faults/harness/node-signals.ts";
-import { errorResponse, noValue, ScriptedServer, written } from "../../unit/client/scripted-server.ts";
+import {
+  errorResponse,
+  noValue,
+  type RecordedRequest,
+  ScriptedServer,
+  written,
+} from "../../unit/client/scripted-server.ts";
 import { until } from "../../unit/until.ts";
 import { reservePorts } from "../free-ports.ts";
 import { expectCode, type LocalClusterHarness } from "../local-cluster-harness.ts";
@@ -255,14 +261,75 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
     });
     after(() => runner.close());
 
-    it("a lease is not handed out if its grant arrives after its TTL", async () => {
-      const proxy = await ScriptedServer.start(async ({ method, target, headers, body }) => {
-        const init = { method, headers: headers as Record<string, string>, ...(body.length > 0 && { body }) };
-        const response = await fetch(healthy + target, init);
-        if (target.startsWith("/v1/kv/") && "if-match" in headers) await pause(3_000);
-        const { status } = response;
-        return { status, headers: Object.fromEntries(response.headers), body: await response.text() };
+    async function forward({ method, target, headers, body }: RecordedRequest) {
+      const init = { method, headers: headers as Record<string, string>, ...(body.length > 0 && { body }) };
+      const response = await fetch(healthy + target, init);
+      const { status } = response;
+      return { status, headers: Object.fromEntries(response.headers), body: await response.text() };
+    }
+    const runAt = (endpoints: string[], ...steps: ClientCase["steps"]) =>
+      runner.run({ bucket: runner.language, endpoints, timeoutMs: CASE_TIMEOUT_MS, steps });
+    const urlOf = (key: string): string => `${healthy}/v1/kv/${runner.language}/${key}`;
+
+    it("workers that want a lease again and again take turns", () =>
+      runAt(
+        harness.nodes(3).map(({ client }) => `http://${client}`),
+        { do: "takeTurns", key: "shared", count: 40 },
+      ));
+
+    it("a lease takes one put, and its waiters send nothing more until it is free", async () => {
+      const proxy = await ScriptedServer.start(forward);
+      const methods = (): string[] => proxy.requests.map(({ method }) => method);
+      try {
+        await runAt([proxy.endpoint], { do: "lease", key: "awaited", as: "first" });
+        expect(methods()).to.deep.equal(["PUT"]);
+        const waiters = runAt([proxy.endpoint], { do: "takeTurns", key: "awaited", count: 1 });
+        await until(() => methods().filter((method) => method === "GET").length >= 8);
+        await pause(1_000);
+        const sent = methods();
+        await fetch(urlOf("awaited"), { method: "DELETE", headers: { "If-Match": "*" } });
+        await waiters;
+        expect(sent.filter((method) => method === "PUT")).to.have.length(5);
+        expect(sent.length).to.be.at.most(17);
+      } finally {
+        await proxy.stop();
+      }
+    });
+
+    for (const value of ["abort", "close"])
+      for (const fate of ["applied", "delayed"])
+        it(`an acquisition of a lease leaves no claim after ${value}, if its put was ${fate}`, async () => {
+          const key = `${value}-${fate}`;
+          let first: RecordedRequest | undefined;
+          const proxy = await ScriptedServer.start(async (request) => {
+            if (request.method !== "PUT" || first !== undefined) return forward(request);
+            first = request;
+            if (fate === "applied") await forward(request);
+            await fetch(urlOf(`${key} sent`), { method: "PUT", body: "yes" });
+            return new Promise<never>(() => {});
+          });
+          await runAt([proxy.endpoint], { do: "abortLease", key, value }).finally(() => void proxy.stop());
+          await forward(first!);
+          expect((await fetch(urlOf(`${key}?consistent=true`))).status).to.equal(404);
+        });
+
+    it("a lease is neither handed out nor kept if a proxy removes its token", async () => {
+      const proxy = await ScriptedServer.start(async (request) => {
+        const response = await forward(request);
+        delete response.headers["x-dynamo-fencing-token"];
+        return response;
       });
+      await runAt(
+        [proxy.endpoint],
+        { do: "lease", key: "stripped", fails: "invalid_response" },
+        { do: "get", key: "stripped", shows: [] },
+      ).finally(() => void proxy.stop());
+    });
+
+    it("a lease is not handed out if its grant arrives after its TTL", async () => {
+      const proxy = await ScriptedServer.start(async (request) =>
+        pause(request.method === "PUT" ? 3_000 : 0, await forward(request)),
+      );
       const steps = [{ do: "lease", key: "late", ttl: 3, fails: "lease_lost" }] as const;
       await runner
         .run({ bucket: runner.language, endpoints: [proxy.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })

@@ -27,7 +27,7 @@ export class TypeScriptRunner implements ClientRunner {
         ...(step.ifMatch !== undefined && { ifMatch: savedEntries.get(step.ifMatch)!.etag }),
       };
       try {
-        entry = await runStep({ ...step, options }, { client, bucket, target, leases });
+        entry = await runStep({ ...step, options }, { client, endpoints, bucket, target, leases });
       } catch (error) {
         if (!(error instanceof DynamoError) || step.fails === undefined) throw error;
         const { code, maybeApplied, requestId, firstSentMs } = error;
@@ -69,10 +69,17 @@ async function runStep(
   step: Step,
   {
     client,
+    endpoints,
     bucket,
     target,
     leases,
-  }: { client: DynamoClient; bucket: string; target: Entry | undefined; leases: Map<string, Lease> },
+  }: {
+    client: DynamoClient;
+    endpoints: readonly string[];
+    bucket: string;
+    target: Entry | undefined;
+    leases: Map<string, Lease>;
+  },
 ): Promise<Entry> {
   const key = valueOf(step.key ?? "") as string | Uint8Array;
   const value = valueOf(step.value ?? "");
@@ -91,6 +98,38 @@ async function runStep(
       expect([lease.held, lease.lost]).to.deep.equal([true, false]);
       expect(lease.token).to.be.above(step.from === undefined ? 0 : leases.get(step.from)!.token);
       leases.set(step.as!, lease);
+      return nothing;
+    }
+    case "takeTurns": {
+      const tokens = [0];
+      const work = async (worker: number): Promise<number> => {
+        const own = new DynamoClient({
+          endpoints: [endpoints[worker % endpoints.length]!],
+          timeoutMs: 20_000,
+        });
+        let turns = 0;
+        for (; tokens.length <= step.count!; turns++) {
+          const lease = await own.lease(bucket, key, { ttlSeconds: 600 });
+          expect(lease.token).to.be.above(tokens.at(-1)!);
+          tokens.push(lease.token);
+          await sleep(100);
+          await lease.release();
+        }
+        own.close();
+        return turns;
+      };
+      const turns = await Promise.all([0, 1, 2, 3].map(work));
+      expect(Math.min(...turns), turns.join()).to.be.at.least(step.count! / 8);
+      return nothing;
+    }
+    case "abortLease": {
+      const [own, controller] = [new DynamoClient({ endpoints }), new AbortController()];
+      const acquisition = own.lease(bucket, key, { ttlSeconds: 600, signal: controller.signal });
+      for await (const { exists } of client.watch(bucket, `${key as string} sent`)) if (exists) break;
+      if (value === "close") own.close();
+      else controller.abort();
+      expect(await acquisition.catch((error: unknown) => error)).to.have.property("code", "aborted");
+      own.close();
       return nothing;
     }
     case "release":

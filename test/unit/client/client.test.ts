@@ -97,11 +97,10 @@ describe("DynamoClient", () => {
   });
 
   it("a lease is lost after a suspend of the machine, during which only the wall clock advances", async () => {
-    const server = await serve(({ method, target }) => {
-      if (target.startsWith("/v1/time")) return { status: 200, body: JSON.stringify({ time: new Date() }) };
-      const response = method === "GET" ? noValue() : written;
-      return { ...response, headers: { ...response.headers, ETag: '"1"' } };
-    });
+    const server = await serve(() => ({
+      status: 204,
+      headers: { ETag: '"1"', "X-Dynamo-Fencing-Token": "1" },
+    }));
     const lease = await connect({}, server).lease("b", "k", { ttlSeconds: 600 });
     expect(lease.held).to.equal(true);
     const { now } = Date;
