@@ -144,7 +144,7 @@ function Values({ bucket, name, sort, onWrite }: ValuesProps) {
           onChange={() => load().then(onWrite)}
         />
       )}
-      {replicas.length > 0 && (
+      {replicas.some(({ versions }) => versions !== "") && (
         <section class="card">
           <h2>{describeAgreement(replicas)}</h2>
           <table>
