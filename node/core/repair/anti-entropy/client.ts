@@ -118,6 +118,8 @@ export class ExchangeClient {
   readonly #deps: ExchangeClientDeps;
   #extendedMs = 0;
   #inFlight = 0;
+  /** The size of the latest response with records. */
+  #recordsMiB = Infinity;
 
   constructor(
     { peer, ring, ...timeLimit }: { peer: NodeId; ring: RingId } & TimeLimit,
@@ -140,14 +142,23 @@ export class ExchangeClient {
     return this.distanceMs > 0 ? PIPELINE_DEPTH : 1;
   }
 
+  /** `depth` for fetching records. A large one exceeds a response's 1 MiB, so the first fetch goes alone. */
+  get recordsDepth(): number {
+    return Math.max(1, Math.floor(this.depth / Math.max(1, this.#recordsMiB)));
+  }
+
   /**
    * Takes the items from `queue`, fetches up to `depth` at once, and yields each with its result, in order. The caller
    * may add to the queue meanwhile. If it stops early, the remaining results are discarded.
    */
-  async *pipeline<T, R>(queue: T[], fetch: (item: T) => Promise<R>): AsyncGenerator<[T, R]> {
+  async *pipeline<T, R>(
+    queue: T[],
+    fetch: (item: T) => Promise<R>,
+    depth = () => this.depth,
+  ): AsyncGenerator<[T, R]> {
     const started: [T, Promise<R>][] = [];
     while (queue.length + started.length > 0) {
-      for (const item of queue.splice(0, this.depth - started.length))
+      for (const item of queue.splice(0, depth() - started.length))
         started.push([item, awaitedLater(fetch(item))]);
       const [item, result] = started.shift()!;
       yield [item, await result];
@@ -223,6 +234,8 @@ export class ExchangeClient {
       return { kind: "lost", message: `the ${kind} request to the peer timed out` };
     if (result.status === "invalid") throw invalidResponse(result.reason);
     this.counters.bytesReceived += result.responseBytes;
+    if (kind === "records" && result.response.kind === "ok")
+      this.#recordsMiB = Math.round(result.responseBytes / 2 ** 20);
     const reason = findMismatch(request, result.response);
     if (reason === undefined) return result.response;
     observer.event({ kind: "peer_message_rejected", peerId: this.peer, reason });

@@ -108,6 +108,25 @@ describe("a ring over three sites", () => {
       expect(first).to.include({ peerId: cluster.nodes[nearest]!.id, recordsPulled: 20 });
     });
 
+  it("keeps fewer fetches in flight if records are large", async () => {
+    const { cluster, a } = await startSites([60], { nodes: 2 });
+    const b = cluster.nodes[1]!;
+    const keys = names(800);
+    await b.put(keys, "value");
+    // Each of the four fetches begins with a record that fills its response.
+    const byPosition = keys.toSorted((x, y) => Buffer.compare(b.row(x)!.position, b.row(y)!.position));
+    for (const i of [0, 1, 256, 512, 768]) await b.put(byPosition[i]!, "x".repeat(4 * 2 ** 20));
+    let [sent, received] = [0, 0];
+    const sentBefore: number[] = [];
+    cluster.observe(({ endpoint, isResponse }) => {
+      if (endpoint !== "anti_entropy.records") return;
+      if (isResponse) sentBefore.push(sent - received++);
+      else sent += 1;
+    });
+    expect((await compareNow(cluster, a))[0]).to.include({ status: "repaired", recordsPulled: 800 });
+    expect(sentBefore.slice(0, 2)).to.deep.equal([1, 2]);
+  });
+
   it("repairs with eight fetches in flight, despite truncated responses and an interruption", async () => {
     const { cluster, a } = await startSites([60], { nodes: 2, settings: { minFileOrderKeys: 20 } });
     const b = cluster.nodes[1]!;
