@@ -227,7 +227,7 @@ export class DynamoClient extends ForeignNames {
     this.#watcher = new Watcher((call) => watchCaller.call(call));
     const urls = pool.configured.map((endpoint) => new URL(endpoint));
     const routing = options.routing === true && urls.every(({ pathname }) => pathname === "/");
-    this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls[0]!.protocol) : undefined;
+    this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls) : undefined;
   }
 
   /** Reads a key. A missing key is not an error: the result is an Entry whose `value` is undefined. */

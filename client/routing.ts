@@ -204,19 +204,23 @@ export function parseEndpoint(text: string): string {
 export class RoutingTableCache {
   readonly #load: () => Promise<RoutingTable>;
   readonly #scheme: string;
+  readonly #hosts: readonly string[];
+  /** The zones that the configured endpoints are known to be in. */
+  #zones: readonly string[] = [];
   #table: RoutingTable | undefined;
   #loading = false;
   #loadAtMs = 0;
 
-  /** @param scheme "http:" or "https:", used to turn the table's addresses into endpoints */
-  constructor(load: () => Promise<RoutingTable>, scheme: string) {
+  /** @param endpoints the configured ones. The first one's scheme also applies to the table's addresses. */
+  constructor(load: () => Promise<RoutingTable>, endpoints: readonly URL[]) {
     this.#load = load;
-    this.#scheme = scheme;
+    this.#scheme = endpoints[0]!.protocol;
+    this.#hosts = endpoints.map(({ host }) => host);
   }
 
   /**
    * The key's owners that were reachable when the table was built, in preference order. Empty without a
-   * table. Those in the zone that the table came from are first, except for a conditional request, which every node
+   * table. Those in a zone of the configured endpoints are first, except for a conditional request, which every node
    * would forward to the first owner.
    */
   ownersOf(bucket: Uint8Array, key: Uint8Array, isConditional: boolean, nowMs: number): readonly string[] {
@@ -224,7 +228,7 @@ export class RoutingTableCache {
     const table = this.#table;
     if (table === undefined) return [];
     const partition = partitionOf(positionOf(bucket, key), table.partitions);
-    const isNearby = ({ zone }: RoutingMember): boolean => !isConditional && zone === table.zone;
+    const isNearby = ({ zone }: RoutingMember): boolean => !isConditional && this.#zones.includes(zone);
     return (table.owners[partition] ?? [])
       .flatMap((index) => table.members[index] ?? [])
       .filter(({ reachable, address }) => reachable && address !== "")
@@ -241,6 +245,8 @@ export class RoutingTableCache {
     this.#loading = true;
     try {
       this.#table = await this.#load();
+      const listed = this.#table.members.filter(({ address }) => this.#hosts.includes(address));
+      this.#zones = [this.#table, ...listed].map(({ zone }) => zone);
       this.#loadAtMs = nowMs + MAX_REFRESH_MS;
     } catch {
       // The old table, or any endpoint, still works. If something is really wrong, the call itself reports

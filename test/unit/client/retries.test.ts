@@ -326,6 +326,21 @@ describe("DynamoClient: retries", () => {
     ]);
   });
 
+  it("with routing, prefers none of the zones that its endpoints are in", async () => {
+    const first = await serve(() => oneValue("first"));
+    const second = await serve(() => oneValue("second"));
+    const members = [first, second].map(({ endpoint }, i) => ({
+      address: new URL(endpoint).host,
+      zone: `zone-${i}`,
+      reachable: true,
+    }));
+    const table = { partitions: 1, zone: "zone-1", members, owners: [[0, 1]] };
+    const client = connect({ routing: true }, first.endpoint, second.endpoint);
+    client.ring = async () => table as never;
+    await client.get("b", "k");
+    for (let i = 0; i < 2; i++) expect((await client.get("b", "k")).text()).to.equal("first");
+  });
+
   it("with routing, sends requests to the key's owners, and elsewhere while they are down", async () => {
     const owner = await serve(() => oneValue("from owner"));
     const table = {
