@@ -34,7 +34,7 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
-        const cluster = await fetchClusterView(admins);
+        const cluster = await fetchClusterView(admins, { owners: true });
         const [partitioned, views] = await Promise.all([
           findPartitionedNodes(cluster, admins),
           fetchAllViews(admins),
@@ -229,10 +229,30 @@ export function findLatentIssues(
     });
   return [
     ...issues,
+    ...checkZones(ring?.owners ?? [], nodes),
     ...checkQuorumSettings(views),
     ...nodes.flatMap(checkTrends),
     ...nodes.flatMap(checkMemory),
   ].map(withSeverity);
+}
+
+/** Half of the owners count too, because the other half is no majority. */
+function checkZones(owners: readonly (readonly number[])[], nodes: readonly ClusterNode[]): UnratedIssue[] {
+  const zoneLists = owners.map((indexes) => indexes.map((index) => nodes[index]!.zone));
+  const zones = [...new Set(zoneLists.flat())].toSorted();
+  if (zones.length < 2) return [];
+  return zones.flatMap((zone): UnratedIssue | [] => {
+    const { length } = zoneLists.filter(
+      (list) => 2 * list.filter((each) => each === zone).length >= list.length,
+    );
+    if (length === 0) return [];
+    return {
+      code: "zone_holds_majority",
+      nodes: nodes.filter((node) => node.zone === zone).map(({ name }) => name),
+      message: `Losing zone "${zone}" would leave ${length} of ${owners.length} partitions without a majority of their owners.`,
+      action: "Use at least three replicas, and as many zones as replicas.",
+    };
+  });
 }
 
 function checkQuorumSettings(views: readonly AdminCluster[]): UnratedIssue[] {

@@ -57,10 +57,13 @@ export const EXIT_BY_HEALTH: Readonly<Record<HealthStatus, ExitCode>> = {
  * Fetches the cluster view from the first member that responds. A node that is not in the ring cannot assess
  * the cluster, so its view is used only as a last resort.
  */
-export async function fetchClusterView(admins: readonly AdminClient[]): Promise<AdminCluster> {
+export async function fetchClusterView(
+  admins: readonly AdminClient[],
+  query: { readonly owners?: true } = {},
+): Promise<AdminCluster> {
   let nonMemberView: AdminCluster | undefined;
   const fetchFromMember = async (admin: AdminClient): Promise<AdminCluster> => {
-    const cluster = await admin.cluster();
+    const cluster = await admin.cluster(query);
     if (cluster.ring !== null) return cluster;
     nonMemberView ??= cluster;
     throw new DynamoError(cluster.health.summary, { code: "no_ring" });

@@ -28,6 +28,7 @@ export const ISSUE_SEVERITIES = {
   rebalancing: "ok",
   version_skew: "ok",
   quorums_do_not_overlap: "ok",
+  zone_holds_majority: "ok",
   network_partition: "ok",
   config_mismatch: "ok",
   clock_skew: "ok",
