@@ -110,7 +110,7 @@ describe("cluster: sick nodes, overload and distant zones: six nodes in three zo
 
     before(async () => {
       await Promise.all(nodes.map((node) => node.terminate("SIGTERM")));
-      heal = await separateZones(zones, 40);
+      heal = await separateZones(zones, () => 40);
       await cluster.startAll();
       await untilIssues([]);
       await sendRequests(REQUESTS_PER_SECOND, AbortSignal.timeout(5_000));

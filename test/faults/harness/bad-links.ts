@@ -33,15 +33,20 @@ export function limitBandwidth({ host }: FaultNode, kilobitsPerSecond: number): 
   return () => Promise.resolve(tc("qdisc del dev lo root"));
 }
 
-/** Diverts new connections between the zones through a proxy in this process, which delays their data. */
+/**
+ * Diverts new connections between the zones through a proxy in this process, which delays their data.
+ * @param roundTripMs called for each new connection, with the indexes of its two zones
+ */
 export async function separateZones(
   zones: readonly (readonly FaultNode[])[],
-  roundTripMs: number,
+  roundTripMs: (from: number, to: number) => number,
 ): Promise<Heal> {
   const hostsOf = (nodes: readonly FaultNode[]): string => `{ ${nodes.map(({ host }) => host).join(", ")} }`;
-  const relay = (from: Socket, to: Socket): void => {
+  const zoneOf = (address?: string): number =>
+    zones.findIndex((zone) => zone.some(({ host }) => host === address));
+  const relay = (from: Socket, to: Socket, delayMs: number): void => {
     // Timers of equal duration fire in order.
-    const later = (action: () => unknown): void => void setTimeout(action, roundTripMs / 2);
+    const later = (action: () => unknown): void => void setTimeout(action, delayMs);
     from.setNoDelay();
     from.on("data", (bytes) => later(() => to.write(bytes)));
     from.on("error", () => undefined).on("close", () => later(() => to.destroy()));
@@ -49,8 +54,9 @@ export async function separateZones(
   const servers = zones.flat().map(({ host }) =>
     createServer((caller) => {
       const callee = connect({ host, port: PORTS.peer, localAddress: "127.0.0.1" });
-      relay(caller, callee);
-      relay(callee, caller);
+      const delayMs = roundTripMs(zoneOf(caller.remoteAddress), zoneOf(host)) / 2;
+      relay(caller, callee, delayMs);
+      relay(callee, caller, delayMs);
     }).listen(PROXY_PORT, host),
   );
   const rules = zones.flatMap((zone) => {

@@ -16,6 +16,7 @@ export const BULK_BUCKET = "bulk";
 const BUCKET = encodeUtf8(BULK_BUCKET);
 const CACHE_BYTES = 1024 ** 3;
 const ROWS_PER_COMMIT = 500_000;
+const MODIFIED_MS = Date.now();
 const NO_ACTOR = new Uint8Array(0);
 
 /** The keys of a bucket with `total` keys that fall into these partitions of 256, or all of them. */
@@ -26,7 +27,7 @@ export function* bulkKeys(total: number, partitions?: readonly number[]): Genera
   }
 }
 
-/** Creates a database with one value for each key, in the order of the keys, and its Merkle tree. */
+/** Creates a database with one value for each of these `bulkKeys`, in their order, and its Merkle tree. */
 export function buildDatabase(path: string, keys: Iterable<string>, valueBytes: number): void {
   const database = new SqliteDatabase({ path, role: "write", cacheBytes: CACHE_BYTES });
   const tree = new TreeWriter(database);
@@ -36,14 +37,16 @@ export function buildDatabase(path: string, keys: Iterable<string>, valueBytes: 
     contentType: "text/plain",
     requestHash: "",
     replacedMs: 0,
-    modifiedMs: Date.now(),
+    modifiedMs: MODIFIED_MS,
   };
   let rows = 0;
   database.begin();
   tree.begin();
   for (const name of keys) {
     const key = encodeUtf8(name);
-    const dot = { actor: `0123456789abcdef#${++rows}` as ActorId, n: 1 };
+    rows += 1;
+    // A record depends on the key alone, so that databases with different subsets of the keys agree.
+    const dot = { actor: `0123456789abcdef#${Number(name.slice("key-".length)) + 1}` as ActorId, n: 1 };
     const record = encodeRecord(
       put(emptyRecord({ bucket: BUCKET, key }), { seen: emptyVectorClock, dot, value }),
     );
