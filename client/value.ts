@@ -1,5 +1,5 @@
 import { types } from "node:util";
-import { JSON_TYPE, TEXT_TYPE } from "../common/api/content-type.ts";
+import { hasOtherCharset, isJson, isJsonType, JSON_TYPE, TEXT_TYPE } from "../common/api/content-type.ts";
 import { DynamoError } from "./errors.ts";
 import { LONE_SURROGATE } from "./http.ts";
 
@@ -31,7 +31,12 @@ export function encodeValue(value: Value, contentType: string | undefined): Enco
   if (typeof value === "string") {
     if (LONE_SURROGATE.test(value))
       throw invalidValue("the value contains a lone surrogate, which UTF-8 cannot encode; store it as bytes");
-    return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? TEXT_TYPE };
+    contentType ??= TEXT_TYPE;
+    if (isJsonType(contentType) && !isJson(value))
+      throw invalidValue(`a string is stored as its text, which is not ${contentType}; use JSON.stringify()`);
+    if (hasOtherCharset(contentType))
+      throw invalidValue(`a string is stored as UTF-8, which is not ${contentType}; encode it as bytes`);
+    return { bytes: Buffer.from(value, "utf8"), contentType };
   }
   return encodeJson(value, contentType);
 }

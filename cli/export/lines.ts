@@ -4,7 +4,7 @@ import { decodeName, parseSibling, Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, LONE_SURROGATE, namePath, pathSegment } from "../../client/http.ts";
 import type { BucketKey, Name } from "../../client/options.ts";
-import { isJson, isJsonType, JSON_TYPE, TEXT_TYPE } from "../../common/api/content-type.ts";
+import { hasOtherCharset, isJson, isJsonType, JSON_TYPE, TEXT_TYPE } from "../../common/api/content-type.ts";
 import { bucketKind, DEFAULT_CONTENT_TYPE, MAX_BUCKET_BYTES, MAX_KEY_BYTES } from "../../common/api/http.ts";
 
 /**
@@ -160,7 +160,7 @@ function parsePlain(record: Fields, source: string | undefined, bucket: Name): C
   }
   const { value } = record;
   const isDocument = bucketKind(pathSegment(bucket, "bucket")) === "documents";
-  if (/charset=(?!"?utf-?8)/i.test(type ?? ""))
+  if (hasOtherCharset(type ?? ""))
     throw new LineError(
       '"contentType" names another charset, but "value" is stored as UTF-8; use "base64" instead',
     );

@@ -9,7 +9,12 @@ export function isJsonType(contentType: string): boolean {
 
 /** Whether the content type is one for text in UTF-8. */
 export function isTextType(contentType: string): boolean {
-  return /^text\//i.test(contentType) && !/charset=(?!"?utf-?8)/i.test(contentType);
+  return /^text\//i.test(contentType) && !hasOtherCharset(contentType);
+}
+
+/** Whether the content type names a charset other than UTF-8. */
+export function hasOtherCharset(contentType: string): boolean {
+  return /charset=(?!"?utf-?8)/i.test(contentType);
 }
 
 /**

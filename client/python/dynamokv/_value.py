@@ -30,8 +30,13 @@ def encode_value(value: object, content_type: str | None) -> tuple[bytes, str]:
         return bytes(value), content_type or "application/octet-stream"
     if not isinstance(value, str):
         return encode_json(value), content_type or "application/json"
+    content_type = content_type or "text/plain; charset=utf-8"
+    if is_json_type(content_type) and not _is_json(value):
+        raise DynamoError(f"a str is stored as its text, which is not {content_type}; use json.dumps()", "invalid_argument")
+    if _OTHER_CHARSET.search(content_type):
+        raise DynamoError(f"a str is stored as UTF-8, which is not {content_type}; encode it as bytes", "invalid_argument")
     try:
-        return value.encode(), content_type or "text/plain; charset=utf-8"
+        return value.encode(), content_type
     except ValueError as error:
         raise DynamoError(f"the value cannot be stored: {error}", "invalid_argument") from error
 
@@ -92,6 +97,14 @@ def _parse_float(token: str) -> float:
 
 def _reject_constant(token: str) -> None:
     raise ValueError(f"JSON has no {token}")
+
+
+def _is_json(text: str) -> bool:
+    try:
+        json.loads(text, parse_int=str, parse_constant=_reject_constant)
+    except (ValueError, RecursionError):
+        return False
+    return True
 
 
 def is_json_type(content_type: str) -> bool:
