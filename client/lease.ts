@@ -124,7 +124,7 @@ export class Lease {
     let other: Record<string, unknown> | undefined;
     do {
       const pollMs = Math.min(deadlineMs - performance.now(), etag === FREE ? yieldMs : Infinity);
-      let entry = pollMs > 0 ? await this.#requests.poll(etag, Math.ceil(pollMs), call) : undefined;
+      let entry = pollMs > 0 ? await this.#watch(etag, Math.ceil(pollMs), call) : undefined;
       if (entry === undefined && etag === FREE) {
         if (await this.#tryClaim(holder, deadlineMs)) return;
         entry = await this.#requests.poll(FREE, 1, call);
@@ -144,6 +144,15 @@ export class Lease {
       `${this.#name} is held by ${typeof other?.["holder"] === "string" ? other["holder"] : "someone else"}, and was ` +
         `not released within ${waitMs} ms; to wait longer, pass waitMs, which may be Infinity`,
     );
+  }
+
+  /** A long poll that breaks late has no time left for retries. The wait ends only if a new read fails too. */
+  #watch(etag: string, waitMs: number, call: CallOptions): Promise<Entry | undefined> {
+    return this.#requests.poll(etag, waitMs, call).catch(async (error: DynamoError) => {
+      if (!error.retriable) throw error;
+      await pause(error.retryAfterMs ?? RETRY_MS, call.signal);
+      return this.#requests.poll(etag, 1, call);
+    });
   }
 
   async #tryClaim(holder: string, deadlineMs: number): Promise<boolean> {

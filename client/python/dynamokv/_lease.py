@@ -107,7 +107,7 @@ class AsyncLease:
         other: Mapping[str, Any] = {}
         while True:
             wait = min(deadline - time.monotonic(), yield_for if etag == _FREE else _MAX_POLL_S)
-            entry = await self._poll(etag, wait) if wait > 0 else None
+            entry = await self._watch(etag, wait) if wait > 0 else None
             if entry is None and etag == _FREE:
                 if await self._try_claim(deadline):
                     return self
@@ -174,6 +174,16 @@ class AsyncLease:
             self._lose("its background task has ended")
         if not self._is_released:
             await self._report_loss()
+
+    async def _watch(self, etag: str, wait: float) -> Entry | None:
+        """A long poll that breaks late has no time left for retries. The wait ends only if a new read fails too."""
+        try:
+            return await self._poll(etag, wait)
+        except DynamoError as error:
+            if not error.retriable:
+                raise
+            await self._runtime.sleep(error.retry_after or _RETRY_S, self._stop)
+        return await self._poll(etag, 0)
 
     async def _poll(self, etag: str, wait: float) -> Entry | None:
         """Returns None if the key has kept this ETag for `wait` seconds."""

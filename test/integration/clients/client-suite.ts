@@ -296,6 +296,15 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
       }
     });
 
+    it("the waiters for a lease outlast a long poll that fails", async () => {
+      const proxy = await ScriptedServer.start((request) =>
+        /wait_ms=\d{4}/.test(request.target) ? "hang_up" : forward(request),
+      );
+      await runAt([proxy.endpoint], { do: "takeTurns", key: "cut", count: 1 }).finally(
+        () => void proxy.stop(),
+      );
+    });
+
     for (const value of ["abort", "close"])
       for (const fate of ["applied", "delayed"])
         it(`an acquisition of a lease leaves no claim after ${value}, if its put was ${fate}`, async () => {
