@@ -28,6 +28,8 @@ const DEFAULT_TTL_SECONDS = 10;
 /** The holder gives up after this share of the TTL. The rest allows for differences between the nodes' clocks. */
 const TRUSTED_SHARE = 0.9;
 const RETRY_MS = 50;
+/** A longer timer would fire at once. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
 const MAX_RELEASE_ATTEMPTS = 3;
 /** With a long TTL, several short calls are more likely to get through than one long one. */
 const MAX_EXTENSION_MS = 5_000;
@@ -189,10 +191,12 @@ export class Lease {
   async #keepAlive(): Promise<void> {
     const { signal } = this.#end;
     for (;;) {
-      await pause(Math.max(RETRY_MS, (1_000 * this.#ttlSeconds) / 3 - this.#sinceExtendedMs()), signal);
+      const dueInMs = (1_000 * this.#ttlSeconds) / 3 - this.#sinceExtendedMs();
+      await pause(Math.min(Math.max(RETRY_MS, dueInMs), MAX_TIMER_MS), signal);
       if (!this.held) return;
-      const expiry = setTimeout(() => this.#lose("it could not be extended in time"), this.#remainingMs());
-      const call = { signal, timeoutMs: Math.min(this.#remainingMs(), MAX_EXTENSION_MS) };
+      const remainingMs = Math.min(this.#remainingMs(), MAX_TIMER_MS);
+      const expiry = setTimeout(() => this.#lose("it could not be extended in time"), remainingMs);
+      const call = { signal, timeoutMs: Math.min(remainingMs, MAX_EXTENSION_MS) };
       try {
         if ((await this.#write({ ...call, ifMatch: this.#etag })) !== undefined) continue;
         if (!(await this.#isStillOurs(call))) this.#lose("it was deleted or taken over");

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient, type DynamoClientOptions, NO_CHANGE } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
@@ -94,6 +95,14 @@ describe("DynamoClient", () => {
       client.bucket("b").lease("k", {}, () => {}),
     ].map(expectError))
       expect((await call).message).to.include("release()");
+  });
+
+  it("a lease is kept if its TTL is longer than a timer can be", async () => {
+    const grant = { status: 204, headers: { ETag: '"1"', "X-Dynamo-Fencing-Token": "1" } };
+    const server = await serve((_, count) => (count === 1 ? grant : "no_response"));
+    const lease = await connect({}, server).lease("b", "k", { ttlSeconds: 365 * 86_400 });
+    await sleep(50);
+    expect([lease.held, server.requests.length]).to.deep.equal([true, 1]);
   });
 
   it("a lease is lost after a suspend of the machine, during which only the wall clock advances", async () => {
