@@ -75,6 +75,29 @@ print([entry.sort for entry in next(pages).items])`;
     expect(stdout, stderr).to.equal("1\n['2']\n");
   });
 
+  it("releases the lease of a task that is canceled again and again, as by AnyIO", () => {
+    const program = `import asyncio, sys
+from dynamokv import AsyncDynamoClient
+async def hold(client, held):
+    async with client.lease("locks", "canceled", ttl=600):
+        held.set()
+        await asyncio.Future()
+async def main():
+    # On an open connection, the delete would be sent before the next cancellation.
+    async with AsyncDynamoClient(sys.argv[1], timeout=20, headers={"Connection": "close"}) as client:
+        task = asyncio.create_task(hold(client, held := asyncio.Event()))
+        await asyncio.wait_for(held.wait(), 60)
+        while task.cancel():
+            await asyncio.sleep(0)
+        async with client.lease("locks", "canceled", wait=60):
+            print("acquired")
+asyncio.run(main())`;
+    const args = ["-B", "-c", program, `http://${harness.nodes(1)[0]!.client}`];
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const { stdout, stderr } = spawnSync(PYTHON, args, { env, encoding: "utf8" });
+    expect(stdout, stderr).to.equal("acquired\n");
+  });
+
   it("serves 100 watches in a FastAPI application without a thread for each", async () => {
     const port = reservePorts([0]);
     const endpoints = harness.nodes(3).map(({ client }) => `http://${client}`);

@@ -60,8 +60,8 @@ class AsyncioRuntime:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def shield(self, coroutine: Coroutine[Any, Any, object]) -> None:
-        await asyncio.shield(self.spawn(coroutine))
+    async def shield(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        return await asyncio.shield(self.spawn(coroutine))
 
     def slot(self) -> AbstractAsyncContextManager[object]:
         return self._slots

@@ -73,7 +73,7 @@ class AsyncLease:
             return not self.lost
         self._is_released = True
         self._stop.set()
-        if not await self._delete():
+        if not await self._runtime.shield(self._delete()):
             self._loss = self._lost_error("it was deleted or taken over")
             await self._report_loss()
         now = time.monotonic()

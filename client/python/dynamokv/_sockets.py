@@ -63,8 +63,8 @@ class BlockingRuntime:
     def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
         threading.Thread(target=run, args=[coroutine], name="dynamokv", daemon=True).start()
 
-    async def shield(self, coroutine: Coroutine[Any, Any, object]) -> None:
-        await coroutine
+    async def shield(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        return await coroutine
 
     def slot(self) -> AbstractAsyncContextManager[object]:
         return nullcontext()
