@@ -2,6 +2,7 @@ import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { votersOf } from "../../../node/core/ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
+import { logEndMs, withEmptiedLog } from "../../../node/core/version/decision-log.ts";
 import { finalExpiry } from "../../../node/core/version/kind.ts";
 import { withAttempts } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
@@ -145,8 +146,8 @@ function checkHandoffComplete(cluster: Cluster): void {
 }
 
 /**
- * Checks that converged replicas do not change while anti-entropy and the scrub keep running. The only change
- * allowed is that a GC round prunes a record's vector clock.
+ * Checks that converged replicas do not change while anti-entropy and the scrub keep running. The only changes
+ * allowed are that a GC round prunes a record's vector clock, and that a sweep empties its log of conditional requests.
  */
 export async function checkStable(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
@@ -169,7 +170,7 @@ export async function checkStable(cluster: Cluster): Promise<void> {
   if (problem !== undefined) cluster.reportViolation("changed_after_convergence", problem);
   const isStillRetained = (row: StoredRow): boolean => isRetained(cluster, row);
   const isUnchanged = (old: StoredRow | undefined, current: StoredRow): boolean =>
-    isSame(old, current) || (cluster.hasTombstoneGc && isPruned(old, current));
+    isSame(old, current) || isLogEmptied(old, current) || (cluster.hasTombstoneGc && isPruned(old, current));
   const changed = hosts.find((host, i) => {
     const current = retainedRows(cluster, host);
     const expected = [...before[i]!.values()].filter(isStillRetained);
@@ -207,6 +208,12 @@ function isRetained({ expiry, hasTombstoneGc }: Cluster, row: StoredRow): boolea
  */
 function isSame(before: StoredRow | undefined, current: StoredRow): boolean {
   return before === current || (before !== undefined && compareBytes(before.record, current.record) === 0);
+}
+
+function isLogEmptied(before: StoredRow | undefined, current: StoredRow): boolean {
+  const old = before && decodeValidRecord(before);
+  if (old === undefined || logEndMs(old) === Infinity) return false;
+  return compareBytes(encodeRecord(withEmptiedLog(old)), current.record) === 0;
 }
 
 /** Whether the record has the same siblings and its vector clock is covered by the previous one. */
