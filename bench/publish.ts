@@ -34,13 +34,10 @@ export function storeResults(comparison: Comparison): void {
   write(RESULTS, JSON.stringify(comparison));
 }
 
-/** Replaces these measurements of a system, and keeps all others. */
-export function storeFailoverResults(title: string, views: FailoverResults[string]): void {
-  const stored = readFailoverResults();
-  write(FAILOVER_RESULTS, JSON.stringify({ ...stored, [title]: { ...stored[title], ...views } }));
+/** Replaces all stored measurements, so that the chart never mixes runs. */
+export function storeFailoverResults(results: FailoverResults): void {
+  write(FAILOVER_RESULTS, JSON.stringify(results));
 }
-
-const readFailoverResults = (): FailoverResults => JSON.parse(read(FAILOVER_RESULTS)) as FailoverResults;
 
 export async function writeGeneratedFiles(): Promise<void> {
   for (const path of [RESULTS, FAILOVER_RESULTS]) write(path, await formatFile(path, read(path)));
@@ -50,7 +47,6 @@ export async function writeGeneratedFiles(): Promise<void> {
 /** What the pages and the charts must contain, given the stored results. The keys are paths in the repository. */
 export async function generateFiles(): Promise<Record<string, string>> {
   const comparison = JSON.parse(read(RESULTS)) as Comparison;
-  const failover = readFailoverResults();
   const withOverview = (path: string, results = comparison.results): string =>
     replaceGeneratedSection(read(path), "overview", markdownOverview({ ...comparison, results }));
   const excerpt = comparison.results.filter(({ workload }) => README_WORKLOADS.has(workload));
@@ -59,11 +55,20 @@ export async function generateFiles(): Promise<Record<string, string>> {
     "README.md": await formatFile("README.md", withOverview("README.md", excerpt)),
     [PAGE]: await formatFile(PAGE, replaceGeneratedSection(page, "results", markdownReport(comparison))),
     "docs/pictures/benchmark.svg": svgChart(comparison),
-    [FAILOVER_PAGE]: await formatFile(
-      FAILOVER_PAGE,
-      replaceGeneratedSection(read(FAILOVER_PAGE), "results", failoverReport(failover)),
-    ),
-    "docs/pictures/benchmark-failover.svg": failoverChart(failover),
+    ...(await generateFailoverFiles()),
+  };
+}
+
+async function generateFailoverFiles(): Promise<Record<string, string>> {
+  const results = JSON.parse(read(FAILOVER_RESULTS)) as FailoverResults;
+  const pageWith = (section: string): Promise<string> =>
+    formatFile(FAILOVER_PAGE, replaceGeneratedSection(read(FAILOVER_PAGE), "results", section));
+  if (Object.keys(results).length === 0)
+    return { [FAILOVER_PAGE]: await pageWith("No results are published for this version.") };
+  const picture = "![Latency and failed requests over time](../pictures/benchmark-failover.svg)";
+  return {
+    [FAILOVER_PAGE]: await pageWith(`${picture}\n\n${failoverReport(results)}`),
+    "docs/pictures/benchmark-failover.svg": failoverChart(results),
   };
 }
 

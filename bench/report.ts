@@ -31,31 +31,27 @@ function summarize({ rounds }: WorkloadResult, systems: Comparison["systems"]): 
   });
 }
 
-/** A table of CPU time and one of p99, with a row per workload of small values and a column per system, last first. */
+/**
+ * A table of CPU time, with a row per workload of small values and a column per system, last first. It gives ratios,
+ * because a cluster that shares its cores with others needs more time per request than it would alone.
+ */
 export function markdownOverview(comparison: Comparison): string {
   const { date, machine, jitWarmups } = comparison;
   const systems = comparison.systems.toReversed();
-  const names = systems.map(({ name }) => name);
+  const names = systems.slice(0, -1).map(({ name }) => name);
   const results = comparison.results.filter(({ workload }) => workload !== "large-put");
-  const summaries = results.map((result) => summarize(result, comparison.systems));
-  const cell = (figure: string, failed: number): string =>
-    failed === 0 ? figure : `${figure} (failed: ${formatInteger(failed)})`;
-  const cpuRows = results.map(({ workload }, row) => [
-    WORKLOADS[workload].title,
-    ...names.map((name) => {
-      const own = summaries[row]!.find((summary) => summary.name === name);
-      return own ? cell(`${formatInteger(own.cpuUs)} µs`, own.failed) : "–";
-    }),
-  ]);
-  const latencyRows = results.map(({ workload, latencies = [] }) => [
-    WORKLOADS[workload].title,
-    ...latencies.toReversed().map((own) => (own ? cell(`${formatMs(own.p99Ms)} ms`, own.failed) : "–")),
-    formatInteger(latencies.find((own) => own !== null)?.rate ?? 0),
-  ]);
+  const rows = results.flatMap((result) => {
+    const summaries = summarize(result, comparison.systems).filter(({ ratios }) => ratios.length > 0);
+    const cells = names.map((name) => {
+      const own = summaries.find((summary) => summary.name === name);
+      if (own === undefined) return "–";
+      const ratio = `${median(own.ratios).toFixed(1)} ×`;
+      return own.failed === 0 ? ratio : `${ratio} (failed: ${formatInteger(own.failed)})`;
+    });
+    return summaries.length === 0 ? [] : [[WORKLOADS[result.workload].title, ...cells]];
+  });
   return [
-    markdownTable(["CPU time per request, at full load", ...names], cpuRows, 1),
-    "",
-    markdownTable(["p99 latency, at a fixed rate", ...names, "Requests/s"], latencyRows, 1),
+    markdownTable([`CPU time per request, relative to ${systems.at(-1)!.name}`, ...names], rows, 1),
     "",
     `Measured on ${date} on ${machine}: ${systems.map(({ name, version }) => `${name} \`${version}\``).join(", ")}.`,
     ...jitWarmups.map((warmup) => describeJitWarmup(warmup, comparison)),
@@ -131,17 +127,10 @@ function listConditions({
   results,
   problems,
 }: Comparison): string[] {
-  const latencies = results.flatMap((result) => result.latencies ?? []);
-  const total = (field: "stolenMs" | "majorFaults"): string =>
-    formatInteger(latencies.reduce((sum, latency) => sum + (latency?.[field] ?? 0), 0));
-  const latencyConditions =
-    `As many per system at each fixed rate, with ${total("stolenMs")} ms of stolen time and ` +
-    `${total("majorFaults")} major page faults in all`;
   const missing = plan.workloads.slice(results.length);
   return [
     `Measured on ${date} with Node.js ${nodeVersion} on ${machine}`,
     `${plan.rounds} rounds of ${plan.seconds} s per workload, after a warm-up of up to ${formatInteger(plan.warmupRequests)} requests per node`,
-    ...(latencies.length === 0 ? [] : [latencyConditions]),
     ...systems.map(
       ({ name, version, settings, preloadedKeys = plan.keys }) =>
         `${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} stored keys`,
@@ -168,6 +157,8 @@ const LATENCY_HEADINGS = [
   "p99, ms",
   "Slowest, ms",
   "Failed",
+  "Stolen, ms",
+  "Major page faults",
 ];
 
 function formatLatencies(
@@ -175,13 +166,13 @@ function formatLatencies(
   systems: Comparison["systems"],
 ): string[][] {
   const measured = latencies.flatMap((latency, i) => (latency ? { ...latency, name: systems[i]!.name } : []));
-  return measured.map(({ name, oneClientMs, capacity, rate, p50Ms, p99Ms, maxMs, failed }, i) => [
+  return measured.map(({ name, oneClientMs, capacity, rate, p50Ms, p99Ms, maxMs, ...counts }, i) => [
     i === 0 ? WORKLOADS[workload].title : "",
     name,
     formatMs(oneClientMs),
     ...[capacity, rate].map(formatInteger),
     ...[p50Ms, p99Ms, maxMs].map(formatMs),
-    formatInteger(failed),
+    ...[counts.failed, counts.stolenMs, counts.majorFaults].map(formatInteger),
   ]);
 }
 
@@ -260,7 +251,7 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
     `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
     `<text x="16" y="26" font-weight="600">CPU time per request, summed over all nodes (lower is better)</text>`,
     ...groups,
-    `<text class="note" x="16" y="${height - 12}">Each workload has its own scale. ${machine}, ${date}.</text>`,
+    `<text class="note" x="16" y="${height - 12}">All systems saturated at once. Each workload has its own scale. ${machine}, ${date}.</text>`,
   ];
   const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${elements.join("\n  ")}\n</svg>\n`;

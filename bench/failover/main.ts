@@ -116,8 +116,8 @@ const program = new Command("npm run bench:failover --")
   .addOption(
     new Option(
       "--publish",
-      `replace these results in ${FAILOVER_RESULTS}, and update the chart and the table`,
-    ).conflicts("seconds"),
+      `replace the results in ${FAILOVER_RESULTS}, and update the chart and the table`,
+    ).conflicts(["seconds", "systems", "faults"]),
   );
 
 async function main(options: Options): Promise<void> {
@@ -146,12 +146,13 @@ async function main(options: Options): Promise<void> {
         runFaults(subject, system!, faults, options, interrupted),
       );
       results[title] = { ...results[title], ...views };
-      if (options.publish) storeFailoverResults(title, views);
     }
   }
   if (options.output === "json") console.log(JSON.stringify(results));
   else process.stdout.write(await format(failoverReport(results), { parser: "markdown" }));
-  if (options.publish) await writeGeneratedFiles();
+  if (!options.publish) return;
+  storeFailoverResults(results);
+  await writeGeneratedFiles();
 }
 
 async function runFaults(

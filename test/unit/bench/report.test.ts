@@ -46,6 +46,7 @@ describe("benchmark report", () => {
     expect(markdownReport(COMPARISON)).to.include(
       "| Put, new key | etcd | 800 |  | 400 | 0 |\n|  | DynamoKV | 2,000 | 2.00 (1.50 to 2.50) | 600 | 507 |",
     );
+    expect(markdownOverview(COMPARISON)).to.include("| Put, new key | 2.0 × (failed: 507) |");
   });
 
   it("leaves out missing samples and the time that a JVM spent compiling", () => {
@@ -55,7 +56,7 @@ describe("benchmark report", () => {
     ];
     const partial: Comparison = { ...COMPARISON, results: [{ workload: "put", rounds }] };
     expect(markdownReport(partial)).to.include("| Put, new key | DynamoKV | 2,000 |  | 300 | 2 |");
-    expect(markdownOverview(partial)).to.include("| Put, new key | 2,000 µs (failed: 2) | – |");
+    expect(markdownOverview(partial)).not.to.include("Put, new key");
   });
 
   it("gives the cores of the last system from its CPU time at the fixed rate", () => {
