@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the dependencies of the test suites. `make up` and `make test` need only `node`, which make runs for you.
+# Installs the dependencies of the test suites. `make up`, `make test` and `make check` need only `node`, which make runs.
 #
 #   ./install.sh node              fetch Node.js 24 into tools/node, if the installed Node.js is too old
 #   sudo ./install.sh GROUP...     install system packages with apt-get, and programs from conda-forge into /opt

@@ -1,4 +1,4 @@
-/** These tests restart a whole cluster a dozen times, which is too slow for `make test`. */
+/** These tests restart a whole cluster a dozen times, which is too slow for `make check`. */
 import { readFileSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
