@@ -73,7 +73,7 @@ interface Operation<R> {
   /** Whether a bucket that has reached its quota refuses it. */
   readonly addsData?: (request: R) => boolean;
   /** Whether the coordinator writes the record once for each request, instead of combining concurrent ones. */
-  readonly isPlainWrite?: true;
+  readonly isUncombined?: true;
   /** Whether it must reach W owners in a Redis database, whose reads would miss a value on fallback nodes. */
   readonly needsOwners?: true;
 }
@@ -89,7 +89,7 @@ const OPERATIONS: { readonly [O in RequestHead["op"]]: Operation<Extract<Request
     class: "write",
     needs: ({ precondition, ifNew, ifMissing }) => (precondition || ifNew || ifMissing ? BOTH : WRITE),
     addsData: () => true,
-    isPlainWrite: true,
+    isUncombined: true,
     needsOwners: true,
   },
   update: {
@@ -97,8 +97,8 @@ const OPERATIONS: { readonly [O in RequestHead["op"]]: Operation<Extract<Request
     needs: () => BOTH,
     addsData: ({ operations }) => operations.some(({ op }) => op !== "remove" && op !== "take"),
   },
-  delete: { class: "write", needs: ({ precondition }) => (precondition ? BOTH : WRITE), isPlainWrite: true },
-  renew: { class: "write", needs: () => WRITE, isPlainWrite: true },
+  delete: { class: "write", needs: ({ precondition }) => (precondition ? BOTH : WRITE), isUncombined: true },
+  renew: { class: "write", needs: () => WRITE, isUncombined: true },
   deleteRange: { class: "write", needs: () => BOTH },
   conditional: { class: "write", needs: () => BOTH, addsData: ({ operations }) => operations.some(addsData) },
   batch: { class: "read", needs: () => [] },
@@ -108,7 +108,7 @@ export function operationOf(request: RequestHead): Operation<RequestHead> {
   return OPERATIONS[request.op] as Operation<RequestHead>;
 }
 
-/** Such a put or delete is no plain write: it runs as a conditional request. */
+/** Such a put or delete runs as a conditional request, which the coordinator combines with others. */
 export function hasPrecondition(request: RequestHead): boolean {
   return "precondition" in request && request.precondition !== undefined;
 }

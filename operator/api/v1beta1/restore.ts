@@ -1,5 +1,5 @@
 import type { restoreSpecSchema, restoreStatusSchema } from "./backup.ts";
-import type { API_GROUP, API_VERSION, ClusterCondition } from "./cluster.ts";
+import type { API_GROUP, API_VERSION } from "./cluster.ts";
 import type { FromSchema } from "./schema-type.ts";
 
 /** The DynamoRestore resource: a one-time restore of a backup into a running cluster. */
@@ -10,7 +10,6 @@ export const RESTORE_PLURAL = "dynamorestores";
 export type DynamoRestoreSpec = FromSchema<typeof restoreSpecSchema>;
 export type DynamoRestoreStatus = FromSchema<typeof restoreStatusSchema>;
 export type RestorePhase = NonNullable<DynamoRestoreStatus["phase"]>;
-export type RestoreCondition = ClusterCondition;
 
 export interface DynamoRestore {
   readonly apiVersion: `${typeof API_GROUP}/${typeof API_VERSION}`;

@@ -1,5 +1,3 @@
-import type { Random } from "../../../../../node/core/ports/runtime.ts";
-
 /** The Mulberry32 pseudorandom generator, which returns numbers in [0, 1). */
 export function mulberry(seed: number): () => number {
   let state = seed;
@@ -9,10 +7,4 @@ export function mulberry(seed: number): () => number {
     mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 4_294_967_296;
   };
-}
-
-export function seededRandom(seed: number): Random {
-  const next = mulberry(seed);
-  const below = (limit: number): number => Math.floor(next() * limit);
-  return { below, bytes: (length) => Uint8Array.from({ length }, () => below(256)) };
 }
