@@ -20,6 +20,12 @@ export class ClusterClock {
     return this.#offsetMs === -Infinity ? undefined : Math.floor(performance.now() + this.#offsetMs);
   }
 
+  /** Converts a time of this machine's wall clock, which stays as it is before the first sample. */
+  fromWallMs(wallMs: number): number {
+    const nowMs = this.nowMs();
+    return nowMs === undefined ? wallMs : wallMs + nowMs - Date.now();
+  }
+
   get needsSample(): boolean {
     return !this.#isConfirmed || !this.#isFresh;
   }

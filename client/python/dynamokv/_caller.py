@@ -25,6 +25,7 @@ _MAX_RETRY_TOKENS = 200.0
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
 _MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
 _MAX_TIME_REQUESTS = 2
+_MAX_WALL_STAMPS = 10_000
 _CALL_CHECK_S = 0.15  # how often a pending attempt checks whether its endpoint is frozen
 _WATCH_CHECK_S = 1.0
 
@@ -89,6 +90,8 @@ class Caller:
         self._pool = EndpointPool(urls, self.runtime, lambda: self._auth_headers()[0] | self._headers)
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
+        # By request ID, the stamps of writes that failed before any node had told the time.
+        self._wall_stamps: dict[str, int] = {}
         # When a node fails, all its watches retry at once, which must not cost the writes their retries.
         self.budget, self._background_budget = RetryBudget(), RetryBudget()
         self._stops: weakref.WeakSet[Stop] = weakref.WeakSet()
@@ -140,6 +143,7 @@ class Caller:
         context: str | None = None
         budget.call_started()
         chooses_stamp = is_write and first_sent_ms is None
+        wall_ms = first_sent_ms if self._wall_stamps.get(request_id) == first_sent_ms else None
         restamps = 0
         while True:
             endpoint = self._pool.pick(call.preferred, tried)
@@ -148,6 +152,9 @@ class Caller:
                 if chooses_stamp and attempt == 1:
                     await self._learn_time(endpoint, tried, deadline, stop)
                     first_sent_ms = self._clock.now_ms()
+                elif wall_ms is not None:
+                    await self._learn_time(endpoint, tried, deadline, stop)
+                    first_sent_ms, wall_ms = self._clock.from_wall_ms(wall_ms), None
                 if first_sent_ms is not None:
                     headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
                 if is_write and attempt > 1:
@@ -172,9 +179,10 @@ class Caller:
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
-                if not is_sent and first_sent_ms is None:
-                    # A repetition without any stamp could be refused as too old, although this call has sent nothing.
-                    error.first_sent_ms = int(time.time() * 1000)
+                if not is_sent and first_sent_ms is None and len(self._wall_stamps) < _MAX_WALL_STAMPS:
+                    # A busy key could refuse a repetition without any stamp, although this call has sent nothing.
+                    # The wall clock may be far off, so the repetition converts this stamp to cluster time.
+                    error.first_sent_ms = self._wall_stamps[request_id] = int(time.time() * 1000)
                 tried.append(endpoint)
                 if error.status is not None:
                     response_error = error

@@ -24,6 +24,11 @@ class ClusterClock:
         """Unix milliseconds, or None before the first sample."""
         return None if self._offset_ms == -math.inf else int(1000 * time.monotonic() + self._offset_ms)
 
+    def from_wall_ms(self, wall_ms: int) -> int:
+        """Converts a time of this machine's wall clock, which stays as it is before the first sample."""
+        now_ms = self.now_ms()
+        return wall_ms if now_ms is None else wall_ms + now_ms - int(1000 * time.time())
+
     def needs_sample(self) -> bool:
         return not (self._is_confirmed and self._is_fresh())
 
