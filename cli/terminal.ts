@@ -1,4 +1,7 @@
+import { subscribe } from "node:diagnostics_channel";
 import { fstatSync, writeFileSync } from "node:fs";
+import type { Socket } from "node:net";
+import { constants } from "node:os";
 import { EXIT, type ExitCode } from "./io.ts";
 import { runCli } from "./program.ts";
 
@@ -7,6 +10,7 @@ export function runInTerminal(args: readonly string[]): Promise<ExitCode> {
   process.stdout.on("error", exitOnWriteError);
   // Progress and hints are optional, so the command continues if stderr is closed.
   process.stderr.on("error", () => undefined);
+  resetConnectionsOnExit();
   return runCli(args, {
     stdin: process.stdin,
     stdinIsTerminal: process.stdin.isTTY,
@@ -18,6 +22,26 @@ export function runInTerminal(args: readonly string[]): Promise<ExitCode> {
     // Carriage return, the text, then erase the rest of the line.
     redraw: (line) => process.stderr.write(`\r${line}\u001B[K`),
   });
+}
+
+/** The kernel would close them in the ordinary way, and could deliver a write long after Ctrl-C (client/connector.ts). */
+function resetConnectionsOnExit(): void {
+  const sockets = new Set<Socket>();
+  subscribe("undici:client:connected", (message) => {
+    const { socket } = message as { socket: Socket };
+    sockets.add(socket.once("close", () => sockets.delete(socket)));
+  });
+  const destroyAll = (): void => sockets.forEach((socket) => socket.destroy());
+  process.once("exit", destroyAll);
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const)
+    process.once(signal, () => {
+      // `dev` and `local run` handle the signal themselves.
+      if (process.listenerCount(signal) > 0) return;
+      destroyAll();
+      // A shell ends its script only if the command has died of the signal, which PID 1 of a container cannot.
+      process.kill(process.pid, signal);
+      process.exit(128 + constants.signals[signal]);
+    });
 }
 
 /** If a full disk takes only a part of the bytes, `process.stdout` drops the rest without an error. */

@@ -2,6 +2,7 @@ import { setMaxListeners } from "node:events";
 import type { Dispatcher } from "undici";
 import Pool from "undici/lib/dispatcher/pool.js";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER } from "../common/api/http.ts";
+import { resettingConnector } from "./connector.ts";
 import { DynamoError } from "./errors.ts";
 import type { BucketKey } from "./options.ts";
 
@@ -11,7 +12,7 @@ import type { BucketKey } from "./options.ts";
  *
  * It uses undici's pools instead of fetch for two reasons: a URL parser would resolve the keys "." and ".."
  * (even as "%2E%2E") to another path, and after a failure the client must know whether any byte was sent.
- * Only the pool module is imported, because all of undici takes three times as long to load and would take
+ * Only single modules are imported, because all of undici takes three times as long to load and would take
  * over the application's `fetch`.
  */
 
@@ -126,11 +127,11 @@ export class HttpConnections {
       headersTimeout: 0,
       bodyTimeout: 0,
       // Unlike closing the pool, the signal also aborts connections that are still being established.
-      connect: {
+      connect: resettingConnector({
         signal: this.#lifetime.signal,
         ...(ca === undefined ? {} : { ca }),
         ...(servername === undefined ? {} : { servername }),
-      },
+      }),
     });
     const entry = { pool, ca, path: pathname === "/" ? "" : pathname };
     this.#pools.set(endpoint, entry);

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import io
+import socket
 import time
 from collections.abc import Coroutine
 from contextlib import AbstractAsyncContextManager
@@ -14,7 +15,7 @@ import aiohttp
 import yarl
 
 from ._error import DynamoError
-from ._runtime import CaFile, Request, Response, Stop
+from ._runtime import CaFile, Request, Response, Stop, reset_on_close
 
 _MAX_CONCURRENT_CALLS = 64
 _MAX_UNCHUNKED_BYTES = 1024 * 1024  # aiohttp warns about a larger body that it cannot read piece by piece
@@ -46,7 +47,9 @@ class AsyncioRuntime:
         finally:
             # Otherwise asyncio would log an error that has coincided with an interruption.
             pending.add_done_callback(lambda task: task.cancelled() or task.exception())
-            pending.cancel()
+            if pending.cancel():
+                # The connection must be reset before the application continues, or stops the event loop.
+                await asyncio.wait([pending])
 
     async def sleep(self, seconds: float, stop: Stop) -> None:
         await _completes(asyncio.get_running_loop().create_future(), seconds, stop)
@@ -78,10 +81,12 @@ class AsyncioRuntime:
             raise DynamoError("the client is closed", "aborted")
         if self._session is None:
             self._loop = asyncio.get_running_loop()
+            connector = aiohttp.TCPConnector(
+                limit=0, socket_factory=lambda address: reset_on_close(socket.socket(*address[:3])))
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=0), timeout=aiohttp.ClientTimeout(), middlewares=[_without_retry],
+                connector=connector, timeout=aiohttp.ClientTimeout(), middlewares=[_without_retry],
                 cookie_jar=aiohttp.DummyCookieJar(), skip_auto_headers=["Accept-Encoding", "Content-Type"],
-                max_field_size=_MAX_HEADER_BYTES)
+                max_field_size=_MAX_HEADER_BYTES, response_class=_AbortingResponse)
         if self._loop is not asyncio.get_running_loop():
             raise DynamoError("the client belongs to another event loop; create one for each", "invalid_argument")
         return self._session
@@ -104,6 +109,19 @@ class AsyncioRuntime:
                 raise
             is_unsent = isinstance(error, aiohttp.ClientConnectorError)
             raise (request.unreachable if is_unsent else request.unanswered)(error) from error
+
+
+class _AbortingResponse(aiohttp.ClientResponse):
+    """When a request is given up, aiohttp would keep its socket open to send the rest of it and to shut down TLS."""
+
+    async def start(self, connection: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
+        transport = connection.transport
+        try:
+            return await super().start(connection)
+        except asyncio.CancelledError:
+            if transport is not None:
+                transport.abort()
+            raise
 
 
 async def _without_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:

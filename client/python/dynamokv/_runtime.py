@@ -7,10 +7,13 @@ That logic is written once, as coroutines. The runtime for asyncio (_aiohttp.py)
 from __future__ import annotations
 
 import os
+import socket
 import ssl
+import struct
 import threading
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 from urllib.parse import SplitResult
@@ -28,6 +31,30 @@ def run(awaitable: Awaitable[T]) -> T:
         value: T = result.value
         return value
     raise AssertionError("a blocking call has been suspended")
+
+
+def reset_on_close(connection: socket.socket) -> socket.socket:
+    """Makes the connection end with a TCP reset, even if the process is killed.
+
+    The packets of a put are lost. The client gives up, and the application puts a newer value through another node.
+    After an ordinary close, the kernel would keep resending the first put, which would replace the newer value when
+    the network recovers. A reset discards what the kernel still holds.
+    """
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    _connections.add(connection)
+    return connection
+
+
+def _close_inherited() -> None:
+    """Only the close of a socket's last copy resets it, so a forked child must not keep one."""
+    for connection in _connections:
+        with suppress(OSError):
+            connection.close()
+
+
+_connections: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_inherited)
 
 
 class Stop:

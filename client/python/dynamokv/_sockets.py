@@ -16,7 +16,7 @@ from functools import cache
 from typing import Any, TypeVar
 
 from ._error import DynamoError
-from ._runtime import CaFile, Request, Response, Stop, run
+from ._runtime import CaFile, Request, Response, Stop, reset_on_close, run
 
 T = TypeVar("T")
 
@@ -108,12 +108,12 @@ class _Exchange:
                     self._socket = secure = tls_context().wrap_socket(self._socket, server_hostname=url.hostname,
                                                                       do_handshake_on_connect=False)
                     self.wait_for(lambda _: secure.do_handshake())
+                return reset_on_close(self._socket)
             except BaseException:
                 self._socket.close()
                 raise
         except OSError as error:
             raise self._request.unreachable(error) from error
-        return self._socket
 
     def round_trip(self, connection: socket.socket) -> tuple[Response, bool]:
         """Returns the response, and whether the connection can be used again. Closes that on failure."""
@@ -130,7 +130,7 @@ class _Exchange:
                     headers = {name.lower(): value for name, value in response.getheaders()}
                     return Response(response.status, headers, response.read()), not response.will_close
         except BaseException as error:
-            # The node must see that the request was given up, even if a forked child has a copy of the socket.
+            # The node must see that the request was given up, even if a child forked by C code has the socket too.
             self._interrupt()
             connection.close()
             if not isinstance(error, (OSError, http.client.HTTPException)):

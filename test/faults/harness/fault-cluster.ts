@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { awaitServing, BoundedWait } from "../../../cli/local/ring.ts";
@@ -39,6 +39,8 @@ export interface ClusterSize {
   readonly partitions?: number;
   /** The third byte of the addresses, for a second cluster in the same namespace. Defaults to 1. */
   readonly subnet?: number;
+  /** Whether clients can also use TLS, with `caFile`. */
+  readonly tls?: boolean;
 }
 
 export class FaultCluster {
@@ -46,6 +48,8 @@ export class FaultCluster {
   readonly size: ClusterSize;
   readonly network: PacketFilter;
   readonly secretFile = path.join(this.directory, "cluster-secret");
+  readonly caFile = path.join(this.directory, "ca.crt");
+  readonly #issuerFile = path.join(this.directory, "issuer.pem");
   readonly #byId = new Map<string, FaultNode>();
   readonly #disks: Disks;
   #volatile: VolatileDisks | undefined;
@@ -71,6 +75,7 @@ export class FaultCluster {
         peers,
         mayBeNonMember,
         secretFile: this.secretFile,
+        issuerFile: size.tls ? this.#issuerFile : undefined,
       });
     });
     this.#members = this.#nodes.slice(0, size.members);
@@ -116,6 +121,7 @@ export class FaultCluster {
     await this.network.open();
     this.#prepareDisks();
     for (const node of this.nodes) node.env = { ...node.env, ...env };
+    if (this.size.tls) await this.#createCa();
     await ensureClusterSecret(this.secretFile);
     this.#token = await adminTokenFrom(this.secretFile);
     for (const node of this.nodes) node.spawn();
@@ -131,6 +137,17 @@ export class FaultCluster {
       await node.waitUntilReady();
       this.#byId.set((await this.status(node)).node.id, node);
     }
+  }
+
+  async #createCa(): Promise<void> {
+    // Most tests need not load the operator.
+    const { generateCa } = await import("../../../operator/controller/ca.ts");
+    const { certificate, key } = await generateCa(
+      CLUSTER_ID,
+      this.nodes.map(({ host }) => host),
+    );
+    writeFileSync(this.caFile, certificate);
+    writeFileSync(this.#issuerFile, `${certificate}\n${key}`);
   }
 
   async #bootstrapWithPartitions(partitions: number): Promise<void> {

@@ -23,13 +23,22 @@ export interface FaultNodeOptions {
   readonly secretFile: string;
   /** Whether the node may be outside the ring because it has not joined yet or has left. */
   readonly mayBeNonMember: boolean;
+  /** A CA with its key. The node then also serves TLS, at `tlsClient` and `redis`. */
+  readonly issuerFile?: string | undefined;
 }
 
 export const NODE_MAIN = fileURLToPath(new URL("../../../dist/node/main.js", import.meta.url));
 const MAX_READY_MS = 60_000;
 const MAX_EXIT_MS = 30_000;
 const POLL_MS = 50;
-export const PORTS = { client: 8_080, admin: 9_080, peer: 7_080, redis: 6_380 } as const;
+export const PORTS = {
+  client: 8_080,
+  tlsClient: 8_443,
+  admin: 9_080,
+  tlsAdmin: 9_443,
+  peer: 7_080,
+  redis: 6_380,
+} as const;
 
 /** A test whose hooks fail does not get to stop its nodes. */
 const children = new Set<ChildProcess>();
@@ -44,6 +53,7 @@ export class FaultNode implements LocalNode {
   readonly logFile: string;
   readonly pidFile: string;
   readonly client: string;
+  readonly tlsClient: string;
   readonly admin: string;
   readonly peer: string;
   readonly redis: string;
@@ -55,7 +65,7 @@ export class FaultNode implements LocalNode {
   readonly #mayBeNonMember: boolean;
   #child: ChildProcess | undefined;
 
-  constructor({ index, host, directory, peers, secretFile, mayBeNonMember }: FaultNodeOptions) {
+  constructor({ index, host, directory, peers, secretFile, mayBeNonMember, issuerFile }: FaultNodeOptions) {
     this.#mayBeNonMember = mayBeNonMember;
     this.index = index;
     this.name = `node-${index}`;
@@ -65,6 +75,7 @@ export class FaultNode implements LocalNode {
     this.logFile = path.join(directory, "log");
     this.pidFile = path.join(directory, "pid");
     this.client = `${host}:${PORTS.client}`;
+    this.tlsClient = `${host}:${PORTS.tlsClient}`;
     this.admin = `${host}:${PORTS.admin}`;
     this.peer = `${host}:${PORTS.peer}`;
     this.redis = `${host}:${PORTS.redis}`;
@@ -77,9 +88,20 @@ export class FaultNode implements LocalNode {
       "redis-listen": this.redis,
       seeds: peers.join(","),
       "cluster-secret-file": secretFile,
+      ...(issuerFile !== undefined && {
+        "tls-issuer-file": issuerFile,
+        "client-listen": this.tlsClient,
+        "admin-listen": `${host}:${PORTS.tlsAdmin}`,
+        "plaintext-client-listen": this.client,
+        "console-listen": this.admin,
+      }),
     };
     this.#flags = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, value]);
     mkdirSync(this.dataDir, { recursive: true });
+  }
+
+  url(scheme: "http" | "https"): string {
+    return `${scheme}://${scheme === "https" ? this.tlsClient : this.client}`;
   }
 
   get isRunning(): boolean {
