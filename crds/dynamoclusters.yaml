@@ -303,9 +303,14 @@ spec:
                         quantity(string(self.requests['memory'])).compareTo(quantity('256Mi')) >= 0
                       message: resources.requests.memory must be at least 256Mi
                     - rule: >-
-                        !has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) ||
-                        !isQuantity(string(self.requests[name])) || !isQuantity(string(self.limits[name])) ||
-                        quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name]))) <= 0)
+                        (!(has(self.requests) && has(self.limits) && 'cpu' in self.requests && 'cpu' in self.limits) ||
+                        !isQuantity(string(self.requests['cpu'])) || !isQuantity(string(self.limits['cpu'])) ||
+                        quantity(string(self.requests['cpu'])).compareTo(quantity(string(self.limits['cpu']))) <= 0) &&
+                        (!(has(self.requests) && has(self.limits) && 'memory' in self.requests && 'memory' in
+                        self.limits) || !isQuantity(string(self.requests['memory'])) ||
+                        !isQuantity(string(self.limits['memory'])) ||
+                        quantity(string(self.requests['memory'])).compareTo(quantity(string(self.limits['memory']))) <=
+                        0)
                       message: >-
                         resources.requests must not exceed resources.limits, or Kubernetes would reject the pods. Lower
                         the request or raise the limit
@@ -472,12 +477,10 @@ spec:
                         maximum: 315360000
                       quota:
                         x-kubernetes-int-or-string: true
+                        minimum: 1
+                        maximum: 1125899906842624
                         maxLength: 32
-                        x-kubernetes-validations:
-                          - rule: >-
-                              isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
-                              !quantity(string(self)).isGreaterThan(quantity('1Pi'))
-                            message: quota must be a quantity from 1 to 1Pi
+                        pattern: ^([1-9]\d{0,14}|([1-9]\d{0,5}(\.\d+)?|0\.0*[1-9]\d*)(k|Ki|Mi?|Gi?)|([1-9]\d{0,2}(\.\d+)?|0\.0*[1-9]\d*)Ti?|1Pi?)$
                         description: Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.
                       quotaKeys:
                         type: integer
@@ -691,12 +694,10 @@ spec:
                               - name
                           quota:
                             x-kubernetes-int-or-string: true
+                            minimum: 1
+                            maximum: 1125899906842624
                             maxLength: 32
-                            x-kubernetes-validations:
-                              - rule: >-
-                                  isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
-                                  !quantity(string(self)).isGreaterThan(quantity('1Pi'))
-                                message: quota must be a quantity from 1 to 1Pi
+                            pattern: ^([1-9]\d{0,14}|([1-9]\d{0,5}(\.\d+)?|0\.0*[1-9]\d*)(k|Ki|Mi?|Gi?)|([1-9]\d{0,2}(\.\d+)?|0\.0*[1-9]\d*)Ti?|1Pi?)$
                             description: >-
                               For each namespace, the most that the quotas of its DynamoBuckets may add up to. Write
                               then applies only to buckets that are declared with a quota.

@@ -20,6 +20,6 @@ metadata:
 END
   helm template dynamokv charts/dynamokv --namespace dynamokv --kube-version 1.29 \
     --set "image.repository=${2:-dynamokv}" --set-string "image.tag=${3:-TAG}" |
-    sed -e '/helm.sh\/chart:/d' -e '/^# Source:/d' -e 's/managed-by: Helm/managed-by: kubectl/'
+    sed -e '/^# Source:/d' -e 's/managed-by: Helm/managed-by: kubectl/'
 } >"$rendered"
 cat "$rendered" >"${1:-deploy/operator.yaml}"

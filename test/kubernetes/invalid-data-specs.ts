@@ -15,7 +15,7 @@ export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] 
   [
     "a quota of zero",
     { size: 3, buckets: [{ name: "carts", quota: 0 }] },
-    "quota must be a quantity from 1 to 1Pi",
+    "spec.buckets[0].quota in body should be greater than or equal to 1",
   ],
   [
     "duplicate settings for one bucket",

@@ -1,6 +1,5 @@
 import { name } from "./backup.ts";
-import { MAX_QUOTA } from "./bucket-settings.ts";
-import { quantityBetween } from "./quantity-schema.ts";
+import { quotaSchema } from "./bucket-settings.ts";
 import type { Schema } from "./schema-type.ts";
 
 /** Schemas for the access control, Redis, TLS and network policy sections of a DynamoCluster. */
@@ -126,7 +125,7 @@ export const accessSchema = {
             maxItems: 64,
           },
           quota: {
-            ...quantityBetween("quota", "1", MAX_QUOTA),
+            ...quotaSchema,
             description:
               "For each namespace, the most that the quotas of its DynamoBuckets may add up to. Write then applies " +
               "only to buckets that are declared with a quota.",

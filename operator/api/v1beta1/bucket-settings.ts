@@ -1,7 +1,22 @@
-import { quantityBetween } from "./quantity-schema.ts";
+import { parseQuantity } from "../quantity.ts";
 import type { Schema } from "./schema-type.ts";
 
 export const MAX_QUOTA = "1Pi";
+
+/** Matches a number above zero with at most this many digits before the decimal point. */
+const positive = (digits: number): string => `([1-9]\\d{0,${digits - 1}}(\\.\\d+)?|0\\.0*[1-9]\\d*)`;
+
+/**
+ * A quota from one byte to MAX_QUOTA, for the items of a list, where `quantityBetween` costs too much. The pattern
+ * bounds a string by limiting the digits for each unit: it accepts 0.5Gi and 999Ti, but not 0Gi or 2000Ti.
+ */
+export const quotaSchema = {
+  "x-kubernetes-int-or-string": true,
+  minimum: 1,
+  maximum: parseQuantity(MAX_QUOTA),
+  maxLength: 32,
+  pattern: `^([1-9]\\d{0,14}|${positive(6)}(k|Ki|Mi?|Gi?)|${positive(3)}Ti?|1Pi?)$`,
+} as const satisfies Schema;
 
 /** The settings of one bucket, with the same bounds as the admin API (common/api/admin.ts). */
 export const bucketSettingsSchema = {
@@ -34,7 +49,7 @@ export const bucketSettingsSchema = {
       maximum: 315_360_000,
     },
     quota: {
-      ...quantityBetween("quota", "1", MAX_QUOTA),
+      ...quotaSchema,
       description:
         "Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.",
     },

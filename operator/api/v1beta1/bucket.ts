@@ -1,4 +1,5 @@
-import { bucketSettingsSchema } from "./bucket-settings.ts";
+import { bucketSettingsSchema, MAX_QUOTA } from "./bucket-settings.ts";
+import { quantityBetween } from "./quantity-schema.ts";
 import type { FromSchema, Schema } from "./schema-type.ts";
 import { condition, count, waitingForOperator } from "./status-schema.ts";
 import { clusterReferenceSchema, type DynamoUser } from "./user.ts";
@@ -27,6 +28,11 @@ export const bucketSpecSchema = {
   properties: {
     cluster: clusterReferenceSchema(BUCKET_KIND, WHY_IMMUTABLE),
     ...bucketSettingsSchema.properties,
+    // A rule gives a better error than a pattern.
+    quota: {
+      ...quantityBetween("quota", "1", MAX_QUOTA),
+      description: bucketSettingsSchema.properties.quota.description,
+    },
   },
   "x-kubernetes-validations": [
     ...bucketSettingsSchema["x-kubernetes-validations"],

@@ -181,9 +181,12 @@ const quantities = {
   maxProperties: 8,
 } as const satisfies Schema;
 
-const REQUEST = "string(self.requests[name])";
-const LIMIT = "string(self.limits[name])";
-const IS_WITHIN_LIMIT = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(${REQUEST}).compareTo(quantity(${LIMIT})) <= 0`;
+/** Builds a CEL rule that passes unless the request exceeds the limit. A loop over all resources costs too much. */
+const withinLimitRule = (name: "cpu" | "memory"): string => {
+  const [request, limit] = [`string(self.requests['${name}'])`, `string(self.limits['${name}'])`];
+  const hasBoth = `has(self.requests) && has(self.limits) && '${name}' in self.requests && '${name}' in self.limits`;
+  return `!(${hasBoth}) || !isQuantity(${request}) || !isQuantity(${limit}) || quantity(${request}).compareTo(quantity(${limit})) <= 0`;
+};
 
 /** Builds a CEL rule that passes if memory is unset or at least the minimum. */
 const minMemoryRule = (list: "requests" | "limits"): string => {
@@ -212,7 +215,7 @@ const resources = {
       message: `resources.requests.memory must be at least ${MIN_MEMORY.requests}`,
     },
     {
-      rule: `!has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) || ${IS_WITHIN_LIMIT})`,
+      rule: `(${withinLimitRule("cpu")}) && (${withinLimitRule("memory")})`,
       message:
         "resources.requests must not exceed resources.limits, or Kubernetes would reject the pods. " +
         "Lower the request or raise the limit",

@@ -3,6 +3,9 @@ import type { Schema } from "./schema-type.ts";
 /**
  * Unlike in a built-in resource, a number with a fraction must be quoted. The only CRD schema that accepts both
  * 0.5 and "500m" is one without a type, and validation rules cannot read such a field.
+ *
+ * Before Kubernetes 1.34, the API server ignores `maxLength` when it estimates the cost of a rule that reads this
+ * type (kubernetes/kubernetes#132837). It rejects the CRD if such a rule runs in a loop or for a long list.
  */
 export const quantity = (example: string) =>
   ({

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { parseQuantity } from "../../../../operator/api/quantity.ts";
+import { quotaSchema } from "../../../../operator/api/v1beta1/bucket-settings.ts";
 
 describe("operator: parseQuantity", () => {
   it("parses every format that Kubernetes accepts", () => {
@@ -40,5 +41,14 @@ describe("operator: parseQuantity", () => {
   it("returns NaN for invalid input", () => {
     for (const text of ["", "Gi", "1.2.3", "ten", "-1Gi", "1GB", "1e", "1e999", "1e-999"])
       expect(parseQuantity(text), text).to.be.NaN;
+  });
+});
+
+describe("operator: the pattern of a quota", () => {
+  it("matches only quantities that the nodes accept", () => {
+    const property = fc.property(fc.stringMatching(new RegExp(quotaSchema.pattern)), (quota) => {
+      expect(parseQuantity(quota)).to.be.within(1, 2 ** 50);
+    });
+    fc.assert(property, { numRuns: 1_000 });
   });
 });
