@@ -197,7 +197,11 @@ describe("cluster health", () => {
       nodes: [],
       waitingFor: "",
     } as const;
-    const starting = { state: "recovering", report: { ...report, uptimeSeconds: 5 } } as const;
+    const starting = {
+      state: "no_ring",
+      membership: "joining",
+      report: { ...report, uptimeSeconds: 5 },
+    } as const;
     const health = evaluateHealth(makeSnapshot({ 2: { pendingHints: 1 }, 3: starting }, { change }));
     expect(health.status).to.equal("ok");
     expect(health.issues.map(({ message }) => message)).to.deep.equal([
@@ -205,6 +209,23 @@ describe("cluster health", () => {
       "node-3 is starting.",
       "node-4 is joining: 120 of 307 partition replicas transferred.",
     ]);
+  });
+
+  it("reports a member with an empty disk from its first second", () => {
+    for (const state of ["no_ring", "recovering"] as const) {
+      const { status, issues } = evaluateHealth(
+        makeSnapshot({ 2: { state, report: { ...report, uptimeSeconds: 0 } } }),
+      );
+      expect([status, ...issues.map(({ code }) => code)], state).to.deep.equal([
+        "degraded",
+        "data_recovering",
+      ]);
+    }
+  });
+
+  it("does not claim all replicas while one lacks writes or is shutting down", () => {
+    for (const node of [{ pendingHints: 1 }, { state: "draining" }] as const)
+      expect(evaluateHealth(makeSnapshot({ 2: node })).summary).to.equal("All keys are available.");
   });
 
   it("asks for a decision if a recovering node needs one that is down", () => {
