@@ -5,7 +5,8 @@ import { BACKUP_CONTAINER, RESTORE_CONTAINER } from "../resources/metadata.ts";
 /** Translates what Kubernetes reports about the pods of nodes and Jobs into a cause and a remedy. */
 
 export interface PodProblem {
-  readonly reason: "PodRejected" | "Unschedulable" | "CannotStart" | "Evicted" | "OOMKilled" | "Crashed";
+  readonly reason:
+    "PodRejected" | "Unschedulable" | "CannotStart" | "HostNotReady" | "Evicted" | "OOMKilled" | "Crashed";
   /** A clause that follows the pod's name. */
   readonly message: string;
 }
@@ -33,6 +34,11 @@ export function findPodProblem(
   claimWarning?: string,
 ): PodProblem | undefined {
   const { conditions = [] } = pod.status ?? {};
+  if (isHostNotReady(pod))
+    return {
+      reason: "HostNotReady",
+      message: `its host ${pod.spec?.nodeName} is not ready. ${adviseOnHost(pod)}`,
+    };
   const eviction = explainEviction(pod);
   if (eviction !== undefined) return { reason: "Evicted", message: eviction };
   if (pod.metadata?.deletionTimestamp !== undefined) return undefined;
@@ -59,15 +65,34 @@ export function findPodProblem(
 
 const NORMAL_WAITING_REASONS = ["ContainerCreating", "PodInitializing"];
 
+/**
+ * When a host stops reporting, the control plane sets Ready to False on its pods, and leaves ContainersReady as it
+ * was. A kubelet does that only for a readiness gate. This needs no permission to read Nodes.
+ */
+function isHostNotReady({ status: { conditions = [] } = {} }: V1Pod): boolean {
+  const ready = conditions.find(({ type }) => type === "Ready");
+  const containers = conditions.find(({ type }) => type === "ContainersReady");
+  return (
+    containers?.status === "True" && ready?.status === "False" && ready.reason !== "ReadinessGatesNotReady"
+  );
+}
+
+function adviseOnHost({ spec }: V1Pod): string {
+  return `If the host is gone for good, run \`kubectl delete node ${spec?.nodeName}\``;
+}
+
 /** Evictions through the API are omitted, because drains and rollouts are intended. */
-export function explainEviction({ status }: V1Pod): string | undefined {
+export function explainEviction(pod: V1Pod): string | undefined {
+  const { status } = pod;
   if (status?.phase === "Failed" && status.reason !== undefined)
     return `its pod was stopped by its host: ${status.reason}: ${status.message ?? "no details given"}`;
   const disruption = status?.conditions?.find(
     (each) => each.type === "DisruptionTarget" && each.status === "True",
   );
   if (disruption === undefined || disruption.reason === "EvictionByEvictionAPI") return undefined;
-  return `its pod was evicted: ${disruption.message ?? disruption.reason}`;
+  // This is the only sign of a dead host on a pod that was not ready anyway.
+  const advice = disruption.reason === "DeletionByTaintManager" ? `. ${adviseOnHost(pod)}` : "";
+  return `its pod was evicted: ${disruption.message ?? disruption.reason}${advice}`;
 }
 
 /** How long a crash is reported after the container has restarted. */

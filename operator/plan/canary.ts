@@ -142,8 +142,9 @@ export function findTemplateBlocker(
     return "Another pod is down too, so it has two minutes to recover before it gets the new template";
   if (trial !== undefined && isLost(observed, node))
     return "Its volume is lost, so it cannot try the new template";
-  // Its host may be dead, and would then create the pod at an unknown time.
-  if (trial !== undefined && node.report === undefined && node.problem === undefined)
+  // A dead host would create the pod at an unknown time.
+  const mayHostBeDead = node.problem === undefined || node.problem.reason === "HostNotReady";
+  if (trial !== undefined && node.report === undefined && mayHostBeDead)
     return `It cannot be the first to get the new template: ${node.noReportReason}`;
   return isDesired ? undefined : `StatefulSet ${name} does not have the new template yet`;
 }

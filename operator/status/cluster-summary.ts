@@ -198,11 +198,12 @@ export function isStarting(
   { object, report, problem, isReady }: NodeView,
   { recentCutoff }: Pick<ObservedState, "recentCutoff">,
 ): boolean {
-  if (object === undefined) return problem === undefined;
+  if (problem !== undefined) return false;
+  if (object === undefined) return true;
   const { creationTimestamp, deletionTimestamp } = object.metadata ?? {};
   // deletionTimestamp is the deadline by which the pod must have terminated.
   if (deletionTimestamp !== undefined) return timestampString(deletionTimestamp) > recentCutoff;
-  if (timestampString(creationTimestamp) <= recentCutoff || problem !== undefined) return false;
+  if (timestampString(creationTimestamp) <= recentCutoff) return false;
   const since = runningSince(object);
   if (isReady || (since !== undefined && unreadySince(object) > since)) return false;
   return report === undefined || ["starting", "no_ring"].includes(report.status.state);

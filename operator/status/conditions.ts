@@ -1,5 +1,6 @@
+import { TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
 import type { ClusterCondition } from "../api/v1beta1/cluster.ts";
-import { wasBootstrapped } from "../observe/members.ts";
+import { podNameOf, wasBootstrapped } from "../observe/members.ts";
 import {
   type NodeView,
   describeFault,
@@ -139,13 +140,38 @@ function explainUnknownNodes(
     const message = "the operator cannot query the nodes because it cannot read the cluster's Secrets";
     return { reason: "NodesNotQueried", message };
   }
+  if (quorumState(summary).hasQuorum) return undefined;
   const untrusted = observed.reports.find((report) => !report.responded && report.isUntrusted === true);
-  if (untrusted?.responded !== false || quorumState(summary).hasQuorum) return undefined;
+  if (untrusted?.responded !== false) {
+    const { factor, readQuorum, writeQuorum } = observed.cluster.spec.replication;
+    const unreachable = summary.serving.filter((node) => isOnlyUnreachable(node, summary));
+    const down = summary.serving.filter((node) => !isServing(node) && !unreachable.includes(node));
+    // If the nodes that are really down can cost a quorum by themselves, the alert must fire.
+    const isTolerable = down.length <= factor - Math.max(readQuorum, writeQuorum);
+    return unreachable.length > 0 && isTolerable ? explainUnreachable(unreachable) : undefined;
+  }
   const message =
     `the operator cannot query the nodes because their certificates fail verification. ${untrusted.pod}: ` +
     `${untrusted.reason}. If Secret ${caSecretName(observed.cluster)} was changed, the nodes load it within ` +
     "two minutes. Otherwise check its CA and the clocks";
   return { reason: "TLSVerificationFailed", message };
+}
+
+/** Whether only the operator misses the node: its pod is ready, and if any members respond, one of them reaches it. */
+function isOnlyUnreachable(
+  { pod, report, isReady, isTerminating }: NodeView,
+  { serving }: ClusterSummary,
+): boolean {
+  if (report !== undefined || !isReady || isTerminating) return false;
+  const peers = serving.flatMap((other) => other.report?.members ?? []);
+  return peers.length === 0 || peers.some((peer) => peer.reachable && podNameOf(peer) === pod);
+}
+
+function explainUnreachable(nodes: readonly NodeView[]): Pick<ConditionResult, "reason" | "message"> {
+  const message =
+    `the operator cannot query ${nodes.length} of the ready pods, which may still be serving clients. Check the ` +
+    `network and the NetworkPolicies between the operator and their port ${TLS_ADMIN_PORT}${describeFirst(nodes)}`;
+  return { reason: "NodesUnreachable", message };
 }
 
 function isFailure({ type, status }: ConditionResult): boolean {
@@ -307,13 +333,13 @@ function degraded(summary: ClusterSummary): ConditionResult {
   if (absent.length > 0 && impaired.length === 0)
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
   if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes are serving");
-  const message = `${impaired.length} of ${summary.serving.length} nodes are not serving${describeFirst(impaired)}`;
+  const down = impaired.filter((node) => !isOnlyUnreachable(node, summary));
+  if (down.length === 0) return { type: "Degraded", status: "True", ...explainUnreachable(impaired) };
+  const message = `${down.length} of ${summary.serving.length} nodes are not serving${describeFirst(down)}`;
   // The scheduler's wording differs between versions of Kubernetes.
-  const isPinned = /volume('s)? node affinity/i.test(impaired[0]!.problem?.message ?? "");
+  const isPinned = /volume('s)? node affinity/i.test(down[0]!.problem?.message ?? "");
   // A drain or a reboot looks the same.
-  const offer = isPinned
-    ? offerNewVolume(impaired[0]!, summary, "the pod's host or disk is gone for good")
-    : "";
+  const offer = isPinned ? offerNewVolume(down[0]!, summary, "the pod's host or disk is gone for good") : "";
   return yes("Degraded", "NodesDown", offer === "" ? message : message.replace(/\.$/, "") + offer);
 }
 

@@ -112,7 +112,10 @@ describe("kubernetes: infrastructure failures", function () {
       await load.start(NAME, { avoidHost: host });
       await fault("kill", host);
       await namespace.untilCondition(NAME, "Degraded", "True", 60_000);
-      const { status } = await namespace.cluster(NAME);
+      const status = await until("the status names the host", 120_000, async () => {
+        const cluster = await namespace.cluster(NAME);
+        return cluster.status?.message?.includes(`kubectl delete node ${host}`) ? cluster.status : undefined;
+      });
       expect(status?.readyNodes).to.equal(2);
       expect(status?.conditions?.find(({ type }) => type === "Available")?.status).to.equal("True");
       const putsBefore = await load.puts();

@@ -170,6 +170,14 @@ export class Checker {
     const available = this.condition("Available");
     this.#expect("false_condition", "Available is True", available !== "True" || ring.isAvailable);
     this.#expect("false_condition", "Available is False", available !== "False" || !ring.isAvailable);
+    const isUnreachable = this.#cluster.status?.conditions?.some(
+      ({ reason }) => reason === "NodesUnreachable",
+    );
+    this.#expect(
+      "false_condition",
+      "an outage is blamed on the operator's network",
+      isUnreachable !== true || ring.isAvailable,
+    );
     this.#expect("false_condition", "Ready is True", this.condition("Ready") !== "True" || isComplete);
     this.#expect(
       "false_condition",

@@ -347,17 +347,21 @@ export class KubernetesModel {
         ? { waiting: { reason: waiting } }
         : { running: { startedAt: format(node.startedMs) } };
     const object = this.find("Pod", name)!;
+    const reported = (object.status?.["conditions"] ?? []) as { type: string }[];
     const status =
       disk === undefined
         ? { conditions: [unscheduled] }
         : disk.hostState === "up"
           ? {
               podIP: object.metadata.uid,
-              conditions: [ready],
+              conditions: [ready, { ...ready, type: "ContainersReady" }],
               containerStatuses: [{ name: "node", restartCount: restarts, state, lastState: lastExit }],
             }
           : // A dead kubelet reports nothing. Only the node controller marks its pods as not ready.
-            { ...object.status, conditions: [ready] };
+            {
+              ...object.status,
+              conditions: [ready, ...reported.filter(({ type }) => type === "ContainersReady")],
+            };
     const text = JSON.stringify(status);
     if (text !== pod.status) this.objects.replace({ ...object, status });
     pod.status = text;

@@ -90,6 +90,32 @@ describe("operator: the cause of a failing pod", () => {
   ] as const)
     it(`is reported for ${failure}`, () => expectReported(withPodStatus(down, status), text));
 
+  describe("whose host is dead", () => {
+    const unready = { type: "Ready", status: "False" };
+    const containersReady = { type: "ContainersReady", status: "True" };
+    const evicted = { type: "DisruptionTarget", status: "True", reason: "DeletionByTaintManager" };
+
+    for (const [when, conditions, metadata] of [
+      ["before the eviction", [unready, containersReady], {}],
+      ["after the eviction", [unready, containersReady, evicted], { deletionTimestamp: down.now }],
+      ["after a drain", [unready, containersReady], { deletionTimestamp: down.now }],
+      ["if the evicted pod was not ready anyway", [unready, evicted], { deletionTimestamp: down.now }],
+    ] as const)
+      it(`names the host and the remedy, and keeps the cluster Degraded ${when}`, () => {
+        const [first, ...others] = withPodStatus(down, { conditions }).pods;
+        const spec = { nodeName: "host-b", containers: [] };
+        const pod = { ...first, spec, metadata: { ...first!.metadata, ...(metadata as object) } };
+        const observed = { ...down, pods: [pod, ...others] };
+        expectReported(observed, "kubectl delete node host-b");
+        expect(statusOf(observed).phase).to.equal("Degraded");
+      });
+
+    it("is not confused with a readiness gate", () => {
+      const conditions = [{ ...unready, reason: "ReadinessGatesNotReady" }, containersReady];
+      expect(condition(withPodStatus(down, { conditions }), "PodsHealthy").status).to.equal("True");
+    });
+  });
+
   it("comes with the command for a new volume if no host matches the old one", () => {
     const message = "2 node(s) didn't match PersistentVolume's node affinity.";
     const conditions = [{ type: "PodScheduled", status: "False", message }];
@@ -228,4 +254,25 @@ describe("operator: overdue backups", () => {
     expect(running("2026-01-02T03:00:00Z").status).to.equal("True");
     expect(running("2026-01-02T08:00:00Z").reason).to.equal("Overdue");
   });
+});
+
+describe("operator: ready pods that do not respond to it", () => {
+  const blocked = { missing: "response" } as const;
+  /** With another ID, the peers report the member as unreachable. */
+  const justDied = { ...blocked, id: "other" };
+
+  for (const [which, nodes, available, reason] of [
+    ["all", [blocked, blocked, blocked], "Unknown", "NodesUnreachable"],
+    ["two that the third reaches", [{}, blocked, blocked], "Unknown", "NodesUnreachable"],
+    ["two, and the third is down", [UNRESPONSIVE, blocked, blocked], "Unknown", "NodesUnreachable"],
+    ["one that the others reach", [{}, {}, blocked], "True", "NodesUnreachable"],
+    ["two that the third has lost too", [{}, justDied, justDied], "False", "NodesDown"],
+    ["one, and the others are down", [blocked, UNRESPONSIVE, UNRESPONSIVE], "False", "NodesDown"],
+  ] as const)
+    it(`make Available ${available} if they are ${which}`, () => {
+      const observed = withPrevious(makeObservedState(makeCluster(), nodes), statusOf(makeObservedState()));
+      expect(condition(observed, "Available").status).to.equal(available);
+      expect(condition(observed, "Degraded").reason).to.equal(reason);
+      expect(statusOf(observed).message!.includes("port 9443")).to.equal(reason === "NodesUnreachable");
+    });
 });
