@@ -20,7 +20,10 @@ export interface BucketPlan {
    * declaration's. Those of `spec.buckets` are under ALL_NAMESPACES.
    */
   readonly declared: ReadonlyMap<string, readonly string[]>;
-  /** While the nodes' settings are unknown, the rejected resources, which may still have an earlier quota. */
+  /**
+   * The resources on whose buckets users keep Write, but do not gain it: those whose first quota is on its way to the
+   * nodes or, while the nodes' settings are unknown, the rejected ones, which may still have an earlier quota.
+   */
   readonly undecided: readonly DynamoBucket[];
 }
 
@@ -97,7 +100,10 @@ export function planBuckets(
     (each) => quotas.get(each) && withQuota.has(each.spec.name),
   ))
     declared.set(metadata.namespace, [...(declared.get(metadata.namespace) ?? []), spec.name]);
-  return { accepted, rejected, declared, undecided: applied === undefined ? [...rejected.keys()] : [] };
+  const awaitsQuota = (bucket: DynamoBucket): boolean =>
+    quotas.get(bucket) !== undefined && appliedQuotas.get(bucket.spec.name) === NO_QUOTA;
+  const undecided = applied === undefined ? [...rejected.keys()] : [...accepted.keys()].filter(awaitsQuota);
+  return { accepted, rejected, declared, undecided };
 }
 
 /**
@@ -158,13 +164,13 @@ function allotQuotas(
       if (applied.has(name)) quotas.set(bucket, kept);
     }
   }
-  // During the initial restore, the nodes have no quota that a refused bucket could keep, so it gets what is left.
-  for (const bucket of holders.filter((each) => rejected.has(each) && quotas.has(each))) {
-    const { name } = bucket.spec;
-    if (applied.get(name) !== Infinity || limitOf(name) === Infinity) continue;
-    allot(name, limitOf(name));
-    quotas.set(bucket, allotted.get(name));
-  }
+  // A refused bucket has no quota to keep if the grant had none until now, or during the initial restore. Such buckets
+  // share what is left, because the team could not write to them without a quota.
+  const unallotted = holders.filter(
+    (each) => quotas.has(each) && !allotted.has(each.spec.name) && !covers(unlimited, each.spec.name),
+  );
+  const share = Math.floor(freeBytes / new Set(unallotted.map(({ spec }) => spec.name)).size);
+  if (share >= 1) for (const bucket of unallotted) quotas.set(bucket, Math.min(share, NO_QUOTA));
   return quotas;
 }
 

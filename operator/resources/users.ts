@@ -78,9 +78,10 @@ export function clusterUsers(
       .map((user) => {
         const { namespace } = user.metadata;
         const base = toClusterUser(user, graceSeconds);
-        const kept = patternsWith("write", current?.[base.name]?.buckets).filter((name) =>
-          undecided.some(({ metadata, spec }) => metadata.namespace === namespace && spec.name === name),
-        );
+        const writable = patternsWith("write", current?.[base.name]?.buckets);
+        const kept = undecided
+          .filter(({ metadata, spec }) => metadata.namespace === namespace && covers(writable, spec.name))
+          .map(({ spec }) => spec.name);
         const withQuota = kept.concat(declared.get(ALL_NAMESPACES) ?? [], declared.get(namespace) ?? []);
         return { ...base, ...permissionsOf(cluster, user, withQuota) };
       }),

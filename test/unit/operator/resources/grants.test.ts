@@ -219,6 +219,27 @@ describe("operator: DynamoBuckets", () => {
       }
     });
 
+  it("share what is left of a grant's first quota, and their users keep Write throughout", () => {
+    const names = ["till.a", "till.b", "till.c"];
+    const buckets = [bucket("till", "till.a"), bucket("till", "till.b"), bucket("till", "till.c", "1Gi")];
+    const settings = (...gib: number[]) => names.map((name, i) => ({ name, quotaBytes: gib[i]! * GIB }));
+    const [before, after] = [settings(2 ** 20, 2 ** 20, 1), settings(2, 2, 1)];
+    const app = user("till", "till.*");
+    const writable = (applied: typeof before, previous: string): string[] => {
+      const { declared, undecided } = planBuckets(cluster, buckets, applied);
+      const rules = { passwords: [], buckets: [{ name: previous, permissions: ["write" as const] }] };
+      const current = { [`${app.metadata.name}.till`]: rules };
+      const [planned] = clusterUsers(cluster, [app], declared, { undecided, current });
+      return planned!.buckets.slice(1).map(({ name }) => name);
+    };
+    for (const applied of [before, after]) {
+      expect([...planBuckets(cluster, buckets, applied).accepted.values()]).to.have.deep.members(after);
+      expect(reasons(cluster, buckets, applied)).to.deep.equal(["NotGranted", "NotGranted", "Applied"]);
+      expect(writable(applied, "till.*")).to.have.members(names);
+    }
+    expect(writable(before, "till.c"), "nobody gains Write early").to.deep.equal(["till.c"]);
+  });
+
   it("do not replace another declaration's settings while they are refused", () => {
     const refused = resource<DynamoBucket>("till", { name: "till.a", ttlSeconds: 1, quota: "9Gi" });
     const applied = [{ name: "till.a", quotaBytes: 5 * GIB }];
