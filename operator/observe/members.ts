@@ -98,6 +98,21 @@ function locateUnresponsiveNodes(
   };
 }
 
+/**
+ * The departed nodes that may still hold data. This excludes one whose volume was destroyed, as before `dynamokv ring
+ * replace`: a member now runs in the pod where it was last seen, and no unidentified pod could have its volume.
+ */
+export function survivingDeparted(nodes: readonly NodeView[], ring: AdminRing): readonly string[] {
+  const memberships = resolveMemberships(nodes, ring);
+  if (memberships.some(({ membership }) => membership === "unknown")) return ring.departed;
+  const hasMember = (pod: string): boolean =>
+    memberships.some(({ node, membership }) => node.pod === pod && membership === "member");
+  return ring.departed.filter((id) => {
+    const pods = lastKnownPods(nodes, id);
+    return respondingIds(nodes).has(id) || pods.length === 0 || !pods.every(hasMember);
+  });
+}
+
 /** IDs of all responding nodes, whether or not they are members. */
 export function respondingIds(nodes: readonly NodeView[]): ReadonlySet<string> {
   return new Set(nodes.flatMap(({ report }) => report?.status.node.id ?? []));

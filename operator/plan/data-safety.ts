@@ -1,6 +1,6 @@
 import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { respondingIds, resolveMemberships } from "../observe/members.ts";
+import { respondingIds, resolveMemberships, survivingDeparted } from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
@@ -44,7 +44,7 @@ export function explainReplicationRisk(
   if (ring.members.some(({ id }) => isMissing(id)))
     return `all ${ring.members.length} members must have a pod`;
   // An unidentified node may itself be the departed one.
-  if (ring.departed.filter(isMissing).length > (ownId === undefined ? 1 : 0))
+  if (survivingDeparted(nodes, ring).filter(isMissing).length > (ownId === undefined ? 1 : 0))
     return "the nodes that have left the ring must respond, because they may still hold writes";
   return undefined;
 }

@@ -1,8 +1,8 @@
 import type { AdminRing } from "../../common/api/admin.ts";
-import { respondingIds, latestRing, lastKnownPods } from "../observe/members.ts";
+import { respondingIds, latestRing, lastKnownPods, readOwners } from "../observe/members.ts";
 import { isDecommissioned, isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
-import { decisionRequired, hasSingleReplica } from "./data-safety.ts";
+import { decisionRequired, discardVolumesCommand, hasSingleReplica } from "./data-safety.ts";
 import type { Step } from "./step.ts";
 import { isLost, isNodeClaim } from "./volumes.ts";
 
@@ -17,7 +17,8 @@ import { isLost, isNodeClaim } from "./volumes.ts";
  * - The new node has no ring.
  * - No node can reach the old member at any address.
  * - All other members respond and have a ring, so they can repopulate the new node. A member that is still
- *   joining holds no unique data and is ignored.
+ *   joining holds no unique data and is ignored. So are other members that came back empty, as after the loss of a
+ *   zone, if none of them needs another.
  */
 export function identityStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
@@ -32,6 +33,8 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
     ({ report }) => report !== undefined && report.ring === undefined && !isMember(report.status.node.id),
   );
   const unresponsive = ring.members.map(({ id }) => id).filter((id) => !responding.has(id));
+  const emptied = newNodes.flatMap(({ pod }) => findLostMember(pod, unresponsive, witnesses) ?? []);
+  const ignored = canRejoinIndependently(emptied, ring) ? emptied : [];
   for (const { pod, report, isTerminating } of newNodes) {
     if (isTerminating) continue;
     const lost =
@@ -39,7 +42,8 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
       inferLostMember(unresponsive, { observed, nodes, ring, zone: report!.status.node.zone });
     if (lost === undefined) continue;
     const others = ring.members.filter(
-      ({ id, state }) => id !== lost && !(state === "joining" && ring.change?.phase === "transfer"),
+      ({ id, state }) =>
+        id !== lost && !ignored.includes(id) && !(state === "joining" && ring.change?.phase === "transfer"),
     );
     if (others.every(({ id }) => witnesses.some((node) => node.report!.status.node.id === id))) {
       return {
@@ -56,21 +60,37 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
         event: { type: hasSingleReplica(ring) ? "Warning" : "Normal", reason: "NodeRejoined" },
       };
     }
-    const otherUnresponsive = unresponsive.filter((id) => id !== lost);
-    const otherLost = nodes.find(
+    const otherUnresponsive = unresponsive.filter((id) => id !== lost && !ignored.includes(id));
+    const otherLost = nodes.filter(
       (other) =>
         (newNodes.includes(other) || isLost(observed, other)) &&
         findLostMember(other.pod, otherUnresponsive, witnesses) !== undefined,
     );
-    if (otherLost !== undefined)
+    if (otherLost.length > 0) {
+      const unreplaced = otherLost.filter((other) => !newNodes.includes(other)).map((other) => other.pod);
+      const advice =
+        unreplaced.length > 0
+          ? `To do so, run ${discardVolumesCommand(observed, unreplaced)}`
+          : recoveryAdvice(witnesses.length, ring, { lost, id: report!.status.node.id });
       return decisionRequired(
-        `${pod} and ${otherLost.pod} lost their volumes, so some keys may be lost. You must decide whether to ` +
-          `continue without them. ${recoveryAdvice(witnesses.length, ring, { lost, id: report!.status.node.id })}`,
+        `${pod} and ${otherLost[0]!.pod} lost their volumes, so some keys may be lost. You must decide whether to ` +
+          `continue without them. ${advice}`,
       );
+    }
     const message = `${pod} came back with an empty volume. It can rejoin once the other ${others.length} members respond`;
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 2_000 };
   }
   return undefined;
+}
+
+/**
+ * Whether every partition has lost at most one of several owners, and a majority of the members remains to readmit
+ * these. During a ring change, a partition also depends on nodes other than its owners.
+ */
+function canRejoinIndependently(ids: readonly string[], ring: AdminRing): boolean {
+  if (ids.length < 2 || 2 * ids.length >= ring.members.length) return false;
+  if (ring.change !== null || hasSingleReplica(ring)) return false;
+  return readOwners(ring).every((owners) => owners.filter((id) => ids.includes(id)).length <= 1);
 }
 
 /** The operator cannot recover these members, so this tells the administrator how to proceed. */
@@ -81,7 +101,7 @@ function recoveryAdvice(
 ): string {
   return 2 * respondingCount > members.length
     ? "Replace the lost members with the new nodes one at a time, starting with `dynamokv ring replace " +
-        `${lost} ${id}\``
+        `${lost} ${id} --yes\``
     : "A majority of the members is lost. To continue with the remaining ones, see `dynamokv ring " +
         "recover --help`";
 }

@@ -442,6 +442,16 @@ describe("operator: a lost volume", () => {
       .that.includes(`ring replace ${nodeIdOf(1)} ${emptyNode.id}`);
   });
 
+  it("rejoins beside another empty node only if they share no partition", () => {
+    const cluster = makeCluster({ size: 6, zones: ["a", "b", "c"] });
+    const other = { ...emptyNode, id: "99999999-0000-4000-8000-000000000001" };
+    const stepFor = (...nodes: object[]) => nextStep(makeObservedState(cluster, nodes));
+    expect(stepFor(emptyNode, other)).to.include({ kind: "adopt_identity", id: nodeIdOf(0) });
+    expect(stepFor({ state: "recovering" }, other)).to.include({ kind: "adopt_identity", id: nodeIdOf(1) });
+    expect(stepFor(emptyNode, other, UNRESPONSIVE)).to.include({ reason: "WaitingForNodes" });
+    expect(stepFor(emptyNode, {}, other)).to.include({ reason: "DecisionRequired" });
+  });
+
   it("does not reassign the ID of a member that is still reachable", () => {
     const observed = makeObservedState(makeCluster(), [{}, emptyNode, {}]);
     const reports = observed.reports.map((report) =>

@@ -3,7 +3,7 @@ import { LOST_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts
 import { podNameOf } from "../../../../operator/observe/members.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { UNRESPONSIVE } from "../observed-cluster.ts";
+import { nodeIdOf, UNRESPONSIVE } from "../observed-cluster.ts";
 import { type ScalingScenario, makeScalingState } from "../resizing-cluster.ts";
 
 /** demo-1 is unresponsive and unreachable because its volume is pinned to a host that is gone. */
@@ -56,6 +56,29 @@ describe("operator: a volume that was lost with its host", () => {
     const { lostClaims: _, ...observed } = withLostVolume();
     expect(nextStep(observed).kind).to.equal("wait");
     expect(nextStep(markedLost(observed)).kind).to.equal("replace_volume");
+  });
+
+  it("does not wait for a departed node whose pod has become a member with a new volume", () => {
+    const stepIfLastSeenAt = (pod: string, scenario: Partial<ScalingScenario> = {}) => {
+      const observed = withLostVolume({ departed: [7], ...scenario });
+      const departed = {
+        id: nodeIdOf(7),
+        address: `${pod}.demo-nodes`,
+        state: "none",
+        reachable: false,
+      } as const;
+      const reports = observed.reports.map((report) =>
+        report.responded && report.ring !== undefined
+          ? { ...report, members: [...report.members, { ...report.members[0]!, ...departed }] }
+          : report,
+      );
+      return nextStep({ ...observed, reports }).kind;
+    };
+    expect(stepIfLastSeenAt("demo-2")).to.equal("replace_volume");
+    expect(stepIfLastSeenAt("demo-1")).to.equal("replace_volume");
+    expect(stepIfLastSeenAt("demo-7")).to.equal("wait");
+    const unidentifiedPod = { size: 4, pods: 4, nodeOverrides: { 3: UNRESPONSIVE } };
+    expect(stepIfLastSeenAt("demo-2", unidentifiedPod)).to.equal("wait");
   });
 
   it("is not replaced while any other precondition fails, and the message names it", () => {
@@ -170,7 +193,10 @@ describe("operator: a volume that was lost with its host", () => {
       .to.have.property("message")
       .that.includes("once the other 3 members respond");
     const both = nextStep({ ...stateWith([]), lostClaims: ["data-demo-3"] });
-    expect(both).to.have.property("message").that.includes("demo-1 and demo-3 lost their volumes");
+    expect(both)
+      .to.have.property("message")
+      .that.includes("demo-1 and demo-3 lost their volumes")
+      .and.includes("delete pvc/data-demo-3");
   });
 
   it("cancels a ring change only if it cannot proceed without the node", () => {
