@@ -116,7 +116,7 @@ describe("the commands in the documentation run as written", function () {
 
   it("README.md, with every command run twice", async () => {
     const blocks = ["Quick start", "Use it from code"].flatMap((heading) => readReadmeBlocks(heading, "sh"));
-    // test/kubernetes/other-installs.test.ts runs the remaining block.
+    // test/kubernetes/other-installs.test.ts runs the first Kubernetes block. The second needs Docker.
     expect([...blocks, ...readReadmeBlocks("Run in Kubernetes", "sh")]).to.have.members(
       readShellBlocks("README.md"),
     );

@@ -25,10 +25,13 @@ describe("release: rehearsal", function () {
   const failure = (result: Promise<string>): Promise<string> =>
     result.then((output) => expect.fail(`succeeded: ${output}`), String);
   const release = (): Promise<string> =>
-    shell(clone, `make release REGISTRY=${registry} ARGS="$DYNAMOKV_TEST_BUILD_OPTIONS"`);
+    shell(clone, `make release REGISTRY=${registry} ARGS="\${DYNAMOKV_TEST_BUILD_OPTIONS:-}"`);
 
   before(async () => {
-    await shell(scratch, `git clone --quiet --no-tags ${projectFile("")} clone && cosign generate-key-pair`);
+    await shell(
+      scratch,
+      `git clone --quiet --no-tags "${projectFile("")}" clone && cosign generate-key-pair`,
+    );
     expect(await failure(release())).to.contain(`this commit is not tagged v${version}`);
     await shell(clone, `git tag v${version}`);
     await release();

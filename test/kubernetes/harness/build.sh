@@ -4,19 +4,8 @@
 # there. `build.sh --skaffold` also builds skaffold from Go modules.
 source "$(dirname "$0")/settings.sh"
 
-# Kubernetes 1.34 is the last release that supports cgroup v1 by default.
-PROGRAMS=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4 kubernetes-helm=3.19.0 crane=0.21.6)
 SKAFFOLD=v2.24.0
 NODE=24
-
-mkdir -p "$BIN"
-
-fetch_programs() {
-  [ -x "$PROGRAM_DIR/bin/kubelet" ] && return
-  command -v micromamba >/dev/null || fail "micromamba is required to install programs from conda-forge (https://mamba.readthedocs.io)"
-  info "installing ${PROGRAMS[*]}"
-  micromamba create -y -q -p "$PROGRAM_DIR" -c conda-forge "${PROGRAMS[@]}" >/dev/null
-}
 
 # Skaffold's go.mod pins dependencies with replace directives. Go honors those only in the main module, so they are
 # copied into the scratch module.
@@ -89,8 +78,11 @@ build_images() {
   build_node_image
 }
 
+[ -f /sys/fs/cgroup/cpu/cpu.shares ] || fail "the disposable cluster needs Linux with cgroup v1, which this machine lacks." \
+  'Use kind instead: see "Run in Kubernetes" in README.md, or for tests, KUBECONFIG in docs/contributing/testing.md'
 "$PROJECT/install.sh" --check kubernetes
 require_root
+mkdir -p "$BIN"
 fetch_programs
 build_images &
 images=$!

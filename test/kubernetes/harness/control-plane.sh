@@ -16,7 +16,7 @@ kubeconfig() {
   cat >"$DIR/conf/$1.kubeconfig" <<END
 apiVersion: v1
 kind: Config
-clusters: [{name: harness, cluster: {server: "https://127.0.0.1:6443", certificate-authority: $DIR/pki/ca.crt}}]
+clusters: [{name: harness, cluster: {server: "https://127.0.0.1:$API_PORT", certificate-authority: $DIR/pki/ca.crt}}]
 users: [{name: $1, user: {client-certificate: $DIR/pki/$1.crt, client-key: $DIR/pki/$1.key}}]
 contexts: [{name: harness, context: {cluster: harness, user: $1}}]
 current-context: harness
@@ -51,7 +51,8 @@ make_network() {
 END
 }
 
-start_control_plane() {
+# start_api_server BIND-ADDRESS: also starts its etcd.
+start_api_server() {
   local pki=$DIR/pki etcd=http://127.0.0.1:$ETCD_PORT peers=http://127.0.0.1:$((ETCD_PORT + 1))
   make_ca
   certificate apiserver /CN=kube-apiserver "DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc,DNS:localhost,IP:127.0.0.1,IP:$HOST_NETWORK.1,IP:10.96.0.1"
@@ -61,7 +62,7 @@ start_control_plane() {
   start etcd etcd --data-dir "$DIR/etcd" --unsafe-no-fsync --log-level warn \
     --listen-client-urls "$etcd" --advertise-client-urls "$etcd" \
     --listen-peer-urls "$peers" --initial-advertise-peer-urls "$peers" --initial-cluster "default=$peers"
-  start kube-apiserver kube-apiserver --etcd-servers="$etcd" --secure-port=6443 \
+  start kube-apiserver kube-apiserver --etcd-servers="$etcd" --secure-port="$API_PORT" --bind-address="$1" \
     --advertise-address=$HOST_NETWORK.1 --service-cluster-ip-range=$SERVICE_NETWORK \
     --authorization-mode=Node,RBAC --allow-privileged=true \
     --client-ca-file="$pki/ca.crt" --tls-cert-file="$pki/apiserver.crt" --tls-private-key-file="$pki/apiserver.key" \
@@ -69,7 +70,12 @@ start_control_plane() {
     --service-account-issuer=https://kubernetes.default.svc \
     --kubelet-client-certificate="$pki/admin.crt" --kubelet-client-key="$pki/admin.key" \
     --kubelet-certificate-authority="$pki/ca.crt" --kubelet-preferred-address-types=InternalIP
-  wait_until 90 "the API server" kubectl get --raw /readyz
+  wait_until 300 "the API server" kubectl get --raw /readyz
+}
+
+start_control_plane() {
+  local pki=$DIR/pki
+  start_api_server 0.0.0.0
   # Tests wait for hosts to be marked NotReady, so shorten the grace period to 10 seconds, a fifth of the default.
   start kube-controller-manager kube-controller-manager --kubeconfig="$KUBECONFIG" --root-ca-file="$pki/ca.crt" \
     --service-account-private-key-file="$pki/accounts.key" --use-service-account-credentials=true \

@@ -3,6 +3,7 @@
 # commands to try. Everything keeps running until down.sh removes it.
 source "$(dirname "$0")/settings.sh"
 "$HARNESS/build.sh"
+make --no-print-directory -C "$PROJECT" build
 "$HARNESS/build-image.sh" dynamokv:demo
 "$HARNESS/up.sh"
 "$HARNESS/image.sh" dynamokv:demo

@@ -69,9 +69,6 @@ cgroupRoot: /$(cgroup_of "$host")
 cgroupDriver: cgroupfs
 failCgroupV1: false
 failSwapOn: false
-featureGates: {KubeletSeparateDiskGC: false, KubeletCrashLoopBackOffMax: true}
-# Restart containers immediately, no matter how often a test kills them.
-crashLoopBackOff: {maxContainerRestartPeriod: 1s}
 evictionHard: {memory.available: "0%", nodefs.available: "0%", imagefs.available: "0%"}
 imageGCHighThresholdPercent: 100
 nodeStatusUpdateFrequency: 4s
@@ -84,6 +81,12 @@ authorization: {mode: AlwaysAllow}
 clusterDNS: [$HOST_NETWORK.1]
 clusterDomain: cluster.local
 resolvConf: ""
+END
+  # A kubelet ignores a field that it does not know, but not a feature gate.
+  [ "$(cut -d . -f 2 <<<"$KUBERNETES_VERSION")" -lt 32 ] || cat <<END
+featureGates: {KubeletSeparateDiskGC: false, KubeletCrashLoopBackOffMax: true}
+# Restart containers immediately, no matter how often a test kills them.
+crashLoopBackOff: {maxContainerRestartPeriod: 1s}
 END
 }
 

@@ -7,7 +7,10 @@ PROJECT=$(cd "$HARNESS/../../.." && pwd)
 # The output of build.sh, shared by all harnesses.
 BUILT=${DYNAMOKV_KUBERNETES_DIR:-/tmp/dynamokv-kubernetes}
 BIN=$BUILT/bin
-PROGRAM_DIR=$BUILT/programs
+# Kubernetes 1.34 is the last release that supports cgroup v1 by default.
+KUBERNETES_VERSION=${KUBERNETES_VERSION:-1.34.3}
+HELM_VERSION=${HELM_VERSION:-3.19.0}
+PROGRAM_DIR=$BUILT/programs-$KUBERNETES_VERSION-$HELM_VERSION
 # Each test worker can have its own harness, with a separate network (in-worker.sh), state and cgroups. DIR must be
 # short because it contains Unix sockets, whose paths are limited to 107 bytes.
 WORKER=${TEST_WORKER:-1}
@@ -19,6 +22,7 @@ POD_NETWORK=10.244.0.0/16
 SERVICE_NETWORK=10.96.0.0/16
 BRIDGE=kube0
 ETCD_PORT=12379
+API_PORT=6443
 # How long DNS answers are cached, including negative ones. Most Kubernetes distributions use 30 seconds.
 DNS_CACHE_SECONDS=${DNS_CACHE_SECONDS:-30}
 # All hosts share one kernel and therefore one registry. It uses plain HTTP, which Kubernetes allows for localhost.
@@ -43,6 +47,14 @@ info() { printf 'kubernetes: %s\n' "$*" >&2; }
 fail() { info "$@" && exit 1; }
 
 require_root() { [ "$(id -u)" = 0 ] || fail "root is required to create network bridges and run containers"; }
+
+fetch_programs() {
+  [ -x "$PROGRAM_DIR/bin/kubelet" ] && return
+  local programs=(kubernetes-{server,node,client}"=$KUBERNETES_VERSION" kubernetes-helm="$HELM_VERSION" etcd=3.4.16 coredns=1.8.4 crane=0.21.6)
+  command -v micromamba >/dev/null || fail "micromamba is required to install programs from conda-forge (https://mamba.readthedocs.io)"
+  info "installing ${programs[*]}"
+  micromamba create -y -q -p "$PROGRAM_DIR" -c conda-forge "${programs[@]}" >/dev/null
+}
 
 # start NAME COMMAND…: runs the command in the background, unless it is already running.
 start() {

@@ -1,0 +1,94 @@
+/** Applies what users apply. `make test-manifests` runs this on empty API servers of older Kubernetes versions. */
+import { globSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { KubernetesObject } from "@kubernetes/client-node";
+import { expect } from "chai";
+import { loadAll } from "js-yaml";
+import { readBlocks, readReadmeBlocks } from "../shell-blocks.ts";
+import { helm, kubectl } from "./harness/kubectl.ts";
+import { until } from "./harness/until.ts";
+
+const RELEASE = ["dynamokv", "--namespace", "dynamokv"];
+const CLUSTER = { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoCluster", metadata: { name: "demo" } };
+
+function install(chart: string, ...flags: string[]): Promise<string> {
+  const image = "--set=image.repository=dynamokv,image.tag=dev";
+  return helm(["upgrade", "--install", ...RELEASE, chart, "--create-namespace", image, ...flags]);
+}
+
+function validate(...objects: readonly object[]): Promise<string> {
+  const items = objects.map((object: KubernetesObject) => ({
+    ...object,
+    metadata: { ...object.metadata, namespace: "dynamokv" },
+  }));
+  const input = JSON.stringify({ apiVersion: "v1", kind: "List", items });
+  return kubectl(["create", "--dry-run=server", "--validate=strict", "-f", "-"], { input });
+}
+
+const rejectionOf = (spec: object): Promise<string> =>
+  validate({ ...CLUSTER, spec }).then(() => expect.fail(`accepted ${JSON.stringify(spec)}`), String);
+
+const withQuotas = (quota: string | number) => ({
+  buckets: [{ name: "carts", quota }],
+  access: { grants: [{ namespaces: ["shop"], buckets: [{ name: "*", permissions: ["Write"] }], quota }] },
+});
+
+describe("kubernetes: the manifests", function () {
+  this.bail(true);
+
+  it("installs the chart", async () => {
+    await install("charts/dynamokv");
+    await until("the API server serves every kind", 120_000, () =>
+      kubectl(["get", "dynamoclusters,dynamousers,dynamobuckets,dynamorestores"]),
+    );
+  });
+
+  it("accepts the examples, and the manifests in the README and the guides", async () => {
+    const texts = [
+      ...globSync("examples/*.yaml").map((file) => readFileSync(file, "utf8")),
+      /<<EOF\n([^]*?)EOF/.exec(readReadmeBlocks("Run in Kubernetes", "sh").join(""))![1]!,
+      ...globSync("docs/*/*.md").flatMap((page) => readBlocks(page, "yaml")),
+    ];
+    const objects = texts
+      .filter((text) => /^apiVersion:/m.test(text))
+      .flatMap((text) => loadAll(text) as object[]);
+    expect(objects).to.have.length.above(10);
+    await validate(...objects);
+  });
+
+  it("accepts a quota only within its bounds", async () => {
+    const valid = [1, 2 ** 50, "1", "500M", "0.5Gi", "2048Gi", "1.5Ti", "1Pi"];
+    await validate(...valid.map((quota) => ({ ...CLUSTER, spec: withQuotas(quota) })));
+    for (const quota of [0, -1, 2 ** 50 + 1, "0.0Gi", "500m", "5GB", "2000Ti", "2Pi"])
+      expect(await rejectionOf(withQuotas(quota)))
+        .to.include("spec.buckets[0].quota")
+        .and.include("spec.access.grants[0].quota");
+  });
+
+  it("rejects a request above its limit", async () => {
+    const limits = { cpu: "500m", memory: "1Gi" };
+    for (const requests of [{ cpu: 1 }, { memory: "2Gi" }])
+      expect(await rejectionOf({ resources: { requests, limits } })).to.include(
+        "must not exceed resources.limits",
+      );
+  });
+
+  it("upgrades to a chart whose version has build metadata, which Flux appends", async () => {
+    const directory = mkdtempSync(join(tmpdir(), "dynamokv-chart-"));
+    const version = "0.9.0+4fda46fd8c4e";
+    try {
+      await helm(["package", "charts/dynamokv", "--version", version, "--destination", directory]);
+      await install(join(directory, `dynamokv-${version}.tgz`), "--reset-then-reuse-values");
+    } finally {
+      rmSync(directory, { recursive: true });
+    }
+  });
+
+  it("installs deploy/operator.yaml", async () => {
+    await helm(["uninstall", ...RELEASE]);
+    // The API server does not check the cost of the rules that a CRD already has.
+    await kubectl(["delete", "crd", "--all"]);
+    await kubectl(["apply", "--server-side", "-f", "deploy/operator.yaml"]);
+  });
+});
