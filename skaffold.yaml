@@ -1,4 +1,5 @@
 # `skaffold dev` builds the image, deploys the operator and an example cluster, and redeploys on every change.
+# Unless the cluster is local, such as kind or minikube, add --default-repo with a registry to push to.
 apiVersion: skaffold/v4beta13
 kind: Config
 metadata:
@@ -8,9 +9,6 @@ build:
     - image: dynamokv
       docker:
         dockerfile: Dockerfile
-  # For a local cluster; `skaffold dev --default-repo=…` pushes to a registry.
-  local:
-    push: false
 deploy:
   helm:
     releases:

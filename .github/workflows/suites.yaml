@@ -22,8 +22,6 @@ jobs:
     container:
       image: node:24-bookworm
       options: --privileged --init
-      # Container storage cannot be an overlay on top of this container's overlay.
-      volumes: [/var/lib/containers, /tmp/dynamokv-kubernetes]
     steps:
       - uses: actions/checkout@v5
         with:
