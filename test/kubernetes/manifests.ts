@@ -2,7 +2,6 @@
 import { globSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { KubernetesObject } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
 import { readBlocks, readReadmeBlocks } from "../shell-blocks.ts";
@@ -18,7 +17,7 @@ function install(chart: string, ...flags: string[]): Promise<string> {
 }
 
 function validate(...objects: readonly object[]): Promise<string> {
-  const items = objects.map((object: KubernetesObject) => ({
+  const items = objects.map((object: { metadata?: object }) => ({
     ...object,
     metadata: { ...object.metadata, namespace: "dynamokv" },
   }));
@@ -52,6 +51,8 @@ describe("kubernetes: the manifests", function () {
     ];
     const objects = texts
       .filter((text) => /^apiVersion:/m.test(text))
+      // The guide to backups abbreviates a public key.
+      .map((text) => text.replace("…", `${"A".repeat(43)}=`))
       .flatMap((text) => loadAll(text) as object[]);
     expect(objects).to.have.length.above(10);
     await validate(...objects);

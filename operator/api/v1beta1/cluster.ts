@@ -182,9 +182,9 @@ const quantities = {
 } as const satisfies Schema;
 
 /** Builds a CEL rule that passes unless the request exceeds the limit. A loop over all resources costs too much. */
-const withinLimitRule = (name: "cpu" | "memory"): string => {
-  const [request, limit] = [`string(self.requests['${name}'])`, `string(self.limits['${name}'])`];
-  const hasBoth = `has(self.requests) && has(self.limits) && '${name}' in self.requests && '${name}' in self.limits`;
+const withinLimitRule = (resource: "cpu" | "memory"): string => {
+  const [request, limit] = [`string(self.requests['${resource}'])`, `string(self.limits['${resource}'])`];
+  const hasBoth = `has(self.requests) && has(self.limits) && '${resource}' in self.requests && '${resource}' in self.limits`;
   return `!(${hasBoth}) || !isQuantity(${request}) || !isQuantity(${limit}) || quantity(${request}).compareTo(quantity(${limit})) <= 0`;
 };
 

@@ -1,3 +1,4 @@
+import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoClusterStatus } from "../../../../operator/api/v1beta1/cluster.ts";
 import { backupRuns, type ObservedState } from "../../../../operator/observe/state.ts";
@@ -104,7 +105,7 @@ describe("operator: the cause of a failing pod", () => {
       it(`names the host and the remedy, and keeps the cluster Degraded ${when}`, () => {
         const [first, ...others] = withPodStatus(down, { conditions }).pods;
         const spec = { nodeName: "host-b", containers: [] };
-        const pod = { ...first, spec, metadata: { ...first!.metadata, ...(metadata as object) } };
+        const pod = { ...first, spec, metadata: { ...first!.metadata, ...metadata } } as V1Pod;
         const observed = { ...down, pods: [pod, ...others] };
         expectReported(observed, "kubectl delete node host-b");
         expect(statusOf(observed).phase).to.equal("Degraded");
