@@ -1,11 +1,13 @@
 import {
   describeFault,
+  isUnbound,
   type NodeView,
   type ObservedState,
   statefulSetOf,
   unreadySince,
 } from "../observe/state.ts";
 import { secondsBetween } from "../observe/pod-problems.ts";
+import { podNames } from "../resources/metadata.ts";
 import { templateHash } from "../resources/statefulset.ts";
 import { explainHeldInPlace, isLost } from "./volumes.ts";
 
@@ -35,9 +37,14 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
   const { provenTemplates, recentCutoff, cluster } = observed;
   if (Object.keys(provenTemplates).every((set) => provenHash(set, observed) === desiredHash(set, observed)))
     return undefined;
+  // A pod that the spec no longer has may never get a volume, as in a misspelled zone. It is removed only once members
+  // respond, and they may need the new template for that.
+  const isLeftover = ({ pod, claim }: NodeView): boolean =>
+    claim !== undefined && isUnbound(claim) && !podNames(cluster).includes(pod);
   // A pod whose volume is lost says nothing about its template, and is about to be replaced.
   const present = nodes.filter(
-    (node) => node.object !== undefined && !node.isTerminating && !isLost(observed, node),
+    (node) =>
+      node.object !== undefined && !node.isTerminating && !isLost(observed, node) && !isLeftover(node),
   );
   // The template of a retired zone may not have changed.
   const canaries = present.filter(

@@ -16,6 +16,7 @@ import {
   formatClass,
   hasOtherClass,
   hasOtherSize,
+  isLost,
   nodesToMove,
 } from "./volumes.ts";
 
@@ -69,6 +70,21 @@ export function placementRefusalStep(observed: ObservedState, nodes: readonly No
     if (cause === undefined) continue;
     const { host } = findStranding(observed, node)!;
     return refusalStep(`the spec excludes host ${host}, which has the volume of ${node.pod}, and ${cause}`);
+  }
+  return undefined;
+}
+
+/** Replaces a wait for nodes that would never end, because the spec keeps one of their pods from its volume. */
+export function strandedPodStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  for (const node of nodes) {
+    const stranding = findStranding(observed, node);
+    if (stranding === undefined || node.problem?.reason !== "Unschedulable") continue;
+    // The operator replaces such a pod or its volume by itself.
+    if (isOutdated(node, observed) || isLost(observed, node)) continue;
+    return refusalStep(
+      `${node.pod} cannot run, because the spec excludes host ${stranding.host}, which has its volume. Revert ` +
+        "pod.nodeSelector and pod.affinity, and change them again once all nodes are serving",
+    );
   }
   return undefined;
 }

@@ -14,7 +14,7 @@ import type { Trial } from "./canary.ts";
 import { countConfirmingMembers, decisionRequired } from "./data-safety.ts";
 import { hibernationStep } from "./hibernation.ts";
 import { identityStep } from "./identity.ts";
-import { migrationStep, placementRefusalStep } from "./migration.ts";
+import { migrationStep, placementRefusalStep, strandedPodStep } from "./migration.ts";
 import { expectedPods, missingStatefulSets } from "./pods.ts";
 import { brokenPodStep, remountStep, rolloutStep } from "./rollout.ts";
 import { retireZoneStep, unblockStep, scaleStep } from "./scale.ts";
@@ -66,8 +66,7 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
   if (conflict !== undefined)
     return { kind: "wait", reason: "RingConflict", message: conflict, afterMs: 10_000 };
   const restore = unlessFailed(initialRestoreStep(observed, nodes));
-  return (
-    unblockStep(observed, nodes) ??
+  const step: Step = unblockStep(observed, nodes) ??
     preBootstrapScaleStep(observed, nodes) ??
     identityStep(observed, nodes) ??
     lostVolumeStep(observed, nodes) ??
@@ -80,8 +79,9 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
     healthStep(nodes) ??
     unlessFailed(retireZoneStep(observed)) ??
     unlessFailed(backupRetryStep(observed)) ??
-    restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" }
-  );
+    restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" };
+  const isWaiting = step.kind === "wait" && ["WaitingForNodes", "WaitingForPods"].includes(step.reason);
+  return (isWaiting ? strandedPodStep(observed, nodes) : undefined) ?? step;
 }
 
 /**

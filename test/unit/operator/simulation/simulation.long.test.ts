@@ -3,7 +3,8 @@ import { simulate } from "./simulation.ts";
 
 /** Further seeds, and those that have found a bug. A change to the simulation gives them other meanings. */
 const SEEDS = [
-  4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 21, 24, 39, 132, 206, 7003, 7052, 8067, 8194, 8252, 8425,
+  4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 21, 24, 39, 132, 206, 7003, 7052, 8067, 8194, 8252, 8425, 91027,
+  91080, 91183,
 ];
 
 describe("operator: simulation", () => {
