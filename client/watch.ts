@@ -122,7 +122,8 @@ async function* poll(
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       if (error.code === "aborted") return;
-      if (isFirst || !error.retriable) throw error;
+      // A feed that is turned on again fails with cursor_expired, on which its consumer rebuilds.
+      if (isFirst || !(error.retriable || error.code === "changes_not_enabled")) throw error;
       onError?.(error);
       lastEndpoint = undefined;
       await pause(error.retryAfterMs ?? backoffMs(failures++, defaultRetryLimits, Math.random), signal);

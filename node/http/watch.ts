@@ -1,5 +1,5 @@
 import type { Principal } from "../core/auth/acl.ts";
-import type { ChangeFeed } from "../core/coordinator/changes/feed.ts";
+import { type ChangeFeed, hasNews } from "../core/coordinator/changes/feed.ts";
 import type { Snapshot, Watches } from "../core/coordinator/watches.ts";
 import type { Admission } from "../core/requests/admission.ts";
 import type { Executor } from "../core/requests/executor.ts";
@@ -43,8 +43,6 @@ interface WatchHandlerDeps {
  * limit. The rest remains for other users and for ordinary requests.
  */
 const [MAX_SHARE, MAX_USER_SHARE] = [3 / 4, 1 / 2];
-/** Consumers of a change feed share no reads, and one write wakes them all. This many fit into a user's queue. */
-const MAX_FEED_WAITS_PER_USER = 32;
 
 /**
  * Serves the requests of the client port that wait for a change: watches, and pages of a change feed. A waiting
@@ -55,7 +53,6 @@ export class WatchHandler {
   /** The function that ends the wait of each request. */
   readonly #waiting = new Set<() => void>();
   readonly #waitingByUser = new Map<string, number>();
-  readonly #feedWaitsByUser = new Map<string, number>();
   #isStopped = false;
 
   constructor(deps: WatchHandlerDeps) {
@@ -71,16 +68,18 @@ export class WatchHandler {
     const { principal, reservation } = caller;
     const { watches, authenticate } = this.#deps;
     const { headers, url = "" } = ctx.request;
-    const watched = await this.#wait(ctx, principal.name, () =>
-      watches.watch({
-        // Users do not share reads, because a read is admitted on behalf of one user.
-        id: `${principal.name} ${url.replace(/(?<=[?&]wait_ms=)\d+/, "")}`,
-        target: request,
-        waitMs,
-        read: () => this.#read(request, caller),
-        isKnown: (etag) => matchesEtag(headers, etag),
-      }),
-    );
+    const watched = await this.#wait(ctx, principal.name, {
+      start: () =>
+        watches.watch({
+          // Users do not share reads, because a read is admitted on behalf of one user.
+          id: `${principal.name} ${url.replace(/(?<=[?&]wait_ms=)\d+/, "")}`,
+          target: request,
+          waitMs,
+          read: () => this.#read(request, caller),
+          isKnown: (etag) => matchesEtag(headers, etag),
+        }),
+      hasNews: ({ kind }) => kind !== "unchanged",
+    });
     // One write can end thousands of watches, so even their small responses are long work together.
     const bytes = watched.kind === "unchanged" ? 0 : watched.result.bytes;
     await longSteps.run(Math.max(bytes, MIN_QUEUED_BYTES), () => {
@@ -103,13 +102,11 @@ export class WatchHandler {
     waitMs: number,
   ): Promise<void> {
     const { changes, executor, authenticate } = this.#deps;
-    const user = caller.principal.name;
-    if ((this.#feedWaitsByUser.get(user) ?? 0) >= MAX_FEED_WAITS_PER_USER) throw ctx.shed("watches");
     const read = (after: Uint8Array | undefined) => executor.execute({ ...request, after }, caller);
-    count(this.#feedWaitsByUser, user, 1);
-    const page = await this.#wait(ctx, user, () => changes.wait({ ...request, waitMs, read })).finally(() =>
-      count(this.#feedWaitsByUser, user, -1),
-    );
+    const page = await this.#wait(ctx, caller.principal.name, {
+      start: () => changes.wait({ ...request, waitMs, read }),
+      hasNews: (result) => hasNews(result, request.after),
+    });
     if (ctx.request.socket.destroyed) throw new RequestAborted();
     authorize(authenticate(ctx.request), "read", request.bucket);
     sendChanges(ctx, page, request);
@@ -128,27 +125,35 @@ export class WatchHandler {
   async #wait<Result>(
     ctx: RequestContext,
     user: string,
-    start: () => { readonly result: Promise<Result>; readonly interrupt: () => void },
+    wait: {
+      readonly start: () => { readonly result: Promise<Result>; readonly interrupt: () => void };
+      readonly hasNews: (result: Result) => boolean;
+    },
   ): Promise<Result> {
     const { maxConnections } = this.#deps;
+    ctx.stopTiming();
+    const { interrupt, result } = wait.start();
     if (
       this.#waiting.size >= MAX_SHARE * maxConnections ||
       (this.#waitingByUser.get(user) ?? 0) >= MAX_USER_SHARE * maxConnections
-    )
-      throw ctx.shed("watches");
-    ctx.stopTiming();
-    const { interrupt, result } = start();
+    ) {
+      // Clients that have a place take it again at once, so this one may never get one. It still reads once, and
+      // thus sees every change by retrying.
+      interrupt();
+      if (!wait.hasNews(await result)) throw ctx.shed("watches");
+      return result;
+    }
     const connection = connectionState(ctx.request.socket);
     if (this.#isStopped) interrupt();
     connection.interruptWatch = interrupt;
     this.#waiting.add(interrupt);
-    count(this.#waitingByUser, user, 1);
+    this.#count(user, 1);
     try {
       return await result;
     } finally {
       connection.interruptWatch = undefined;
       this.#waiting.delete(interrupt);
-      count(this.#waitingByUser, user, -1);
+      this.#count(user, -1);
     }
   }
 
@@ -169,10 +174,10 @@ export class WatchHandler {
       reservation.release();
     }
   }
-}
 
-function count(byUser: Map<string, number>, user: string, delta: number): void {
-  const total = (byUser.get(user) ?? 0) + delta;
-  if (total === 0) byUser.delete(user);
-  else byUser.set(user, total);
+  #count(user: string, delta: number): void {
+    const total = (this.#waitingByUser.get(user) ?? 0) + delta;
+    if (total === 0) this.#waitingByUser.delete(user);
+    else this.#waitingByUser.set(user, total);
+  }
 }

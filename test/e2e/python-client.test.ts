@@ -9,6 +9,7 @@ import { setChangeRetention } from "../integration/change-retention.ts";
 import { describeClientCases, describeClientFailover } from "../integration/clients/client-suite.ts";
 import { reservePorts } from "../integration/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { until } from "../unit/until.ts";
 import { PYTHON, PythonRunner } from "./python-runner.ts";
 
 const PYTHON_CLIENT = fileURLToPath(new URL("../../client/python", import.meta.url));
@@ -95,6 +96,32 @@ print([entry.sort for entry in next(pages).items])`;
       await setRetention("1h");
       expect(run(cursor)).to.equal("cursor_expired");
     });
+
+  it("retries while a feed that it follows is off, and then raises cursor_expired", async () => {
+    const setRetention = (retention: string) => setChangeRetention(harness, 3, ["feed-toggled", retention]);
+    const program = `import sys
+from dynamokv import DynamoClient, DynamoError
+try:
+    for page in DynamoClient(sys.argv[1], timeout=20).changes("feed-toggled", on_error=lambda error: print(error.code)):
+        print("page")
+except DynamoError as error:
+    print("raised", error.code)`;
+    await setRetention("1h");
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const follower = spawn(PYTHON, ["-Buc", program, `http://${harness.nodes(1)[0]!.client}`], { env });
+    let out = "";
+    follower.stdout.on("data", (text: Buffer) => (out += text.toString()));
+    try {
+      await until(() => out.includes("page"));
+      await setRetention("none");
+      await until(() => out.includes("changes_not_enabled"));
+      await setRetention("1h");
+      await until(() => /raised.*\n/.test(out));
+      expect(out).to.include("raised cursor_expired");
+    } finally {
+      follower.kill();
+    }
+  });
 
   it("releases the lease of a task that is canceled again and again, as by AnyIO", () => {
     const program = `import asyncio, sys

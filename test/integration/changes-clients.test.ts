@@ -3,6 +3,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import { type ChangePage, DynamoClient, type DynamoError, type Watch } from "../../client/client.ts";
+import { until } from "../unit/until.ts";
 import { setChangeRetention } from "./change-retention.ts";
 import { CLI_MAIN, type CommandRun, expectCode } from "./local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
@@ -85,8 +86,9 @@ describe("reading a change feed from a real cluster", () => {
       }
     });
 
-    it("throws if the cursor is invalid or has expired, or the feed is off", async () => {
-      const feed = client.changes(bucket);
+    it("throws if the cursor is invalid or has expired, or the feed is off at its start", async () => {
+      const retried: string[] = [];
+      const feed = client.changes(bucket, { onError: ({ code }) => void retried.push(code) });
       const { next } = await catchUp(feed);
       for (const options of [
         { after: "" },
@@ -96,8 +98,10 @@ describe("reading a change feed from a real cluster", () => {
         expect(await codeOf(client.changes(bucket, options).next())).to.equal("invalid_query");
       await setFeed("none");
       expect(await codeOf(client.changes(bucket).next())).to.equal("changes_not_enabled");
+      const running = codeOf(feed.next());
+      await until(() => retried.includes("changes_not_enabled"));
       await setFeed("1h");
-      expect(await codeOf(feed.next())).to.equal("cursor_expired");
+      expect(await running).to.equal("cursor_expired");
     });
   });
 

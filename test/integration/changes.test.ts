@@ -1,5 +1,4 @@
 import { expect } from "chai";
-import { eventually } from "../unit/until.ts";
 import { setChangeRetention } from "./change-retention.ts";
 import { sendJson } from "./json-requests.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
@@ -91,16 +90,14 @@ describe("cluster: the change feed over HTTP", () => {
       expect(records.map(({ key }) => key)).to.deep.equal(["k"]);
   });
 
-  it("lets 32 requests of a user wait on a node, and frees the place of one that is canceled", async () => {
+  it("gives a change to 100 requests of one user that wait on one node", async () => {
     const { after } = await catchUp("feed-many", await start("feed-many"));
-    const url = `http://${nodes[0]!.client}/v1/changes/feed-many?after=${after}&wait_ms=`;
-    const controller = new AbortController();
-    const waiting = Array.from({ length: 33 }, () => fetch(`${url}60000`, controller));
-    expect((await Promise.race(waiting)).status).to.equal(503);
-    controller.abort();
-    const settled = await Promise.allSettled(waiting);
-    expect(settled.filter(({ status }) => status === "fulfilled")).to.have.length(1);
-    await eventually(async () => expect((await fetch(`${url}1`)).status).to.equal(200));
+    const target = `changes/feed-many?after=${after}&wait_ms=60000`;
+    const waiting = Array.from({ length: 100 }, () => sendJson(nodes[0]!, "GET", target));
+    await sendJson(nodes[0]!, "GET", `changes/feed-many?after=${after}&wait_ms=100`);
+    await send("PUT", "kv/feed-many/k", 1);
+    for (const { json } of await Promise.all(waiting))
+      expect(json, JSON.stringify(json)).to.have.nested.property("records[0].key", "k");
   });
 
   it("refuses a bad request or cursor, and a cursor from before the feed was turned off", async () => {

@@ -74,7 +74,8 @@ class AsyncWatch(Generic[T]):
             try:
                 result = await self._caller.call(call, self._stop)
             except DynamoError as error:
-                if not error.retriable:
+                # A feed that is turned on again fails with cursor_expired, on which its consumer rebuilds.
+                if not error.retriable and error.code != "changes_not_enabled":
                     raise
                 if "on_error" in call.options:
                     await runtime.resolve(call.options["on_error"](error))

@@ -193,7 +193,6 @@ class Consumer {
     } as const;
     const waits = !isFinal && random.chance(0.7);
     const startMs = cluster.loop.nowMs;
-    let clusterId = "";
     const invoke = async (node: DynamoNode): Promise<ChangesResult> => {
       const read = (after: Uint8Array | undefined) => execute(node, { ...request, after });
       const wait = waits
@@ -201,7 +200,6 @@ class Consumer {
         : undefined;
       this.#interrupt = wait?.interrupt ?? this.#interrupt;
       const result = await (wait?.result ?? read(session?.cursor));
-      clusterId = node.ring.current()?.clusterId ?? "";
       if (result.kind === "failed" && result.code === "changes_not_enabled") void this.#enable(node);
       return result;
     };
@@ -229,7 +227,7 @@ class Consumer {
       this.#onExpired(session!, result.message);
     if (result?.kind !== "changes") return undefined;
 
-    const current = session ?? this.#beginSession(result, { ...request, clusterId, startMs });
+    const current = session ?? this.#beginSession(result, { ...request, startMs });
     for (const record of result.records) this.#apply(current, record);
     // It crashes between applying a page and saving its cursor. It keeps its copy, which may be a search index.
     if (!isFinal && session !== undefined && random.chance(0.05)) return undefined;
@@ -241,13 +239,13 @@ class Consumer {
 
   #beginSession(
     { next, records }: Page,
-    request: { startsNow: boolean; bucket: Uint8Array; clusterId: string; startMs: number },
+    request: { startsNow: boolean; bucket: Uint8Array; startMs: number },
   ): Session {
     const { startsNow, startMs } = request;
     const cluster = this.#cluster;
     if (records.length > 0)
       cluster.reportViolation("feed_missed_write", "the first page of a cursor has records");
-    const { logs } = decodeCursor(next, request, simulatedHash)!;
+    const { logs } = decodeCursor(next, request.bucket, simulatedHash)!;
     const downAtStart = logs.filter(({ from }) => from === "end").length;
     if (downAtStart > 0) cluster.marks.hit("cursor started while a member was down");
     const start = { startMs, endMs: cluster.loop.nowMs };

@@ -11,13 +11,12 @@ import {
   type TypeOf,
   varint,
 } from "../../codec/codec.ts";
-import type { NodeId } from "../../node-id.ts";
 import { logOriginCodec } from "../../ports/change-log.ts";
 import type { Digester } from "../../ports/runtime.ts";
 
 /**
- * The cursor of a change feed, which is all the state that a consumer has. It takes at most 40 bytes, and 24 for each
- * member. Its checksum covers the cluster and the bucket too. It is not signed, because a forged cursor reveals
+ * The cursor of a change feed, which is all the state that a consumer has. It takes at most 46 bytes, and 24 for each
+ * member. Its checksum covers the bucket too. It is not signed, because a forged cursor reveals
  * nothing that a scan would not, and because it must outlast a rotation of the secret.
  */
 
@@ -29,6 +28,7 @@ const progressCodec = oneOf(
 
 const cursorCodec = struct({
   progress: progressCodec,
+  cluster: varint,
   // The ring under which the page was read.
   ring: struct({ generation: varint, epoch: varint }),
   // The position up to which the existing keys have been scanned. Undefined when the scan is over.
@@ -41,25 +41,20 @@ const cursorCodec = struct({
 });
 export type Cursor = TypeOf<typeof cursorCodec>;
 
-interface CursorScope {
-  readonly clusterId: string;
-  readonly bucket: Uint8Array;
-}
-
 const CHECKSUM_BYTES = 8;
 
-export function encodeCursor(cursor: Cursor, scope: CursorScope, hash: Digester): Uint8Array {
+export function encodeCursor(cursor: Cursor, bucket: Uint8Array, hash: Digester): Uint8Array {
   const body = encode(cursorCodec, cursor);
   return new ByteWriter(body.length + CHECKSUM_BYTES)
     .raw(body)
-    .raw(checksumOf(body, scope, hash))
+    .raw(checksumOf(body, bucket, hash))
     .finish();
 }
 
-/** Returns undefined if the bytes are malformed, or a cursor of another cluster or bucket. */
-export function decodeCursor(bytes: Uint8Array, scope: CursorScope, hash: Digester): Cursor | undefined {
+/** Returns undefined if the bytes are malformed, or a cursor of another bucket. */
+export function decodeCursor(bytes: Uint8Array, bucket: Uint8Array, hash: Digester): Cursor | undefined {
   const body = bytes.subarray(0, -CHECKSUM_BYTES);
-  const isIntact = compareBytes(checksumOf(body, scope, hash), bytes.subarray(body.length)) === 0;
+  const isIntact = compareBytes(checksumOf(body, bucket, hash), bytes.subarray(body.length)) === 0;
   return isIntact ? tryDecode(() => decode(cursorCodec, body)) : undefined;
 }
 
@@ -68,15 +63,15 @@ export function progressOf(cursor: Uint8Array): Cursor["progress"] | undefined {
   return tryDecode(() => decode(progressCodec, cursor.subarray(0, 1)));
 }
 
-/** Stands for a node in a cursor: 40 bits of the hash of its ID. */
-export function memberNumber(node: NodeId, hash: Digester): number {
+/** Stands for a node or a cluster in a cursor: 40 bits of the hash of its ID. */
+export function shortId(id: string, hash: Digester): number {
   return hash
-    .md5(encodeUtf8(node))
+    .md5(encodeUtf8(id))
     .subarray(0, 5)
     .reduce((sum, byte) => 256 * sum + byte, 0);
 }
 
-function checksumOf(body: Uint8Array, { clusterId, bucket }: CursorScope, hash: Digester): Uint8Array {
-  const input = new ByteWriter().text(clusterId).bytes(bucket).raw(body).finish();
+function checksumOf(body: Uint8Array, bucket: Uint8Array, hash: Digester): Uint8Array {
+  const input = new ByteWriter().bytes(bucket).raw(body).finish();
   return hash.md5(input).subarray(0, CHECKSUM_BYTES);
 }

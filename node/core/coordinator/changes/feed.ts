@@ -6,7 +6,7 @@ import { sleep, withTimeout } from "../../scheduling.ts";
 import { planRequest, remainingMs, requestError, type RequestPlan } from "../quorum/plan.ts";
 import type { PageDeps } from "../scan/page.ts";
 import type { ChangesRequest, ChangesResult, RequestError } from "../types.ts";
-import { decodeCursor, encodeCursor, progressOf } from "./cursor.ts";
+import { decodeCursor, encodeCursor, progressOf, shortId } from "./cursor.ts";
 import { FeedMember, type FeedDeps } from "./member.ts";
 import { cursorExpired, type FeedPage, type FeedPageDeps, PageReader } from "./page.ts";
 
@@ -78,7 +78,7 @@ export class ChangeFeed {
       // makes two responses but one copy, so a response stops counting when its node connects again.
       if (page.members.some((node) => connections.get(node) !== this.#connections.get(node))) continue;
       const { records, cursor } = page;
-      const next = encodeCursor(cursor, { clusterId: plan.clusterId, bucket: request.bucket }, deps.hash);
+      const next = encodeCursor(cursor, request.bucket, deps.hash);
       const [more, caughtUp] = [cursor.progress === "more", cursor.progress === "caught_up"];
       return { kind: "changes", records, next, more, caughtUp };
     }
@@ -89,8 +89,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Reads pages until one has records or `more`, differs from the previous page in `more` or `caughtUp`, or fails. When
-   * the time is up or the wait is interrupted, the result is the last empty page. The caller limits the number of waits.
+   * Reads pages until one `hasNews`. When the time is up or the wait is interrupted, the result is the last empty page.
+   * The caller limits the number of waits.
    */
   wait({ bucket, after, waitMs, read }: FeedWait): { result: Promise<ChangesResult>; interrupt: () => void } {
     const { timers } = this.#deps;
@@ -106,8 +106,7 @@ export class ChangeFeed {
         if (progress !== undefined && progress !== "more") await sleep(Math.min(SETTLE_MS, waitMs), timers);
         const woken = new Promise<void>((resolve) => (waiter.wake = resolve));
         const page = await read(cursor);
-        if (isError(page) || page.records.length > 0 || page.more || progressOf(page.next) !== progress)
-          return page;
+        if (isError(page) || hasNews(page, after)) return page;
         if (!isOver)
           await withTimeout(woken, RECHECK_MS[page.caughtUp ? "caughtUp" : "otherwise"], timers, undefined);
         if (isOver) return page;
@@ -126,8 +125,10 @@ export class ChangeFeed {
   async #readPage(request: ChangesRequest, plan: RequestPlan): Promise<FeedPage | RequestError> {
     const { bucket, after } = request;
     const { ring, clusterId } = plan;
-    const cursor = after && decodeCursor(after, { clusterId, bucket }, this.#deps.hash);
+    const cursor = after && decodeCursor(after, bucket, this.#deps.hash);
     if (after !== undefined && cursor === undefined) return invalidCursor;
+    if (cursor !== undefined && cursor.cluster !== shortId(clusterId, this.#deps.hash))
+      return cursorExpired("it belongs to another cluster, such as the one whose backup was restored here");
     const reader = new PageReader(request, plan, this.#deps);
     if (cursor !== undefined && compareRings(cursor.ring, ring) > 0) return reader.refuseLaterCursor();
     const name = this.#feedOf(request, plan);
@@ -144,11 +145,17 @@ export class ChangeFeed {
   }
 }
 
+/** Whether the page has failed, has records or `more`, or differs in `more` or `caughtUp` from the one before. */
+export function hasNews(page: ChangesResult, after: Uint8Array | undefined): boolean {
+  if (isError(page) || page.records.length > 0 || page.more) return true;
+  return progressOf(page.next) !== (after && progressOf(after));
+}
+
 const NO_KEY = new Uint8Array(0);
 
 export const invalidCursor = requestError(
   "invalid_query",
-  "the cursor must be the `next` value of an earlier page of this bucket's changes, in this cluster",
+  "the cursor must be the `next` value of an earlier page of this bucket's changes",
 );
 
 function notEnabled(bucket: Uint8Array): RequestError {

@@ -21,7 +21,7 @@ import { majorityOf } from "../quorum/quorum.ts";
 import { findPageEnd, mergeLists, type PageDeps } from "../scan/page.ts";
 import { POSITION_ORDER, queryOwners, roundPosition } from "../scan/scan.ts";
 import type { BucketKey, ChangesRequest, RequestError, ScannedRecord } from "../types.ts";
-import { type Cursor, memberNumber } from "./cursor.ts";
+import { type Cursor, shortId } from "./cursor.ts";
 import { type FeedMember, type MemberRow, READ_LOG, READ_ROWS } from "./member.ts";
 
 /**
@@ -127,11 +127,12 @@ export class PageReader {
     const isCaughtUp = !hasMore && ring.members.every(({ id }) => this.#isIntact(id));
     const cursor: Cursor = {
       progress: hasMore ? "more" : isCaughtUp ? "caught_up" : "partial",
+      cluster: shortId(this.#plan.clusterId, this.#deps.hash),
       ring,
       scanned,
       ...(isCaughtUp ? { lostLogs: 0, owners: ownerCount(ring) } : { lostLogs, owners }),
       logs: [...origins].flatMap(([node, from]) =>
-        from === "start" ? [] : { member: memberNumber(node, this.#deps.hash), from },
+        from === "start" ? [] : { member: shortId(node, this.#deps.hash), from },
       ),
     };
     return { kind: "page", records: this.#records, cursor, members: [...this.#logs.keys()] };
@@ -156,7 +157,7 @@ export class PageReader {
   #originsOf(cursor: Cursor | undefined): Map<NodeId, LogOrigin> {
     const known = new Map(cursor?.logs.map(({ member, from }) => [member, from]));
     const originOf = (node: NodeId): LogOrigin =>
-      cursor === undefined ? "end" : (known.get(memberNumber(node, this.#deps.hash)) ?? "start");
+      cursor === undefined ? "end" : (known.get(shortId(node, this.#deps.hash)) ?? "start");
     return new Map(this.#plan.ring.members.map(({ id }) => [id, originOf(id)]));
   }
 
@@ -186,7 +187,7 @@ export class PageReader {
   /** A log is lost if its node has left or has another one now. An "end" has been counted from the beginning. */
   #countLost({ logs, lostLogs }: Cursor): number {
     const { hash } = this.#deps;
-    const members = new Map(this.#plan.ring.members.map(({ id }) => [memberNumber(id, hash), id]));
+    const members = new Map(this.#plan.ring.members.map(({ id }) => [shortId(id, hash), id]));
     const lost = logs.filter(({ member, from }) => {
       if (typeof from === "string") return false;
       const node = members.get(member);

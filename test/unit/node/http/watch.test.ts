@@ -128,6 +128,13 @@ describe("client port: watches", () => {
     expect((await sendRequest(node, watchRequest())).status).to.equal(200);
   });
 
+  it("beyond that limit still get a change that has happened", async () => {
+    await start({ maxConnections: 8 });
+    for (let i = 0; i < 4; i++) await watch();
+    const outdated = request("GET", "/v1/kv/b/other?wait_ms=60000", ['If-None-Match: "old"']);
+    expect(errorCode(await sendRequest(node, outdated))).to.equal("key_not_found");
+  });
+
   it("on an item or a range need only the read permission on their bucket", async () => {
     await start();
     node.access = new Access(rulesFor([{ name: "mail", permissions: ["read"] }]));

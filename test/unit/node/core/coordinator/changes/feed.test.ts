@@ -1,6 +1,10 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
-import { encodeCursor } from "../../../../../../node/core/coordinator/changes/cursor.ts";
+import {
+  decodeCursor,
+  encodeCursor,
+  shortId,
+} from "../../../../../../node/core/coordinator/changes/cursor.ts";
 import type { ChangesRequest, ChangesResult } from "../../../../../../node/core/coordinator/types.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
@@ -380,13 +384,22 @@ describe("the change feed", () => {
       expect(a.core.changes.member.sizes()).to.deep.equal([{ bucket: "carts", bytes: 0, ageMs: 0 }]);
     });
 
+    it("that is from another cluster, as after a restore", async () => {
+      await start();
+      await readAll(a);
+      const { hash } = a.ports;
+      const foreign = { ...decodeCursor(cursor!, bucket, hash)!, cluster: shortId("other", hash) };
+      expect(await readAll(a, { after: encodeCursor(foreign, bucket, hash) })).to.equal("cursor_expired");
+    });
+
     it("that is forged for a bucket without a feed, and does not count it", async () => {
       await start();
+      await readAll(a);
       const ring = { generation: 99, epoch: 1 };
       const name = encodeUtf8("other");
       const after = encodeCursor(
-        { progress: "more", ring, scanned: undefined, lostLogs: 0, owners: 3, logs: [] },
-        { clusterId: a.core.ring.current()!.clusterId, bucket: name },
+        { ...decodeCursor(cursor!, bucket, a.ports.hash)!, ring },
+        name,
         a.ports.hash,
       );
       expect(await readAll(a, { bucket: name, after })).to.equal("cursor_expired");
