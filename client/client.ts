@@ -774,12 +774,11 @@ abstract class View<K extends Key> extends ForeignNames {
   }
 
   update<T = Untyped>(key: K, change: Change<T>, options?: UpdateOptions): Promise<Entry<T>> {
-    return this.#client.update(
-      this.#bucket,
-      this.resolveKey(key),
-      change,
-      withDefaults("update", this.#options, options),
-    );
+    const all = withDefaults("update", this.#options, options);
+    const isMaxAgeDefault = (options?.maxAgeSeconds ?? options?.renewableUntil) === undefined;
+    const [client, bucket] = [this.#client, this.#bucket];
+    const get = (getOptions: GetOptions) => client.get(bucket, this.resolveKey(key), getOptions);
+    return updateValue(bucket, { get, put: (...args) => client.put(...args) }, change, all, isMaxAgeDefault);
   }
 
   /** `archive.put(entry, entry.value)` looks like a copy, but would write to where the entry came from. */

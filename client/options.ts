@@ -87,7 +87,7 @@ export interface PutOptions extends ReadOptions, WriteOptions, Condition {
    * Limits how far renewals can extend the TTL, counted from this put. At least `ttlSeconds`. Default: the
    * bucket's setting.
    */
-  readonly maxAgeSeconds?: number;
+  readonly maxAgeSeconds?: number | undefined;
   /** The time of expiry as a read reports it, instead of `ttlSeconds`. */
   readonly expires?: Date | undefined;
   /** The limit for renewals as a read reports it, instead of `maxAgeSeconds`. */

@@ -40,11 +40,13 @@ const MAX_PLAIN_ATTEMPTS = 10;
 /** Of the atomic updates that compete for a key, only one succeeds at a time. */
 const MAX_ATOMIC_ATTEMPTS = 30;
 
+/** @param isMaxAgeDefault whether the maximum age in `options` is a handle's, which an existing value does not get */
 export async function updateValue<T>(
   bucket: Name,
   requests: UpdateRequests,
   change: Change<T>,
   options: UpdateOptions,
+  isMaxAgeDefault = false,
 ): Promise<Entry> {
   assertNotDocument(bucket);
   const { atomic = true, r, w, pr, pw } = options;
@@ -72,7 +74,7 @@ export async function updateValue<T>(
     try {
       return await requests.put(entry, bytes, {
         ...withDefaults<PutOptions>("put", options),
-        ...keptExpiry(entry.siblings, options),
+        ...keptExpiry(entry.siblings, options, isMaxAgeDefault),
         contentType,
         ...(atomic && { ifMatch: entry.etag }),
       });
@@ -130,13 +132,20 @@ function formOf(value: unknown): string {
 }
 
 /** The options that give the new value the times of its siblings, where `options` has no new ones. */
-function keptExpiry(siblings: readonly Sibling[], options: UpdateOptions): PutOptions {
-  if (siblings.length === 0 || options.ttlSeconds === 0) return {};
+function keptExpiry(
+  siblings: readonly Sibling[],
+  options: UpdateOptions,
+  isMaxAgeDefault: boolean,
+): PutOptions {
   const hasTtl = (options.ttlSeconds ?? options.expires) !== undefined;
-  const hasMaxAge = (options.maxAgeSeconds ?? options.renewableUntil) !== undefined;
+  const hasMaxAge = !isMaxAgeDefault && (options.maxAgeSeconds ?? options.renewableUntil) !== undefined;
+  const permanent = hasMaxAge ? {} : { ttlSeconds: 0, maxAgeSeconds: undefined, renewableUntil: undefined };
+  if (options.ttlSeconds === 0) return permanent;
+  if (siblings.length === 0) return {};
   const { expires, renewableUntil } = latestExpiry(siblings);
   // A value that never expires must not get the bucket's default TTL.
-  if (expires === undefined) return hasTtl || hasMaxAge ? {} : { ttlSeconds: 0 };
+  if (expires === undefined) return hasTtl ? {} : permanent;
+  // A handle's maximum age is sent too. The kept limit takes precedence, and the node then lets no TTL move it.
   return { ...(hasTtl ? {} : { expires }), ...(hasMaxAge ? {} : { renewableUntil }) };
 }
 

@@ -200,11 +200,12 @@ export class BatchImporter {
     const confirmed = await this.#run(unconfirmed, { r: majority, pr: majority });
     return gets.map((get, i) => {
       const { entry, error } = confirmed.get(get) ?? results.get(get)!;
-      if (entry === undefined || !lines[i]!.hasDefaultTtl) return entry ?? error!;
-      // The line says nothing about the expiry, so that cannot differ from it.
+      const line = lines[i]!;
+      if (entry === undefined || !hasDefaultMaxAge(line)) return entry ?? error!;
+      // A time that the line leaves to the bucket cannot differ from it.
       const siblings = entry.siblings.map(
-        ({ bytes, contentType, modified }) =>
-          new Sibling({ bytes, contentType, modified, expires: undefined }),
+        ({ bytes, contentType, modified, expires }) =>
+          new Sibling({ bytes, contentType, modified, expires: line.hasDefaultTtl ? undefined : expires }),
       );
       return { siblings, context: entry.context };
     });
@@ -283,7 +284,9 @@ export class BatchImporter {
     // A plain put would replace a document that a client has created since the get.
     const guard = { new: { ifNew: true }, missing: { ifMissing: true }, replace: {} }[this.#options.mode];
     const contentType = value.contentType.endsWith(".document+json") ? value.contentType : "application/json";
-    return { outcome, puts: [buildPut(line, value, { contentType, ...guard })] };
+    const put = buildPut(line, value, { contentType, ...guard });
+    if (value.expires === undefined || hasDefaultMaxAge(line)) return { outcome, puts: [put] };
+    return { outcome, puts: [{ ...put, renewableUntil: value.renewableUntil ?? NO_MAX_AGE }] };
   }
 
   #classify({ siblings }: Current, isEqual: boolean, isDeleted: boolean): Outcome {
@@ -389,6 +392,16 @@ function replaceCopies(line: KeyLine, current: Current | DynamoError): Put[] {
   return values.map((each, n) =>
     buildPut(line, each, { context: n === values.length - 1 ? current.context : EMPTY_CONTEXT_TOKEN }),
   );
+}
+
+/** The `renewableUntil` with which a document does not get its bucket's maximum age. */
+const NO_MAX_AGE = new Date("9999-12-31T23:59:59.999Z");
+
+/** Whether the line leaves the maximum age to the bucket. An exported document that names none has none. */
+function hasDefaultMaxAge({ bucket, siblings }: KeyLine): boolean {
+  const isExported = siblings[0]!.modified !== undefined;
+  if (isExported && bucketKind(pathSegment(bucket, "bucket")) === "documents") return false;
+  return siblings.every(({ renewableUntil }) => renewableUntil === undefined);
 }
 
 function isSame(exported: readonly Sibling[], current: readonly Sibling[]): boolean {

@@ -43,7 +43,7 @@ export const BatchOperation = Type.Union([
         time("To copy a value from a scan: its expiry time, instead of `ttlSeconds` and `maxAgeSeconds`."),
       ),
       renewableUntil: Type.Optional(
-        time("The limit for renewals. Default: `expires` for a value, and none for a document."),
+        time("The limit for renewals, like `renewable_until_ms`. Default: as for `max_age_s`."),
       ),
       modified: Type.Optional(
         time("For last-write-wins buckets only, like `modified_ms`. Requires a context."),

@@ -88,10 +88,9 @@ export function expiryQuery(siblings: readonly SiblingJson[]): string {
   if (siblings.some(({ expires }) => expires === undefined)) return "?ttl_s=0";
   const latestMs = (time: (sibling: SiblingJson) => string): number =>
     Math.max(...siblings.map((sibling) => Date.parse(time(sibling))));
-  const query = `?expires_ms=${latestMs(({ expires }) => expires!)}`;
-  // A document can expire without having a maximum age.
-  if (siblings.some(({ renewableUntil }) => renewableUntil === undefined)) return query;
-  return `${query}&renewable_until_ms=${latestMs(({ renewableUntil }) => renewableUntil!)}`;
+  // A document can expire without having a maximum age, which the latest possible time stands for.
+  const untilMs = latestMs(({ renewableUntil = "9999-12-31T23:59:59.999Z" }) => renewableUntil);
+  return `?expires_ms=${latestMs(({ expires }) => expires!)}&renewable_until_ms=${untilMs}`;
 }
 
 /** The displayed siblings with their current expiry times, which renewals may have extended since. */

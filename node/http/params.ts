@@ -27,6 +27,7 @@ import type {
 } from "../core/coordinator/types.ts";
 import { endOfShard } from "../core/ring/ring.ts";
 import { toStoredName } from "../core/version/item-name.ts";
+import { MAX_TIME_MS } from "../core/version/lifetime.ts";
 import { HttpError, type BadRequestCode, unsupportedPrecondition } from "./errors.ts";
 
 /**
@@ -158,7 +159,7 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
  */
 export interface KvQuery {
   readonly options: RequestOptions;
-  readonly timeToLive: QueryTimeToLive;
+  readonly timeToLive: RequestedTimeToLive;
   /** For a put, the time at which the value was originally written. */
   readonly modifiedMs?: number | undefined;
   /** For a watch, how long to wait for a change. */
@@ -168,20 +169,9 @@ export interface KvQuery {
   readonly ifNew?: boolean | undefined;
 }
 
-/** Durations and points in cluster time, in milliseconds. */
-interface QueryTimeToLive {
-  readonly ttlMs?: number;
-  readonly maxAgeMs?: number;
-  readonly expiresAtMs?: number;
-  readonly renewableUntilMs?: number;
-}
-
-/** The end of the year 9999, the latest time that ISO 8601 can express. */
-export const MAX_TIME_MS = 253_402_300_799_999;
-
 const TTL_PARAMETERS = new Map<
   string,
-  { field: keyof QueryTimeToLive; unitMs: number; min: number; max: number }
+  { field: keyof RequestedTimeToLive; unitMs: number; min: number; max: number }
 >([
   ["ttl_s", { field: "ttlMs", unitMs: 1_000, min: 0, max: MAX_TTL_SECONDS }],
   ["max_age_s", { field: "maxAgeMs", unitMs: 1_000, min: 0, max: MAX_TTL_SECONDS }],
@@ -206,7 +196,7 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
 
 function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxTimeoutMs: number): KvQuery {
   const options: Writable<RequestOptions> = { ...EMPTY_QUERY.options };
-  const timeToLive: Writable<QueryTimeToLive> = {};
+  const timeToLive: Writable<RequestedTimeToLive> = {};
   let modifiedMs: number | undefined;
   let waitMs: number | undefined;
   let isConsistent: boolean | undefined;
@@ -279,26 +269,15 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
   };
 }
 
-/**
- * The TTL of a put that is written at `writtenMs`. A client that changes only one of the two limits sends a
- * duration for that one and the point in time that it has read for the other. If they contradict each other,
- * the duration wins.
- */
-export function toRequestedTimeToLive(query: QueryTimeToLive, writtenMs: () => number): RequestedTimeToLive {
+/** Returns the TTL of a put or an update. Throws HttpError 400 if its parameters do not go together. */
+export function checkTimeToLive(query: RequestedTimeToLive): RequestedTimeToLive {
   const { ttlMs, maxAgeMs, expiresAtMs, renewableUntilMs } = query;
   if (expiresAtMs !== undefined && ttlMs !== undefined)
     throw invalidTtl("specify either ttl_s or expires_ms");
-  if (renewableUntilMs !== undefined && maxAgeMs !== undefined)
-    throw invalidTtl("specify either max_age_s or renewable_until_ms");
-  if (expiresAtMs === undefined) {
-    if (renewableUntilMs === undefined) return query;
-    if (!ttlMs) throw invalidTtl("renewable_until_ms requires a positive ttl_s, or expires_ms");
-    return { ttlMs, maxAgeMs: Math.max(ttlMs, renewableUntilMs - writtenMs()) };
-  }
+  if (renewableUntilMs !== undefined && expiresAtMs === undefined && !ttlMs)
+    throw invalidTtl("renewable_until_ms requires a positive ttl_s, or expires_ms");
   if (maxAgeMs === 0) throw invalidTtl("max_age_s must be positive");
-  if (maxAgeMs === undefined) return { expiry: { expiresAtMs, renewableUntilMs } };
-  const untilMs = writtenMs() + maxAgeMs;
-  return { expiry: { expiresAtMs: Math.min(expiresAtMs, untilMs), renewableUntilMs: untilMs } };
+  return query;
 }
 
 export function consistentUnsupported(): HttpError {

@@ -2,8 +2,8 @@ import type { TArray, TObject, TSchema, TUnion } from "typebox";
 import { Format } from "typebox/format";
 import { Compile, type Validator } from "typebox/schema";
 import type { Infer } from "../../common/api/schema.ts";
+import { MAX_TIME_MS } from "../core/version/lifetime.ts";
 import type { HttpError } from "./errors.ts";
-import { MAX_TIME_MS } from "./params.ts";
 
 /** Validates the JSON bodies of both ports against the schemas that also document them (common/api). */
 

@@ -192,7 +192,8 @@ def run_step(step, client, bucket, target):
         assert client.renew(bucket, key, ttl=timedelta(seconds=step["ttl"])) > datetime.now(timezone.utc)
         return client.get(bucket, key)
     if step["do"] == "replace":
-        client.update(bucket, name, lambda _: value, merge=lambda values: values[0], **options)
+        handle = client.bucket(bucket, **to_keywords(step.get("handle", {})))
+        handle.update(name, lambda _: value, merge=lambda values: values[0], **options)
         return client.get(bucket, name)
     if step["do"] == "keys":
         found = client.keys(bucket, prefix=key, **extra)
@@ -279,7 +280,7 @@ def send_puts(client, puts):
 
 
 def to_keywords(options):
-    return {re.sub("[A-Z]", r"_\g<0>", name).lower(): each for name, each in options.items()}
+    return {re.sub("[A-Z]", r"_\g<0>", name).lower().removesuffix("_seconds"): each for name, each in options.items()}
 
 
 def make_items(count):

@@ -27,6 +27,21 @@ describe("dynamokv local run", () => {
     expect(readdirSync(TMPDIR)).to.deep.equal([]);
   });
 
+  it("accepts the quorums of three replicas on its single node, but no larger ones", async () => {
+    const program = `for (const [method, query] of [["PUT", "pr=2&pw=2"], ["PUT", "w=3"], ["GET", "r=3"], ["GET", "r=4"]])
+      console.log(String((await fetch(process.env.DYNAMOKV_ENDPOINTS + "/v1/kv/b/k?" + query, { method })).status))`;
+    const run = await dynamokv([
+      "local",
+      "run",
+      "--",
+      process.execPath,
+      "--input-type=module",
+      "-e",
+      program,
+    ]);
+    expect(expectCode(run, 0).out).to.equal("204\n204\n200\n400\n");
+  });
+
   it("lets the command stop one of three nodes", async () => {
     const script = "./dynamokv local stop node-2 && ./dynamokv put runs first x";
     expectCode(await dynamokv(["local", "run", "--nodes", "3", "--", "sh", "-c", script]), 0);

@@ -79,7 +79,7 @@ class AsyncDynamoClient(ForeignNames):
 
         It begins behind the cursor `after`, at the present with `start="now"`, or else with all existing keys. A page
         has up to `limit` records, at most 1,000. With `values=False`, reading a value raises `invalid_argument`.
-        It fails, retries and ends like `watch`. Raises `changes_not_enabled` if the bucket has no feed, and
+        It fails, retries and ends like `watch`. Raises `changes_not_enabled` if the bucket has no feed at first, and
         `cursor_expired` if changes may have been missed: then start again without `after`.
         """
         checked = check_options("changes", ChangesOptions, options)
@@ -302,7 +302,11 @@ class AsyncView(ForeignNames):
         return await self._client.renew(*self._name(key), **self._options("renew", RenewOptions, options))
 
     async def update(self, key: Key, change: Callable[[Any], object], **options: Unpack[UpdateOptions]) -> Entry:
-        return await self._client.update(*self._name(key), change, **self._options("update", UpdateOptions, options))
+        reject_document(self._bucket)
+        client = self._client
+        is_max_age_default = options.get("max_age") is None and options.get("renewable_until") is None
+        return await update_value(partial(client.get, *self._name(key)), client.put, client._caller.runtime, change,
+                                  self._options("update", UpdateOptions, options), is_max_age_default)
 
     def document(self, key: Key, **options: Unpack[DocumentOptions]) -> AsyncDocument[Any]:
         return self._client.document(*self._name(key), **self._options("document", DocumentOptions, options))

@@ -30,7 +30,9 @@ _FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool
 
 
 async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., Awaitable[Entry]], runtime: Runtime,
-                       change: Callable[[Any], object], options: Mapping[str, Any]) -> Entry:
+                       change: Callable[[Any], object], options: Mapping[str, Any],
+                       is_max_age_default: bool = False) -> Entry:
+    """With `is_max_age_default`, the maximum age in `options` is a handle's, which an existing value does not get."""
     is_atomic = options.get("atomic", True)
     if not callable(change):
         raise invalid("update takes a function from the current value to the new one; to overwrite, use put")
@@ -56,11 +58,11 @@ async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., 
             # The function may have modified the value that the entry has parsed.
             return replace(entry, siblings=tuple(replace(sibling) for sibling in entry.siblings))
         body, content_type = _encode_result(entry.siblings, current, value, options.get("content_type"))
-        chosen = {**_kept_expiry(entry.siblings, options), "content_type": content_type}
+        chosen = {**options, **_kept_expiry(entry.siblings, options, is_max_age_default), "content_type": content_type}
         if is_atomic:
             chosen["if_match"] = entry.etag
         try:
-            return await put(entry, body, **check_options("put", PutOptions, chosen, options))
+            return await put(entry, body, **check_options("put", PutOptions, {}, chosen))
         except DynamoError as error:
             attempt = next(attempts)
             is_last = attempt == (_MAX_ATOMIC_ATTEMPTS if is_atomic else _MAX_PLAIN_ATTEMPTS)
@@ -93,14 +95,19 @@ def _form_of(value: object) -> str:
     return next((form for kind, form in _FORMS if isinstance(value, kind)), "another type")
 
 
-def _kept_expiry(siblings: Sequence[Sibling], options: Mapping[str, Any]) -> dict[str, Any]:
+def _kept_expiry(siblings: Sequence[Sibling], options: Mapping[str, Any], is_max_age_default: bool) -> dict[str, Any]:
     """The options that give the new value the latest times of its siblings, where `options` has no new ones."""
-    if not siblings or options.get("ttl") == 0:
+    has_ttl = options.keys() & {"ttl", "expires"}
+    has_max_age = not is_max_age_default and options.keys() & {"max_age", "renewable_until"}
+    permanent = {} if has_max_age else {"ttl": 0, "max_age": None, "renewable_until": None}
+    if options.get("ttl") == 0:
+        return permanent
+    if not siblings:
         return {}
-    has_ttl, has_max_age = options.keys() & {"ttl", "expires"}, options.keys() & {"max_age", "renewable_until"}
     times = [(sibling.expires, sibling.renewable_until or sibling.expires) for sibling in siblings if sibling.expires]
     if len(times) < len(siblings):
         # A sibling never expires, so the bucket's default TTL must not apply.
-        return {} if has_ttl or has_max_age else {"ttl": 0}
+        return {} if has_ttl else permanent
     expires, until = map(max, zip(*times))
-    return {"expires": None if has_ttl else expires, "renewable_until": None if has_max_age else until}
+    # A handle's maximum age is sent too. The kept limit takes precedence, and the node then lets no TTL move it.
+    return {**({} if has_ttl else {"expires": expires}), **({} if has_max_age else {"renewable_until": until})}

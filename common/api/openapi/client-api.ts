@@ -141,8 +141,9 @@ const EXPIRES_AT = query(
 );
 const RENEWABLE_UNTIL = query(
   "renewable_until_ms",
-  "The limit for renewals, as Unix time in milliseconds, instead of `max_age_s`. Requires `ttl_s` or " +
-    "`expires_ms`, which takes precedence if it is later.",
+  "The limit for renewals, as Unix time in milliseconds. It takes precedence over `max_age_s`, and requires `ttl_s` or " +
+    "`expires_ms`. A later expiry ends at this limit if the request or the bucket has a maximum age, and otherwise " +
+    "moves it. For a document, 253402300799999 (the end of the year 9999) means no limit.",
   { minimum: 1 },
 );
 const MODIFIED = query(

@@ -37,12 +37,13 @@ export interface RequestedTimeToLive {
   /** 0 means no expiry. */
   readonly ttlMs?: number | undefined;
   readonly maxAgeMs?: number | undefined;
+  /** In cluster time, instead of `ttlMs`. */
+  readonly expiresAtMs?: number | undefined;
   /**
-   * Points in cluster time, which are stored exactly. If set, the other fields are ignored. Without the second, a value
-   * cannot be renewed, and a document can without limit.
+   * In cluster time. It requires `expiresAtMs` or a positive `ttlMs`, and takes precedence over `maxAgeMs`. For a
+   * document, `MAX_TIME_MS` means no limit.
    */
-  readonly expiry?:
-    { readonly expiresAtMs: number; readonly renewableUntilMs?: number | undefined } | undefined;
+  readonly renewableUntilMs?: number | undefined;
 }
 
 /** Where a request has spent its time, for admission control and the log. The coordinator fills it in. */

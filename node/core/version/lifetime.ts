@@ -33,6 +33,9 @@ export const SWEEP_DELAY_MS = 60_000;
 /** The largest difference between two nodes' cluster time for which timestamps can be compared, in milliseconds. */
 export const MAX_CLOCK_SKEW_MS = 1_000;
 
+/** The end of the year 9999, the latest time that ISO 8601 can express. */
+export const MAX_TIME_MS = 253_402_300_799_999;
+
 /** The expiry times that a put specifies. */
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 

@@ -179,7 +179,7 @@ export function expiryAt(timeMs: number, nowMs: number): RequestedTimeToLive {
   const expiresAtMs = Math.max(1, Math.min(timeMs, LATEST_EXPIRY_MS));
   const renewableUntilMs = Math.min(expiresAtMs + Math.max(0, expiresAtMs - nowMs), LATEST_EXPIRY_MS);
   const expiry = { expiresAtMs, renewableUntilMs };
-  return { expiry: isEviction(expiry) ? { expiresAtMs } : expiry };
+  return isEviction(expiry) ? { expiresAtMs, renewableUntilMs: expiresAtMs } : expiry;
 }
 
 /** The ways to specify an expiry, named after the options of SET. */

@@ -100,8 +100,8 @@ export interface Step {
     ...args: unknown[],
   ];
   readonly returns?: unknown;
-  /** Options of the handle of a document. */
-  readonly handle?: Pick<DocumentOptions, "ifExists">;
+  /** Options of the handle of a document, or for "replace", of the bucket. */
+  readonly handle?: Pick<DocumentOptions, "ifExists" | "ttlSeconds" | "maxAgeSeconds">;
   /** Repeats the previous step's failed write, with the request ID and the time from its error. */
   readonly retries?: true;
   /** Further options of a get, a put, a delete, an update or the method of a document, by their names in Node.js. */

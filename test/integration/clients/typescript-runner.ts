@@ -243,7 +243,9 @@ async function runStep(
       return new Entry({ bucket, key, context: "", siblings: read.flatMap(({ entry }) => entry!.siblings) });
     }
     case "replace":
-      await client.update(bucket, name, () => value, { ...options, merge: ([first]) => first });
+      await client
+        .bucket(bucket, step.handle)
+        .update(name, () => value, { ...options, merge: ([first]) => first });
       return client.get(bucket, name);
     case "update": {
       const add = (item: string): Promise<Entry> =>

@@ -18,7 +18,7 @@ import type { BucketSettings } from "../../ring/ring.ts";
 import { DOCUMENT_CONTENT_TYPE, formatInteger } from "../../version/document.ts";
 import { type Expiry, expiryCodec, isEviction, NO_EXPIRY, ownExpiryMs } from "../../version/lifetime.ts";
 import { recordLimits } from "../../version/limits.ts";
-import { resolveTimeToLive, timeToLiveCodec, toExpiry } from "../quorum/plan.ts";
+import { type CoordinatorDeps, resolveTimeToLive, timeToLiveCodec, toExpiry } from "../quorum/plan.ts";
 import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "../types.ts";
 
 /**
@@ -114,10 +114,10 @@ export type ClientKeyOperation = KeyOperation<RequestedTimeToLive | undefined>;
 export function resolveOperation(
   operation: ClientKeyOperation,
   bucket: BucketSettings | undefined,
-  marginMs: number,
+  { ttlMarginMs, clusterTimeMs }: Pick<CoordinatorDeps, "ttlMarginMs" | "clusterTimeMs">,
 ): KeyOperation | RequestError {
   if (!("timeToLive" in operation)) return operation;
-  const timeToLive = resolveTimeToLive(operation.timeToLive, bucket, marginMs);
+  const timeToLive = resolveTimeToLive(operation.timeToLive, bucket, ttlMarginMs(), clusterTimeMs);
   return isError(timeToLive) ? timeToLive : { ...operation, timeToLive };
 }
 

@@ -92,7 +92,10 @@ const BURST_MS = 20;
 const MAX_CHARGED_MS = 500;
 const MAX_OUTCOME_BYTES = 16 * 1024 * 1024;
 
-export type ScriptDeps = Pick<CoordinatorDeps, "clock" | "timers" | "timeoutScale" | "ttlMarginMs"> & {
+export type ScriptDeps = Pick<
+  CoordinatorDeps,
+  "clock" | "timers" | "timeoutScale" | "ttlMarginMs" | "clusterTimeMs"
+> & {
   readonly interpreter: Interpreter;
 };
 
@@ -161,7 +164,7 @@ export class ScriptRunner {
     const settings = this.#buckets.find({ bucket, key }, plan.ring.buckets);
     const applied: AppliedOperation[] = [];
     const apply = (requested: ClientKeyOperation): Outcome | undefined => {
-      const operation = resolveOperation(requested, settings, this.#deps.ttlMarginMs());
+      const operation = resolveOperation(requested, settings, this.#deps);
       if (isError(operation) || !isAllowed(operation, script)) return undefined;
       const outcome = state.apply(operation);
       if (outcome.isApplied) applied.push(toApplied(operation));

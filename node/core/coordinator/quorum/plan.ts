@@ -30,7 +30,13 @@ import type { MeasuredKind, Rpc } from "../../rpc/rpc.ts";
 import { type StepQueue, withTimeout } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { type CausalContext, verifyContext } from "../../version/context.ts";
-import { EVICTION_MARK_MS, type Expiry, expiryCodec, timeCodec } from "../../version/lifetime.ts";
+import {
+  EVICTION_MARK_MS,
+  type Expiry,
+  expiryCodec,
+  MAX_TIME_MS,
+  timeCodec,
+} from "../../version/lifetime.ts";
 import type { Rank } from "../../version/rank.ts";
 import type {
   RequestedTimeToLive,
@@ -43,7 +49,7 @@ import type {
   TimeToLive,
 } from "../types.ts";
 import type { HedgeBudget } from "./hedge-budget.ts";
-import { type Quorum, resolveQuorumFor } from "./quorum.ts";
+import { fitOverrides, type Quorum, resolveQuorumFor } from "./quorum.ts";
 
 /**
  * Request planning: resolves a request's replicas, quorum, deadline and TTL from the ring and the settings.
@@ -141,7 +147,7 @@ export function planRequest(
   const { options, reservation, trace, isGone } = request;
   const position = positionOf(request, deps.hash);
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const quorum = resolveQuorumFor(routes, options, deps.settings);
+  const quorum = resolveQuorumFor(routes, fitOverrides(options, ring.parameters.replicas), deps.settings);
   if (isError(quorum)) return requestError(quorum.code, quorum.message);
   const timeoutMs = Math.min(
     options.timeoutMs ?? deps.settings.requestTimeoutMs,
@@ -181,7 +187,7 @@ export function replan(plan: RequestPlan, deps: CoordinatorDeps): RequestPlan | 
   if (isEvicted(ring, deps.self)) return undefined;
   const { position, options, replans } = plan;
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const quorum = resolveQuorumFor(routes, options, deps.settings);
+  const quorum = resolveQuorumFor(routes, fitOverrides(options, ring.parameters.replicas), deps.settings);
   if (isError(quorum)) return undefined;
   deps.observer.event({ kind: "stale_ring_retried" });
   return {
@@ -343,14 +349,13 @@ export function verifyRequestContext(
 export function resolveTimeToLive(
   requested: RequestedTimeToLive | undefined,
   settings: BucketSettings | undefined,
-  marginMs = 0,
+  marginMs: number,
+  writtenMs: () => number,
   isDocument = false,
 ): TimeToLive | Expiry | undefined | RequestError {
+  if (requested !== undefined && (requested.expiresAtMs ?? requested.renewableUntilMs) !== undefined)
+    return resolveTimes(requested, settings, writtenMs() + marginMs, isDocument);
   const defaultLimitMs = isDocument ? Infinity : 0;
-  if (requested?.expiry !== undefined) {
-    const { expiresAtMs, renewableUntilMs = defaultLimitMs } = requested.expiry;
-    return { expiresAtMs, renewableUntilMs: Math.max(expiresAtMs, renewableUntilMs) };
-  }
   const defaultMs = 1_000 * (settings?.ttlSeconds ?? 0);
   const ttlMs = requested?.ttlMs ?? Math.min(defaultMs, requested?.maxAgeMs ?? Infinity);
   if (requested?.maxAgeMs !== undefined && (ttlMs === 0 || requested.maxAgeMs < ttlMs)) return invalidMaxAge;
@@ -360,6 +365,31 @@ export function resolveTimeToLive(
   const maxAgeMs =
     requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? defaultLimitMs));
   return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
+}
+
+/** For a request that has a point in time. Durations count from `startMs`. */
+function resolveTimes(
+  requested: RequestedTimeToLive,
+  settings: BucketSettings | undefined,
+  startMs: number,
+  isDocument: boolean,
+): Expiry {
+  const { ttlMs = 0, maxAgeMs, expiresAtMs = startMs + ttlMs, renewableUntilMs } = requested;
+  const endingAt = (limitMs: number): Expiry => ({
+    expiresAtMs: Math.min(expiresAtMs, limitMs),
+    renewableUntilMs: limitMs,
+  });
+  const bucketSeconds = settings?.maxAgeSeconds;
+  if (renewableUntilMs !== undefined) {
+    if (isDocument && renewableUntilMs === MAX_TIME_MS) return endingAt(Infinity);
+    // A session that is saved with a new TTL must still end. But if nobody sets a maximum age, the limit that the
+    // client has read is only the end of the previous TTL.
+    const hasMaxAge = (maxAgeMs ?? bucketSeconds) !== undefined;
+    return endingAt(hasMaxAge ? renewableUntilMs : Math.max(expiresAtMs, renewableUntilMs));
+  }
+  if (maxAgeMs !== undefined) return endingAt(startMs + maxAgeMs);
+  if (bucketSeconds !== undefined) return endingAt(Math.max(expiresAtMs, startMs + 1_000 * bucketSeconds));
+  return endingAt(isDocument ? Infinity : expiresAtMs);
 }
 
 /** The expiry times of a value that is written at `writtenMs`. Undefined means no expiry. */

@@ -64,6 +64,21 @@ export function resolveQuorum(
   };
 }
 
+const USUAL_REPLICAS = 3;
+
+/**
+ * Lets an application that is written for three replicas run on a cluster that was created with fewer, such as a test
+ * node: there, a quorum of up to three means all replicas.
+ *
+ * @param replicas the ring's N, and not its number of members: a cluster that has lost nodes must not lower a quorum
+ */
+export function fitOverrides(overrides: QuorumOverrides, replicas: number): QuorumOverrides {
+  if (replicas >= USUAL_REPLICAS) return overrides;
+  const fit = (count: number | undefined): number | undefined =>
+    count !== undefined && count <= USUAL_REPLICAS ? Math.min(count, replicas) : count;
+  return { r: fit(overrides.r), w: fit(overrides.w), pr: fit(overrides.pr), pw: fit(overrides.pw) };
+}
+
 /** Resolves the quorum of a request to a partition with these routes. */
 export function resolveQuorumFor(
   { read, writeSets }: PartitionRoutes,

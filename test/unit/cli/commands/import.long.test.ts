@@ -102,6 +102,20 @@ describe("dynamokv export and import", () => {
       expect(await read()).to.deep.equal([["old"], ["old"], ["old"]]);
     });
 
+  for (const bucket of ["b", "b.lww", "b.doc"])
+    it(`a plain line with an expiry gets the maximum age of ${bucket}, and is imported once`, async () => {
+      const { store, client, run } = await stores.start();
+      await store.setBuckets([{ name: bucket, ttlSeconds: 1_800, maxAgeSeconds: 43_200 }]);
+      const expires = new Date(Date.now() + 600_000);
+      writeFileSync(file, JSON.stringify({ bucket, key: "s", value: { user: 7 }, expires }));
+      await run("import", file);
+      expect((await run("import", file, "--replace")).out).to.equal("imported 0 keys\n1 already present\n");
+      const session = (await client.get(bucket, "s")).current!;
+      expect(session.expires).to.deep.equal(expires);
+      expect(Number(session.renewableUntil) - Number(expires)).to.be.closeTo(42_600_000, 300_000);
+      expect(await client.renew(bucket, "s")).to.be.above(expires);
+    });
+
   it("an imported document keeps its times, and its counters and sets can be updated", async () => {
     const [from, to] = [await stores.start(), await stores.start()];
     const lifetimes = {

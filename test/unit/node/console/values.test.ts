@@ -81,7 +81,12 @@ describe("console values", () => {
     const document = { ...permanent, expires: at(100) };
     expect(
       [[renewable, fixed], [fixed, permanent], [document], []].map((siblings) => expiryQuery(siblings)),
-    ).to.deep.equal(["?expires_ms=100000&renewable_until_ms=510000", "?ttl_s=0", "?expires_ms=100000", ""]);
+    ).to.deep.equal([
+      "?expires_ms=100000&renewable_until_ms=510000",
+      "?ttl_s=0",
+      "?expires_ms=100000&renewable_until_ms=253402300799999",
+      "",
+    ]);
     const concurrent = { ...permanent, modified: at(1) };
     expect(expiryQuery(withRenewals([renewable], [concurrent, { ...renewable, expires: at(200) }]))).to.equal(
       "?expires_ms=200000&renewable_until_ms=510000",

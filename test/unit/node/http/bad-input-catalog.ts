@@ -216,7 +216,7 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
       "expires_ms=5&ttl_s=5",
       "expires_ms=5&max_age_s=0",
       "renewable_until_ms=5",
-      "ttl_s=5&max_age_s=5&renewable_until_ms=5",
+      "ttl_s=5&max_age_s=0&renewable_until_ms=5",
     ])
       await expectRejected(request("PUT", `${KEY_PREFIX}k?${query}`, [], "v"), 400, "invalid_ttl");
     for (const query of ["", "?ttl_s=0", "?ttl_s=5&max_age_s=9", "?ttl_s=5&expires_ms=9"])

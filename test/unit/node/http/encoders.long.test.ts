@@ -112,9 +112,7 @@ describe("what ordinary HTTP libraries send", () => {
     it("accepts times as Go, Java and Python write them", async () => {
       for (const time of ["10:00:00Z", "10:00Z", "11:00:00.000000+01:00", "05:00:00.000000001-05:00"]) {
         expect(await putInBatch({ expires: `2030-01-31T${time}` }), time).to.equal(204);
-        expect(harness.service.puts.at(-1)!.timeToLive!.expiry!.expiresAtMs).to.equal(
-          Date.UTC(2030, 0, 31, 10),
-        );
+        expect(harness.service.puts.at(-1)!.timeToLive!.expiresAtMs).to.equal(Date.UTC(2030, 0, 31, 10));
       }
       for (const expires of ["2030-02-30T10:00:00Z", "2030-01-31T10:00:00", "2030-13-01T10:00:00Z"])
         expect(await putInBatch({ expires }), expires).to.equal(400);

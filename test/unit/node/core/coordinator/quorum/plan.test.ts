@@ -3,16 +3,21 @@ import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../..
 import { resolveTimeToLive } from "../../../../../../node/core/coordinator/quorum/plan.ts";
 import type { RequestedTimeToLive, TimeToLive } from "../../../../../../node/core/coordinator/types.ts";
 import { MAX_TTL_SECONDS } from "../../../../../../node/core/ring/document.ts";
+import type { Expiry } from "../../../../../../node/core/version/lifetime.ts";
 import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { CoordinatorHarness, NOW_MS } from "../coordinator-harness.ts";
 
 describe("TTL resolution", () => {
   const sessions = { name: "sessions", ttlSeconds: 60, maxAgeSeconds: 600 };
   const short = { name: "short", ttlSeconds: 60 };
+  const times = (expiresAtMs: number, renewableUntilMs: number): Expiry => ({
+    expiresAtMs,
+    renewableUntilMs,
+  });
   const cases: readonly (readonly [
     RequestedTimeToLive,
     typeof short | undefined,
-    TimeToLive | undefined | "rejected",
+    TimeToLive | Expiry | undefined | "rejected",
   ])[] = [
     [{}, undefined, undefined],
     [{ ttlMs: 5_000 }, undefined, { ttlMs: 5_000, maxAgeMs: 5_000 }],
@@ -29,10 +34,21 @@ describe("TTL resolution", () => {
     [{ maxAgeMs: 59_000 }, sessions, { ttlMs: 59_000, maxAgeMs: 59_000 }],
     [{ maxAgeMs: 0 }, sessions, "rejected"],
     [{ ttlMs: 0, maxAgeMs: 0 }, sessions, "rejected"],
+    [{ expiresAtMs: 5_000 }, short, times(5_000, 5_000)],
+    [{ expiresAtMs: 5_000 }, sessions, times(5_000, 601_000)],
+    [{ expiresAtMs: 900_000 }, sessions, times(900_000, 900_000)],
+    [{ expiresAtMs: 5_000, maxAgeMs: 2_000 }, sessions, times(3_000, 3_000)],
+    [times(5_000, 5_000), sessions, times(5_000, 5_000)],
+    [times(5_000, 900_000), sessions, times(5_000, 900_000)],
+    [times(9_000, 5_000), sessions, times(5_000, 5_000)],
+    [{ ttlMs: 2_000, renewableUntilMs: 5_000 }, sessions, times(3_000, 5_000)],
+    [{ ttlMs: 9_000, renewableUntilMs: 5_000 }, sessions, times(5_000, 5_000)],
+    [{ ttlMs: 9_000, maxAgeMs: 90_000, renewableUntilMs: 5_000 }, undefined, times(5_000, 5_000)],
+    [{ ttlMs: 9_000, renewableUntilMs: 5_000 }, short, times(10_000, 10_000)],
   ];
   for (const [requested, settings, expected] of cases)
     it(`is ${JSON.stringify(expected) ?? "unlimited"} for ${JSON.stringify(requested)} with bucket settings: ${settings?.name ?? "none"}`, () => {
-      const result = resolveTimeToLive(requested, settings);
+      const result = resolveTimeToLive(requested, settings, 0, () => 1_000);
       if (expected === "rejected") expect(result).to.include({ code: "invalid_ttl", maybeApplied: false });
       else expect(result).to.deep.equal(expected);
     });
