@@ -454,7 +454,7 @@ export const AdminStatus = Type.Object(
     ),
     redisUnsupported: Type.Optional(
       Type.Array(Type.String(), {
-        description: "Unsupported commands that Redis clients sent in the last hour.",
+        description: "The Redis commands of the last hour that were unknown, unsupported or beyond a limit.",
       }),
     ),
     uptimeSeconds: Type.Number(),

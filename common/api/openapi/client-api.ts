@@ -239,7 +239,11 @@ const BYTES = Type.Unsafe<Uint8Array>({
 });
 
 /** Any media type is stored and returned as is, but client generators use only the first one listed. */
-export const VALUE: Content = { "application/octet-stream": { schema: BYTES }, "*/*": { schema: BYTES } };
+export const VALUE: Content = {
+  "application/octet-stream": { schema: BYTES },
+  // Validators parse a value of a JSON type, and would not find a string.
+  "*/*": { schema: Type.Unknown() },
+};
 
 /**
  * No response lists SIBLINGS_TYPE. Generated clients would send it in Accept, and then mistake the siblings
