@@ -120,8 +120,8 @@ function formatReport(
   const unsupported = new Set(statuses.flatMap(({ redisUnsupported = [] }) => redisUnsupported));
   if (unsupported.size > 0)
     sections.push(
-      "Unsupported Redis requests in the last " +
-        `hour:\n${[...unsupported].map((each) => `- ${each}\n`).join("")}`,
+      "Redis commands that were refused in the last hour:\n" +
+        `${[...unsupported].map((each) => `- ${each}\n`).join("")}Details: docs/reference/redis.md\n`,
     );
   const hints = statuses.flatMap((status) => hintRows(status, names));
   if (hints.length > 0) sections.push(`Pending hints:\n${formatTable(["HELD BY", "OWNER", "HINTS"], hints)}`);

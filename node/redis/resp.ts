@@ -21,6 +21,9 @@ export const CLIENT_LIMITS: CommandLimits = {
 /** The input is not a valid command, so the start of the next one is unknown. */
 export class ProtocolError extends Error {}
 
+/** The command exceeds its `CommandLimits`. */
+export class CommandTooLargeError extends ProtocolError {}
+
 /** The input is an HTTP request. Any web page can send one, so no line of its body may run as a command. */
 export class HttpRequestError extends ProtocolError {}
 
@@ -140,7 +143,7 @@ export class CommandReader {
     // Redis takes a negative number of arguments for an empty command.
     const isValid = /^\d+$/.test(digits) || (typeByte === "*" && /^-[1-9]\d*$/.test(digits));
     if (!isValid) throw new ProtocolError(`invalid length after '${typeByte}'`);
-    if (Number(digits) > max) throw new ProtocolError(`more than ${max} ${unit} in one command`);
+    if (Number(digits) > max) throw new CommandTooLargeError(`more than ${max} ${unit} in one command`);
     this.#offset += end + 2;
     return Math.max(0, Number(digits));
   }

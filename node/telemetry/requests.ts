@@ -280,11 +280,6 @@ export function redisEvents(
     help: "time from receiving a complete command to its reply",
     label: { name: "group", values: GROUPS },
   });
-  const unsupported = counter(
-    "dynamokv_redis_unsupported_total",
-    "unsupported Redis commands received",
-    "command",
-  );
   const rejected = counter(
     "dynamokv_redis_connections_rejected_total",
     "Redis client connections closed by the node",
@@ -295,12 +290,12 @@ export function redisEvents(
       commands.inc({ command, result });
       durations.observe({ group }, durationMs / 1_000);
     },
-    unsupportedCommand: (command, { userName, library }) => {
-      unsupported.inc({ command: command.toLowerCase() });
-      // Only the log names the user, because the status can be read without credentials.
-      const summary = `a client${library === "" ? "" : ` (${library})`} sent the unsupported command ${command}`;
-      const message = userName === undefined ? summary : `${summary} as user ${userName}`;
-      const action = "keep using Redis for this part of the application";
+    unsupportedCommand: (command, reason, { userName, library }) => {
+      // The status can be read without credentials. So it has no user, and no name that could be a mistyped password.
+      const name = /^[A-Z._-]{1,24}$/.test(command) ? command : "a command";
+      const summary = `${name}${library === "" ? "" : ` from ${library}`} is ${reason}`;
+      const message = userName === undefined ? summary : `user ${userName}: ${summary}`;
+      const action = "see docs/reference/redis.md, or keep using Redis for this part of the application";
       if (unsupportedCommands.record({ message, summary }, performance.now()))
         log({ level: "warn", event: "redis_unsupported", message, action });
     },
@@ -362,7 +357,7 @@ const ANONYMOUS_ACCESS_LABELS: Readonly<Record<string, string>> = {
 };
 
 const HOUR_MS = 3_600_000;
-const MAX_UNSUPPORTED_COMMANDS = 32;
+const MAX_UNSUPPORTED_COMMANDS = 256;
 
 /** The unsupported commands that Redis clients sent in the last hour, for `dynamokv doctor`. */
 export class UnsupportedCommands {

@@ -73,6 +73,8 @@ function findKeys(args: readonly Buffer[]): readonly Buffer[] {
 }
 
 function checkSource(source: Buffer): Buffer {
+  if (source.toString("latin1", 0, 5) === "#!lua")
+    throw new RedisError("UNSUPPORTED", "a script cannot begin with #!lua: remove that line");
   if (source.length <= MAX_SOURCE_BYTES) return source;
   throw new RedisError("TOOLARGE", `the script exceeds the limit of ${MAX_SOURCE_BYTES} bytes of source`);
 }

@@ -11,6 +11,8 @@ export class RedisHarness {
   readonly http: HttpHarness;
   readonly server: RedisServer;
   readonly observed: string[] = [];
+  /** The commands that `dynamokv doctor` would list. */
+  readonly refused: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
   isIsolated = false;
@@ -54,7 +56,7 @@ export class RedisHarness {
           this.observed.push(`${command} ${result}`);
           this.onReply();
         },
-        unsupportedCommand: (command) => this.observed.push(`unsupported ${command}`),
+        unsupportedCommand: (command) => this.refused.push(command),
         connectionRejected: (code) => this.observed.push(`rejected ${code}`),
         commandFailed: (error) => this.observed.push(`failed ${String(error)}`),
       },

@@ -44,13 +44,15 @@ describe("unsupported Redis commands", () => {
     const logged: LogLine[] = [];
     const observer = redisEvents(new Registry(), (line) => logged.push(line), commands);
     for (const userName of ["ada", "bob"])
-      observer.unsupportedCommand("LPUSH", { userName, library: "ioredis" });
-    const summary = "a client (ioredis) sent the unsupported command LPUSH";
+      observer.unsupportedCommand("LPUSH", "unknown", { userName, library: "ioredis" });
+    const summary = "LPUSH from ioredis is unknown";
     expect(commands.recent(performance.now())).to.deep.equal([summary]);
     expect(logged.map(({ message }) => message)).to.deep.equal([
-      `${summary} as user ada`,
-      `${summary} as user bob`,
+      `user ada: ${summary}`,
+      `user bob: ${summary}`,
     ]);
+    observer.unsupportedCommand("PASSWORD".repeat(4), "unknown", { userName: "ada", library: "" });
+    expect(commands.recent(performance.now())).to.deep.equal([summary, "a command is unknown"]);
   });
 
   it("are limited in number, to bound memory and logging", () => {
@@ -58,6 +60,6 @@ describe("unsupported Redis commands", () => {
     const shouldLog = Array.from({ length: 1_000 }, (_, i) =>
       commands.record({ message: String(i), summary: "" }, 0),
     );
-    expect(shouldLog.filter(Boolean)).to.have.length(32);
+    expect(shouldLog.filter(Boolean)).to.have.length(256);
   });
 });
