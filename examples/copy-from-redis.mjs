@@ -39,6 +39,9 @@ async function copy(key) {
   const [ttlMs, content, values] = await transaction(source, commands);
   if (ttlMs === -2) return false;
   const args = type === "hash" ? content.flatMap((field, i) => [field, values[i]]) : [content].flat();
+  // A node closes the connection at a command that is too large to read, which would fail the other keys too.
+  if (args.length > 10_000 || args.reduce((sum, { length }) => sum + length, 0) > 15 * 2 ** 20)
+    throw new Error("it is too large for one command: split it, or keep it in Redis");
   const expire = ttlMs === -1 ? [] : [["PEXPIRE", key, ttlMs]];
   await transaction(target, [["DEL", key], [write, key, ...args], ...expire]);
   return true;

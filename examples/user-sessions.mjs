@@ -49,13 +49,17 @@ export class UserSessions extends session.Store {
     if (!isStored) return this.#document(id).put({ session: text }, { pw: 2 });
     // A request that loaded the session before a logout must not create it again.
     await this.#document(id).set("session", text, { ifExists: true }).catch(ignore("key_not_found"));
+    // express-session does not touch a session that it saves.
+    await this.#renew(id);
   });
 
-  touch = callbackify(async (id, _session) => {
-    await this.#client.renew(BUCKET, itemOf(id)).catch(ignore("key_not_found", "not_renewable"));
-  });
+  touch = callbackify((id, _session) => this.#renew(id));
 
   destroy = callbackify((id) => this.#document(id).delete());
+
+  async #renew(id) {
+    await this.#client.renew(BUCKET, itemOf(id)).catch(ignore("key_not_found", "not_renewable"));
+  }
 
   #document(id) {
     return this.#client.document(BUCKET, itemOf(id));

@@ -36,6 +36,7 @@ The bucket needs a change feed: dynamokv bucket set BUCKET --changes 24h.
 Begins with every existing key, and ends when there are no more changes. With either --output, each line is the current
 state of a key or item: {"bucket", "key" and "sort" (percent-encoded), "siblings", "context" and "etag" (as in get)}.
 No siblings means that it is deleted or expired. A key can be repeated, and intermediate states can be skipped.
+An expiry is reported late, so apply the "expires" of each sibling yourself.
 
 The cursor is saved once a page has been written to stdout. Lines that are still in a pipe when its reader fails are
 not printed again, so append to a file if none may be lost.

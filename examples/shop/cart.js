@@ -15,7 +15,9 @@ export class Carts {
 
   /** Returns the quantities by product. */
   async read(user) {
-    return (await this.#client.document(BUCKET, user).get()) ?? {};
+    const cart = (await this.#client.document(BUCKET, user).get()) ?? {};
+    // Two devices that check out at the same moment can leave zero or less.
+    return Object.fromEntries(Object.entries(cart).filter(([, quantity]) => quantity > 0));
   }
 
   /** If a node fails, the client retries on another one, and the product is still added at most once. */
@@ -30,6 +32,8 @@ export class Carts {
   /** Takes out the quantities that the buyer has seen. Whatever another device has added since stays in the cart. */
   async checkOut(user, items) {
     const operations = Object.entries(items).map(([path, by]) => ({ op: "take", path, by }));
-    await this.#client.document(BUCKET, user).apply(operations);
+    // An update has at most 100 operations.
+    for (let i = 0; i < operations.length; i += 100)
+      await this.#client.document(BUCKET, user).apply(operations.slice(i, i + 100));
   }
 }

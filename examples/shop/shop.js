@@ -16,7 +16,8 @@ const PRODUCTS = [
 export function shopRoutes(client) {
   const sessions = new Sessions(client);
   const carts = new Carts(client);
-  const routes = express.Router().use(express.json());
+  // A checkout sends the whole cart, which can exceed the default of 100 kB.
+  const routes = express.Router().use(express.json({ limit: "2mb" }));
 
   routes.get("/products", (req, res) => res.json(PRODUCTS));
 
@@ -60,7 +61,9 @@ export function shopRoutes(client) {
 
   routes.post("/checkout", async (req, res) => {
     const items = req.body?.items;
-    if (!(items instanceof Object)) return res.status(400).json({ error: "Send the items of the cart." });
+    const quantities = items instanceof Object ? Object.values(items) : [];
+    if (quantities.length === 0 || !quantities.every((each) => Number.isSafeInteger(each) && each > 0))
+      return res.status(400).json({ error: "Send the items of the cart." });
     // A real shop charges here, with an idempotency key, because two devices may order at once.
     await carts.checkOut(req.user, items);
     res.sendStatus(204);

@@ -8,8 +8,9 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
+import { setChangeRetention } from "../integration/change-retention.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { readReadmeBlocks } from "../shell-blocks.ts";
+import { readBlocks, readReadmeBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /**
@@ -76,12 +77,33 @@ describe("the dynamokv npm package", function () {
     );
   });
 
-  it("has types with which the README's example compiles", () => {
-    writeFileSync(path.join(shop, "cart.ts"), readReadmeBlocks("Use it from code", "js")[0]!);
+  function compile(file: string, source: string): void {
+    writeFileSync(path.join(shop, file), source);
     const compiler = path.join(ROOT, "node_modules/.bin/tsc");
     const options = ["--strict", "--module", "nodenext", "--target", "es2022", "--types", ""];
-    const compiled = spawnSync(compiler, [...options, "cart.ts"], { cwd: shop, encoding: "utf8" });
+    const compiled = spawnSync(compiler, [...options, file], { cwd: shop, encoding: "utf8" });
     expect(compiled.status, compiled.stdout).to.equal(0);
+  }
+
+  it("has types with which the README's example compiles", () => {
+    compile("cart.ts", readReadmeBlocks("Use it from code", "js")[0]!);
+  });
+
+  it("runs the feed guide's typed cache in 100 instances, which see a put and its expiry", async () => {
+    compile("cache.ts", readBlocks("docs/how-to/follow-changes.md", "ts")[0]!);
+    await setChangeRetention(harness, 1, ["products.lww", "1h"]);
+    const program = `import { mock } from "node:test";
+      import { setTimeout as sleep } from "node:timers/promises";
+      import { DynamoClient } from "dynamokv";
+      const client = new DynamoClient({ endpoints: ["${endpoint}"], timeoutMs: 30_000 });
+      const caches = await Promise.all(Array.from({ length: 100 }, (_, i) => import("./cache.js?" + i)));
+      await Promise.all(caches.map((cache) => new Promise((ready) => cache.followProducts(client, ready))));
+      await client.put("products.lww", "tea", { name: "Tea" }, { ttlSeconds: 600 });
+      while (!caches.every((cache) => cache.findProduct("tea")?.name === "Tea")) await sleep(50);
+      client.close();
+      mock.timers.enable({ apis: ["Date"], now: Date.now() + 700_000 });
+      console.log(caches[0].findProduct("tea") ?? "expired")`;
+    expect(await runProgram(program)).to.equal("expired");
   });
 
   it("works behind a proxy that uses a path prefix and requires a header", async () => {

@@ -16,6 +16,7 @@ const WALKTHROUGHS = {
     /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
   "docs/how-to/follow-changes.md":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,
+  "docs/how-to/migrate.md": /^- SADD .*TOOLARGE[^]*^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
   "docs/tutorials/cart-in-nodejs.md":
     /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in/m,
   "docs/tutorials/cart-in-python.md":

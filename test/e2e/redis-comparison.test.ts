@@ -167,12 +167,13 @@ describe("the Redis listener replies as a real Redis server does", () => {
     await real.multi().hset("hash", binary, binary, "name", "Ada").expire("hash", 7_200).exec();
     await real.multi().sadd("set", binary, "tea").expire("set", 600).exec();
     await real.rpush("list", "job");
+    await real.setrange("video", 17 * 2 ** 20, "x");
     await real.sadd("huge", ...Array.from({ length: 2_001 }, (_, i) => i));
     await ours.hset("hash", "left over", 1);
     const urls = [real, ours].map(({ options }) => `redis://${options.host}:${options.port}/0`);
     const script = ["examples/copy-from-redis.mjs", ...urls];
     const { status, stdout, stderr } = spawnSync(process.execPath, script, { encoding: "utf8" });
-    expect([status, stdout], stderr).to.deep.equal([1, "253 keys copied, 2 not copied\n"]);
+    expect([status, stdout], stderr).to.deep.equal([1, "253 keys copied, 3 not copied\n"]);
     expect(stderr)
       .to.include('"list" was not copied: the type list')
       .and.include('"huge" was not copied: TOOLARGE');

@@ -6,7 +6,7 @@ import express, { type Request } from "express";
 import session from "express-session";
 import { DynamoClient } from "../../client/client.ts";
 import { terminateNodes } from "../faults/harness/node-signals.ts";
-import { until } from "../unit/until.ts";
+import { eventually, until } from "../unit/until.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 interface UserSessions extends session.Store {
@@ -63,6 +63,17 @@ describe("cluster: the example store for express-session", () => {
     const response = await fetch(`http://127.0.0.1:${port}/${path}`, { headers: { cookie } });
     return { user: await response.text(), cookie: response.headers.getSetCookie()[0]?.split(";")[0] ?? "" };
   }
+
+  it("renews a session that a request changes, and keeps its maximum age", async () => {
+    const { cookie } = await visit("login/busy");
+    const read = async () => (await client.items("sessions.doc", "busy").range().next()).value!.current!;
+    const { expires, renewableUntil } = await read();
+    await eventually(async () => {
+      await visit("write", cookie);
+      expect((await read()).expires).to.be.above(expires!);
+    });
+    expect(await read()).to.deep.include({ renewableUntil });
+  });
 
   for (const state of ["all nodes up", "a node down"])
     it(`ends all three sessions of a user, also a busy and a stalled one, with ${state}`, async () => {
