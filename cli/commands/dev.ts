@@ -21,7 +21,7 @@ export function addDevCommand(program: Command, io: CliIo, exit: (code: ExitCode
       // Waiting for a signal does not keep the process alive.
       const keepAlive = setInterval(() => undefined, 60_000);
       try {
-        const nodes = await localUp({ directory, nodes: size, portOffset, progress });
+        const nodes = await localUp({ directory, nodes: size, portOffset, isForTests: true, progress });
         io.out((await formatWelcome(nodes, directory)) + (nodes.length >= 3 ? FAILURE_DEMO : "") + NOTICE);
         await shutdownSignal;
       } finally {

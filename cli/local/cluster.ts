@@ -39,6 +39,8 @@ export interface LocalClusterOptions {
   /** Default: the stored size, or 3. */
   readonly nodes: number | undefined;
   readonly portOffset: number | undefined;
+  /** Whether a new cluster accepts the quorums of three replicas even if it has fewer. */
+  readonly isForTests?: boolean;
   /** Receives a progress message for each step. */
   readonly progress: (line: string) => void;
 }
@@ -85,10 +87,10 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
  * Describes a new cluster or, if only cluster.json was lost, reconstructs the old one from its directories.
  * The last nodes' directories may be missing too, so the stored ring supplies the node and replica counts.
  */
-function inferCluster({ directory, nodes, portOffset = 0 }: LocalClusterOptions): StoredCluster {
+function inferCluster({ directory, nodes, portOffset = 0, isForTests }: LocalClusterOptions): StoredCluster {
   const possible = localNodes(directory, { nodes: MAX_LOCAL_NODES, portOffset });
   const last = possible.findLast((node) => existsSync(node.dataDir));
-  if (last === undefined) return newCluster({ nodes: nodes ?? DEFAULT_LOCAL_NODES, portOffset });
+  if (last === undefined) return newCluster({ nodes: nodes ?? DEFAULT_LOCAL_NODES, portOffset }, isForTests);
   const ring = possible.map(readRingSize).find((storedRing) => storedRing !== undefined);
   // Directories without a ring are not authoritative: a single leftover one must not result in N=1.
   const size = Math.max(last.index, ring?.members ?? nodes ?? DEFAULT_LOCAL_NODES);

@@ -98,8 +98,9 @@ export interface StoredCluster extends LocalSize {
 
 const MAX_REPLICAS = 3;
 
-export function newCluster(size: LocalSize): StoredCluster {
-  const clusterId = `local-${randomBytes(4).toString("hex")}`;
+export function newCluster(size: LocalSize, isForTests = false): StoredCluster {
+  // Nodes recognize a test cluster by this (`fitOverrides`). Unlike the IDs of the operator, it has no hyphen.
+  const clusterId = (isForTests ? "testonly" : "local-") + randomBytes(4).toString("hex");
   return { ...size, clusterId, replicas: Math.min(MAX_REPLICAS, size.nodes), members: size.nodes, ids: [] };
 }
 

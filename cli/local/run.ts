@@ -26,7 +26,13 @@ export async function localRun(command: readonly string[], size: number): Promis
   });
   const wiped = once(reaper, "exit");
   try {
-    const nodes = await localUp({ directory, nodes: size, portOffset, progress: () => undefined });
+    const nodes = await localUp({
+      directory,
+      nodes: size,
+      portOffset,
+      isForTests: true,
+      progress: () => undefined,
+    });
     return await runCommand(command, {
       ...process.env,
       ...localEnvironment(directory, nodes),

@@ -147,7 +147,7 @@ export function planRequest(
   const { options, reservation, trace, isGone } = request;
   const position = positionOf(request, deps.hash);
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const quorum = resolveQuorumFor(routes, fitOverrides(options, ring.parameters.replicas), deps.settings);
+  const quorum = resolveQuorumFor(routes, fitOverrides(options, ring), deps.settings);
   if (isError(quorum)) return requestError(quorum.code, quorum.message);
   const timeoutMs = Math.min(
     options.timeoutMs ?? deps.settings.requestTimeoutMs,
@@ -187,7 +187,7 @@ export function replan(plan: RequestPlan, deps: CoordinatorDeps): RequestPlan | 
   if (isEvicted(ring, deps.self)) return undefined;
   const { position, options, replans } = plan;
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const quorum = resolveQuorumFor(routes, fitOverrides(options, ring.parameters.replicas), deps.settings);
+  const quorum = resolveQuorumFor(routes, fitOverrides(options, ring), deps.settings);
   if (isError(quorum)) return undefined;
   deps.observer.event({ kind: "stale_ring_retried" });
   return {

@@ -1,7 +1,7 @@
 import { type CoreError, coreError } from "../../errors.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { PartitionRoutes } from "../../ring/preference-list.ts";
-import type { PreferenceList } from "../../ring/ring.ts";
+import type { PreferenceList, Ring } from "../../ring/ring.ts";
 import type { EncodedRecord } from "../../version/context.ts";
 
 /**
@@ -65,15 +65,16 @@ export function resolveQuorum(
 }
 
 const USUAL_REPLICAS = 3;
+/** The ID that `dynamokv local run` and `dynamokv dev` give a cluster (cli/local/layout.ts). */
+const TEST_CLUSTER_ID = /^testonly[\da-f]{8}$/;
 
 /**
- * Lets an application that is written for three replicas run on a cluster that was created with fewer, such as a test
- * node: there, a quorum of up to three means all replicas.
- *
- * @param replicas the ring's N, and not its number of members: a cluster that has lost nodes must not lower a quorum
+ * Lets an application that is written for three replicas run on a test cluster with fewer: there, a quorum of up to
+ * three means all replicas. Any other cluster must refuse it, because the client would not get the copies it asked for.
  */
-export function fitOverrides(overrides: QuorumOverrides, replicas: number): QuorumOverrides {
-  if (replicas >= USUAL_REPLICAS) return overrides;
+export function fitOverrides(overrides: QuorumOverrides, { clusterId, parameters }: Ring): QuorumOverrides {
+  const { replicas } = parameters;
+  if (replicas >= USUAL_REPLICAS || !TEST_CLUSTER_ID.test(clusterId)) return overrides;
   const fit = (count: number | undefined): number | undefined =>
     count !== undefined && count <= USUAL_REPLICAS ? Math.min(count, replicas) : count;
   return { r: fit(overrides.r), w: fit(overrides.w), pr: fit(overrides.pr), pw: fit(overrides.pw) };

@@ -7,6 +7,14 @@ import type { Expiry } from "../../../../../../node/core/version/lifetime.ts";
 import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { CoordinatorHarness, NOW_MS } from "../coordinator-harness.ts";
 
+describe("a quorum above N", () => {
+  it("is refused by a small cluster that is not for tests", async () => {
+    const ring = makeRing({ members: makeMembers(5), replicas: 2 });
+    const harness = new CoordinatorHarness({ at: 0, ring });
+    expect(await harness.put("v", { w: 3 })).to.include({ code: "invalid_quorum" });
+  });
+});
+
 describe("TTL resolution", () => {
   const sessions = { name: "sessions", ttlSeconds: 60, maxAgeSeconds: 600 };
   const short = { name: "short", ttlSeconds: 60 };
