@@ -256,7 +256,7 @@ describe("Redis clients", () => {
   it("are reported by doctor if they send an unsupported command", async () => {
     await sendCommand(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
     const { out } = await harness.cli(1, ["doctor"]);
-    expect(out).to.include("- a client (ioredis) sent the unsupported command LPUSH");
+    expect(out).to.include("- LPUSH from ioredis is not supported");
   });
 
   it("can store Express sessions, and a logout is not undone", async () => {
