@@ -1,9 +1,9 @@
-import { execFile } from "node:child_process";
-import { existsSync, mkdirSync } from "node:fs";
+import { execFile, spawn } from "node:child_process";
+import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { localNode } from "../cli/local/layout.ts";
-import { runProgram } from "./generator.ts";
+import { runGenerator, runProgram } from "./generator.ts";
 import { preload } from "./preload.ts";
 import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
 
@@ -17,8 +17,10 @@ export interface Cluster extends SystemUnderTest {
   readonly redisEndpoints: readonly string[];
   /** Runs a command of the CLI as an administrator, and returns its JSON output. */
   cli(...args: string[]): Promise<unknown>;
-  /** Stops all nodes and starts them again. Returns their new process IDs. */
-  restart(): Promise<readonly number[]>;
+  /** These listen only after `restartWithTls`. */
+  readonly tlsEndpoints: readonly string[];
+  /** Stops all nodes and starts them again, with TLS beside their plaintext ports. Returns their new process IDs. */
+  restartWithTls(interrupted: AbortSignal): Promise<readonly number[]>;
 }
 
 /** Compiled sources. */
@@ -73,21 +75,27 @@ export async function startCluster(
     }
     const nodes = await listNodes();
     const asAdministrator = ["--admin", nodes[0]!.admin, "--secret-file", join(directory, "cluster-secret")];
+    const endpoints = nodes.map(({ client }) => new URL(client).host);
+    const commands = nodes.map(({ pid }) =>
+      readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").slice(0, -1),
+    );
     return {
       name,
       version: checkout.version,
       settings: `defaults; ${size} nodes, N=3, W=2, R=2`,
       client: "dynamokv",
-      endpoints: nodes.map(({ client }) => new URL(client).host),
+      endpoints,
+      tlsEndpoints: endpoints.map(tlsAddress),
       pids: nodes.map(({ pid }) => pid),
       preloadedKeys,
       adminUrls: nodes.map(({ admin }) => admin),
       redisEndpoints: nodes.map((_, i) => localNode(directory, i + 1, portOffset).redis),
       cli: async (...args) => JSON.parse(await cli(...args, ...asAdministrator)) as unknown,
-      restart: async () => {
+      restartWithTls: async (signal) => {
         await local("down");
-        await local("up");
-        return (await listNodes()).map(({ pid }) => pid);
+        const pids = commands.map(startWithTls);
+        await runGenerator({ client: "dynamokv", endpoints }, { mode: "ready", seconds: 120 }, signal);
+        return pids;
       },
       stop,
     };
@@ -95,6 +103,24 @@ export async function startCluster(
     await stop();
     throw error;
   }
+}
+
+const tlsAddress = (plaintext: string): string =>
+  plaintext.replace(/\d+$/, (port) => String(Number(port) + 10));
+
+/** `local up` has no TLS, so this repeats its command with more flags. `local down` finds the node by its data directory. */
+function startWithTls([file, ...args]: readonly string[]): number {
+  const plaintextFlags = {
+    "--client-listen": "--plaintext-client-listen",
+    "--admin-listen": "--console-listen",
+  };
+  for (const [flag, plaintextFlag] of Object.entries(plaintextFlags)) {
+    const index = args.indexOf(flag) + 1;
+    args.splice(index, 0, tlsAddress(args[index]!), plaintextFlag);
+  }
+  const certificate = join(ROOT, "test/certificates/first");
+  args.push("--tls-certificate-file", `${certificate}.crt`, "--tls-key-file", `${certificate}.key`);
+  return spawn(file!, args, { stdio: ["ignore", "ignore", "inherit"] }).pid!;
 }
 
 /** Builds a commit under .local, unless that was done before. Without one, returns the working tree. */

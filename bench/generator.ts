@@ -30,6 +30,8 @@ export interface Load {
   readonly keys?: number;
   readonly "value-bytes"?: number;
   readonly connections?: number;
+  readonly "close-after"?: "connect" | "request" | "response";
+  readonly resets?: boolean;
 }
 
 export interface SentRequest {

@@ -257,6 +257,9 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${elements.join("\n  ")}\n</svg>\n`;
 }
 
+export const svgText = (x: number, y: number, content: string, attributes = ""): string =>
+  `<text x="${x}" y="${y}"${attributes && ` ${attributes}`}>${content}</text>`;
+
 export const formatInteger = (value: number): string => Math.round(value).toLocaleString("en-US");
 
 export const markdownRow = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;

@@ -1,4 +1,4 @@
-import { CHART_STYLE, formatInteger, markdownTable } from "../report.ts";
+import { CHART_STYLE, formatInteger, markdownTable, svgText as text } from "../report.ts";
 import {
   DEADLINE_MS,
   type FailoverResults,
@@ -65,8 +65,6 @@ const STYLE = `${CHART_STYLE}
       .failed { fill: #ff6a69 }
     }`;
 
-const text = (x: number, y: number, content: string, attributes = ""): string =>
-  `<text x="${x}" y="${y}"${attributes && ` ${attributes}`}>${content}</text>`;
 const rect = (name: string, ...box: [x: number, y: number, width: number, height: number]): string => {
   const [x, y, width, height] = box.map((value) => Number(value.toFixed(2)));
   return `<rect class="${name}" x="${x}" y="${y}" width="${width}" height="${height}"/>`;

@@ -1,14 +1,11 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"sync"
 )
 
 // httpNode is a client for a node with an HTTP API.
@@ -19,7 +16,7 @@ type httpNode struct {
 
 func newHTTPNode(endpoint string, connections int) httpNode {
 	if *deadline != 0 {
-		return httpNode{&http.Client{Transport: &pool{slots: make(chan struct{}, connections)}}, endpoint}
+		return httpNode{&http.Client{Transport: newPool(endpoint, connections, false)}, endpoint}
 	}
 	transport := &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, DisableCompression: true}
 	return httpNode{&http.Client{Transport: transport}, endpoint}
@@ -47,66 +44,17 @@ func (n httpNode) send(request *http.Request) ([]byte, http.Header, error) {
 	return body, response.Header, err
 }
 
-// pool is the transport for overloads. http.Transport runs two more goroutines for each connection, and keeps dialing
-// for requests that have timed out, so on one core the generator would be overloaded before the nodes.
-type pool struct {
-	slots chan struct{}
-	mutex sync.Mutex
-	idle  []*connection
-}
-
-type connection struct {
-	net.Conn
-	buffers *bufio.ReadWriter
-}
-
 // Like other clients, it closes the connection of a request that times out.
-func (p *pool) RoundTrip(request *http.Request) (*http.Response, error) {
-	ctx := request.Context()
-	select {
-	case p.slots <- struct{}{}:
-		defer func() { <-p.slots }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	c, err := p.take(ctx, request.URL.Host)
-	if err != nil {
-		return nil, err
-	}
-	response, err := c.exchange(request)
-	if err != nil || response.Close {
-		c.Close()
-		return response, err
-	}
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	p.idle = append(p.idle, c)
-	return response, nil
-}
-
-func (p *pool) take(ctx context.Context, address string) (*connection, error) {
-	if ctx.Err() != nil {
-		return nil, ctx.Err()
-	}
-	p.mutex.Lock()
-	if last := len(p.idle) - 1; last >= 0 {
-		defer p.mutex.Unlock()
-		c := p.idle[last]
-		p.idle = p.idle[:last]
-		return c, nil
-	}
-	p.mutex.Unlock()
-	conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, err
-	}
-	return &connection{conn, bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))}, nil
+func (p *pool) RoundTrip(request *http.Request) (response *http.Response, err error) {
+	err = p.use(request.Context(), func(c *connection) (bool, error) {
+		response, err = c.exchange(request)
+		return err == nil && !response.Close, err
+	})
+	return response, err
 }
 
 // Reads the entire body, so that the connection is free afterwards.
 func (c *connection) exchange(request *http.Request) (*http.Response, error) {
-	until, _ := request.Context().Deadline()
-	c.SetDeadline(until)
 	if err := request.Write(c.buffers); err != nil {
 		return nil, err
 	}

@@ -89,6 +89,9 @@ func (l *load) putWithRetries(s store, key string) error {
 func (l *load) begin() {
 	// Some clients connect on their first request, which should not count as latency. The key need not exist.
 	for _, s := range l.stores {
+		if _, isRaw := s.(rawNode); isRaw {
+			break // Its connections are what is being measured.
+		}
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 		s.get(ctx, l.key(1))
 		cancel()
@@ -107,7 +110,7 @@ func (l *load) closedLoop(send operation, duration time.Duration, requests int64
 	var sent atomic.Int64
 	l.onEachConnection(func(s store) {
 		for (requests == 0 || sent.Add(1) <= requests) && (duration == 0 || time.Since(l.start) < duration) {
-			l.record(send, s, time.Now())
+			l.record(send, s, time.Now(), 0)
 		}
 	})
 }
@@ -124,6 +127,13 @@ func (l *load) openLoop(send operation, step time.Duration, rates []float64) {
 		}()
 	}
 	var inFlight sync.WaitGroup
+	// In a connection storm, a goroutine for each request that waits for a connection would cost too much.
+	var queues []chan func()
+	if _, isRaw := l.stores[0].(rawNode); isRaw {
+		for range l.stores {
+			queues = append(queues, startWorkers(l.connections, &inFlight))
+		}
+	}
 	for n, elapsed := 0, time.Duration(0); int(elapsed/step) < len(rates) && !isStopped.Load(); n++ {
 		due := l.start.Add(elapsed)
 		if *deadline == 0 {
@@ -132,10 +142,29 @@ func (l *load) openLoop(send operation, step time.Duration, rates []float64) {
 			// An overload needs no such precision, and the generator has only one core.
 			time.Sleep(time.Until(due))
 		}
-		inFlight.Go(func() { l.record(send, l.stores[n%len(l.stores)], due) })
+		if i, lag := n%len(l.stores), time.Since(due); queues != nil {
+			queues[i] <- func() { l.record(send, l.stores[i], due, lag) }
+		} else {
+			inFlight.Go(func() { l.record(send, l.stores[i], due, time.Since(due)) })
+		}
 		elapsed += time.Duration(rand.ExpFloat64() / rates[elapsed/step] * float64(time.Second))
 	}
+	for _, queue := range queues {
+		close(queue)
+	}
 	inFlight.Wait()
+}
+
+func startWorkers(count int, workers *sync.WaitGroup) chan func() {
+	queue := make(chan func(), 1<<17)
+	for range count {
+		workers.Go(func() {
+			for work := range queue {
+				work()
+			}
+		})
+	}
+	return queue
 }
 
 // time.Sleep can be a millisecond late, which is more than a get takes.
@@ -148,10 +177,9 @@ func sleepUntil(due time.Time) {
 	}
 }
 
-func (l *load) record(send operation, s store, due time.Time) {
+func (l *load) record(send operation, s store, due time.Time, lag time.Duration) {
 	ctx, cancel := context.WithDeadline(context.Background(), due.Add(cmp.Or(*deadline, requestTimeout)))
 	defer cancel()
-	lag := time.Since(due)
 	err := send(ctx, s)
 	done := request{due.UnixMilli(), due.Sub(l.start).Microseconds(), lag.Microseconds(), time.Since(due).Microseconds(), "succeeded"}
 	if errors.Is(err, errRejected) {

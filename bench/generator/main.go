@@ -73,6 +73,7 @@ var clients = map[string]openStore{
 	"cassandra": openCassandra,
 	"dynamokv":  openDynamoKV,
 	"etcd":      openEtcd,
+	"raw":       openRaw,
 	"redis":     openRedis,
 }
 
@@ -133,6 +134,11 @@ func main() {
 	}
 	// The generator's own garbage collections would count as latency.
 	debug.SetGCPercent(800)
+	if *client == "raw" {
+		// With thousands of TLS connections, a single one could make them all time out.
+		debug.SetGCPercent(-1)
+		debug.SetMemoryLimit(2 << 30)
+	}
 	l.begin()
 	if *rates == "" {
 		l.closedLoop(send, duration, *requests)

@@ -1,11 +1,11 @@
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Command, Option } from "commander";
 import { format } from "prettier";
-import { parseCount } from "../cli/global-options.ts";
-import { BENCH_PORT_OFFSET, type Cluster, prepareCheckout, startCluster } from "./cluster.ts";
+import { parseCount } from "../../cli/global-options.ts";
+import { BENCH_PORT_OFFSET, type Cluster, prepareCheckout, startCluster } from "../cluster.ts";
 import {
   buildGenerator,
   type Load,
@@ -13,15 +13,20 @@ import {
   runGenerator,
   runLoad,
   type SentRequest,
-} from "./generator.ts";
-import { formatInteger, markdownTable } from "./report.ts";
-import { describeMachine, type StartSystem, withSystems } from "./system.ts";
+} from "../generator.ts";
+import { formatInteger, markdownTable } from "../report.ts";
+import { BENCH_DIRECTORY, describeMachine, type StartSystem, withSystems } from "../system.ts";
+import { overloadChart, type Second } from "./chart.ts";
+import { redis, type Scenario, SCENARIOS } from "./scenarios.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 
 interface Options {
   readonly only?: readonly string[];
   readonly load: number;
+  readonly loadAfter: number;
+  readonly runs: number;
+  readonly chart: string;
   readonly seconds: number;
   readonly warmup: number;
   readonly deadlineMs: number;
@@ -30,73 +35,15 @@ interface Options {
   readonly output: "text" | "json";
 }
 
-interface Scenario {
-  readonly title: string;
-  readonly load: Load;
-  /** The load is offered in an open loop, at `--load` percent of the capacity for this. Otherwise it is a closed loop. */
-  readonly capacity?: "get" | "put";
-  /** Who sends a few requests for other keys meanwhile. */
-  readonly bystander?: "another user" | "the same user";
-  readonly target?: (cluster: Cluster) => Pick<Cluster, "client" | "endpoints">;
-  /** The nodes are restarted first, and a second step offers half of the capacity, to measure the recovery. */
-  readonly isCold?: true;
-}
-
-const STORED_KEYS = 5_000;
+const STORED_KEYS = 2_000;
 const CLOSED_LOOP_CONNECTIONS = 192;
 /** Per node. */
 const OPEN_LOOP_CONNECTIONS = 1_024;
 const BYSTANDER_RATE = 40;
-
-const hotKey = (title: string, mode: Load["mode"], bucket = "bench"): Scenario => ({
-  title: `Hot key: ${title}`,
-  load: { mode, bucket, prefix: `hot-${mode}`, keys: 1 },
-  capacity: mode === "get" ? "get" : "put",
-  bystander: "the same user",
-});
-
-const SCENARIOS: Readonly<Record<string, Scenario>> = {
-  burst: {
-    title: "Burst of 500 puts to one idle node",
-    load: { mode: "put", requests: 500, connections: 500 },
-    target: ({ client, endpoints }) => ({ client, endpoints: endpoints.slice(0, 1) }),
-  },
-  gets: { title: "Gets", load: { mode: "get" }, capacity: "get" },
-  puts: { title: "Puts", load: { mode: "put" }, capacity: "put" },
-  "noisy-user": { title: "Noisy user", load: { mode: "put" }, capacity: "put", bystander: "another user" },
-  "large-values": {
-    title: "96 clients that put 1 MiB values",
-    load: { mode: "put", connections: 96, "value-bytes": 1024 * 1024 },
-    bystander: "another user",
-  },
-  "large-overwrites": {
-    title: "96 clients that overwrite 1 MiB values",
-    load: { mode: "overwrite", prefix: "large", keys: 96, connections: 96, "value-bytes": 1024 * 1024 },
-    bystander: "another user",
-  },
-  "medium-values": {
-    title: "192 clients that put 100 KiB values",
-    load: { mode: "put", "value-bytes": 100 * 1024 },
-    bystander: "another user",
-  },
-  "hot-get": hotKey("gets", "get"),
-  "hot-put": hotKey("puts", "overwrite"),
-  "hot-lww": hotKey("last-write-wins puts", "overwrite", "bench.lww"),
-  "hot-document": hotKey("document updates", "increment", "bench.doc"),
-  "hot-conditional": hotKey("conditional puts", "conditional"),
-  counter: {
-    title: "600 Redis clients of one counter",
-    load: { mode: "increment", keys: 1, connections: 600 },
-    bystander: "the same user",
-    target: ({ redisEndpoints }) => ({ client: "redis", endpoints: redisEndpoints }),
-  },
-  "cold-start": {
-    title: "Puts to nodes that have just started",
-    load: { mode: "put" },
-    capacity: "put",
-    isCold: true,
-  },
-};
+const NEW_CLIENT_RATE = 20;
+const STRANGER_RATE = 200;
+/** This share of each second's requests must succeed, from at most this long after the load has fallen. */
+const RECOVERY = { share: 0.95, maxSeconds: 10, observedSeconds: 12 };
 
 const positive = (text: string): number => parseCount(text, { min: 1, max: 10_000_000 });
 
@@ -104,11 +51,14 @@ const program = new Command("npm run bench:overload --")
   .description(
     "Overloads a three-node cluster in several ways, each after measuring its capacity in a closed loop, with clients " +
       "that never back off. Requires Linux and Go. The load generator gets the last core and the nodes the others. " +
-      "A large send lag shows the limit of the generator.",
+      "A large send lag shows the limit of the generator. Fails unless, from ten seconds after a load has fallen, 95 % of " +
+      "each second's requests succeed.",
   )
   .addOption(new Option("--only <scenario...>", "run only these").choices(Object.keys(SCENARIOS)))
   .option("--load <percent>", "the offered load, in percent of the capacity", positive, 200)
-  .option("--seconds <n>", "length of each scenario", positive, 10)
+  .option("--load-after <percent>", "the load at which the cluster must recover", positive, 50)
+  .option("--seconds <n>", "length of each scenario, without the recovery", positive, 10)
+  .option("--runs <n>", "run each scenario this many times in a row", positive, 1)
   .option("--warmup <n>", "unmeasured requests beforehand", positive, 50_000)
   .option(
     "--deadline-ms <n>",
@@ -117,6 +67,7 @@ const program = new Command("npm run bench:overload --")
     1_000,
   )
   .option("--value-bytes <n>", "size of values", positive, 1_024)
+  .option("--chart <file>", "where to draw the recoveries, as SVG", join(BENCH_DIRECTORY, "overload.svg"))
   .option("--commit <revision>", "measure this commit instead of the working tree")
   .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"));
 
@@ -133,6 +84,14 @@ async function main(options: Options): Promise<void> {
       ? `${JSON.stringify(report)}\n`
       : await format(formatReport(report, options), { parser: "markdown" }),
   );
+  const recoveries = report.results.filter(({ recoverySeconds }) => recoverySeconds !== undefined);
+  if (recoveries.length === 0) return;
+  writeFileSync(options.chart, overloadChart(recoveries, describeRun(report, options)));
+  console.error(`wrote ${options.chart}`);
+  const failed = recoveries
+    .filter(({ recoverySeconds }) => recoverySeconds === null)
+    .map(({ title }) => title);
+  if (failed.length > 0) throw new Error(`no recovery within ${RECOVERY.maxSeconds} s: ${failed.join("; ")}`);
 }
 
 interface Report {
@@ -147,8 +106,9 @@ interface Result extends Summary {
   readonly goodput: number;
   readonly share: number | undefined;
   readonly bystander: Summary | undefined;
-  /** After the load has dropped below the capacity. Null if it was not within the run. */
+  /** After the load has dropped below the capacity. Null if it took too long. */
   readonly recoverySeconds: number | null | undefined;
+  readonly timeline: readonly Second[];
   readonly failedLivenessProbes: number;
 }
 
@@ -170,56 +130,81 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     "value-bytes": options.valueBytes,
     connections: CLOSED_LOOP_CONNECTIONS,
   };
-  const send = (load: Load): Promise<SentRequest[]> => runLoad(cluster, { ...common, ...load }, interrupted);
+  const send = (load: Load, to: Pick<Cluster, "client" | "endpoints"> = cluster): Promise<SentRequest[]> =>
+    runLoad(to, { ...common, ...load }, interrupted);
   const { password } = (await cluster.cli("user", "add", "bystander", "--write", "*")) as {
     password: string;
   };
 
   console.error("warming up");
-  await runGenerator(cluster, { ...common, mode: "fill" }, interrupted);
-  await send({ mode: "mixed", requests: options.warmup });
+  const pids = await cluster.restartWithTls(interrupted);
+  for (const target of [cluster, redis(cluster)]) {
+    await runGenerator(target, { ...common, mode: "fill" }, interrupted);
+    await send({ mode: "mixed", requests: Math.ceil(options.warmup / 2) }, target);
+  }
   const pinNodes = separateCores();
-  pinNodes(cluster.pids);
+  pinNodes(pids);
 
-  const run = async ({ title, load, capacity, bystander, target, isCold }: Scenario): Promise<Result> => {
-    if (load.prefix !== undefined && load.mode !== "increment")
+  const repeat = (rate: number, count = seconds): number[] => Array<number>(count).fill(rate);
+  const deadline = `${options.deadlineMs}ms`;
+  /** Takes a rate for each second. */
+  const openLoop = (rates: readonly number[]) =>
+    ({ rates: rates.join(" "), seconds: 1, connections: OPEN_LOOP_CONNECTIONS, deadline }) as const;
+
+  const run = async (scenario: Scenario): Promise<Result> => {
+    const { title, load, capacity, isHalfLoad, bystander, stranger, isCold, recovers } = scenario;
+    const target = scenario.target?.(cluster) ?? cluster;
+    const firstNode = { ...target, endpoints: target.endpoints.slice(0, 1) };
+    const hasOwnKeys = load.prefix !== undefined;
+    if (hasOwnKeys && load.mode !== "increment")
       await runGenerator(cluster, { ...common, ...load, mode: "fill" }, interrupted);
     await sleep(PAUSE_MS);
-    // It is measured for each scenario, because the speed of a virtual machine can double within a minute.
-    const half = Math.ceil(seconds / 2);
-    const full = capacity && (await send({ mode: capacity, seconds: half })).filter(isGood).length / half;
-    if (isCold) pinNodes(await cluster.restart());
-    const deadline = `${options.deadlineMs}ms`;
-    const openLoop = (...rates: number[]) =>
-      ({ rates: rates.join(" "), seconds, connections: OPEN_LOOP_CONNECTIONS, deadline }) as const;
+    // It is measured for each run, because the speed of a virtual machine can double within a minute. The first
+    // second goes to connecting.
+    const closedLoop =
+      capacity && (await send({ ...(!hasOwnKeys && load), mode: capacity, seconds: 3 }, target));
+    const full = closedLoop && closedLoop.filter((each) => isGood(each) && each.dueUs >= 1e6).length / 2;
+    if (full === 0) throw new Error(`cannot measure the capacity for "${title}": no request succeeded`);
+    if (isCold) pinNodes(await cluster.restartWithTls(interrupted));
+    const percents = [
+      ...repeat(options.load).map((percent, second) => (isHalfLoad ? ([5, 25][second] ?? 50) : percent)),
+      ...repeat(options.loadAfter, recovers ? RECOVERY.observedSeconds : 0),
+    ];
     const pace = full
-      ? openLoop((full * options.load) / 100, ...(isCold ? [full / 2] : []))
+      ? openLoop(percents.map((each) => (full * each) / 100))
       : load.requests === undefined && { seconds };
-    const running = runLoad(target?.(cluster) ?? cluster, { ...common, ...load, ...pace }, interrupted);
+    const running = send({ ...load, ...pace }, target);
     const user = bystander === "another user" && { credentials: `bystander:${password}` };
     const [all, beside, probesMs] = await Promise.all([
       running,
-      bystander && send({ mode: "mixed", ...openLoop(BYSTANDER_RATE), ...user }),
+      bystander === "new clients"
+        ? send({ mode: "get", ...openLoop(repeat(NEW_CLIENT_RATE)), "close-after": "response" }, firstNode)
+        : bystander && send({ mode: "mixed", ...openLoop(repeat(BYSTANDER_RATE)), ...user }),
       probeLiveness(cluster, running),
+      stranger && send({ mode: "get", ...openLoop(repeat(STRANGER_RATE)), ...stranger }, firstNode),
     ]);
     const requests = all.filter(({ dueUs }) => dueUs < seconds * 1e6);
     const elapsedSeconds = load.requests === undefined ? seconds : percentileMs(requests, 100) / 1_000;
     const goodput = requests.filter(isGood).length / elapsedSeconds;
+    const timeline = full ? bySecond(all, percents.length, full) : [];
     return {
       title,
       ...summarize(requests),
       goodput,
       share: full && goodput / full,
       bystander: beside && summarize(beside),
-      recoverySeconds: isCold && secondsToRecover(all, seconds * 1e6, 2 * seconds * 1e6),
+      recoverySeconds: recovers && secondsToRecover(timeline.slice(seconds)),
+      timeline,
       failedLivenessProbes: probesMs.filter((ms) => ms === Infinity).length,
     };
   };
   const results: Result[] = [];
-  for (const name of only) {
+  const names = only.flatMap((name) => Array<string>(options.runs).fill(name));
+  for (const name of names) {
     const result = await run(SCENARIOS[name]!);
+    const recovery = formatRecovery(result) && `, recovery: ${formatRecovery(result)}`;
     console.error(
-      `${results.push(result)} of ${only.length}, ${name}: served ${formatInteger(result.goodput)}/s`,
+      `${results.push(result)} of ${names.length}, ${name}: served ${formatInteger(result.goodput)}/s${recovery}`,
     );
   }
   return { version: cluster.version, machine, results };
@@ -242,48 +227,50 @@ function summarize(requests: readonly SentRequest[]): Summary {
   };
 }
 
-function formatReport({ version, machine, results }: Report, options: Options): string {
+const formatRecovery = ({ recoverySeconds: seconds }: Result): string =>
+  seconds === undefined ? "" : seconds === null ? "none" : `${seconds} s`;
+
+const describeRun = ({ version, machine }: Report, { load, loadAfter, deadlineMs }: Options): string =>
+  `${version} on ${machine}, at ${load} % of the capacity and then ${loadAfter} %, with a deadline of ${deadlineMs} ms.`;
+
+function formatReport(report: Report, options: Options): string {
+  const { results } = report;
   const percent = (part: number, whole: number): string => `${((100 * part) / whole).toFixed(1)} %`;
-  const rows = results.map(({ title, goodput, share, requests, rejected, failed, p99Ms, bystander }) => [
+  const rows = results.map(({ title, goodput, share, requests, rejected, failed, p99Ms, bystander }, i) => [
     title,
     formatInteger(goodput),
     share === undefined ? "" : `${Math.round(100 * share)} %`,
     percent(rejected, requests),
     percent(failed, requests),
     formatInteger(p99Ms),
+    formatRecovery(results[i]!),
     bystander ? percent(bystander.rejected + bystander.failed, bystander.requests) : "",
     bystander ? formatInteger(bystander.p99Ms) : "",
   ]);
-  const recoveries = results.flatMap(({ recoverySeconds: seconds }) =>
-    seconds === undefined
-      ? []
-      : `- After the cold start, at half of the capacity: ${seconds === null ? "did not recover" : `recovered in ${seconds} s`}.`,
-  );
-  const headings = ["Scenario", "Served/s", "Of capacity", "Rejected", "Failed", "p99 ms"];
+  const headings = ["Scenario", "Served/s", "Of capacity", "Rejected", "Failed", "p99 ms", "Recovery"];
   return [
     markdownTable([...headings, "Bystander: not served", "p99 ms"], rows, 1),
     "",
-    `- ${version} on ${machine}, at ${options.load} % of the capacity, with a deadline of ${options.deadlineMs} ms.`,
-    ...recoveries,
+    `- ${describeRun(report, options)}`,
     `- Failed liveness probes: ${results.reduce((sum, each) => sum + each.failedLivenessProbes, 0)}.`,
     `- Largest send lag (p99): ${formatInteger(Math.max(...results.map((each) => each.sendLagP99Ms)))} ms.`,
   ].join("\n");
 }
 
-const SLICE_US = 250_000;
-
-/** The time from `fromUs` to the end of the last slice in which more than 1 % of the requests were not served. */
-function secondsToRecover(requests: readonly SentRequest[], fromUs: number, untilUs: number): number | null {
-  const slices = Array.from({ length: (untilUs - fromUs) / SLICE_US }, () => ({ all: 0, bad: 0 }));
+function bySecond(requests: readonly SentRequest[], length: number, capacity: number): Second[] {
+  const timeline = Array.from({ length }, () => ({ offered: 0, served: 0 }));
   for (const request of requests) {
-    const slice = slices[Math.floor((request.dueUs - fromUs) / SLICE_US)];
-    if (slice === undefined) continue;
-    slice.all += 1;
-    if (!isGood(request)) slice.bad += 1;
+    const second = timeline[Math.floor(request.dueUs / 1e6)]!;
+    second.offered += 1 / capacity;
+    if (isGood(request)) second.served += 1 / capacity;
   }
-  // In a slice with few requests, a single failure does not indicate overload.
-  const unhealthy = 1 + slices.findLastIndex(({ all, bad }) => bad > Math.max(1, all / 100));
-  return unhealthy === slices.length ? null : (unhealthy * SLICE_US) / 1e6;
+  return timeline;
+}
+
+/** Until the end of the last second in which too few requests succeeded. */
+function secondsToRecover(timeline: readonly Second[]): number | null {
+  const seconds = 1 + timeline.findLastIndex(({ offered, served }) => served < RECOVERY.share * offered);
+  return seconds > RECOVERY.maxSeconds ? null : seconds;
 }
 
 const PROBE_EVERY_MS = 250;
