@@ -176,8 +176,11 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
         [REQUESTS]: "0+98x200",
         'dynamokv_http_requests_shed_total{cluster="c",reason="queue_timeout"}': "0+2x200",
       },
+      { 'dynamokv_http_connections_rejected_total{cluster="c",code="storm"}': "0+600x200" },
+      { 'dynamokv_redis_connections_rejected_total{cluster="c",code="storm"}': "0+600x200" },
     ],
     quiet: [
+      { 'dynamokv_http_connections_rejected_total{cluster="c",code="ECONNRESET"}': "0+600x200" },
       {
         [REQUESTS]: "0+998x200",
         'dynamokv_http_requests_shed_total{cluster="c",reason="queue_timeout"}': "0+2x200",

@@ -192,11 +192,13 @@ groups:
         expr: >-
           sum by (namespace, cluster) (rate(dynamokv_http_requests_shed_total[5m]))
           > 0.01 * sum by (namespace, cluster) (rate(dynamokv_http_requests_total[5m]))
+          or sum by (namespace, cluster) (rate(dynamokv_http_connections_rejected_total{code="storm"}[5m])) > 0
+          or sum by (namespace, cluster) (rate(dynamokv_redis_connections_rejected_total{code="storm"}[5m])) > 0
         for: 10m
         labels: { code: overloaded, severity: warning }
         annotations:
           runbook: docs/how-to/troubleshooting.md#overloaded
-          summary: The nodes are overloaded and are shedding more than 1% of requests.
+          summary: The nodes are overloaded, and are shedding more than 1% of requests or refusing new connections.
       - alert: DynamoKVClusterOverloaded
         expr: max by (namespace, cluster) (dynamokv_health_issue{code="cluster_overloaded"})
         for: 10m
