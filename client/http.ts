@@ -97,16 +97,21 @@ export class HttpConnections {
     const existing = this.#pools.get(endpoint);
     if (existing !== undefined && existing.ca !== ca) this.#discard(endpoint, existing);
     const entry = this.#pools.get(endpoint) ?? this.#open(endpoint, ca);
+    const responsesBefore = entry.responses;
     try {
-      return await new Promise((resolve, reject) => {
+      const response = await new Promise<HttpResponse>((resolve, reject) => {
         const attempt = new Attempt(request, { resolve, reject });
-        entry.pool.dispatch({ method, path: entry.path + path, headers, body }, attempt);
+        // By default, undici closes the connection after a HEAD request.
+        entry.pool.dispatch({ method, path: entry.path + path, headers, body, reset: false }, attempt);
       });
+      entry.responses += 1;
+      return response;
     } catch (error) {
       if (!(error instanceof TransportError)) throw error;
       if (this.#lifetime.signal.aborted)
         throw new TransportError("aborted", error.sent, "the client was closed", error);
-      if (error.reason === "timeout") this.#discard(endpoint, entry);
+      // An endpoint that has answered other requests is only slow, and new connections would slow it further.
+      if (error.reason === "timeout" && entry.responses === responsesBefore) this.#discard(endpoint, entry);
       throw error;
     }
   }
@@ -133,7 +138,7 @@ export class HttpConnections {
         ...(servername === undefined ? {} : { servername }),
       }),
     });
-    const entry = { pool, ca, path: pathname === "/" ? "" : pathname };
+    const entry = { pool, ca, path: pathname === "/" ? "" : pathname, responses: 0 };
     this.#pools.set(endpoint, entry);
     const [oldest] = this.#pools.entries();
     if (this.#pools.size > MAX_POOLS) this.#discard(...oldest!);
@@ -158,6 +163,7 @@ interface PoolEntry {
   /** The CA that its connections trust. */
   readonly ca: string | undefined;
   readonly path: string;
+  responses: number;
 }
 
 interface Resolvers {
@@ -187,7 +193,8 @@ class Attempt implements Dispatcher.DispatchHandler {
   }
 
   onRequestStart(connection: Dispatcher.DispatchController): void {
-    if (this.#isSettled) return connection.abort(new Error("request abandoned before it was sent"));
+    // Unlike `abort`, this keeps the connection, for which an overloaded node has just made a handshake.
+    if (this.#isSettled) throw new Error("request abandoned before it was sent");
     this.#connection = connection;
     this.#timer.refresh();
   }

@@ -137,10 +137,16 @@ export class EndpointPool {
     void this.#responds(endpoint, MAX_PROBE_MS);
   }
 
-  async #responds(endpoint: string, timeoutMs: number): Promise<boolean> {
-    const hasResponded = await this.#probe(endpoint, timeoutMs);
-    if (hasResponded) this.markUp(endpoint);
-    return hasResponded;
+  /** A late probe is left to finish, because giving it up would cost a node that is already slow a new connection. */
+  #responds(endpoint: string, timeoutMs: number): Promise<boolean> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, timeoutMs, false);
+      void this.#probe(endpoint, Math.max(timeoutMs, MAX_PROBE_MS)).then((hasResponded) => {
+        clearTimeout(timer);
+        if (hasResponded) this.markUp(endpoint);
+        resolve(hasResponded);
+      });
+    });
   }
 
   #isAvailable(endpoint: string, nowMs: number): boolean {

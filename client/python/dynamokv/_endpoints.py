@@ -17,6 +17,7 @@ _TRIAL_S = 0.5  # how long other calls stay away while one tries an endpoint aft
 _FIRST_PROBE_S = 0.1
 _SECOND_PROBE_S = 0.2
 _MAX_PROBE_S = 1.0
+_POLL_S = 0.02
 
 
 class Endpoint:
@@ -98,17 +99,25 @@ class EndpointPool:
             finally:
                 suspect.checking_until = 0
         while time.monotonic() < min(suspect.checking_until, suspected_at + _MAX_PROBE_S):
-            await self._runtime.sleep(0.02, Stop())
+            await self._runtime.sleep(_POLL_S, Stop())
         return suspect.is_frozen
 
     async def _lags_behind(self, suspect: Endpoint, other: Endpoint) -> bool:
-        if await self._responds(suspect, _FIRST_PROBE_S):
+        if await self._responds_soon(suspect, _FIRST_PROBE_S):
             return False
         started_at = time.monotonic()
         if not await self._responds(other, _MAX_PROBE_S):
             other.mark_down()
             return False
-        return not await self._responds(suspect, max(_SECOND_PROBE_S, 4 * (time.monotonic() - started_at)))
+        return not await self._responds_soon(suspect, max(_SECOND_PROBE_S, 4 * (time.monotonic() - started_at)))
+
+    async def _responds_soon(self, endpoint: Endpoint, timeout: float) -> bool:
+        """A late probe is left to finish, because giving it up would cost a slow node a new connection."""
+        started_at = time.monotonic()
+        self._runtime.spawn(self._responds(endpoint, max(timeout, _MAX_PROBE_S)))
+        while endpoint.responded_at < started_at and time.monotonic() < started_at + timeout:
+            await self._runtime.sleep(_POLL_S, Stop())
+        return endpoint.responded_at >= started_at
 
     async def _responds(self, endpoint: Endpoint, timeout: float) -> bool:
         """Any response shows that the endpoint is running."""

@@ -26,11 +26,13 @@ class BlockingRuntime:
         self._tls_context = cache(ssl.create_default_context) if ca is None else ca.context
         # Pools are per process, because a forked child sharing a connection could read its parent's responses.
         self._idle: dict[tuple[int, str], list[socket.socket]] = {}
+        self._responded_at: dict[str, float] = {}
         self._is_closed = False
 
     async def send(self, request: Request) -> Response:
         """The request's `stop` interrupts everything but connecting."""
-        idle = self._idle.setdefault((os.getpid(), request.url.geturl()), [])
+        endpoint, started_at = request.url.geturl(), time.monotonic()
+        idle = self._idle.setdefault((os.getpid(), endpoint), [])
         exchange = _Exchange(request)
         try:
             try:
@@ -39,10 +41,12 @@ class BlockingRuntime:
                 connection = exchange.connect(self._tls_context)
             response, is_reusable = exchange.round_trip(connection)
         except DynamoError as error:
-            if error.code != "aborted":
+            # An endpoint that has answered other requests is only slow, and new connections would slow it further.
+            if error.code != "aborted" and self._responded_at.get(endpoint, started_at) <= started_at:
                 # The idle connections are probably dead too, for example after a restart or a firewall timeout.
                 _close_all(idle)
             raise
+        self._responded_at[endpoint] = time.monotonic()
         if is_reusable and not self._is_closed:
             idle.append(connection)
         else:
@@ -155,7 +159,14 @@ class _Exchange:
             try:
                 return operation(self._socket)
             except TimeoutError:
-                self._check()
+                try:
+                    self._check()
+                except TimeoutError:
+                    # The response may have arrived during the check, from a node that had no time for the probes.
+                    self._socket.settimeout(self._remaining(0))
+                    with suppress(TimeoutError):
+                        return operation(self._socket)
+                    raise
 
     def _remaining(self, at_most: float) -> float:
         remaining = self._deadline - time.monotonic()

@@ -364,6 +364,30 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
       }
     });
 
+    it("the probes of a slow node keep their connection", async () => {
+      let isOver = false;
+      const startSlowNode = async (): Promise<ScriptedServer> => {
+        const probes = new Map<number, number>();
+        const node = await ScriptedServer.start(async ({ headers }) => {
+          // A stall of this process can make the node look frozen, and the second attempt sends no probes.
+          if (!("x-dynamo-attempt" in headers))
+            await until("three probes share a connection", () => isOver || Math.max(...probes.values()) >= 3);
+          isOver = true;
+          return written;
+        });
+        node.onProbe = (port) => {
+          probes.set(port, (probes.get(port) ?? 0) + 1);
+          return pause(150);
+        };
+        return node;
+      };
+      const servers = [await startSlowNode(), await startSlowNode()];
+      const endpoints = servers.map(({ endpoint }) => endpoint);
+      await runner
+        .run({ ...endless, endpoints, steps: [{ do: "putKey", key: "k" }] })
+        .finally(() => servers.forEach((server) => void server.stop()));
+    });
+
     it("a slow request is not repeated, whether its node answers probes or no node does", async () => {
       for (const answersProbes of [true, false]) {
         const servers = await Promise.all(

@@ -1,7 +1,62 @@
 import { expect } from "chai";
 import * as fc from "fast-check";
-import { keyPath } from "../../../client/http.ts";
+import { HttpConnections, type HttpRequest, keyPath } from "../../../client/http.ts";
 import { parseKvTarget } from "../../../node/http/params.ts";
+import { until } from "../until.ts";
+import { ScriptedServer, written } from "./scripted-server.ts";
+
+describe("HttpConnections", () => {
+  let server: ScriptedServer;
+  let connections: HttpConnections;
+
+  beforeEach(async () => {
+    server = await ScriptedServer.start(({ target }) => (target === "/stuck" ? "no_response" : written));
+  });
+
+  afterEach(() => {
+    connections.close();
+    return server.stop();
+  });
+
+  /** Resolves with the status or the reason of the error, once the connection is free again. */
+  async function send(more: Partial<HttpRequest> = {}): Promise<number | string> {
+    const request = { method: "GET", path: "/", headers: {}, body: undefined, signal: undefined } as const;
+    const result = await connections
+      .send({ ...request, endpoint: server.endpoint, timeoutMs: 600_000, ...more })
+      .then(
+        ({ status }) => status,
+        (error: { reason: string }) => error.reason,
+      );
+    await new Promise((resolve) => setImmediate(resolve));
+    return result;
+  }
+
+  for (const hasAnswered of [true, false])
+    it(`${hasAnswered ? "keeps" : "closes"} the other connections after a timeout if ${hasAnswered ? "one" : "none"} has had a response meanwhile`, async () => {
+      connections = new HttpConnections(2);
+      await Promise.all([send(), send()]);
+      let isFrozen = false;
+      const stuck = send({
+        path: "/stuck",
+        watchdog: { intervalMs: 1, isFrozen: () => Promise.resolve(isFrozen) },
+      });
+      await until(() => server.requests.length === 3);
+      if (hasAnswered) await send();
+      isFrozen = true;
+      expect(await stuck).to.equal("timeout");
+      await Promise.all([send(), send()]);
+      expect(server.connections).to.equal(hasAnswered ? 3 : 4);
+    });
+
+  it("keeps a connection that is established after its request was given up", async () => {
+    connections = new HttpConnections(1);
+    const controller = new AbortController();
+    const abandoned = send({ signal: controller.signal });
+    controller.abort();
+    expect([await abandoned, await send()]).to.deep.equal(["aborted", 204]);
+    expect([server.connections, server.requests.length]).to.deep.equal([1, 1]);
+  });
+});
 
 describe("keyPath", () => {
   it("round-trips any bytes through the node's path parser", () => {

@@ -30,6 +30,8 @@ export class ScriptedServer {
   answersProbes = true;
   /** Nor is the request with which a client learns cluster time before a write. */
   nowMs = (): number => Date.now();
+  /** Gets the client's port, and delays the answer to a probe. */
+  onProbe: ((port: number) => Promise<void>) | undefined;
   /** The number of requests with "no_response" whose client has closed the connection. */
   abandoned = 0;
   readonly #server: http.Server;
@@ -65,7 +67,8 @@ export class ScriptedServer {
     for await (const chunk of request as AsyncIterable<Buffer>) chunks.push(chunk);
     const { method = "", url: target = "", headers } = request;
     if (method === "HEAD" && target.endsWith("/v1/time")) {
-      if (this.answersProbes) response.end();
+      await this.onProbe?.(request.socket.remotePort!);
+      if (this.answersProbes) response.writeHead(200, { "Content-Length": 0 }).end();
       return;
     }
     if (target.includes("/v1/time?") && !("x-dynamo-request-id" in headers)) {
