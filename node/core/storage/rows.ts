@@ -12,8 +12,9 @@ import { attachSuperseded } from "../version/superseded.ts";
 
 /**
  * The result of verifying a row. SQLite does not detect a flipped bit inside a value, so each row stores the
- * MD5 of its record and every read recomputes it. A corrupt row is treated as lost: it is never served or
- * merged, and its `localActor` is discarded with it.
+ * MD5 of its record and every read recomputes it. A record that was damaged before it was hashed matches its digest,
+ * so it must also decode. A corrupt row is treated as lost: it is never served or merged, and its `localActor` is
+ * discarded with it.
  */
 export type CheckedRow =
   | { readonly state: "absent" }
@@ -26,7 +27,7 @@ export type CheckedRow =
 
 export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow {
   if (row === undefined) return { state: "absent" };
-  if (verifiedDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
+  if (matchingDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
   if (isMarker(row)) return { state: "marker", row };
   try {
     return { state: isPartial(row) ? "partial" : "valid", row, record: decodeRecord(row.record) };
@@ -37,12 +38,18 @@ export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow
 }
 
 /** False for a corrupt row, and for a partial one. */
-export function hasValidDigest(row: StoredRow, hash: Digester): boolean {
-  return compareBytes(hash.md5(row.record), row.digest) === 0;
+export function isIntact(row: StoredRow, hash: Digester): boolean {
+  return checkRow(row, hash).state !== "corrupt" && !isPartial(row);
 }
 
 /** The MD5 of the record of a valid or partial row. Undefined for a corrupt one. */
 export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
+  const digest = matchingDigest(row, hash);
+  return digest && (isMarker(row) || tryDecode(() => decodeRecord(row.record))) && digest;
+}
+
+/** Like `verifiedDigest`, but without decoding the record, which must therefore not be passed on. */
+export function matchingDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   const digest = hash.md5(row.record);
   const expected = isPartial(row) ? toPartialDigest(digest) : digest;
   return compareBytes(expected, row.digest) === 0 ? digest : undefined;
@@ -66,13 +73,13 @@ export function toPartialDigest(digest: Uint8Array): Uint8Array {
 
 const PARTIAL_MARK = encodeUtf8("partial:");
 
-/** Whether an encoded record has only tombstones. False for a hint marker and for undecodable bytes. */
+/** `isTombstone` for an encoded record. False for a hint marker and for undecodable bytes. */
 export function isTombstoneRecord(record: Uint8Array): boolean {
   return record.length > 0 && tryDecode(() => isTombstone(decodeRecord(record))) === true;
 }
 
 /**
- * The key under which the item index lists a row. Undefined for a plain key, a deleted item, an
+ * The key under which the item index lists a row. Undefined for a plain key, a deleted or erased item, an
  * emptied document, a hint marker and undecodable bytes. A partial item is always listed, because it may not be deleted.
  */
 export function itemIndexKey(row: Pick<StoredRow, "record" | "digest">): Uint8Array | undefined {
@@ -179,7 +186,7 @@ type HintPayload =
   | { readonly state: "corrupt"; readonly database: "data" | "hints" };
 
 export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: Digester): HintPayload {
-  if (!hasValidDigest(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
+  if (!isIntact(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
   const ownDigest = own === undefined || isMisplaced(own, hash) ? undefined : verifiedDigest(own, hash);
   if (isMarker(hint)) {
     if (own === undefined) return { state: "lost", digest: hint.digest };
@@ -188,16 +195,11 @@ export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: D
   }
   if (own === undefined || ownDigest === undefined || compareBytes(ownDigest, hint.digest) === 0)
     return { state: "record", record: hint.record, digest: hint.digest };
-  try {
-    const hintRecord = decodeRecord(hint.record);
-    const record = encodeRecord(
-      attachSuperseded(merge(decodeRecord(own.record), hintRecord), hintRecord.superseded ?? []),
-    );
-    return { state: "record", record, digest: hash.md5(record) };
-  } catch (error) {
-    if (error instanceof MalformedBytes) return { state: "corrupt", database: "hints" };
-    throw error;
-  }
+  const hintRecord = decodeRecord(hint.record);
+  const record = encodeRecord(
+    attachSuperseded(merge(decodeRecord(own.record), hintRecord), hintRecord.superseded ?? []),
+  );
+  return { state: "record", record, digest: hash.md5(record) };
 }
 
 /**

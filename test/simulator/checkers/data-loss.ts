@@ -1,7 +1,7 @@
 import { covers } from "../../../node/core/version/vector-clock.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { PreferenceList } from "../../../node/core/ring/ring.ts";
-import { hasValidDigest } from "../../../node/core/storage/rows.ts";
+import { isIntact } from "../../../node/core/storage/rows.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
@@ -105,7 +105,7 @@ export class DataLossChecker {
     for (const [key, lostDots] of this.#corruptDots) {
       if (lostDots[0]?.affectedNode !== host.id) continue;
       const row = host.disk.data.rows.get(rowKeyFor(key));
-      if (row !== undefined && !hasValidDigest(row, simulatedHash)) continue;
+      if (row !== undefined && !isIntact(row, simulatedHash)) continue;
       const missing = this.#survivingDots(key).find((lostDot) => !this.#has(host.id, key, lostDot));
       this.#corruptDots.delete(key);
       if (row === undefined || missing === undefined) continue;

@@ -8,7 +8,7 @@ import { simulatedHash } from "../world/simulated-hash.ts";
 const decodeCache = new WeakMap<StoredRow, { readonly record: KeyRecord | undefined }>();
 
 /**
- * Decodes the record in a row. Returns undefined if the checksum does not match or the row is a hint marker.
+ * Decodes the record in a row. Returns undefined if the row is corrupt or a hint marker.
  */
 export function decodeValidRecord(row: StoredRow): KeyRecord | undefined {
   let cached = decodeCache.get(row);

@@ -73,6 +73,8 @@ export type FaultAction =
       readonly node: NodeId;
       readonly database: Database;
       readonly choice: number;
+      /** Whether a corrupt row matches its digest, as after a bug in the writer. */
+      readonly isUndecodable?: boolean;
     }
   | { readonly kind: "corrupt_leaf" | "corrupt_root"; readonly node: NodeId; readonly choice: number }
   | {
@@ -211,8 +213,10 @@ export function generateFault(scenario: Scenario, random: SeededRandom): FaultAc
     case "wall_jump":
       return { kind, node, byMs: random.between(-30 * DAY_MS, 30 * DAY_MS) };
     case "corrupt_row":
-    case "lost_row":
-      return { kind, node, database: random.chance(0.8) ? "data" : "hints", choice: random.u32() };
+    case "lost_row": {
+      const [database, choice] = [random.chance(0.8) ? "data" : "hints", random.u32()] as const;
+      return { kind, node, database, choice, isUndecodable: kind === "corrupt_row" && choice % 4 === 0 };
+    }
     case "corrupt_leaf":
     case "corrupt_root":
       return { kind, node, choice: random.u32() };

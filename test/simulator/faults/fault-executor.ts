@@ -5,6 +5,7 @@ import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";
 import { SeededRandom } from "../world/seeded-random.ts";
 import { emptyFile, type FileImage } from "../world/simulated-disk.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";
 import { corruptMetadata } from "./corrupt-metadata.ts";
@@ -216,7 +217,7 @@ export class FaultExecutor {
   damageRow(
     host: SimulatedHost,
     rowKey: string,
-    { kind, database }: Pick<RowDamage, "kind" | "database">,
+    { kind, database, isUndecodable = false }: Pick<RowDamage, "kind" | "database" | "isUndecodable">,
     random: SeededRandom,
   ): void {
     const file = host.disk[database];
@@ -226,8 +227,9 @@ export class FaultExecutor {
     this.#cluster.losses.onRowLoss(host.id, rowKey, isCorrupt && database === "data");
     if (database === "data") this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
     if (database === "data") this.#cluster.cachedDigests.get(host.id)?.unnoticedDamage.add(rowKey);
-    if (isCorrupt) return file.flipBit(rowKey, random);
-    file.loseRow(rowKey);
+    if (isUndecodable) file.truncateRecord(rowKey, simulatedHash);
+    else if (isCorrupt) return file.flipBit(rowKey, random);
+    else file.loseRow(rowKey);
     this.#cluster.corruptTrees.add(host.id);
   }
 

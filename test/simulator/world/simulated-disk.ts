@@ -1,4 +1,5 @@
 import type { StoredRow, StoreIdentity } from "../../../node/core/ports/database.ts";
+import type { Digester } from "../../../node/core/ports/runtime.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import { CHANGE_LOG } from "./simulated-change-log.ts";
 import { IDENTITY, type TreeByName, type TreeChangesByName, type TreePart } from "./simulated-tree.ts";
@@ -153,6 +154,13 @@ export class DatabaseFile {
     record[index] = record[index]! ^ (1 << random.below(8));
     this.#rows.set(rowKey, { ...row, record });
     this.#revision += 1;
+  }
+
+  /** Cuts off the last byte of a record, and gives the row the digest of the rest. The Merkle tree keeps the old one. */
+  truncateRecord(rowKey: string, hash: Digester): void {
+    const row = this.#rows.get(rowKey)!;
+    const record = row.record.slice(0, -1);
+    this.putRow({ ...row, record, digest: hash.md5(record) });
   }
 
   /**

@@ -1,4 +1,4 @@
-import { tryDecode, compareBytes } from "../../codec/bytes.ts";
+import { compareBytes } from "../../codec/bytes.ts";
 import type { Database } from "../../ports/database.ts";
 import type { CollectableQuery, CollectableRead } from "../../ports/node-store.ts";
 import type {
@@ -17,13 +17,12 @@ import type {
 } from "../../ports/replica-store.ts";
 import { partitionOf } from "../../ring/ring.ts";
 import { stepTimer } from "../../scheduling.ts";
-import { decodeRecord } from "../../version/codec.ts";
 import { toGcCandidate, type GcCandidateRow } from "../../version/gc.ts";
 import { readChangeLog } from "../change-log.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import type { BulkResponses, ReaderRequest } from "../messages.ts";
-import { hasValidDigest, isPartial, verifiedDigest } from "../rows.ts";
+import { checkRow, isPartial, verifiedDigest } from "../rows.ts";
 import { listByPosition, listInFileOrder, type ListingDeps } from "./listing.ts";
 import { verifyFileRows, verifyRows } from "./verify.ts";
 
@@ -150,10 +149,10 @@ function readCollectableRows(
   for (const position of positions.slice(0, maxRows)) {
     if (bytes > BYTES_PER_STEP || (rowsRead > 0 && isOver())) break;
     rowsRead += 1;
-    const row = data.read(position);
-    if (row === undefined || !hasValidDigest(row, hash)) continue;
-    bytes += row.record.length;
-    const candidate = tryDecode(() => toGcCandidate(decodeRecord(row.record), expiredBeforeMs));
+    const checked = checkRow(data.read(position), hash);
+    if (checked.state !== "valid") continue;
+    bytes += checked.row.record.length;
+    const candidate = toGcCandidate(checked.record, expiredBeforeMs);
     if (candidate !== undefined) rows.push({ ...candidate, position });
   }
   const next = rowsRead < positions.length ? positions[rowsRead - 1] : undefined;

@@ -1,4 +1,4 @@
-import { MalformedBytes, tryDecode, compareBytes } from "../../codec/bytes.ts";
+import { MalformedBytes, compareBytes } from "../../codec/bytes.ts";
 import { decode, encode, type Codec } from "../../codec/codec.ts";
 import { type Database, DatabaseError, type ItemRange, type StoredRow } from "../../ports/database.ts";
 import {
@@ -26,7 +26,15 @@ import {
   readerRequestCodec,
   type ReaderRequest,
 } from "../messages.ts";
-import { isMarker, isPartial, decodeRecordKey, resolveHint, sameKey, verifiedDigest } from "../rows.ts";
+import {
+  isMarker,
+  isPartial,
+  decodeRecordKey,
+  resolveHint,
+  sameKey,
+  verifiedDigest,
+  matchingDigest,
+} from "../rows.ts";
 import { SupersededLog } from "../superseded-log.ts";
 import { handleMerkleRequest } from "./merkle.ts";
 
@@ -200,7 +208,7 @@ export class ReplicaReader {
     if (row === undefined || isMarker(row)) return "absent";
     this.#bytesRead += row.record.length;
     if (verifiedDigest(row, this.#deps.hash) === undefined) return "corrupt";
-    return tryDecode(() => (sameKey(decodeRecordKey(row.record), query) ? row : "collision")) ?? "corrupt";
+    return sameKey(decodeRecordKey(row.record), query) ? row : "collision";
   }
 
   /**
@@ -209,8 +217,7 @@ export class ReplicaReader {
    * carries the first attempt if this node has seen it replaced (version/superseded.ts).
    */
   #combine(rows: readonly StoredRow[], query: ReplicaQuery): ReplicaRead {
-    const copies = tryDecode(() => rows.map(({ record }) => decodeRecord(record)));
-    if (copies === undefined) return { kind: "corrupt" };
+    const copies = rows.map(({ record }) => decodeRecord(record));
     let merged = stripSuperseded(copies.reduce(merge));
     const { position, retry } = query;
     if (retry !== undefined) {
@@ -394,7 +401,7 @@ function readPageRow(
 ): PageRow | "corrupt" | undefined {
   const own = data.read(position);
   // Checked before the filter, because the damage may be in the bucket or key.
-  if (own !== undefined && verifiedDigest(own, hash) === undefined) return "corrupt";
+  if (own !== undefined && matchingDigest(own, hash) === undefined) return "corrupt";
   const hint = isInHints ? hints.read(position) : undefined;
   try {
     const pending = hint === undefined || isMarker(hint) ? undefined : resolveHint(hint, own, hash);
@@ -403,6 +410,8 @@ function readPageRow(
     if (copy === undefined) return pending === undefined ? undefined : "corrupt";
     const { bucket, key } = decodeRecordKey(copy.record);
     if (!matchesQuery(toClientName({ bucket, key }), query)) return undefined;
+    // Throws for a corrupt record. The rows that a scan passes over are not worth decoding.
+    if (own !== undefined) decodeRecord(own.record);
     // Without a record, the coordinator reads the key with a get.
     if (own !== undefined && isPartial(own))
       return { position, digest: NO_DIGEST, bucket, key, record: undefined };
@@ -454,9 +463,8 @@ function listItemKeys(range: ItemRange, limit: number, { data, hints }: Tables):
   return keys.sort(compare).slice(0, limit);
 }
 
-/** False for undecodable bytes. */
 function hasNoValue(record: Uint8Array, { nowMs }: RangeQuery): boolean {
-  return tryDecode(() => visibleLifetimes(decodeRecord(record), nowMs).length) === 0;
+  return visibleLifetimes(decodeRecord(record), nowMs).length === 0;
 }
 
 const EMPTY = new Uint8Array(0);

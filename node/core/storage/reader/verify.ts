@@ -1,4 +1,4 @@
-import { tryDecode, compareBytes } from "../../codec/bytes.ts";
+import { compareBytes } from "../../codec/bytes.ts";
 import { type Database, DatabaseError, type StoredRow } from "../../ports/database.ts";
 import {
   type FileQuery,
@@ -9,12 +9,12 @@ import {
   type VerifyRead,
 } from "../../ports/replica-store.ts";
 import { stepTimer } from "../../scheduling.ts";
-import { decodeRecord } from "../../version/codec.ts";
 import { isCollectable } from "../../version/gc.ts";
 import { successorOf } from "../../version/item-name.ts";
+import type { KeyRecord } from "../../version/record.ts";
 import { blockOf, leafLowerBound, HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
-import { hasValidDigest, itemIndexKey } from "../rows.ts";
+import { checkRow, itemIndexKey } from "../rows.ts";
 import { isAtWrongPosition, expectedPosition } from "../writer/batch.ts";
 import { expiryMinutes } from "../writer/gc.ts";
 import { listByPosition, listInFileOrder, type ListingDeps } from "./listing.ts";
@@ -89,14 +89,15 @@ function checkRecords(
       continue;
     }
     bytes += row.record.length;
-    const isValid = hasValidDigest(row, hash);
+    const checked = checkRow(row, hash);
+    const isValid = checked.state === "valid";
     if (isAtWrongPosition(row, data, hash)) {
       misplaced.push(leafOf(position));
       // Peer replicas have this key at its correct position. If there is a local row too, it has been
       // rewritten.
       const correctPosition = expectedPosition(row, hash);
       if (!isValid && data.read(correctPosition) === undefined) corrupt.push(correctPosition);
-    } else if (isValid) indexCheck.checkRow(row);
+    } else if (isValid) indexCheck.checkRow(row, checked.record);
     else corrupt.push(position);
   }
   return { rowsChecked, corrupt, misplaced };
@@ -177,10 +178,8 @@ class IndexCheck {
   }
 
   /** Checks a row that has passed verification. */
-  checkRow(row: StoredRow): void {
+  checkRow(row: StoredRow, record: KeyRecord): void {
     const { position } = row;
-    const record = tryDecode(() => decodeRecord(row.record));
-    if (record === undefined) return;
     if (isCollectable(record, Infinity)) this.#collectable.add(position.join());
     const minutes = expiryMinutes(record);
     const lacksExpiry =
