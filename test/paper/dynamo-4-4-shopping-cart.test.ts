@@ -19,7 +19,7 @@ class CartReplica {
   readonly #dots: ActorAllocator;
 
   constructor(number: number) {
-    this.#dots = new ActorAllocator(number.toString(16).padStart(16, "0"));
+    this.#dots = new ActorAllocator(() => number.toString(16).padStart(16, "0"));
   }
 
   /** Returns the union of all branches and the context that covers them. */

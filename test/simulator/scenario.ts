@@ -213,6 +213,8 @@ export interface Scenario {
   readonly settings: ScenarioSettings;
   /** The limits that the seed lowers while its workloads run, so that they are crossed. */
   readonly recordLimits?: Partial<typeof recordLimits>;
+  /** If set, every process starts as if it had run for long: with this `counterOrigin`, and this monotonic time. */
+  readonly age?: { readonly counterOrigin: number; readonly uptimeMs: number };
   /** The number of leaf changes that the Merkle tree accumulates before folding them into a block. */
   readonly changesPerFold: number | undefined;
   /** The maximum clock drift: 0.001 is one millisecond per second. */
@@ -343,6 +345,7 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
       ...(conditional && { maxLoggedRequests: 3, maxPromises: 4, ballotBoundStep: 4 }),
     },
     recordLimits: generateRecordLimits(random.fork("record limits")),
+    ...generateAge(random.fork("age")),
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
     faults: new Set([
@@ -381,6 +384,7 @@ const TRAITS = {
   file_order: ({ settings }: Scenario) => (settings.minFileOrderKeys ?? Infinity) < 10,
   distances: ({ networkConditions }: Scenario) => networkConditions.distances !== undefined,
   few_slots: ({ settings }: Scenario) => settings.maxRequests !== undefined,
+  old: ({ age }: Scenario) => age !== undefined,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
   overlapping_quorums: ({ readQuorum, writeQuorum, replicas }: Scenario) =>
     readQuorum + writeQuorum > replicas,
@@ -504,6 +508,13 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
   };
 }
 
+/** In one in four seeds, counters cross 2^32 during the run. The uptime crosses 2^31 or 2^32 ms, or is ten years. */
+function generateAge(random: SeededRandom): Pick<Scenario, "age"> {
+  if (!random.chance(0.25)) return {};
+  const uptimeMs = random.pick([2 ** 31, 2 ** 32, 3_650 * 86_400_000]) - random.below(8_000);
+  return { age: { counterOrigin: 2 ** 32 - random.pick([2, 2, 4, 30]), uptimeMs } };
+}
+
 /** Each limit is lowered in one of eight seeds. `generateSettings` lowers those that are settings. */
 function generateRecordLimits(random: SeededRandom): Partial<typeof recordLimits> {
   const lowered = {
@@ -596,6 +607,7 @@ export function describe(scenario: Scenario): string {
     `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
     `operations on ${scenario.keys.length} keys, ` +
     `workloads: ${scenario.workloads.join(" ")}, phases: ${scenario.phases.join(" ") || "none"}, ` +
+    (scenario.age ? "old processes, " : "") +
     `lowered limits: ${
       Object.entries(scenario.recordLimits ?? {})
         .map((each) => each.join("="))

@@ -1,3 +1,4 @@
+import { counterOrigin } from "../../node/core/counters.ts";
 import { recordLimits } from "../../node/core/version/limits.ts";
 import { findLeak } from "./checkers/admission.ts";
 import { ExecutionChecker } from "./checkers/executions.ts";
@@ -122,11 +123,13 @@ export async function simulate(
   let convergedMs: number | undefined;
   try {
     Object.assign(recordLimits, scenario.recordLimits);
+    counterOrigin.value = scenario.age?.counterOrigin ?? 0;
     convergedMs = await run(cluster, nemesis, recorded?.operations);
   } catch (error) {
     cluster.reportViolation("core_threw", errorText(error));
   } finally {
     Object.assign(recordLimits, REAL_LIMITS);
+    counterOrigin.value = 0;
     stopCheckingRecords();
     process.off("unhandledRejection", onUnhandledError);
     process.off("uncaughtException", onUnhandledError);

@@ -1,4 +1,5 @@
 import { decodeUtf8, MalformedBytes } from "../codec/bytes.ts";
+import { counterOrigin } from "../counters.ts";
 import { invariant } from "../errors.ts";
 import type { Priority } from "../ports/transport.ts";
 
@@ -127,7 +128,7 @@ export class FrameQueue {
   readonly #interleaved: LargeMessage[] = [];
   #cursor = 0;
   #interleavedBytes = 0;
-  #messageNumber = 0;
+  #messageNumber = counterOrigin.value;
   #controlBytes = 0;
   #smallBytes = 0;
   #largeBytes = 0;

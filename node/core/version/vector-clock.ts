@@ -1,3 +1,5 @@
+import { counterOrigin } from "../counters.ts";
+
 /**
  * Dotted version vectors: the vector clocks of Dynamo §4.4, extended with a dot that identifies each write.
  */
@@ -19,6 +21,8 @@ export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
 export const MAX_EPOCH = 0xffff_ffff;
+/** The log of replaced writes stores a counter in 32 bits. A key whose actor gets there takes a new one. */
+export const MAX_COUNTER = 0xffff_ffff;
 
 /**
  * Throws TypeError unless the text is 16 lowercase hex digits, `#`, and an actor epoch of at most 32 bits.
@@ -151,9 +155,9 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
 /**
  * Allocates the dots of the writes that this node coordinates. An actor is `<database actor>#<actor epoch>`:
  *
- * - The database actor is 64 random bits, regenerated at every process start and after every failed commit.
- *   This node therefore never reuses a dot, even if its disk is lost, restored or rolled back, or if the dot
- *   reached other nodes before its commit failed.
+ * - The database actor is 64 random bits, regenerated at every process start, after every failed commit, and
+ *   when its epochs run out. This node therefore never reuses a dot, even if its disk is lost, restored or rolled
+ *   back, or if the dot reached other nodes before its commit failed.
  * - A key gets a new actor epoch whenever its row has no record of this process coordinating it. A row that
  *   was lost, deleted or handed off, and then returns from a peer, therefore never continues an old counter.
  *
@@ -161,20 +165,22 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
  * (docs/contributing/decisions/0001).
  */
 export class ActorAllocator {
+  readonly #generateActor: () => string;
   #databaseActor: string;
-  #lastEpoch = 0;
+  #lastEpoch = counterOrigin.value;
 
-  /** `databaseActor` is 16 hex digits. */
-  constructor(databaseActor: string) {
-    this.#databaseActor = databaseActor;
+  /** `generateActor` returns a new database actor, as 16 hex digits. */
+  constructor(generateActor: () => string) {
+    this.#generateActor = generateActor;
+    this.#databaseActor = generateActor();
   }
 
   /**
    * Must be called after a failed commit. Otherwise: a put gets A:2 and is sent to the peers, but the commit fails. The
    * row still ends at A:1, so the next put gets A:2 too, and a merge takes the two values for one.
    */
-  rotate(databaseActor: string): void {
-    this.#databaseActor = databaseActor;
+  rotate(): void {
+    this.#databaseActor = this.#generateActor();
     this.#lastEpoch = 0;
   }
 
@@ -200,6 +206,7 @@ export class ActorAllocator {
       if (n > 0 && n < MAX_COUNTER && maxCounter(seen, actor) <= n) return { actor, n: n + 1 };
     }
     for (;;) {
+      if (this.#lastEpoch === MAX_EPOCH) this.rotate();
       this.#lastEpoch += 1;
       const actor = `${this.#databaseActor}#${this.#lastEpoch}` as ActorId;
       // Only a faulty peer can send an actor epoch that was never allocated. Skip it rather than fail.
@@ -207,6 +214,3 @@ export class ActorAllocator {
     }
   }
 }
-
-/** Never reached in practice. It keeps the next counter a safe integer. */
-const MAX_COUNTER = Number.MAX_SAFE_INTEGER - 1;

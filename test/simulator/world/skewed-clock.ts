@@ -13,6 +13,8 @@ export interface HardwareClock {
   readonly rate: number;
   /** The offset of the wall clock from true time. Clock jumps change it. */
   wallOffsetMs: number;
+  /** The monotonic time at which each process starts. Defaults to a second. */
+  readonly uptimeMs?: number | undefined;
 }
 
 export class SkewedClock implements Clock {
@@ -27,7 +29,8 @@ export class SkewedClock implements Clock {
   }
 
   monotonicMs(): number {
-    return 1_000 + (this.#loop.nowMs - this.#originMs) * this.#hardwareClock.rate;
+    const { uptimeMs = 1_000, rate } = this.#hardwareClock;
+    return uptimeMs + (this.#loop.nowMs - this.#originMs) * rate;
   }
 
   wallMs(): number {

@@ -12,6 +12,7 @@ import {
   type TypeOf,
   varint,
 } from "../../codec/codec.ts";
+import { counterOrigin } from "../../counters.ts";
 import type { Reservation } from "../../memory-budget.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { IdentityStore } from "../../ports/database.ts";
@@ -113,7 +114,7 @@ export class Acceptor {
   constructor(deps: AcceptorDeps) {
     this.#deps = deps;
     this.#floor = this.#highest = this.#bound = deps.identity.opened().ballotBound ?? NO_BALLOT;
-    this.#counter = this.#bound.counter;
+    this.#counter = Math.max(this.#bound.counter, counterOrigin.value);
     deps.rpc.handle(PREPARE, async (request, from, reservation) => {
       await this.#fetchRing(from, request.ballot);
       return this.prepare(request, reservation);

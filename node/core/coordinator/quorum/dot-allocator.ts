@@ -1,5 +1,12 @@
+import { counterOrigin } from "../../counters.ts";
 import { generateId, type Random } from "../../ports/runtime.ts";
-import { type ActorId, type Dot, MAX_EPOCH, type VectorClock } from "../../version/vector-clock.ts";
+import {
+  type ActorId,
+  type Dot,
+  MAX_COUNTER,
+  MAX_EPOCH,
+  type VectorClock,
+} from "../../version/vector-clock.ts";
 import type { WriteResult } from "../types.ts";
 
 /**
@@ -18,7 +25,7 @@ import type { WriteResult } from "../types.ts";
 export class DotAllocator {
   readonly #random: Random;
   /** Generated along with the first actor epoch. */
-  #processId = "unassigned";
+  #processId = UNASSIGNED;
   #lastEpoch = MAX_EPOCH;
   /** These are indexed by the epoch modulo their length. */
   #epochs = new Uint32Array(1_024);
@@ -104,8 +111,8 @@ export class DotAllocator {
   #begin(): Dot {
     for (;;) {
       if (this.#lastEpoch === MAX_EPOCH) {
+        this.#lastEpoch = this.#processId === UNASSIGNED ? counterOrigin.value : 0;
         this.#processId = generateId(this.#random);
-        this.#lastEpoch = 0;
       }
       const epoch = ++this.#lastEpoch;
       if (epoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_EPOCHS) this.#grow();
@@ -162,6 +169,6 @@ function nameOf(position: Uint8Array): number {
   return (position[12]! << 22) | (position[13]! << 14) | (position[14]! << 6) | (position[15]! >> 2);
 }
 
+const UNASSIGNED = "unassigned";
 const MAX_FORWARDED_KEYS = 16_384;
 const MAX_TRACKED_EPOCHS = 2 ** 20;
-const MAX_COUNTER = 0xffff_ffff;

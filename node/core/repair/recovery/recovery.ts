@@ -1,6 +1,7 @@
 import * as Type from "typebox/type";
 import type { CommitPoint } from "../../codec/codec.ts";
 import { type Infer, integer } from "../../codec/schema.ts";
+import { counterOrigin } from "../../counters.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { AckLogStore, Runtime } from "../../ports/runtime.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
@@ -98,7 +99,8 @@ export class Recovery {
   start(): void {
     const { store, ackLog, hash, observer } = this.#deps;
     // Every commit writes the identity, so rows without one mean that it was unreadable.
-    if (store.opened().sequence === 0 && store.rows().data > 0) observer.event({ kind: "identity_corrupt" });
+    if (store.opened().sequence === counterOrigin.value && store.rows().data > 0)
+      observer.event({ kind: "identity_corrupt" });
     const bytes = ackLog.load();
     const remembered = bytes === undefined ? undefined : decodeAckLog(bytes, hash);
     if (bytes !== undefined && remembered === undefined) observer.event({ kind: "ack_log_unreadable" });

@@ -1,4 +1,5 @@
 import type { CommitPoint } from "../../codec/codec.ts";
+import { counterOrigin } from "../../counters.ts";
 import {
   type Database,
   DatabaseError,
@@ -48,7 +49,7 @@ export class DataDbIdentity {
     this.#hints = new HintsDbIdentity(hintsDatabase, found, random);
     this.#identity = found ?? {
       storeId: generateId(random),
-      sequence: 0,
+      sequence: counterOrigin.value,
       gcEpoch: INITIAL_GC_EPOCH,
       lostStores: [],
       recovering: false,
@@ -189,7 +190,7 @@ export class HintsDbIdentity {
       ? found
       : {
           storeId: generateId(random),
-          sequence: 0,
+          sequence: counterOrigin.value,
           gcEpoch,
           lostStores: [],
           recovering: false,

@@ -1,3 +1,4 @@
+import { counterOrigin } from "../../counters.ts";
 import type { SurveyRequest } from "../../ports/node-store.ts";
 import { partitionOf } from "../../ring/ring.ts";
 import type { TrackingMark } from "../../version/gc.ts";
@@ -22,7 +23,7 @@ import type { TrackingMark } from "../../version/gc.ts";
 export class RowTracker {
   readonly #generateWriterId: () => string;
   #writerId: string | undefined;
-  #at = 0;
+  #at = counterOrigin.value;
   /** By the last byte of the position, and allocated on first use. 16 MiB in total. */
   readonly #shards = new Map<number, Shard>();
   /** Oldest first. Tracking outlasts its round, until it is started again or evicted. */
@@ -36,7 +37,7 @@ export class RowTracker {
 
   /** Starts tracking these positions. A full set evicts its oldest entry, such as one of an aborted round. */
   begin(positions: readonly Uint8Array[]): TrackingMark {
-    this.#at += 1;
+    this.#tick();
     for (const position of positions) {
       const shard = this.#shards.get(position[15]!) ?? this.#allocate(position[15]!);
       if (findEntry(shard, position) !== undefined) continue;
@@ -64,7 +65,8 @@ export class RowTracker {
     this.#partitionCount = partitionCount;
     if (since === undefined) {
       this.#untrack(partition);
-      this.#partitions.set(partition, { since: ++this.#at, tags: new Set() });
+      this.#tick();
+      this.#partitions.set(partition, { since: this.#at, tags: new Set() });
     }
     // The list omits corrupt index entries, so one that was cut off can be shorter than the limit.
     const limit = 2 * MAX_PARTITION_TAGS;
@@ -74,6 +76,16 @@ export class RowTracker {
     const tracked = this.#partitions.get(partition);
     if (tracked === undefined || since === undefined) return undefined;
     return since.writerId === this.#writerId && tracked.since <= since.at ? [...tracked.tags] : undefined;
+  }
+
+  /** An entry stores its time in 32 bits. When those run out, the tracker starts anew, which voids all marks. */
+  #tick(): void {
+    if (this.#at === 0xffff_ffff) {
+      this.clear();
+      this.#writerId = undefined;
+      this.#at = 0;
+    }
+    this.#at += 1;
   }
 
   /** The present time. */

@@ -79,6 +79,19 @@ describe("the change logs of data.db", () => {
     rmSync(directory, { recursive: true });
   });
 
+  it("continue beyond 2^32 entries, as do the IDs of rows", async () => {
+    await put(["old"]);
+    sql(`UPDATE record SET id = ${2 ** 32 - 2}`);
+    sql(`INSERT INTO change_log VALUES ('carts', ${2 ** 32 - 3}, x'00')`);
+    await maintain(["carts"]);
+    const [, from] = await read("end");
+    for (const key of "abcd") await put([key]);
+    const [keys, end] = await read(from!);
+    expect([keys, end?.offset]).to.deep.equal([["a", "b", "c", "d"], 2 ** 32 + 2]);
+    const verified = await harness.until(harness.store.verifyFileRows({ afterId: 2 ** 32 - 1, maxRows: 10 }));
+    expect(verified).to.deep.include({ rowsChecked: 3, lastId: 2 ** 32 + 2 });
+  });
+
   it("are read in pages that end inside a large commit, and continue after a restart without being told", async () => {
     await maintain(["carts"]);
     const keys = Array.from({ length: 300 }, (_, i) => String(i).repeat(40));

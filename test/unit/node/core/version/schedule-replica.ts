@@ -76,10 +76,10 @@ export class Replica {
 export function productionAllocator(replica: number): DotSource {
   let starts = 0;
   const databaseActor = () => `${hex(replica + 1)}${hex(++starts)}`;
-  const actors = new ActorAllocator(databaseActor());
+  const actors = new ActorAllocator(databaseActor);
   return {
     nextDot: (row) => actors.nextDot(row),
-    restart: () => actors.rotate(databaseActor()),
+    restart: () => actors.rotate(),
   };
 }
 

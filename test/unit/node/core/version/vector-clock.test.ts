@@ -14,7 +14,7 @@ function clockOf(actor: string, n: number) {
 
 describe("ActorAllocator", () => {
   it("starts a new epoch for each row that has no local actor", () => {
-    const actors = new ActorAllocator(DB);
+    const actors = new ActorAllocator(() => DB);
     expect(actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen })).to.deep.equal({
       actor: `${DB}#1`,
       n: 1,
@@ -26,7 +26,7 @@ describe("ActorAllocator", () => {
   });
 
   it("continues the counter of a row's local actor", () => {
-    const actors = new ActorAllocator(DB);
+    const actors = new ActorAllocator(() => DB);
     const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
     expect(actors.nextDot({ localActor, vectorClock: clockOf(localActor, 4), seen })).to.deep.equal({
       actor: localActor,
@@ -35,7 +35,7 @@ describe("ActorAllocator", () => {
   });
 
   it("starts a new epoch if the row's local actor belongs to another process", () => {
-    const actors = new ActorAllocator(DB);
+    const actors = new ActorAllocator(() => DB);
     const localActor = "00000000000000bb#7";
     expect(actors.nextDot({ localActor, vectorClock: clockOf(localActor, 4), seen }).actor).to.equal(
       `${DB}#1`,
@@ -43,13 +43,13 @@ describe("ActorAllocator", () => {
   });
 
   it("starts a new epoch if the row's vector clock lacks its local actor", () => {
-    const actors = new ActorAllocator(DB);
+    const actors = new ActorAllocator(() => DB);
     const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
     expect(actors.nextDot({ localActor, vectorClock: emptyVectorClock, seen }).actor).to.equal(`${DB}#2`);
   });
 
   it("starts a new epoch if the client has seen a higher counter for the actor than the row has", () => {
-    const actors = new ActorAllocator(DB);
+    const actors = new ActorAllocator(() => DB);
     const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
     const dot = actors.nextDot({
       localActor,
@@ -59,8 +59,8 @@ describe("ActorAllocator", () => {
     expect(dot).to.deep.equal({ actor: `${DB}#2`, n: 1 });
   });
 
-  it("skips its own epochs that a peer claims to have seen, and abandons an implausibly high counter", () => {
-    const actors = new ActorAllocator(DB);
+  it("skips its own epochs that a peer claims to have seen, and abandons an actor whose counter has used its 32 bits", () => {
+    const actors = new ActorAllocator(() => DB);
     const forged = {
       vector: new Map([[`${DB}#1` as ActorId, 3]]),
       dotCloud: new Map([[`${DB}#2` as ActorId, [7]]]),
@@ -70,7 +70,7 @@ describe("ActorAllocator", () => {
       n: 1,
     });
     const localActor = `${DB}#3` as ActorId;
-    const exhausted = clockOf(localActor, Number.MAX_SAFE_INTEGER);
+    const exhausted = clockOf(localActor, 2 ** 32 - 1);
     expect(actors.nextDot({ localActor, vectorClock: exhausted, seen })).to.deep.equal({
       actor: `${DB}#4`,
       n: 1,
@@ -78,9 +78,10 @@ describe("ActorAllocator", () => {
   });
 
   it("reuses no earlier actor after it is rotated", () => {
-    const actors = new ActorAllocator(DB);
+    const ids = [DB, "00000000000000cc"];
+    const actors = new ActorAllocator(() => ids.shift()!);
     const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
-    actors.rotate("00000000000000cc");
+    actors.rotate();
     expect(actors.nextDot({ localActor, vectorClock: clockOf(localActor, 3), seen }).actor).to.equal(
       "00000000000000cc#1",
     );

@@ -41,7 +41,7 @@ function rowOf(name: string, value: string, overrides: Partial<CoordinatedWrite>
   const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
   const actor = (++actors).toString(16).padStart(16, "0");
   const deps = {
-    actors: new ActorAllocator(actor),
+    actors: new ActorAllocator(() => actor),
     limits,
     hash,
     expiry: { expiredBeforeMs: 0 },

@@ -20,7 +20,7 @@ function rowOf(
 ): StoredRow {
   const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
   const deps = {
-    actors: new ActorAllocator(actor),
+    actors: new ActorAllocator(() => actor),
     limits,
     hash,
     expiry: { expiredBeforeMs: 0 },

@@ -27,7 +27,7 @@ function rowOf(name: string, text: string, hintFor: (typeof OWNER_A)[] = []): St
   const actor = Buffer.from(random.bytes(8)).toString("hex");
   const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
   const deps = {
-    actors: new ActorAllocator(actor),
+    actors: new ActorAllocator(() => actor),
     limits,
     hash,
     expiry: { expiredBeforeMs: 0 },

@@ -34,7 +34,7 @@ const expiry = { expiredBeforeMs: 0 };
 const findSuperseded = (): undefined => undefined;
 
 function coordinator(actor = DB) {
-  const deps = { actors: new ActorAllocator(actor), limits, hash, expiry, findSuperseded };
+  const deps = { actors: new ActorAllocator(() => actor), limits, hash, expiry, findSuperseded };
   return (row: StoredRow | undefined, write: CoordinatedWrite) =>
     applyCoordinated(checkRow(row, hash), write, deps);
 }
