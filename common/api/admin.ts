@@ -337,7 +337,8 @@ export const AdminStatus = Type.Object(
       }),
     }),
     tombstones: Type.Integer({
-      description: "Number of keys in data.db whose siblings are all tombstones. Updated every few seconds.",
+      description:
+        "Number of keys in data.db whose siblings are all tombstones, or have expired and been erased. Updated every few seconds.",
     }),
     access: Type.Object(
       {

@@ -128,7 +128,10 @@ const STORAGE_GAUGES: MetricTable<ReturnType<Storage["stats"]>> = {
     ({ hintBytesUsed }) => hintBytesUsed,
   ],
   dynamokv_storage_data_rows: ["keys in data.db, including tombstones", ({ dataRows }) => dataRows],
-  dynamokv_storage_tombstones: ["deleted keys in data.db", ({ tombstones }) => tombstones],
+  dynamokv_storage_tombstones: [
+    "deleted or expired keys in data.db whose values are gone",
+    ({ tombstones }) => tombstones,
+  ],
   dynamokv_storage_data_bytes: ["size of data.db", ({ dataBytes }) => dataBytes],
   dynamokv_storage_data_wal_bytes: [
     "size of the write-ahead log of data.db",

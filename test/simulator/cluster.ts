@@ -475,6 +475,7 @@ export class Cluster {
       hardwareClock: {
         rate: clockRandom.between(1 - scenario.clockDrift, 1 + scenario.clockDrift),
         wallOffsetMs: clockRandom.between(-5_000, 5_000),
+        uptimeMs: scenario.age?.uptimeMs,
       },
       maxPipeDelayMs: scenario.maxPipeDelayMs,
       observer: { event: (event) => this.#onEvent(id, event) },
@@ -483,8 +484,15 @@ export class Cluster {
         onWrite: (row, replaced) => {
           // A corrupt hint may be written back for its remaining owners.
           const record = decodeValidRecord(row);
+          if (record === undefined && row.hintFor.length === 0)
+            this.reportViolation(
+              "invalid_record",
+              `${id.slice(-2)} wrote a replica that cannot be read back`,
+            );
           if (record === undefined) return;
           registry.onStore(record);
+          if (record.siblings.some(({ erased }) => erased)) marks.hit("expired value erased");
+          this.expiry.onWrite(host, record);
           this.#siblingLimit.onWrite(record);
           this.mergeLaws.onWrite(record);
           const regression = findRegression(replaced && decodeValidRecord(replaced), record);

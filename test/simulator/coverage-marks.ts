@@ -138,6 +138,7 @@ export const REQUIRED_MARKS = [
   "range finished",
   "reverse range finished",
   "item deleted by a range delete",
+  "expired value erased",
   "expired rows purged",
   "expired rows purged in time",
   "rows expired on a read-only node",

@@ -4,8 +4,8 @@ import { sleep, type Throttle } from "../scheduling.ts";
 import { SWEEP_DELAY_MS } from "../version/lifetime.ts";
 
 /**
- * The expiry sweep, which deletes expired rows (storage/writer/gc.ts). At each full minute of cluster time,
- * the writer processes the due entries of the expiry index in small batches. All nodes sweep within the same
+ * The expiry sweep, which deletes expired rows or erases their values (storage/writer/gc.ts). At each full minute
+ * of cluster time, the writer processes the due entries of the expiry index in small batches. All nodes sweep within the same
  * few seconds, so their Merkle trees differ only briefly.
  *
  * A sweep is throttled only for its first 15 s. The number of expired rows grows with the load, so a

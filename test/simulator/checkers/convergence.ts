@@ -2,6 +2,7 @@ import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import { departedOf, type Ring, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/core/storage/merkle/leaves.ts";
 import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
+import { encodeRecord } from "../../../node/core/version/codec.ts";
 import type { Cluster } from "../cluster.ts";
 import type { DatabaseFile } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
@@ -145,7 +146,9 @@ function findKeyDifference(cluster: Cluster, key: string): string | undefined {
 function readReplicaBytes({ expiry }: Cluster, host: SimulatedHost, rowKey: string): Uint8Array | undefined {
   const row = host.disk.data.rows.get(rowKey);
   const record = row && decodeValidRecord(row);
-  return record === undefined || expiry.isPurgeable(record) ? undefined : row!.record;
+  if (record === undefined || expiry.isPurgeable(record)) return undefined;
+  const swept = expiry.withoutExpired(record);
+  return swept === record ? row!.record : encodeRecord(swept);
 }
 
 function equal(left: Uint8Array | undefined, right: Uint8Array | undefined): boolean {

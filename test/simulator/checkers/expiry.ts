@@ -1,4 +1,5 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
+import { eraseExpired, sweepableAt } from "../../../node/core/version/erasure.ts";
 import { removableAt, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import {
   type VectorClock,
@@ -27,7 +28,7 @@ export interface ExpiryCheckerDeps {
   write(id: string): WriteOperation | undefined;
   writeIdOf(version: Sibling): string;
   wasRetried(id: string): boolean;
-  reportViolation(kind: "purgeable_too_early", detail: string): void;
+  reportViolation(kind: "purgeable_too_early" | "expired_too_early", detail: string): void;
 }
 
 /**
@@ -79,6 +80,18 @@ export class ExpiryChecker {
   isPurgeable(record: KeyRecord): boolean {
     const purgeAtMs = removableAt(record);
     return purgeAtMs <= this.timeMs || (purgeAtMs < Infinity && !this.areClocksValid);
+  }
+
+  /** The record without the values that some node may have erased by now. Nodes do not sweep at the same moment. */
+  withoutExpired(record: KeyRecord): KeyRecord {
+    return eraseExpired(record, this.areClocksValid ? this.timeMs : Number.MAX_SAFE_INTEGER);
+  }
+
+  /** I23: no row has an erased value that has yet to expire. */
+  onWrite({ id }: SimulatedHost, { siblings }: KeyRecord): void {
+    const early = siblings.find(({ erased, lifetime }) => erased && lifetime.expiresAtMs > this.timeMs);
+    if (early !== undefined && this.areClocksValid)
+      this.#deps.reportViolation("expired_too_early", `${id.slice(-2)} has erased ${formatDot(early.dot)}`);
   }
 
   /**
@@ -218,9 +231,9 @@ export function findUnindexedRow({ rows, tree }: DatabaseFile): string | undefin
   return undefined;
 }
 
-/** When the row becomes purgeable, or 0 if the expiry sweep never purges it. */
+/** When the row becomes purgeable or a value in it expires, or 0 if the expiry sweep never changes it. */
 export function purgeTimeMs(row: StoredRow): number {
   const record = decodeValidRecord(row);
-  const purgeAtMs = record === undefined ? Infinity : removableAt(record);
+  const purgeAtMs = record === undefined ? Infinity : sweepableAt(record);
   return purgeAtMs === Infinity ? 0 : purgeAtMs;
 }

@@ -1,6 +1,7 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { summarize } from "../../../node/core/version/consensus.ts";
+import { eraseExpired, sweepableAt } from "../../../node/core/version/erasure.ts";
 import { applyGc } from "../../../node/core/version/gc.ts";
 import { isTombstone, type KeyRecord, merge, removableAt } from "../../../node/core/version/record.ts";
 import { stripSuperseded } from "../../../node/core/version/superseded.ts";
@@ -43,6 +44,9 @@ function checkLaws(a: KeyRecord, b: KeyRecord, c: KeyRecord): string | undefined
   if (differ(both, merge(b, a))) return "commutative";
   // Owners prune at different times. Few keys get enough actors for that in a run, so it is tried on every sample.
   if (differ(merge(prune(a), a), a)) return "the inverse of pruning";
+  const erased = eraseExpired(a, Number.MAX_SAFE_INTEGER);
+  if (differ(merge(merge(erased, b), a), both)) return "the inverse of erasure";
+  if (differ(merge(erased, b), merge(b, erased))) return "commutative with an erased value";
   return differ(merge(both, c), merge(a, merge(b, c))) ? "associative" : undefined;
 }
 
@@ -63,7 +67,10 @@ export function checkSwap(before: KeyRecord | undefined, after: KeyRecord | unde
   if (before === undefined) return undefined;
   if (differ(merge(before, after), after))
     return `swapped ${keyText(after)}, but a merge gives another record`;
-  const isMisindexed = isTombstone(before) !== isTombstone(after) || removableAt(after) < removableAt(before);
+  const isMisindexed =
+    isTombstone(before) !== isTombstone(after) ||
+    removableAt(after) < removableAt(before) ||
+    sweepableAt(after) < sweepableAt(before);
   return isMisindexed ? `swapped ${keyText(after)}, which needs other index entries` : undefined;
 }
 

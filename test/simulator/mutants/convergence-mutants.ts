@@ -44,8 +44,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/apply.ts",
-        search: "const merged = merge(before.record, received);",
-        replace: "const merged = received.siblings.length > 0 ? received : merge(before.record, received);",
+        search: "merge(before.record, received)",
+        replace: "received.siblings.length > 0 ? received : merge(before.record, received)",
       },
     ],
   },

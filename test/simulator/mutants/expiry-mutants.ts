@@ -1,5 +1,7 @@
 import type { Mutant } from "./mutant.ts";
 
+const ERASURE_TESTS = "test/unit/node/core/version/erasure.test.ts";
+
 /** Mutants of TTL expiry and the expiry sweep. */
 export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
@@ -92,7 +94,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
-        search: "      table.reindexExpiry(position, after);\n",
+        search: "    table.reindexExpiry(position, after);\n",
         replace: "",
       },
       // The scrub would reindex the row, which takes a real node up to a day but a simulated one only
@@ -118,6 +120,78 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
           "  siblings.sort((a, b) => compareDots(a.dot, b.dot));\n" +
           "  const vectorClock = siblings.reduce((covered, { dot }) => withDot(covered, dot), record.vectorClock);\n" +
           "  return { ...record, siblings, vectorClock };",
+      },
+    ],
+  },
+  {
+    name: "erasure_wins_merge",
+    breaks: "a merge keeps a value erased although the other replica has renewed it",
+    needs: ["expiry"],
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "left.erased && !right.erased",
+        replace: "right.erased && !left.erased",
+      },
+    ],
+  },
+  {
+    name: "erased_before_expiry",
+    breaks: "a sweep erases a value that was renewed",
+    needs: ["sweep"],
+    edits: [
+      {
+        file: "node/core/storage/writer/gc.ts",
+        search: "eraseExpired(before, this.#expiredBeforeMs)",
+        replace: "eraseExpired(before, this.#expiredBeforeMs + 86_400_000)",
+      },
+    ],
+  },
+  {
+    name: "erased_value_returned",
+    breaks: "an erased value is returned as empty after the clocks were set back",
+    script: ERASURE_TESTS,
+    edits: [{ file: "node/core/version/record.ts", search: "erased === true || ", replace: "" }],
+  },
+  {
+    name: "erased_value_copied_back",
+    breaks: "a node stores an expired value again that it has erased",
+    script: ERASURE_TESTS,
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "received), expiry.expiredBeforeMs)",
+        replace: "received), 0)",
+      },
+    ],
+  },
+  {
+    name: "erased_value_collected_early",
+    breaks: "tombstone GC takes an erased value for one that no replica can have renewed",
+    script: ERASURE_TESTS,
+    edits: [{ file: "node/core/version/kind.ts", search: "beforeErasure(record), 0", replace: "record, 0" }],
+  },
+  {
+    name: "erased_expiry_not_decided",
+    breaks: "a conditional request reports an erased value as missing without making that a decision",
+    script: ERASURE_TESTS,
+    edits: [
+      {
+        file: "node/core/coordinator/conditional/conditional-request.ts",
+        search: "beforeErasure(record), LONG",
+        replace: "record, LONG",
+      },
+    ],
+  },
+  {
+    name: "swap_brings_erasure_forward",
+    breaks: "a replica swaps in a shorter TTL, and keeps its later entry in the expiry index",
+    script: ERASURE_TESTS,
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "sweepableAt(after) >= sweepableAt(before) &&",
+        replace: "",
       },
     ],
   },

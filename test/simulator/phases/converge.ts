@@ -135,7 +135,13 @@ function checkHandoffComplete(cluster: Cluster): void {
     const records = cluster
       .preferenceList(key)
       .owners.map((id) => readDurableRecords(cluster.host(id), key).data);
-    return new Set(records.map((each) => each && encodeRecord(withAttempts(each, [])).join())).size > 1;
+    return (
+      new Set(
+        records.map(
+          (each) => each && encodeRecord(withAttempts(cluster.expiry.withoutExpired(each), [])).join(),
+        ),
+      ).size > 1
+    );
   };
   const difference = findReplicaDifference(
     cluster,
@@ -147,7 +153,8 @@ function checkHandoffComplete(cluster: Cluster): void {
 
 /**
  * Checks that converged replicas do not change while anti-entropy and the scrub keep running. The only changes
- * allowed are that a GC round prunes a record's vector clock, and that a sweep empties its log of conditional requests.
+ * allowed are that a GC round prunes a record's vector clock, and that a sweep erases its expired values or
+ * empties its log of conditional requests.
  */
 export async function checkStable(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
@@ -170,7 +177,9 @@ export async function checkStable(cluster: Cluster): Promise<void> {
   if (problem !== undefined) cluster.reportViolation("changed_after_convergence", problem);
   const isStillRetained = (row: StoredRow): boolean => isRetained(cluster, row);
   const isUnchanged = (old: StoredRow | undefined, current: StoredRow): boolean =>
-    isSame(old, current) || isLogEmptied(old, current) || (cluster.hasTombstoneGc && isPruned(old, current));
+    isSame(old, current) ||
+    isTrimmed(cluster, old, current) ||
+    (cluster.hasTombstoneGc && isPruned(old, current));
   const changed = hosts.find((host, i) => {
     const current = retainedRows(cluster, host);
     const expected = [...before[i]!.values()].filter(isStillRetained);
@@ -210,10 +219,12 @@ function isSame(before: StoredRow | undefined, current: StoredRow): boolean {
   return before === current || (before !== undefined && compareBytes(before.record, current.record) === 0);
 }
 
-function isLogEmptied(before: StoredRow | undefined, current: StoredRow): boolean {
-  const old = before && decodeValidRecord(before);
-  if (old === undefined || logEndMs(old) === Infinity) return false;
-  return compareBytes(encodeRecord(withEmptiedLog(old)), current.record) === 0;
+function isTrimmed({ expiry }: Cluster, before: StoredRow | undefined, current: StoredRow): boolean {
+  const [old, now] = [before && decodeValidRecord(before), decodeValidRecord(current)];
+  if (old === undefined || now === undefined) return false;
+  const bytes = encodeRecord(expiry.withoutExpired(now));
+  const allowed = logEndMs(old) === Infinity ? [old] : [old, withEmptiedLog(old)];
+  return allowed.some((each) => compareBytes(encodeRecord(expiry.withoutExpired(each)), bytes) === 0);
 }
 
 /** Whether the record has the same siblings and its vector clock is covered by the previous one. */

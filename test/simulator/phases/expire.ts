@@ -1,4 +1,6 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
+import { erasableAt } from "../../../node/core/version/erasure.ts";
+import { removableAt } from "../../../node/core/version/record.ts";
 import { rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped, MAX_TIME_ERROR_MS, purgeTimeMs } from "../checkers/expiry.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
@@ -46,7 +48,7 @@ const HEAL_WAIT_MS = 30_000;
 
 /**
  * On a healthy cluster, every record that can expire must be gone from every disk three minutes after it
- * becomes purgeable. This includes read-only nodes, because expired sessions could otherwise keep a disk full
+ * becomes purgeable, and every value three minutes after it has expired. This includes read-only nodes, because expired sessions could otherwise keep a disk full
  * forever.
  */
 export async function checkExpiry(cluster: Cluster): Promise<void> {
@@ -57,7 +59,8 @@ export async function checkExpiry(cluster: Cluster): Promise<void> {
     await checkRenewal(cluster);
     await checkRenewalDuringPartition(cluster);
   }
-  const purgeTimesMs = hosts.flatMap(({ disk }) => allRows(disk).map(purgeTimeMs));
+  const records = hosts.flatMap(({ disk }) => allRows(disk).flatMap((row) => decodeValidRecord(row) ?? []));
+  const purgeTimesMs = records.flatMap((record) => [erasableAt(record), removableAt(record)]);
   const latestMs = Math.max(
     0,
     ...purgeTimesMs.filter((purgeAtMs) => purgeAtMs < expiry.timeMs + MAX_EXPIRY_WAIT_MS),

@@ -6,6 +6,7 @@ import type { Clock, Digester } from "../../ports/runtime.ts";
 import { stepTimer } from "../../scheduling.ts";
 import { encodeRecord } from "../../version/codec.ts";
 import { logEndMs, withEmptiedLog } from "../../version/decision-log.ts";
+import { erasableAt, eraseExpired, sweepableAt } from "../../version/erasure.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, isRemovedByExpiry } from "../../version/kind.ts";
 import { compareRanks, type Rank } from "../../version/rank.ts";
@@ -141,7 +142,7 @@ const NO_ACTOR = new Uint8Array(0);
  * sweep must examine them. Minute 0 of data.db lists the candidates for tombstone GC
  * (repair/tombstone-gc.ts).
  *
- * Invariant: a row that will expire has an entry at or before the minute of its removal. A renewal therefore
+ * Invariant: a row that will expire has an entry at or before the minute of `sweepableAt`. A renewal therefore
  * need not update the index, since a sweep that comes too early simply reindexes the row. Rows whose values
  * never expire have no entry, unless they have a log of conditional requests to empty (version/decision-log.ts).
  *
@@ -175,7 +176,7 @@ export class ExpiryIndex {
     const { before, after } = change;
     const dueMs = Math.min(this.#nextDueMs(after), after === undefined ? Infinity : logEndMs(after));
     // `expiredBeforeMs` can move in both directions, so the existing entry can be as late as this.
-    const indexedMs = before === undefined ? Infinity : removableAt(before);
+    const indexedMs = before === undefined ? Infinity : sweepableAt(before);
     if (dueMs < indexedMs) {
       // The new entry makes a later one unnecessary. Otherwise each renewal of a 30-day TTL would leave one for 30 days.
       const replacedMs = this.#nextDueMs(before);
@@ -190,7 +191,7 @@ export class ExpiryIndex {
   }
 
   /**
-   * Deletes expired rows and empties old logs. Returns an encoded result with the positions of both, for invalidating
+   * Deletes or trims the rows that are due. Returns an encoded result with the positions of both, for invalidating
    * the read cache. It stops at a row that ranks above `rankFloor`, so that the main thread raises that first.
    */
   sweep({ expiredBeforeMs, maxRows }: SweepRequest, rankFloor: Rank, deps: GcDeps): Uint8Array {
@@ -247,10 +248,7 @@ export class ExpiryIndex {
     }
   }
 
-  /**
-   * Deletes a due row, or reindexes it and empties its log if that is old. A corrupt or partial row is reindexed
-   * when it is repaired.
-   */
+  /** Deletes or trims a due row. A corrupt or partial row is reindexed when it is repaired. */
   #sweepRow(
     { position }: ExpiryEntry,
     row: StoredRow | undefined,
@@ -259,15 +257,7 @@ export class ExpiryIndex {
     const { check, hints, hash } = deps;
     const checked = check(table, row);
     if (checked.state !== "valid") return undefined;
-    if (removableAt(checked.record) > this.#expiredBeforeMs) {
-      const isLogOld = logEndMs(checked.record) <= this.#expiredBeforeMs;
-      const after = isLogOld ? withEmptiedLog(checked.record) : checked.record;
-      table.reindexExpiry(position, after);
-      if (!isLogOld) return undefined;
-      const record = encodeRecord(after);
-      table.replace(checked.row, { ...checked.row, record, digest: hash.md5(record) });
-      return "trimmed";
-    }
+    if (removableAt(checked.record) > this.#expiredBeforeMs) return this.#trimRow(checked, table, hash);
     const rank = highestRank(checked.record);
     if (rank !== undefined && compareRanks(rank, rankFloor) > 0) return rank;
     table.replace(checked.row, undefined);
@@ -278,21 +268,45 @@ export class ExpiryIndex {
     return "removed";
   }
 
-  /** When a sweep must next examine the record: when it can be removed, or when it becomes a GC candidate. */
+  /** Reindexes a row that must stay, erases its expired values, and empties its log if that is old. */
+  #trimRow(
+    { row, record: before }: { row: StoredRow; record: KeyRecord },
+    table: BatchTable,
+    hash: Digester,
+  ): "trimmed" | undefined {
+    const { position } = row;
+    const erased = eraseExpired(before, this.#expiredBeforeMs);
+    const after = logEndMs(erased) <= this.#expiredBeforeMs ? withEmptiedLog(erased) : erased;
+    table.reindexExpiry(position, after);
+    const isExpiredDocument = before.document !== undefined && finalExpiry(before) <= this.#expiredBeforeMs;
+    if (erased !== before || isExpiredDocument) table.logExpiry(before);
+    if (after === before) return undefined;
+    const record = encodeRecord(after);
+    const trimmed = { ...row, record, digest: hash.md5(record) };
+    if (erased === before) table.replace(row, trimmed);
+    else {
+      // SQLite merges pages only after a delete, and appends new rows. A row that shrank in place would free nothing.
+      table.replace(row, undefined);
+      table.replace(undefined, trimmed);
+    }
+    return "trimmed";
+  }
+
+  /** When a sweep must next examine the record: at `sweepableAt`, or when it becomes a GC candidate. */
   #nextDueMs(record: KeyRecord | undefined): number {
-    const finalExpiryMs = record === undefined ? Infinity : finalExpiry(record);
-    if (record === undefined || finalExpiryMs === Infinity) return Infinity;
+    if (record === undefined) return Infinity;
+    const finalExpiryMs = finalExpiry(record);
+    if (finalExpiryMs === Infinity) return erasableAt(record);
     return finalExpiryMs > this.#expiredBeforeMs && !isRemovedByExpiry(record)
-      ? finalExpiryMs
-      : removableAt(record);
+      ? Math.min(finalExpiryMs, erasableAt(record))
+      : sweepableAt(record);
   }
 }
 
 /** The minutes under which the record may be indexed. Empty if it needs no entry. */
 export function expiryMinutes(record: KeyRecord): number[] {
-  const logMs = logEndMs(record);
-  const minutes = minutesOfVersions(record);
-  return logMs === Infinity ? minutes : [minuteAfter(logMs), ...minutes];
+  const trimTimesMs = [logEndMs(record), erasableAt(record)].filter((timeMs) => timeMs < Infinity);
+  return [...trimTimesMs.map(minuteAfter), ...minutesOfVersions(record)];
 }
 
 function minutesOfVersions(record: KeyRecord): number[] {

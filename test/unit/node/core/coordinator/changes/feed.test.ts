@@ -20,6 +20,7 @@ import {
 import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
 import { noOptions } from "../coordinator-harness.ts";
+import { KeyClient } from "../key-client.ts";
 
 /**
  * The sequences behind each rule of the change feed, which random faults seldom produce because three logs list most
@@ -145,6 +146,22 @@ describe("the change feed", () => {
       await cluster.advance(200_000);
       expect([await readAll(a), copy]).to.deep.equal(["caught up", { k: "" }]);
     });
+
+    for (const name of ["carts", "carts.lww", "carts.doc"])
+      it(`an expired key of ${name} within minutes, although its row stays for the version that it replaced`, async () => {
+        await start(3, {
+          tasks: ["membership"],
+          ring: { ...ringOf(3), buckets: [{ name, changesSeconds: 3_600 }] },
+        });
+        const client = new KeyClient(cluster, name);
+        for (const text of ["1", "2"])
+          await client.write({ text, timeToLive: { ttlMs: 5_000, maxAgeMs: 43_200_000 } });
+        const fields = { bucket: encodeUtf8(name) };
+        expect([await readAll(a, fields), copy]).to.deep.equal(["caught up", { k: "2" }]);
+        await cluster.advance(130_000);
+        expect([await readAll(a, fields), copy]).to.deep.equal(["caught up", { k: "" }]);
+        expect(client.stored()).to.have.length(3);
+      });
 
     it("each key once if all owners have logged it, and new writes ahead of one log's backlog", async () => {
       await start();
