@@ -61,7 +61,8 @@ export class FaultNode implements LocalNode {
   env: Readonly<Record<string, string>> = {};
   /** The entry point for subsequent starts. */
   program = NODE_MAIN;
-  readonly #flags: readonly string[];
+  /** The flags for subsequent starts, by name. */
+  flags: Readonly<Record<string, string>>;
   readonly #mayBeNonMember: boolean;
   #child: ChildProcess | undefined;
 
@@ -79,7 +80,7 @@ export class FaultNode implements LocalNode {
     this.admin = `${host}:${PORTS.admin}`;
     this.peer = `${host}:${PORTS.peer}`;
     this.redis = `${host}:${PORTS.redis}`;
-    const flags: Readonly<Record<string, string>> = {
+    this.flags = {
       name: this.name,
       "data-dir": this.dataDir,
       "client-listen": this.client,
@@ -96,7 +97,6 @@ export class FaultNode implements LocalNode {
         "console-listen": this.admin,
       }),
     };
-    this.#flags = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, value]);
     mkdirSync(this.dataDir, { recursive: true });
   }
 
@@ -111,10 +111,11 @@ export class FaultNode implements LocalNode {
   /** Starts the process without waiting for the node to become ready. */
   spawn(): void {
     if (this.isRunning) throw new Error(`node ${this.index} is already running`);
+    const flags = Object.entries(this.flags).flatMap(([name, value]) => [`--${name}`, value]);
     const log = openSync(this.logFile, "a");
     try {
       // Without the flags the node re-executes itself, and its command line is briefly empty, like a zombie's.
-      this.#child = spawn(process.execPath, [...heapFlags(), this.program, ...this.#flags], {
+      this.#child = spawn(process.execPath, [...heapFlags(), this.program, ...flags], {
         env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
