@@ -62,7 +62,8 @@ export async function removeFiles(
 
 /**
  * Selects each backup for which there are `keep` newer ones that are at least as good. Incomplete or empty
- * backups therefore never displace complete ones that have keys, and at most `keep` of each kind remain.
+ * backups therefore never displace complete ones that have keys. For the last such backup of a day (UTC), the newer
+ * ones must be from `keep` different days, so that a frequent schedule reaches as far back as a daily one.
  *
  * The last backup before the key count fell by more than half is returned as `larger` instead. It may be the
  * only copy of lost data, however many scheduled backups have run since.
@@ -80,7 +81,14 @@ export function selectExpired(
   for (const [i, backup] of newestFirst.entries()) {
     const successors = newestFirst.slice(0, i).filter((newer) => isAsGood(newer, backup));
     if (backup.id === createdId || successors.length < keep) continue;
+    const days = new Set(successors.map(dayOf));
+    if (!days.has(dayOf(backup)) && days.size < keep) continue;
     (successors.every((newer) => hasLostKeys(newer, backup)) ? larger : expired).push(backup);
   }
   return { expired, larger };
+}
+
+/** An ID begins with the date on which the backup started. */
+function dayOf({ id }: Retained): string {
+  return id.slice(0, "YYYYMMDD".length);
 }

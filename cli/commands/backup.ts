@@ -50,7 +50,7 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
     .requiredOption("--to <location>", "a directory or s3://BUCKET/PREFIX")
     .option(
       "--keep <n>",
-      "afterward, delete this cluster's backups except the newest n complete ones",
+      "afterward, delete this cluster's backups except the newest n complete ones, and the last of each of n days",
       (text) => parseCount(text, { min: 1, max: 10_000 }),
     )
     .option("--encrypt-to <key...>", "encrypt the backup for these public keys (see `dynamokv backup key`)")

@@ -42,7 +42,7 @@ const PAGES = {
   "docs/how-to/redis-clients.md": /^1$/,
   "docs/how-to/run-locally.md": /^hello$/,
   "docs/how-to/sessions.md": /^404$/,
-  "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]$/,
+  "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]\["jam"\]$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
 /** Looks for a failed request, which its test must first cause. */

@@ -58,7 +58,7 @@ export const backupSchema = {
     retentionCount: {
       type: "integer",
       description:
-        "Number of backups to retain, or 0 to delete none. Incomplete or empty backups never displace complete ones that have keys.",
+        "Number of backups to retain, or 0 to delete none. The last backup of each of that many days is retained too. Incomplete or empty backups never displace complete ones that have keys.",
       default: 14,
       minimum: 0,
       maximum: 10_000,

@@ -23,6 +23,25 @@ describe("backup retention", () => {
     expect(retained(2, "ccie")).to.equal("cc..");
   });
 
+  it("keeps the last good backup of each of the latest days that have one, however frequent the schedule", () => {
+    let backups: { id: string; complete: boolean; keys: number }[] = [];
+    for (const day of [1, 2, 3, 9])
+      for (let minute = 0; minute < 24 * 60; minute += 15) {
+        const id = `${new Date(Date.UTC(2026, 0, day, 0, minute)).toISOString().replaceAll(/[-:.]/g, "")}-a`;
+        backups.unshift({ id, complete: day !== 2 || minute <= 12 * 60, keys: day === 9 ? 600 : 1_000 });
+        const { expired } = selectExpired(backups, { keep: 3, createdId: id });
+        backups = backups.filter((backup) => !expired.includes(backup));
+      }
+    expect(backups.filter(({ complete }) => complete).map(({ id }) => id.slice(6, 13))).to.deep.equal([
+      "09T2345",
+      "09T2330",
+      "09T2315",
+      "03T2345",
+      "02T1200",
+    ]);
+    expect(backups).to.have.length(6);
+  });
+
   it("keeps the last backup before most keys were lost", () => {
     const backups = [3, 2, 1, 90, 100, 110].map((keys) => ({ id: String(keys), complete: true, keys }));
     const { expired, larger } = selectExpired(backups, { keep: 2, createdId: "3" });
