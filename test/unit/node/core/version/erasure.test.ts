@@ -122,6 +122,23 @@ describe("erasure", () => {
     expect([onDisk(client), await client.values()]).to.deep.equal([["1", "1", "1"], ["1"]]);
   });
 
+  it("is neither undone nor spread by anti-entropy with a node that has not swept, and ends with equal rows", async () => {
+    const client = await connect("sessions.lww", 3, ["membership", "antiEntropy"], {
+      antiEntropyIntervalMs: 5_000,
+    });
+    const { cluster, owners } = client;
+    for (const text of ["1", "2"]) await client.write({ text, timeToLive: SESSION });
+    owners[2].crash();
+    await cluster.advance(SWEPT_MS);
+    await owners[2].restart();
+    await cluster.advance(30_000);
+    expect(onDisk(client)).to.deep.equal(["", "", "2"]);
+    await cluster.advance(MINUTE_MS);
+    expect(onDisk(client)).to.deep.equal(["", "", ""]);
+    for (const node of owners)
+      expect(node.eventsOf("anti_entropy_exchange_finished").at(-1)!.result).to.equal("in_sync");
+  });
+
   it("leaves a document that was put twice to tombstone GC, long before its maximum age", async () => {
     const client = await connect("sessions.doc", 3, ["membership", "tombstoneGc"], {
       tombstoneGcIntervalMs: 10_000,

@@ -19,6 +19,7 @@ import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
+import { placingHash, recordAt } from "../placed-records.ts";
 import { countingRandom, keyNamed, OWNER_A, OWNER_B, writeOf } from "../sample-writes.ts";
 
 const random = countingRandom(500);
@@ -147,9 +148,9 @@ function positionAt(n: number): Uint8Array {
   return new Uint8Array(16).fill(n);
 }
 
-/** These records have no decodable key, so they are valid at any position. */
-function recordOf(n: number, bytes: number): Uint8Array {
-  return new Uint8Array(bytes).fill(0x40 + n);
+/** Without padding, the empty record of a hint marker. */
+function recordOf(n: number, paddingBytes: number): Uint8Array {
+  return paddingBytes === 0 ? new Uint8Array(0) : recordAt(positionAt(n), paddingBytes);
 }
 
 function addRow(database: MemoryDatabase, n: number, owners: readonly string[], bytes = 10): void {
@@ -173,7 +174,11 @@ function requestHints(
   const query = { owner: OWNER_A, after, limits };
   const request = { kind: "hints", query } as const;
   expect(decode(readerRequestCodec, encode(readerRequestCodec, request))).to.deep.equal(request);
-  const batch = readHints(query, { hints: database, data: local }, { hash, clock: { monotonicMs: () => 0 } });
+  const batch = readHints(
+    query,
+    { hints: database, data: local },
+    { hash: placingHash, clock: { monotonicMs: () => 0 } },
+  );
   return decode(bulkResponseCodecs.hints, encode(bulkResponseCodecs.hints, batch));
 }
 
@@ -249,7 +254,7 @@ describe("readHints", () => {
     for (const n of [1, 2]) addRow(database, n, [OWNER_A], 0);
     const batch = requestHints(database, undefined, largeLimits, local);
     const hints = batch.kind === "read" ? batch.hints : [];
-    expect(hints.map(({ record }) => record?.length)).to.deep.equal([20, undefined]);
+    expect(hints.map(({ record }) => record)).to.deep.equal([recordOf(1, 20), undefined]);
   });
 
   it("omits a hint marker whose record is corrupt, and reports which database it is in", () => {

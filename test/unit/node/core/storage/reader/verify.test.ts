@@ -11,6 +11,7 @@ import {
 import { TreeWriter } from "../../../../../../node/core/storage/merkle/tree.ts";
 import { verifyRows } from "../../../../../../node/core/storage/reader/verify.ts";
 import { MemoryDatabase } from "../memory-database.ts";
+import { placingHash, recordAt } from "../placed-records.ts";
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
@@ -19,10 +20,7 @@ function rowOf(leaf: number, n: number, bytes = 8): StoredRow {
   const position = new Uint8Array(16);
   position.set(leafLowerBound(leaf));
   position[15] = n;
-  const record = new Uint8Array(bytes).fill(n + 1);
-  // No valid record starts with these bytes, so the scrub cannot conclude that the row is at the wrong
-  // position.
-  record.set([0xff, ...position.subarray(0, 3)]);
+  const record = recordAt(position, bytes);
   return { position, record, digest: md5Digester.md5(record), localActor: new Uint8Array(0), hintFor: [] };
 }
 
@@ -40,7 +38,7 @@ function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
   return database;
 }
 
-const readDeps = (data: Database) => ({ data, hash: md5Digester, clock: { monotonicMs: () => 0 } });
+const readDeps = (data: Database) => ({ data, hash: placingHash, clock: { monotonicMs: () => 0 } });
 
 /** Runs a complete scrub, step by step. */
 function scrub(database: Database, maxRows: number) {

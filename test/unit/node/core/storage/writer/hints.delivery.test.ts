@@ -1,13 +1,13 @@
 import { expect } from "chai";
-import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { withOwners } from "../../../../../../node/core/storage/rows.ts";
 import { removeDeliveredOwner } from "../../../../../../node/core/storage/writer/hints.ts";
+import { placingHash as hash, recordAt } from "../placed-records.ts";
 import { OWNER_A, OWNER_B } from "../sample-writes.ts";
 
 const digest = new Uint8Array(16).fill(7);
 const position = new Uint8Array(16);
-const bytes = new Uint8Array(3);
+const bytes = recordAt(position, 3);
 
 function rowFor(...hintFor: string[]): StoredRow {
   return { position, record: bytes, digest, localActor: bytes, hintFor };
@@ -46,7 +46,8 @@ describe("removeDeliveredOwner", () => {
     const marker = withOwners(undefined, { position, owners: [OWNER_A] }, hash);
     const delivered = { position, digest: local.digest, owner: OWNER_A };
     expect(removeDeliveredOwner(marker, local, delivered, hash)).to.equal(undefined);
-    const newer = { ...local, record: position, digest: hash.md5(position) };
+    const record = recordAt(position, 4);
+    const newer = { ...local, record, digest: hash.md5(record) };
     expect(removeDeliveredOwner(marker, newer, delivered, hash)).to.equal(marker);
     const corrupted = { ...local, record: position };
     expect(
