@@ -1,9 +1,11 @@
 import { ByteReader, encodeUtf8, MalformedBytes, tryDecode, compareBytes } from "../codec/bytes.ts";
+import { decode } from "../codec/codec.ts";
 import { type HintCounts, type StoredRow, UNREADABLE_RECORD } from "../ports/database.ts";
 import type { HintMarker } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
+import { decisionLogCodec } from "../version/decision-log.ts";
 import { visibleLifetimes } from "../version/kind.ts";
 import { isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { attachSuperseded } from "../version/superseded.ts";
@@ -30,11 +32,21 @@ export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow
   if (matchingDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
   if (isMarker(row)) return { state: "marker", row };
   try {
-    return { state: isPartial(row) ? "partial" : "valid", row, record: decodeRecord(row.record) };
+    return { state: isPartial(row) ? "partial" : "valid", row, record: decodeFully(row.record) };
   } catch (error) {
     if (error instanceof MalformedBytes) return { state: "corrupt", owners: row.hintFor };
     throw error;
   }
+}
+
+/** Also checks the parts that a record keeps encoded. Throws MalformedBytes. */
+export function decodeFully(bytes: Uint8Array): KeyRecord {
+  const record = decodeRecord(bytes);
+  if (record.consensus === undefined) return record;
+  const { log, proposal } = record.consensus;
+  if (log.length > 0) decode(decisionLogCodec, log);
+  if (proposal !== undefined) decodeRecord(proposal);
+  return record;
 }
 
 /** False for a corrupt row, and for a partial one. */
@@ -45,11 +57,13 @@ export function isIntact(row: StoredRow, hash: Digester): boolean {
 /** The MD5 of the record of a valid or partial row. Undefined for a corrupt one. */
 export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   const digest = matchingDigest(row, hash);
-  return digest && (isMarker(row) || tryDecode(() => decodeRecord(row.record))) && digest;
+  return digest && (isMarker(row) || tryDecode(() => decodeFully(row.record))) && digest;
 }
 
 /** Like `verifiedDigest`, but without decoding the record, which must therefore not be passed on. */
 export function matchingDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
+  // Only a hint can be a marker.
+  if (isMarker(row) && row.hintFor.length === 0) return undefined;
   const digest = hash.md5(row.record);
   const expected = isPartial(row) ? toPartialDigest(digest) : digest;
   return compareBytes(expected, row.digest) === 0 ? digest : undefined;

@@ -195,4 +195,16 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "early_erasure_decided",
+    breaks: "a conditional request replaces a live value that only some owners have erased, by wrong clocks",
+    script: ERASURE_TESTS,
+    edits: [
+      {
+        file: "node/core/coordinator/conditional/conditional-request.ts",
+        search: "if (key.mayBeAliveElsewhere()) return erasedTooEarly;",
+        replace: "",
+      },
+    ],
+  },
 ];

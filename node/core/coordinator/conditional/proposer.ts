@@ -217,6 +217,7 @@ export class Proposer {
     batch: readonly PendingRequest[],
     plan: RequestPlan,
     { lead, nowMs, wasSettled, prepare, promises }: PreparedRound,
+    hasAwaitedAll = false,
   ): Promise<RoundResult> {
     const deps = this.#deps;
     const { self, acceptor, rpc } = deps;
@@ -229,6 +230,15 @@ export class Proposer {
     const { proposal, log, retainUntilMs = 0 } = found.consensus ?? {};
     const versions = withConsensus(found, undefined);
     const before = proposal === undefined ? versions : merge(versions, decodeRecord(proposal));
+    // Another owner may still have a value that was erased too early (`mayBeAliveElsewhere`).
+    if (
+      !hasAwaitedAll &&
+      before.siblings.some(({ erased, lifetime }) => erased && lifetime.expiresAtMs > nowMs)
+    ) {
+      promises.askAll();
+      await promises.awaitAll();
+      return this.#decide(batch, plan, { lead, nowMs, wasSettled, prepare, promises }, true);
+    }
     const round = { plan, nowMs, ownersResponded: promises.ownersResponded() };
     const next = await applyRequests({ record: before, log }, batch, round, deps);
     // A read has found the value expired, and will propose that. Only a round that the owners know to be open may do so.

@@ -34,6 +34,7 @@ import {
   sameKey,
   verifiedDigest,
   matchingDigest,
+  decodeFully,
 } from "../rows.ts";
 import { SupersededLog } from "../superseded-log.ts";
 import { handleMerkleRequest } from "./merkle.ts";
@@ -205,7 +206,7 @@ export class ReplicaReader {
 
   #find(database: Database, query: ReplicaQuery): FoundRow {
     const row = database.read(query.position);
-    if (row === undefined || isMarker(row)) return "absent";
+    if (row === undefined || (database === this.#deps.hints && isMarker(row))) return "absent";
     this.#bytesRead += row.record.length;
     if (verifiedDigest(row, this.#deps.hash) === undefined) return "corrupt";
     return sameKey(decodeRecordKey(row.record), query) ? row : "collision";
@@ -411,7 +412,7 @@ function readPageRow(
     const { bucket, key } = decodeRecordKey(copy.record);
     if (!matchesQuery(toClientName({ bucket, key }), query)) return undefined;
     // Throws for a corrupt record. The rows that a scan passes over are not worth decoding.
-    if (own !== undefined) decodeRecord(own.record);
+    if (own !== undefined) decodeFully(own.record);
     // Without a record, the coordinator reads the key with a get.
     if (own !== undefined && isPartial(own))
       return { position, digest: NO_DIGEST, bucket, key, record: undefined };

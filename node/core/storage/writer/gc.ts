@@ -292,12 +292,13 @@ export class ExpiryIndex {
     return "trimmed";
   }
 
-  /** When a sweep must next examine the record: at `sweepableAt`, or when it becomes a GC candidate. */
+  /** When a sweep must next examine the record: at `sweepableAt`, or when it becomes a GC candidate or its document expires. */
   #nextDueMs(record: KeyRecord | undefined): number {
     if (record === undefined) return Infinity;
     const finalExpiryMs = finalExpiry(record);
     if (finalExpiryMs === Infinity) return erasableAt(record);
-    return finalExpiryMs > this.#expiredBeforeMs && !isRemovedByExpiry(record)
+    return finalExpiryMs > this.#expiredBeforeMs &&
+      (record.document !== undefined || !isRemovedByExpiry(record))
       ? Math.min(finalExpiryMs, erasableAt(record))
       : sweepableAt(record);
   }
@@ -314,7 +315,9 @@ function minutesOfVersions(record: KeyRecord): number[] {
   if (finalExpiryMs === Infinity) return isCollectable(record, 0) ? [GC_CANDIDATE_MINUTE] : [];
   const removableMs = removableAt(record);
   return isRemovedByExpiry(record)
-    ? [minuteAfter(removableMs)]
+    ? (record.document !== undefined && finalExpiryMs > 0 ? [finalExpiryMs, removableMs] : [removableMs]).map(
+        minuteAfter,
+      )
     : [
         GC_CANDIDATE_MINUTE,
         ...[finalExpiryMs, removableMs].filter((timeMs) => timeMs < Infinity).map(minuteAfter),

@@ -57,6 +57,8 @@ for (const bucket of ["sessions", "sessions.lww"])
       for (const { hardwareClock } of owners) hardwareClock.wallOffsetMs -= 60 * MINUTE_MS;
       await cluster.advance(5_000);
       expect([await client.values(), await client.renew(MINUTE_MS)]).to.deep.equal([[], "key_not_found"]);
+      const read = execute(owners[0].core, { op: "get", ...client.request(), isConsistent: true });
+      expect(await cluster.run(read)).to.deep.include({ siblings: [] });
     });
 
     it("leaves them at its own expiry if that is earlier than the other's", async () => {
@@ -87,6 +89,26 @@ for (const bucket of ["sessions", "sessions.lww"])
       expect(await cluster.run(read)).to.deep.include({ siblings: [] });
       await cluster.heal();
       expect(await client.values()).to.deep.equal([]);
+    });
+
+    it("survives a consistent get on owners that have erased it by wrong clocks", async () => {
+      const client = await connect(bucket, 3, ["membership"]);
+      const { cluster, owners } = client;
+      const [a, b, c] = owners;
+      for (const text of ["1", "2"])
+        await client.write({ text, timeToLive: { ...SESSION, ttlMs: 30 * MINUTE_MS } });
+      for (const offsetMs of [60 * MINUTE_MS, 0]) {
+        for (const node of owners) node.crash();
+        for (const { hardwareClock } of [a, b]) hardwareClock.wallOffsetMs = offsetMs;
+        for (const node of [a, b]) await node.restart();
+        await cluster.advance(SWEPT_MS);
+      }
+      expect(onDisk(client)).to.deep.equal(["", "", "2"]);
+      const read = execute(a.core, { op: "get", ...client.request(), isConsistent: true });
+      expect(await cluster.run(read)).to.include({ code: "quorum_unreachable" });
+      await c.restart();
+      await cluster.advance(5_000);
+      expect(await client.values()).to.deep.equal(["2"]);
     });
 
     it("still replaces the version that an owner has renewed instead", async () => {
@@ -139,13 +161,13 @@ describe("erasure", () => {
       expect(node.eventsOf("anti_entropy_exchange_finished").at(-1)!.result).to.equal("in_sync");
   });
 
-  it("leaves a document that was put twice to tombstone GC, long before its maximum age", async () => {
+  it("spares a document, whose record still keeps a restore from bringing back what it replaced", async () => {
     const client = await connect("sessions.doc", 3, ["membership", "tombstoneGc"], {
       tombstoneGcIntervalMs: 10_000,
     });
     for (const text of ["1", "2"]) expect(await client.write({ text, timeToLive: SESSION })).to.equal("ok");
     await client.cluster.advance(5 * MINUTE_MS);
-    expect(client.stored()).to.deep.equal([]);
+    expect(await client.write({ text: "1", ifNew: true })).to.equal("precondition_failed");
   });
 
   it("frees the pages of SQLite, takes items out of their index, and counts the rows as tombstones", async () => {
