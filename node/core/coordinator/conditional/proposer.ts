@@ -235,7 +235,6 @@ export class Proposer {
       !hasAwaitedAll &&
       before.siblings.some(({ erased, lifetime }) => erased && lifetime.expiresAtMs > nowMs)
     ) {
-      promises.askAll();
       await promises.awaitAll();
       return this.#decide(batch, plan, { lead, nowMs, wasSettled, prepare, promises }, true);
     }
