@@ -103,8 +103,16 @@ export class PageReader {
     const owners = given?.owners ?? ownerCount(ring);
     // While a cluster grows to N members or shrinks below that, a majority of then need not be one of now.
     const canSpare = lostLogs <= (owners === ownerCount(ring) ? Math.floor(owners / 2) : 0);
-    if (!canSpare && given !== undefined) return cursorExpired(TOO_MANY_LOST);
-    if (!canSpare) return this.#unavailable("too many nodes are down to start a cursor");
+    // A cursor can start without more logs than that, such as those of a zone, because the last check finds a majority in
+    // each partition. That holds only until it loses another log, or until the owners change.
+    if (!canSpare && given === undefined && ring.change !== null)
+      return this.#unavailable("too many nodes are down to start a cursor during a ring change");
+    if (
+      !canSpare &&
+      given !== undefined &&
+      (lostLogs > given.lostLogs || compareRings(given.ring, ring) !== 0)
+    )
+      return cursorExpired(TOO_MANY_LOST);
     if (!this.#coversAllPartitions()) return this.#unavailable("some keys lack a majority of their owners");
 
     let scanned = this.#request.startsNow ? undefined : endOfShard(-1, 1);
@@ -431,7 +439,8 @@ export class PageReader {
     const missing = members.filter(({ id }) => !this.#isIntact(id)).length;
     const nodes =
       missing === 0 ? "" : ` (${missing} of ${members.length} nodes are down, late or recovering)`;
-    return requestError("quorum_unreachable", `${problem}${nodes}: retry with the same cursor`);
+    const advice = this.#request.after === undefined ? "retry" : "retry with the same cursor";
+    return requestError("quorum_unreachable", `${problem}${nodes}: ${advice}`);
   }
 }
 
@@ -445,7 +454,7 @@ const GAP_CAUSES: Record<Extract<LogRead, { kind: "gap" }>["cause"], string> = {
 };
 
 const TOO_MANY_LOST =
-  "too many nodes have left the cluster or lost their disks since the cursor last caught up";
+  "too many nodes have left the cluster or lost their disks since the cursor last caught up, or were down when it began";
 
 export function cursorExpired(cause: string): RequestError {
   return requestError(

@@ -384,6 +384,50 @@ describe("the change feed", () => {
     });
   });
 
+  describe("while one of three zones is down", () => {
+    const ring = { ...ringOf(6), ...makeRing({ members: makeMembers(6, 3), partitions: 8 }) };
+    const zoneOf = (node: TestNode): string => ring.members.find(({ id }) => id === node.id)!.zone;
+    let zone: TestNode[];
+
+    beforeEach(async () => {
+      await start(6, { ring });
+      zone = cluster.nodes.filter((node) => zoneOf(node) === zoneOf(c));
+      await write("v1", [a, b, c]);
+      await crash(...zone);
+    });
+
+    it("starts a cursor, which misses no write when the zone returns", async () => {
+      expect([await readAll(a), copy]).to.deep.equal(["partial", { k: "v1" }]);
+      for (const node of zone) await restart(node);
+      await write("v2", [c, b]);
+      expect([await readAll(a), copy]).to.deep.equal(["caught up", { k: "v2" }]);
+      await cluster.install({ ...ring, epoch: 2 });
+      expect(await readAll(a)).to.equal("caught up");
+    });
+
+    it("expires that cursor if another log is lost before it has caught up", async () => {
+      await readAll(a);
+      await loseDisk(b);
+      expect(await readAll(a)).to.equal("cursor_expired");
+    });
+
+    it("expires it if the ring changes, and starts none until the change has ended", async () => {
+      await readAll(a);
+      const change = {
+        changeId: "c",
+        type: "join",
+        phase: "transfer",
+        nextOwners: ring.owners.toReversed(),
+      } as const;
+      await cluster.install(
+        { ...ring, epoch: 2, change },
+        cluster.nodes.filter(({ isUp }) => isUp),
+      );
+      expect(await readAll(a)).to.equal("cursor_expired");
+      expect(await readAll(a, { after: undefined })).to.equal("quorum_unreachable");
+    });
+  });
+
   describe("expires a cursor", () => {
     it("that is behind the retention, but not in a node's first ten minutes, and not an idle one", async () => {
       await start(3, { tasks: ["membership"] });
