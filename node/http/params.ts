@@ -250,11 +250,12 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
     const code: BadRequestCode = field === "timeoutMs" ? "invalid_timeout" : "invalid_quorum";
     if (options[field] !== undefined) throw new HttpError(400, code, `${name} is specified more than once`);
     const value = parseInteger(text);
-    if (value === undefined || value < 1 || (field !== "timeoutMs" && value > MAX_QUORUM)) {
+    const min = field === "pr" ? 0 : 1;
+    if (value === undefined || value < min || (field !== "timeoutMs" && value > MAX_QUORUM)) {
       const range =
         field === "timeoutMs"
           ? "a positive integer number of milliseconds"
-          : `an integer from 1 to ${MAX_QUORUM}`;
+          : `an integer from ${min} to ${MAX_QUORUM}`;
       throw new HttpError(400, code, `${name} must be ${range}`);
     }
     options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;

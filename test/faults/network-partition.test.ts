@@ -1,5 +1,7 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
+import { sendJson } from "../integration/json-requests.ts";
+import { until } from "../unit/until.ts";
 import { waitForConvergence } from "./harness/convergence.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
@@ -104,6 +106,40 @@ describe("cluster: complete network partition 2|3: N=3 W=2 R=2", function () {
       }
     } finally {
       for (const { client } of sides) client.close();
+    }
+  });
+
+  it("a side without an owner reports nothing as missing, and a watch there outlasts the partition", async () => {
+    const owners = await cluster.ownersOf(BUCKET, "eve");
+    const others = cluster.nodes.filter((node) => !owners.includes(node));
+    const [owning, cutOff] = [createClient(owners), createClient(others)];
+    const errors: string[] = [];
+    const watch = cutOff.watch(BUCKET, "eve", { onError: ({ code }) => errors.push(code) });
+    try {
+      await owning.put(BUCKET, "eve", "milk", { pw: 3 });
+      await owning.items(BUCKET, "eve").put("note", "urgent", { pw: 3 });
+      expect((await watch.next()).value?.text()).to.equal("milk");
+      await cluster.network.cut(between(hostsOf(owners), hostsOf(others)), "drop");
+      for (const node of others) await until(async () => (await cluster.status(node)).peers.down === 3);
+
+      const next = watch.next();
+      await Promise.race([next, until(() => errors.length > 0)]);
+      expect(errors[0]).to.equal("quorum_unreachable");
+      const get = { op: "get", bucket: BUCKET, key: "eve" };
+      const body = { operations: [get, { ...get, sort: "note" }] };
+      for (const [query, status] of [
+        ["", 503],
+        ["?pr=0", 404],
+      ] as const) {
+        const { json } = await sendJson(others[0]!, "POST", `batch${query}`, { body });
+        expect(json).to.nested.include({ "results[0].status": status, "results[1].status": status });
+      }
+
+      await owning.put(BUCKET, "eve", "tea");
+      await cluster.network.heal();
+      expect((await next).value?.text()).to.equal("tea");
+    } finally {
+      for (const client of [owning, cutOff]) client.close();
     }
   });
 });

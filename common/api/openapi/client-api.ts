@@ -99,9 +99,10 @@ const W = query(
 );
 const PR = query(
   "pr",
-  "How many of the `r` responses must come from owners of the key rather than fallback nodes.",
+  "How many of the `r` responses must come from owners of the key rather than fallback nodes. By default, " +
+    "a get or renewal that finds nothing and reaches no owner fails with 503. With 0, it returns 404.",
   {
-    minimum: 1,
+    minimum: 0,
     maximum: 7,
   },
 );
@@ -173,7 +174,8 @@ const FIRST_SENT: Parameter = {
   ...header(
     FIRST_SENT_HEADER,
     "When the first attempt was sent, as cluster time in Unix milliseconds. Send the same value with every attempt. " +
-      "Without it, the retry of a conditional write often fails with `outcome_unknown`.",
+      "Without it, the retry of a conditional write often fails with `outcome_unknown`. A write that is more than " +
+      "50 seconds old is not executed, unless it has a context and is for a bucket of values.",
   ),
   schema: Type.Integer({ format: "int64", minimum: 1 }),
 };

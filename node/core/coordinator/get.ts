@@ -2,7 +2,7 @@ import { type RecordView, viewRecord } from "../version/context.ts";
 import { kindOf } from "../version/kind.ts";
 import { emptyRecord } from "../version/record.ts";
 import type { RequestPlan } from "./quorum/plan.ts";
-import { type ReadDeps, readMerged } from "./quorum/read.ts";
+import { isUnconfirmedMiss, noOwnerResponded, type ReadDeps, readMerged } from "./quorum/read.ts";
 import type { GetRequest, ReadResult } from "./types.ts";
 
 /**
@@ -18,6 +18,7 @@ export async function coordinateGet(
 ): Promise<ReadResult> {
   const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
+  if (isUnconfirmedMiss(read)) return kindOf(request) === "values" ? noOwnerOfValue : noOwnerResponded;
   const { found } = read;
   const view = (): RecordView => {
     const nowMs = deps.clusterTimeMs();
@@ -34,3 +35,9 @@ export async function coordinateGet(
     ownersTotal: read.plan.routes.read.owners.length,
   };
 }
+
+/** In any other kind of bucket, that put would replace the value that the get has missed. */
+const noOwnerOfValue = {
+  ...noOwnerResponded,
+  message: `${noOwnerResponded.message}. To write meanwhile, get it with pr=0 and put with that context, which adds a sibling.`,
+};

@@ -7,8 +7,8 @@ import type { Expiry } from "../version/lifetime.ts";
 import { type KeyRecord, newestTimestamp, renewRecord } from "../version/record.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./quorum/plan.ts";
 import { explainFailures } from "./quorum/quorum-failure.ts";
-import { isOnWriteQuorum, readMerged } from "./quorum/read.ts";
-import { storeAndReplicate, type WriteDeps } from "./quorum/write.ts";
+import { isOnWriteQuorum, isUnconfirmedMiss, noOwnerResponded, readMerged } from "./quorum/read.ts";
+import { checkReachable, storeAndReplicate, type WriteDeps } from "./quorum/write.ts";
 import type { RenewResult, RequestError, RenewRequest } from "./types.ts";
 
 /** A renewal request whose TTL has been resolved. */
@@ -36,6 +36,7 @@ export async function coordinateRenewal(
 ): Promise<RenewResult> {
   const read = await readMerged(request, initialPlan, deps);
   if (read.kind === "failed") return read;
+  if (isUnconfirmedMiss(read)) return noOwnerResponded;
   const { found, holders, plan } = read;
   const bytes = kindOf(request) === "documents" ? (found?.bytes.length ?? 0) : 0;
   const nowMs = deps.clusterTimeMs();
@@ -63,8 +64,10 @@ export async function coordinateRenewal(
       isValue ? renewRecord(record, nowMs, untilMs) : renewDocument(record, nowMs, extended[0]!, deps),
     );
   });
-  const tracker = await deps.largeWrites.run(renewed.length, plan, () =>
-    storeAndReplicate(renewed, plan, deps),
+  const tracker = await deps.largeWrites.run(
+    renewed.length,
+    plan,
+    async () => checkReachable(plan, deps) ?? storeAndReplicate(renewed, plan, deps),
   );
   if (isError(tracker)) return tracker;
   if (tracker.reached) return result;

@@ -18,6 +18,7 @@ export interface BucketKey {
 export interface RequestOptions {
   readonly r: number | undefined;
   readonly w: number | undefined;
+  /** Unless it is 0, a get or renewal needs one owner to conclude that the key is missing. */
   readonly pr: number | undefined;
   readonly pw: number | undefined;
   /** The time in milliseconds within which a result or an error must be returned. */

@@ -62,8 +62,9 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "Infinity : untilMs,",
-        replace: "Infinity : 0,",
+        search: "seenUntilMs: order.seenUntilMs,",
+        replace:
+          "seenUntilMs: order.seenUntilMs > context.untilMs && order.seenUntilMs === Infinity ? Infinity : 0,",
       },
     ],
   },

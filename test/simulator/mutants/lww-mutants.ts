@@ -67,8 +67,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "given?.originMs : undefined",
-        replace: "undefined : undefined",
+        search: "originMs: given?.originMs",
+        replace: "originMs: undefined",
       },
     ],
   },
@@ -79,7 +79,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "isPlausibleStamp(stampMs, nowMs) ? stampMs : nowMs",
+        search: "isPlausibleStamp(firstSentMs, nowMs) ? firstSentMs : nowMs",
         replace: "nowMs",
       },
     ],
@@ -102,8 +102,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/prepare-write.ts",
-        search: "!quorumsOverlap(plan, request) ? Infinity",
-        replace: "false ? Infinity",
+        search: "quorumsOverlap(plan, request) ?",
+        replace: "true ?",
       },
     ],
   },

@@ -10,24 +10,30 @@ export const RANK_MUTANTS: readonly Mutant[] = [
   {
     name: "plain_siblings",
     breaks: "concurrent puts without a context stay as siblings",
-    edits: [{ file: PREPARE, search: "rank: isRanked ?", replace: "rank: false ?" }],
+    edits: [{ file: PREPARE, search: "rank: order.rank", replace: "rank: undefined" }],
   },
   {
     name: "context_put_ranked",
     breaks: "a put with a context loses against a later one",
-    edits: [{ file: PREPARE, search: "rank: isRanked ?", replace: "rank: !isLastWriteWins ?" }],
+    edits: [
+      {
+        file: PREPARE,
+        search: "seenUntilMs: given.untilMs }",
+        replace: "seenUntilMs: given.untilMs, rank: byRank(draft, nowMs, deps).rank }",
+      },
+    ],
   },
   {
     name: "rank_ignores_stamp",
     breaks: "each attempt of a put is dated by its own arrival",
     scenario: "plain-writes.txt",
-    edits: [{ file: PREPARE, search: "chooseRank(sentMs,", replace: "chooseRank(nowMs," }],
+    edits: [{ file: PREPARE, search: "byRank(draft, sentMs,", replace: "byRank(draft, nowMs," }],
   },
   {
     name: "rank_ignores_read",
     breaks: "a put ranks below what it has replaced, and so reveals what that had outranked",
     scenario: "ranks.txt",
-    edits: [{ file: PREPARE, search: "maxRank(read.rank, rankFloor())", replace: "rankFloor()" }],
+    edits: [{ file: PREPARE, search: "maxRank(context.rank, rankFloor())", replace: "rankFloor()" }],
   },
   {
     name: "context_forgets_rank",
@@ -69,7 +75,7 @@ export const RANK_MUTANTS: readonly Mutant[] = [
     name: "plain_delete_swept",
     breaks: "a tombstone is swept before it has met a value that it deletes",
     scenario: "ranks.txt",
-    edits: [{ file: PREPARE, search: "(isLastWriteWins || isRanked)", replace: "isLastWriteWins" }],
+    edits: [{ file: PREPARE, search: "request.tombstone ? deletedUntilMs(draft) : ", replace: "" }],
   },
   {
     name: "swept_winner_hides",

@@ -30,8 +30,8 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: PREPARE,
-        search: "given !== undefined && firstSentMs === undefined",
-        replace: "given !== undefined",
+        search: " || retry !== undefined",
+        replace: "",
       },
     ],
   },
@@ -90,6 +90,12 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
           '  if (tombstone && given === undefined && found === undefined) return { kind: "written", context: new Uint8Array(0) };\n',
       },
     ],
+  },
+  {
+    name: "old_stamp_ignored",
+    breaks: "a write whose stamp is too old runs as a new one",
+    needs: ["registers", "last_write_wins", "wrong_clocks"],
+    edits: [{ file: PREPARE, search: "firstSentMs < nowMs - MAX_STAMP_AGE_MS", replace: "false" }],
   },
   {
     name: "found_retry_not_replicated",

@@ -53,7 +53,7 @@ interface AcknowledgedPut {
 /**
  * The availability invariant: once failure detection has settled, a put with default quorums does not fail as
  * long as the receiving node can reach W writable members. The same holds for a delete with a context, for a
- * get with R reachable members, and for a renewal with both.
+ * get with R reachable members, and for a renewal with both. Those two need `pr=0` if no owner may be among them.
  *
  * The faults of the main phase overlap and end within seconds, so no request can be required to succeed
  * there. Here one outage at a time starts at some step of a ring change and lasts until all requests have
@@ -148,16 +148,21 @@ async function exerciseKey(
   const put = await send("put", { r: 0, w, ownersOf }, (node) =>
     execute(node, { op: "put", ...common, value, contentType: "", context, timeToLive }),
   );
-  await send("get", { r, w: 0 }, (node) => execute(node, { op: "get", ...common }));
+  const position = positionOf(common, simulatedHash);
+  const { ring } = host.node!;
+  const { owners } = ring.routes(partitionOf(position, cluster.scenario.partitions)).read;
+  const keepsOwner = !cluster.changesRing && owners.some((id) => outage.canReach(host.id, id));
+  const reading = { ...common, options: { ...DEFAULTS, pr: keepsOwner ? undefined : 0 } };
+  await send("get", { r, w: 0 }, (node) => execute(node, { op: "get", ...reading }));
   if (put === undefined) return;
   if (timeToLive !== undefined) {
     await send("renew", { r, w }, (node) =>
-      execute(node, { op: "renew", ...common, ttlMs: timeToLive.maxAgeMs }),
+      execute(node, { op: "renew", ...reading, ttlMs: timeToLive.maxAgeMs }),
     );
   } else if (random.chance(0.25)) {
     const deletion = { ...common, requestId: `${key}.delete`, context: put.context };
     await send("delete", { r: 0, w }, (node) => execute(node, { op: "delete", ...deletion }));
-  } else acknowledged.push({ id: key, position: positionOf(common, simulatedHash) });
+  } else acknowledged.push({ id: key, position });
 }
 
 /**

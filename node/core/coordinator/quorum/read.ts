@@ -79,6 +79,24 @@ export async function readMerged(
 }
 
 /**
+ * Whether only fallback nodes have said that the key is missing, although they know just the writes for which they
+ * have stood in. A client that believed them would start an empty cart, and put it over the real one. With `pr=0`, it
+ * has asked for their answer.
+ */
+export function isUnconfirmedMiss({
+  found,
+  ownersResponded,
+  plan,
+}: Exclude<MergedRead, RequestError>): boolean {
+  return found === undefined && ownersResponded === 0 && plan.options.pr !== 0;
+}
+
+export const noOwnerResponded = requestError(
+  "quorum_unreachable",
+  "none of the key's owners could be reached, so it is not known whether it has a value: retry, or use another node",
+);
+
+/**
  * Whether W owners hold exactly the record that was read. Hints do not count, because their owner may have
  * received a newer value since.
  */

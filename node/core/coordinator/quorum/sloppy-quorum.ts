@@ -4,6 +4,7 @@ import type { PartitionRoutes } from "../../ring/preference-list.ts";
 import type { PreferenceList } from "../../ring/ring.ts";
 import {
   majorityOf,
+  type Quorum,
   type QuorumDefaults,
   type QuorumOverrides,
   resolveQuorumFor,
@@ -79,6 +80,17 @@ export function writeTargets(
   return [...targets, ...selectSloppyQuorum({ list: sets[1]!, ...health }).filter(isNew)];
 }
 
+/** Counts the acknowledgments that a write gets if all of its targets store it. */
+export function countTargets(
+  targets: readonly QuorumMember[],
+  quorum: Quorum,
+  { writeSets }: PartitionRoutes,
+): WriteQuorumTracker {
+  const tracker = new WriteQuorumTracker(quorum, writeSets);
+  for (const { node, fallbackFor } of targets) tracker.recordAck(node, fallbackFor);
+  return tracker;
+}
+
 interface WriteAvailability {
   /** The default W, limited to the size of the largest replica set. */
   readonly w: number;
@@ -104,10 +116,8 @@ export function predictWrites(
     const targets = writeTargets(routes.writeSets, { isHealthy: isWritable });
     const quorum = resolveQuorumFor(routes, NO_OVERRIDES, defaults);
     invariant(!isError(quorum), "a default quorum is out of range");
-    const tracker = new WriteQuorumTracker(quorum, routes.writeSets);
-    for (const { node, fallbackFor } of targets) tracker.recordAck(node, fallbackFor);
     result.w = Math.max(result.w, quorum.w);
-    if (!tracker.reached) result.failingPartitions += 1;
+    if (!countTargets(targets, quorum, routes).reached) result.failingPartitions += 1;
     const hasMajority = ({ owners }: PreferenceList): boolean =>
       owners.filter(isWritable).length >= majorityOf(owners, quorum);
     if (!routes.writeSets.every(hasMajority)) result.failingConditionalPartitions += 1;

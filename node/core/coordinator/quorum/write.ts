@@ -5,11 +5,11 @@ import type { BucketKey, RequestError } from "../types.ts";
 import type { DotAllocator } from "./dot-allocator.ts";
 import type { LargeWrites } from "./large-writes.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
-import { explainFailures } from "./quorum-failure.ts";
+import { explainFailures, FAILURE_CAUSES } from "./quorum-failure.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
 import type { ReadDeps } from "./read.ts";
 import { replicate, type ReplicationDeps } from "./replication.ts";
-import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
+import { countTargets, type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
 
 /** The quorum write that all operations share. replication.ts sends the record to the other nodes. */
 
@@ -60,6 +60,30 @@ export function selectReplicas(
   { isHealthy }: ReplicationDeps,
 ): QuorumMember[] {
   return writeTargets(routes.writeSets, { zoneOf, isHealthy });
+}
+
+/**
+ * Returns an error if the healthy nodes cannot make the write's quorum, so that nothing is stored. Otherwise: a node
+ * that is cut off stores a put, which fails. The other nodes acknowledge conditional writes of that key for an hour.
+ * Then the network heals, and the put replaces them all.
+ */
+export function checkReachable(
+  plan: RequestPlan,
+  deps: ReplicationDeps,
+  targets = selectReplicas(plan, deps),
+): RequestError | undefined {
+  const { quorum, routes } = plan;
+  const possible = countTargets(targets, quorum, routes);
+  if (possible.reached) return undefined;
+  const causes = routes.writeOwners.map((owner) =>
+    deps.isHealthy(owner) ? undefined : FAILURE_CAUSES.unreachable,
+  );
+  return requestError(
+    "quorum_unreachable",
+    `write quorum not reached: ${possible.ackedCount} of w=${quorum.w} ` +
+      `replicas${formatOwnerCount("pw", possible.ackedOwnerCount, quorum.pw)} are reachable, so nothing ` +
+      `was changed. ${explainFailures(causes)}`,
+  );
 }
 
 /** The owner for which this node stores the write as a hint, or undefined if this node is an owner itself. */

@@ -203,6 +203,7 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
       "99999999999999999999",
     ]) {
       for (const name of ["r", "w", "pr", "pw"]) {
+        if (name === "pr" && value === "0") continue;
         await expectRejected(request("GET", `${KEY_PREFIX}k?${name}=${value}`), 400, "invalid_quorum");
       }
     }

@@ -201,10 +201,19 @@ describe("replication: owners that missed a write", () => {
 
   it("stores hint markers for the owners that a failed put did not reach, because it was stored locally", async () => {
     const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
-    harness.unreachable.add(harness.node(1)).add(harness.node(2));
-    expect(await harness.put("v")).to.include({ code: "quorum_unreachable", maybeApplied: true });
+    const put = harness.put("v");
+    for (const { to } of await harness.sent()) harness.rpc.disconnected(to);
+    expect(await put).to.include({ code: "quorum_unreachable", maybeApplied: true });
     await harness.sent();
     expect(markerOwners(harness)).to.deep.equal([harness.node(1), harness.node(2)]);
+  });
+
+  it("stores none if those owners were already marked down, because the put is refused", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
+    harness.unreachable.add(harness.node(1)).add(harness.node(2));
+    expect(await harness.put("v")).to.include({ code: "quorum_unreachable", maybeApplied: false });
+    await harness.sent();
+    expect(harness.hintMarkers).to.deep.equal([]);
   });
 
   it("adds the owner to its own hint if the coordinator is a fallback node", async () => {

@@ -1,0 +1,22 @@
+import { expect } from "chai";
+import { inVirtualTime } from "../../../../scenarios/virtual-cluster.ts";
+
+/** test/scenarios/outages.txt has what becomes of the data. */
+describe("a get that reaches no owner", () => {
+  for (const [bucket, keepsSiblings] of [
+    ["carts", true],
+    ["carts.lww", false],
+    ["carts.doc", false],
+  ] as const)
+    it(`of a key or item in ${bucket} needs pr=0 for a 404, and ${keepsSiblings ? "advises" : "does not advise"} that`, () =>
+      inVirtualTime(async (cluster) => {
+        const owners = await cluster.ownersOf(bucket, "eve");
+        const node = [0, 1, 2, 3].find((each) => !owners.includes(each))!;
+        await cluster.partition(owners, false);
+        for (const target of [`kv/${bucket}/eve`, `items/${bucket}/eve/note`]) {
+          const { status, json } = await cluster.send(node, "GET", target);
+          expect([status, JSON.stringify(json).includes("pr=0")]).to.deep.equal([503, keepsSiblings]);
+          expect((await cluster.send(node, "GET", `${target}?pr=0`)).status).to.equal(404);
+        }
+      }));
+});
