@@ -101,6 +101,8 @@ export type ViolationKind =
   | "delete_undone"
   /** An attempt of a put or delete was executed although its read had to find an earlier one. */
   | "retry_applied_again"
+  /** A put or delete that time orders was executed although its stamp was too old. */
+  | "old_write_applied"
   /** A counter's value differs from the number of acknowledged increments. */
   | "increment_lost"
   /** An increment counts twice, or a retry of an update was not recognized. */

@@ -139,6 +139,10 @@ export class ExecutionChecker {
     if (attempt === undefined || other !== undefined || hasNewRing(cluster, attempt.guarantee)) return;
     const { key, request, guarantee, earlier } = attempt;
     const label = `${id} of ${key}, attempt ${request.attempt} on ${attempt.node.slice(-2)},`;
+    const { startMs, minOffsetMs } = cluster.spanOn([attempt.node], guarantee.atMs);
+    const ageMs = startMs + minOffsetMs - (request.firstSentMs ?? Infinity);
+    if (ageMs > RETRY_WINDOW_MS + 1 && (isPlain(request) || kindOf(request) !== "values"))
+      cluster.reportViolation("old_write_applied", `${label} ran ${ageMs.toFixed(0)} ms after its stamp`);
     // A delete that finds nothing must have heard from R owners, or its client would be wrong to think the key is gone.
     const needsOwners =
       request.tombstone && isPlain(request) && kindOf(request) === "values" && isEmptyVectorClock(seen);
@@ -165,7 +169,7 @@ export class ExecutionChecker {
     }
   }
 
-  /** See `Run`. `seenMs` is the latest timestamp that the attempt has seen. A node ignores an implausible stamp. */
+  /** See `Run`. `seenMs` is the latest timestamp that the attempt has seen. A node ignores a stamp in the future. */
   #laterWrites({ request, node, guarantee }: Attempt, seenMs: number): string | undefined {
     const { firstSentMs } = request;
     if (firstSentMs === undefined || kindOf(request) !== "last-write-wins") return undefined;

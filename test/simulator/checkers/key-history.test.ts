@@ -66,6 +66,11 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkValues, writes, read(900, [], 2))).to.equal("acknowledged_write_lost");
   });
 
+  it("does not excuse a miss that only fallback nodes have reported", () => {
+    const miss = { ...read(900, [], 0), isUnconfirmedMiss: true };
+    expect(verdict(checkValues, [write("a", 100)], miss)).to.equal("acknowledged_write_lost");
+  });
+
   it("excuses a stale read only until the hints have been delivered", () => {
     const writes = [write("a", 100, {}, [{ writeOwners: 0, handoff: { doneMs: 500, owners: 2 } }])];
     expect(verdict(checkValues, writes, read(400, [], 2))).to.equal("stale read");

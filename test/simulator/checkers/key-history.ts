@@ -89,6 +89,8 @@ export interface Span {
 export interface Reader extends Pick<Span, "startMs" | "endMs"> {
   /** How many of the key's owners it has certainly heard from. Infinity for the final read of a converged cluster. */
   readonly readOwners: number;
+  /** Whether it has reported that the key has no record, without an owner's word or `pr=0`. That is not merely stale. */
+  readonly isUnconfirmedMiss?: boolean;
 }
 
 export interface Attempt extends Span, Reader {
@@ -157,12 +159,12 @@ export class View {
   }
 
   /** A read sees every write that was acknowledged before it began, or a successor. */
-  mustSee({ startMs, endMs, readOwners }: Reader, write: Write): boolean {
+  mustSee({ startMs, endMs, readOwners, isUnconfirmedMiss = false }: Reader, write: Write): boolean {
     const { replicas, damage, lastLossMs } = this.causes;
     const isSeen = write.attempts.some(({ outcome, endMs: ackedMs, writeOwners, handoff }) => {
       if (outcome !== "acknowledged" || ackedMs >= startMs) return false;
       const owners = handoff !== undefined && handoff.doneMs <= startMs ? handoff.owners : writeOwners;
-      return owners + readOwners > replicas || !this.allows("stale read");
+      return owners + readOwners > replicas || isUnconfirmedMiss || !this.allows("stale read");
     });
     if (!isSeen || damage === undefined || damage.sinceMs >= endMs || readOwners === Infinity) return isSeen;
     const isAffected = damage.reason === "ring recovery" || write.startMs <= lastLossMs;

@@ -211,6 +211,18 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     edits: [{ file: page, search: "ring.members.length - this.#logs.size :", replace: "0 :" }],
   },
   {
+    name: "missing_logs_outlast_ring",
+    breaks: "a cursor that began without a zone survives a ring in which those nodes can be a majority",
+    script,
+    edits: [{ file: page, search: "compareRings(given.ring, ring) !== 0", replace: "false" }],
+  },
+  {
+    name: "cursor_ignores_future_owners",
+    breaks: "a cursor starts without a zone although the owners are changing",
+    script,
+    edits: [{ file: page, search: "ring.change !== null", replace: "false" }],
+  },
+  {
     name: "scan_before_offsets",
     breaks: "a cursor takes its positions in the logs after the scan",
     edits: [

@@ -9,6 +9,7 @@ import type { DynamoNode } from "../../../node/core/node.ts";
 import type { VisibleSibling } from "../../../node/core/version/kind.ts";
 import { recordLimits } from "../../../node/core/version/limits.ts";
 import { isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
+import { decodeContextClock } from "../checkers/contexts.ts";
 import { checkDocument } from "../checkers/documents.ts";
 import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
@@ -102,7 +103,14 @@ export class ObservedKey {
     if (result.kind === "failed") return result;
     // A node that admits to having asked too few owners is not excused by that.
     const owners = Math.max(result.ownersResponded, countOwners({ mayGiveUp: false }).read);
-    const read = this.#toRead(result.siblings, spanOnAll(this.#cluster, startMs), owners);
+    // Only a context tells a key without a record from one that was deleted, and a document has none.
+    const hasNoRecord =
+      result.context !== undefined && isEmptyVectorClock(decodeContextClock(result.context));
+    const isUnconfirmedMiss = hasNoRecord && result.ownersResponded === 0 && options.pr !== 0;
+    const read = {
+      ...this.#toRead(result.siblings, spanOnAll(this.#cluster, startMs), owners),
+      isUnconfirmedMiss,
+    };
     this.history.reads.push(read);
     onRead?.(read);
     return result;
@@ -139,6 +147,7 @@ export class ObservedKey {
     const cluster = this.#cluster;
     const [host, startMs] = [this.#hostOf(node), cluster.loop.nowMs];
     const countOwners = this.#watchOwners(host, options);
+    const isolation = describeIsolation(host);
     const open = { startMs, endMs: Infinity, minOffsetMs: Infinity, maxOffsetMs: -Infinity };
     const unknown = {
       number,
@@ -164,10 +173,11 @@ export class ObservedKey {
     const readOwners = write.context !== undefined && number === 1 ? 0 : owners.read;
     const read = result.kind === "read" ? this.#toRead(result.siblings, span, readOwners) : undefined;
     if (read !== undefined) this.history.reads.push(read);
+    const hadToFail = owners.w > 1 && isolation !== undefined && isolation === describeIsolation(host);
     write.attempts[index] = {
       ...span,
       number,
-      ...toOutcome(write, result, read),
+      ...toOutcome(write, result, read, hadToFail),
       readOwners,
       writeOwners: owners.write,
       handoff: owners.write < owners.w ? { doneMs: Infinity, owners: owners.w } : undefined,
@@ -358,13 +368,29 @@ export function spanOnAll(cluster: Cluster, startMs: number): Span {
   );
 }
 
+/**
+ * Undefined unless the node has marked all others down, and needs one of them for a second copy. The result changes
+ * if it hears from one in between.
+ */
+function describeIsolation({ id: self, node }: SimulatedHost): string | undefined {
+  const { ring, membership } = node!;
+  const current = ring.current();
+  // A change can leave this node as the only owner.
+  if (current?.change !== null) return undefined;
+  const peers = current.members.filter(({ id }) => id !== self);
+  if (peers.length === 0 || peers.some(({ id }) => membership.isHealthy(id))) return undefined;
+  return `${ring.hash()} ${peers.map(({ id }) => membership.view(id).sinceMs).join()}`;
+}
+
+/** An attempt whose node knew that it `hadToFail` must have no effect, whatever its error says. */
 function toOutcome(
   write: Write,
   result: Result,
   read: Read | undefined,
+  hadToFail: boolean,
 ): Pick<Attempt, "outcome" | "expiresAtMs"> {
   if (result.kind === "failed")
-    return { outcome: result.maybeApplied ? "unknown" : "rejected", expiresAtMs: undefined };
+    return { outcome: result.maybeApplied && !hadToFail ? "unknown" : "rejected", expiresAtMs: undefined };
   if (result.kind === "renewed") return { outcome: "acknowledged", expiresAtMs: result.expiresAtMs };
   // The response to a retry may be about a later document.
   const isOwn = result.kind === "read" && write.effects.some(({ token }) => read!.shown.has(token));
