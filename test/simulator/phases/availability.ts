@@ -149,9 +149,11 @@ async function exerciseKey(
     execute(node, { op: "put", ...common, value, contentType: "", context, timeToLive }),
   );
   const position = positionOf(common, simulatedHash);
-  const { ring } = host.node!;
-  const { owners } = ring.routes(partitionOf(position, cluster.scenario.partitions)).read;
-  const keepsOwner = !cluster.changesRing && owners.some((id) => outage.canReach(host.id, id));
+  // A ring change can continue during the request, so an owner must be reachable before and after it.
+  const keepsOwner = cluster.hostsByActiveRing().every(({ node }) => {
+    const { writeSets } = node!.ring.routes(partitionOf(position, cluster.scenario.partitions));
+    return writeSets.every(({ owners }) => owners.some((id) => outage.canReach(host.id, id)));
+  });
   const reading = { ...common, options: { ...DEFAULTS, pr: keepsOwner ? undefined : 0 } };
   await send("get", { r, w: 0 }, (node) => execute(node, { op: "get", ...reading }));
   if (put === undefined) return;
