@@ -127,13 +127,13 @@ describe("cluster: complete network partition 2|3: N=3 W=2 R=2", function () {
       expect(errors[0]).to.equal("quorum_unreachable");
       const get = { op: "get", bucket: BUCKET, key: "eve" };
       const body = { operations: [get, { ...get, sort: "note" }] };
-      for (const [query, status] of [
-        ["", 503],
-        ["?pr=0", 404],
-      ] as const) {
-        const { json } = await sendJson(others[0]!, "POST", `batch${query}`, { body });
-        expect(json).to.nested.include({ "results[0].status": status, "results[1].status": status });
-      }
+      const batch = async (query: string) =>
+        (await sendJson(others[0]!, "POST", `batch${query}`, { body })).json;
+      expect(await batch("")).to.nested.include({ "results[0].status": 503, "results[1].status": 503 });
+      expect(await batch("?pr=0")).to.deep.nested.include({
+        "results[0].siblings": [],
+        "results[1].siblings": [],
+      });
 
       await owning.put(BUCKET, "eve", "tea");
       await cluster.network.heal();

@@ -18,7 +18,6 @@ export async function coordinateGet(
 ): Promise<ReadResult> {
   const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
-  if (isUnconfirmedMiss(read)) return kindOf(request) === "values" ? noOwnerOfValue : noOwnerResponded;
   const { found } = read;
   const view = (): RecordView => {
     const nowMs = deps.clusterTimeMs();
@@ -27,6 +26,8 @@ export async function coordinateGet(
   // Only a document takes time in proportion to its size.
   const { siblings, context } =
     kindOf(request) === "documents" ? await deps.steps.run(found?.bytes.length ?? 0, view) : view();
+  if (siblings.length === 0 && isUnconfirmedMiss(read))
+    return kindOf(request) === "values" ? noOwnerOfValue : noOwnerResponded;
   return {
     kind: "read",
     siblings,

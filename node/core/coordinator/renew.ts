@@ -36,7 +36,6 @@ export async function coordinateRenewal(
 ): Promise<RenewResult> {
   const read = await readMerged(request, initialPlan, deps);
   if (read.kind === "failed") return read;
-  if (isUnconfirmedMiss(read)) return noOwnerResponded;
   const { found, holders, plan } = read;
   const bytes = kindOf(request) === "documents" ? (found?.bytes.length ?? 0) : 0;
   const nowMs = deps.clusterTimeMs();
@@ -44,7 +43,8 @@ export async function coordinateRenewal(
     const decoded = found?.decode();
     return { record: decoded, lifetimes: decoded === undefined ? [] : visibleLifetimes(decoded, nowMs) };
   });
-  if (record === undefined || lifetimes.length === 0) return notFound;
+  if (record === undefined || lifetimes.length === 0)
+    return isUnconfirmedMiss(read) ? noOwnerResponded : notFound;
   const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(lifetimes);
   // An expiry that is late enough is only replicated, so that it does not depend on which owners had it.

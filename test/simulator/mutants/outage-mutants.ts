@@ -45,9 +45,15 @@ export const OUTAGE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: RENEW, search: "isUnconfirmedMiss(read)", replace: "false" }],
   },
   {
+    name: "any_hint_confirms_miss",
+    breaks: "a key counts as missing because a fallback node has updates of it that leave nothing",
+    scenario,
+    edits: [{ file: READ, search: " || !hasOverwriteOrDelete(found.decode())", replace: "" }],
+  },
+  {
     name: "miss_always_needs_owner",
     breaks: "a get with pr=0 fails without an owner, so that its client gets no context to write with",
-    script: "test/unit/node/core/coordinator/get.test.ts",
+    script: "test/unit/node/core/coordinator/outages.test.ts",
     edits: [{ file: READ, search: " && plan.options.pr !== 0", replace: "" }],
   },
 ];

@@ -3,6 +3,8 @@ import type { NodeId } from "../../node-id.ts";
 import { isRedisBucket } from "../../ring/ring.ts";
 import type { EncodedRecord } from "../../version/context.ts";
 import { toClientName } from "../../version/item-name.ts";
+import { kindOf } from "../../version/kind.ts";
+import type { KeyRecord } from "../../version/record.ts";
 import type { RequestError, BucketKey } from "../types.ts";
 import {
   type CoordinatorDeps,
@@ -79,7 +81,7 @@ export async function readMerged(
 }
 
 /**
- * Whether only fallback nodes have said that the key is missing, although they know just the writes for which they
+ * For a read that shows no value: whether that rests on fallback nodes alone, which know just the writes for which they
  * have stood in. A client that believed them would start an empty cart, and put it over the real one. With `pr=0`, it
  * has asked for their answer.
  */
@@ -88,7 +90,20 @@ export function isUnconfirmedMiss({
   ownersResponded,
   plan,
 }: Exclude<MergedRead, RequestError>): boolean {
-  return found === undefined && ownersResponded === 0 && plan.options.pr !== 0;
+  const lacksOwner = ownersResponded === 0 && plan.options.pr !== 0;
+  return lacksOwner && (found === undefined || !hasOverwriteOrDelete(found.decode()));
+}
+
+/** Other writes say nothing about the owners' value: tea is added to a cart and removed again, and they still have milk. */
+function hasOverwriteOrDelete(record: KeyRecord): boolean {
+  switch (kindOf(record)) {
+    case "values":
+      return record.siblings.some(({ tombstone, rank }) => tombstone || rank !== undefined);
+    case "last-write-wins":
+      return record.siblings.length > 0;
+    case "documents":
+      return record.siblings.some(({ head }) => head !== undefined && head.ended.ms > 0);
+  }
 }
 
 export const noOwnerResponded = requestError(

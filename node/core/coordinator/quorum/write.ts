@@ -78,11 +78,13 @@ export function checkReachable(
   const causes = routes.writeOwners.map((owner) =>
     deps.isHealthy(owner) ? undefined : FAILURE_CAUSES.unreachable,
   );
+  const shortfall =
+    possible.ackedOwnerCount < quorum.pw
+      ? `${possible.ackedOwnerCount} of pw=${quorum.pw} owners`
+      : `${possible.ackedCount} of w=${quorum.w} replicas`;
   return requestError(
     "quorum_unreachable",
-    `write quorum not reached: ${possible.ackedCount} of w=${quorum.w} ` +
-      `replicas${formatOwnerCount("pw", possible.ackedOwnerCount, quorum.pw)} are reachable, so nothing ` +
-      `was changed. ${explainFailures(causes)}`,
+    `write quorum not reached: ${shortfall} are reachable, so this attempt changed nothing. ${explainFailures(causes)}`,
   );
 }
 
