@@ -424,7 +424,8 @@ describe("the change feed", () => {
         cluster.nodes.filter(({ isUp }) => isUp),
       );
       expect(await readAll(a)).to.equal("cursor_expired");
-      expect(await readAll(a, { after: undefined })).to.equal("quorum_unreachable");
+      cursor = undefined;
+      expect(await readAll(a)).to.equal("quorum_unreachable");
     });
   });
 
