@@ -51,7 +51,10 @@ function attemptAfter(previous: Attempt, error: unknown): Attempt {
   return { ...previous, attempt: previous.attempt + 1, firstSentMs: error.firstSentMs };
 }
 
-/** Like `withRetries`, for a write. Under a new ID, a delayed attempt could undo what is written after the last one. */
+/**
+ * Like `withRetries`, for a write. Under a new ID, a delayed attempt could undo what is written after the last one. From
+ * 50 seconds after the first attempt that may have been applied, the nodes can end the retries with outcome_unknown.
+ */
 export function retryWrite<T>(write: (attempt: Attempt) => Promise<T>): Promise<T> {
   let attempt: Attempt = { requestId: randomUUID(), attempt: 1 };
   return withRetries(() =>
@@ -64,7 +67,7 @@ export function retryWrite<T>(write: (attempt: Attempt) => Promise<T>): Promise<
 
 /**
  * Like `retryWrite`, for a batch. It resends each operation until that succeeds or its error `isResult`. Rejects if no
- * operation completes for a minute, or if one is refused.
+ * operation completes for a minute, or if one is refused. The operations share their 50 seconds.
  */
 export async function retryBatch(
   client: DynamoClient,

@@ -23,7 +23,10 @@ export interface CallOptions {
 }
 
 export interface ReadOptions extends CallOptions {
-  /** `r` is the number of replicas that must respond, and `pr` how many of those must be owners. */
+  /**
+   * `r` is the number of replicas that must respond, and `pr` how many of those must be owners. A read that finds nothing
+   * and reaches no owner rejects with quorum_unreachable. With `pr: 0`, it reports the key as missing.
+   */
   readonly r?: number;
   readonly pr?: number;
 }
@@ -111,7 +114,7 @@ export interface UpdateOptions extends Omit<
 > {
   /**
    * Default: true. With false, the update needs no majority, but a concurrent one becomes a sibling, or in a
-   * last-write-wins bucket one of the two is lost.
+   * last-write-wins bucket one of the two is lost. With `merge` in a bucket of values, it needs no owner either.
    */
   readonly atomic?: boolean | undefined;
   /** Combines the values of several siblings into the one that the function receives, whatever their order. */

@@ -1,4 +1,5 @@
 import { isJsonType } from "../common/api/content-type.ts";
+import { bucketKind } from "../common/api/http.ts";
 import {
   assertNotDocument,
   Entry,
@@ -9,6 +10,7 @@ import {
   withKeyInErrors,
 } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
+import { pathSegment } from "./http.ts";
 import {
   type GetOptions,
   type Name,
@@ -56,8 +58,15 @@ export async function updateValue<T>(
     throw invalid(
       "an atomic update uses a majority of the owners: omit r, w, pr and pw, or pass atomic: false",
     );
+  const keepsSiblings = bucketKind(pathSegment(bucket, "bucket")) === "values";
+  if (pr === 0 && !keepsSiblings)
+    throw invalid(
+      "in a last-write-wins bucket, an update with pr: 0 could overwrite a value that it has not read: omit pr",
+    );
+  // If no owner responds, the value that the read has missed becomes a sibling, which a later update merges.
+  const plain = keepsSiblings && options.merge !== undefined && !options.consistent ? { pr: pr ?? 0 } : {};
   // A condition would catch a stale read, but not if the function decides on it to write nothing.
-  const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : {});
+  const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : plain);
   for (let attempts = 1; ; attempts++) {
     const entry = await requests.get(getOptions);
     // The result would expire with the lease, or be deleted by its release.

@@ -50,8 +50,8 @@ Example:
       const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
       // A read, including the node's own before a delete without a context, must not need more replicas than the write.
       const readQuorum = w === undefined ? {} : { r: w };
-      // A delete succeeds whether or not it removes anything, so only a read can tell.
-      const read = (): Promise<Entry> => client.get(bucket, name, readQuorum);
+      // A delete succeeds whether or not it removes anything, so only a read can tell. It may need no owner.
+      const read = (): Promise<Entry> => client.get(bucket, name, { ...readQuorum, pr: 0 });
       try {
         if (ifMatch !== undefined) {
           const result = await client.delete(bucket, name, { ifMatch });
@@ -63,7 +63,9 @@ Example:
           context === undefined
             ? await client.delete(bucket, name, { ...readQuorum, ...quorums })
             : await client.delete({ bucket, key, sort, context }, quorums);
-        if (!before.exists) throw new DynamoError("no such key", { code: "key_not_found" });
+        // Only an owner knows that a key is missing.
+        if (!before.exists && before.owners?.responded !== 0)
+          throw new DynamoError("no such key", { code: "key_not_found" });
         if (context !== undefined && (await read()).exists) {
           io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");
           return exit(EXIT.severalValues);

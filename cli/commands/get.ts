@@ -12,6 +12,8 @@ import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.
  * missing key or a conflict is reported on stderr, each with its own exit code.
  */
 
+const MAX_QUORUM = 7;
+
 interface GetOptions {
   readonly sort?: string;
   readonly r?: number;
@@ -30,7 +32,9 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addOption(sortOption())
     .addOption(new Option("--r <n>", "read quorum: replicas that must respond").argParser(parseQuorum))
     .addOption(
-      new Option("--pr <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
+      new Option("--pr <n>", "how many of those must be owners, not fallback nodes").argParser((text) =>
+        parseCount(text, { min: 0, max: MAX_QUORUM }),
+      ),
     )
     .addOption(
       new Option("--consistent", "linearizable read; needs a majority of the key's owners").conflicts([
@@ -57,6 +61,8 @@ With --output json: {"siblings": [{"value" (base64), "contentType", "modified", 
 
 Pass the context to put or delete with --context. A missing value has one too, which text output shows on stderr.
 Documents have none.
+
+A get that finds nothing and reaches no owner of the key fails. With --pr 0, it reports the key as missing.
 
 With --watch, a newline follows each value, and JSON output has one line for each state of the key. A missing
 key, siblings and errors that are retried are reported on stderr, and the watch continues.
@@ -99,7 +105,7 @@ export function sortOption(): Option {
 }
 
 export function parseQuorum(text: string): number {
-  return parseCount(text, { min: 1, max: 7 });
+  return parseCount(text, { min: 1, max: MAX_QUORUM });
 }
 
 function showJson(entry: Entry, io: CliIo): ExitCode {

@@ -548,7 +548,7 @@ class TombstoneProbe {
     const cached = this.#emptyContextLengths.get(name);
     if (cached !== undefined) return cached;
     if (this.#emptyContextLengths.size === MAX_BUCKETS) this.#emptyContextLengths.clear();
-    const probe = withRetries(() => this.#client.get(bucket, randomUUID())).then(
+    const probe = withRetries(() => this.#client.get(bucket, randomUUID(), { pr: 0 })).then(
       ({ context }) => context.length,
     );
     this.#emptyContextLengths.set(name, probe);

@@ -141,7 +141,7 @@ class AsyncDynamoClient(ForeignNames):
         A bucket of documents raises `wrong_bucket_kind`: use `document` there.
         """
         reject_document(bucket)
-        return await update_value(partial(self.get, bucket, key), self.put, self._caller.runtime, change,
+        return await update_value(bucket, partial(self.get, bucket, key), self.put, self._caller.runtime, change,
                                   check_options("update", UpdateOptions, options))
 
     def lease(self, bucket: Name, key: Name, **options: Unpack[LeaseOptions]) -> Acquisition:
@@ -305,8 +305,8 @@ class AsyncView(ForeignNames):
         reject_document(self._bucket)
         client = self._client
         is_max_age_default = options.get("max_age") is None and options.get("renewable_until") is None
-        return await update_value(partial(client.get, *self._name(key)), client.put, client._caller.runtime, change,
-                                  self._options("update", UpdateOptions, options), is_max_age_default)
+        return await update_value(self._bucket, partial(client.get, *self._name(key)), client.put, client._caller.runtime,
+                                  change, self._options("update", UpdateOptions, options), is_max_age_default)
 
     def document(self, key: Key, **options: Unpack[DocumentOptions]) -> AsyncDocument[Any]:
         return self._client.document(*self._name(key), **self._options("document", DocumentOptions, options))

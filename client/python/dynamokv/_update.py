@@ -11,6 +11,7 @@ from typing import Any, Final
 from ._caller import backoff
 from ._entry import Entry, Sibling, name_of
 from ._error import DynamoError, invalid
+from ._names import Name, encode_segment
 from ._options import GetOptions, PutOptions, check_options
 from ._runtime import Runtime, Stop
 from ._value import BYTES, LEASE_TYPE, encode_json, encode_value, is_json_type
@@ -29,8 +30,8 @@ _FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool
                                  ((list, tuple), "a list"), (dict, "a dict")]
 
 
-async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., Awaitable[Entry]], runtime: Runtime,
-                       change: Callable[[Any], object], options: Mapping[str, Any],
+async def update_value(bucket: Name, get: Callable[..., Awaitable[Entry]], put: Callable[..., Awaitable[Entry]],
+                       runtime: Runtime, change: Callable[[Any], object], options: Mapping[str, Any],
                        is_max_age_default: bool = False) -> Entry:
     """With `is_max_age_default`, the maximum age in `options` is a handle's, which an existing value does not get."""
     is_atomic = options.get("atomic", True)
@@ -40,6 +41,13 @@ async def update_value(get: Callable[..., Awaitable[Entry]], put: Callable[..., 
         raise invalid("an atomic update uses a majority of the owners: omit r, w, pr and pw, or pass atomic=False")
     # A condition would catch a stale read, but not if the function decides on it to write nothing.
     get_options = check_options("get", GetOptions, {"consistent": True} if is_atomic else {}, options)
+    keeps_siblings = not encode_segment(bucket, "bucket").endswith(".lww")
+    if options.get("pr") == 0 and not keeps_siblings:
+        raise invalid("in a last-write-wins bucket, an update with pr=0 could overwrite a value that it has not read: "
+                      "omit pr")
+    if "merge" in options and keeps_siblings and not get_options.get("consistent"):
+        # If no owner responds, the value that the read has missed becomes a sibling, which a later update merges.
+        get_options.setdefault("pr", 0)
     conflicts = ("precondition_failed",) if is_atomic else ("too_many_siblings", "record_too_large")
     attempts = itertools.count(1)
     while True:

@@ -179,6 +179,7 @@ describe("DynamoClient", () => {
         ["update", ["sessions", "s1", () => 1, { requestId: "a" }], 'update has no option "requestId"'],
         ["update", ["sessions", "s1", { name: "ada" }], "to overwrite, use put"],
         ["update", ["sessions", "s1", () => 1, { w: 3 }], "atomic: false"],
+        ["update", ["sessions.lww", "s1", () => 1, { atomic: false, pr: 0 }], "omit pr"],
         ["lease", ["locks", "job", { ttlSeconds: 0 }], "at least 1"],
         ["lease", ["locks", "job", { ttl: 5 }], "ttlSeconds"],
         ["set", ["sessions", "s1", "v"], "use put"],
