@@ -9,7 +9,9 @@ import { promisify } from "node:util";
 import { expect } from "chai";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { readBlocks } from "../shell-blocks.ts";
+import { until } from "../unit/until.ts";
 
+const HOUR_MS = 3_600_000;
 const PAGES = [
   { page: "docs/how-to/go.md", language: "go", file: "main.go" },
   { page: "docs/how-to/java.md", language: "java", file: "Main.java" },
@@ -19,27 +21,33 @@ const PAGES = [
  * Runs the how-tos that generate a client. They download their generators, so `make test-e2e` runs this file
  * outside the private network of the others.
  */
-describe("the how-tos for generated clients, when the first response to every write is lost", function () {
+describe("the how-tos for generated clients, when their clock is an hour behind and the first response to every write is lost", function () {
   this.timeout(900_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-generated-"));
   let requests = 0;
   let lostResponses = 0;
+  let resets = 0;
 
   /** Sends each request to the next node, as a Service might. */
   const proxy = http.createServer((request, response) => {
     const { method, url, headers } = request;
     const isLost = method !== "GET" && (headers["x-dynamo-attempt"] ?? "1") === "1";
     const target = `http://${nodes[requests++ % nodes.length]!.client}${url}`;
+    shiftTime(headers, "x-dynamo-first-sent-ms", -HOUR_MS);
     const forwarded = http.request(target, { method, headers }, (answer) => {
-      if (!isLost) return void answer.pipe(response.writeHead(answer.statusCode!, answer.headers));
+      // The clock falls behind only after the program has asked for the time, so its first write is refused.
+      if (url !== "/v1/time") shiftTime(answer.headers, "x-dynamo-time-ms", HOUR_MS);
+      if (!isLost || answer.statusCode === 409)
+        return void answer.pipe(response.writeHead(answer.statusCode!, answer.headers));
       answer.resume();
       if (++lostResponses % 2 === 0) response.destroy();
       else response.writeHead(502).end();
     });
     request.pipe(forwarded);
   });
+  proxy.on("connection", (socket) => socket.once("error", () => (resets += 1)));
 
   before(async () => {
     expectCode(await harness.up("--nodes", "3"), 0);
@@ -62,8 +70,13 @@ describe("the how-tos for generated clients, when the first response to every wr
       const directory = mkdtempSync(path.join(scratch, language));
       await shell(generate.replace("make up", ""), directory);
       writeFileSync(path.join(directory, "myapp", file), blocks(language).join("\n"));
-      lostResponses = 0;
+      lostResponses = resets = 0;
       expect(await shell(run, path.join(directory, "myapp"))).to.equal(blocks("text")[0]);
       expect(lostResponses).to.be.greaterThan(0);
+      await until("the program's connection ends with a reset", () => resets > 0);
     });
 });
+
+function shiftTime(headers: http.IncomingHttpHeaders, name: string, byMs: number): void {
+  if (name in headers) headers[name] = String(Number(headers[name]) + byMs);
+}
