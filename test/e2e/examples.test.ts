@@ -1,4 +1,5 @@
 import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import http from "node:http";
@@ -18,9 +19,11 @@ import {
   MAX_WAIT_MS,
 } from "../../common/api/http.ts";
 import { MAX_HEADERS } from "../../node/http/limits.ts";
+import { runNft } from "../faults/harness/packet-filter.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { readBlocks } from "../shell-blocks.ts";
 import { request as rawRequest, sendRequest } from "../unit/node/http/raw-http.ts";
+import { until } from "../unit/until.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
@@ -216,7 +219,81 @@ describe("examples on a three-node cluster", function () {
       await Promise.all(Object.values(proxies).map(check));
     });
 
+    const signalNode3 = (signal: NodeJS.Signals): void =>
+      void process.kill(Number(readFileSync(nodes[2]!.pidFile, "utf8")), signal);
+    const direct = (name: string): string => `http://${nodes[0]!.client}/v1/kv/${name}`;
+    const put = (
+      url: string,
+      body: string,
+      signal: AbortSignal | null = null,
+    ): Promise<number | "given up"> =>
+      fetch(url, { method: "PUT", body, signal }).then(
+        ({ status }) => status,
+        () => "given up",
+      );
+
+    /** Sends puts through the proxy during a fault of node 3. Those that are stuck there must not replace later ones. */
+    async function expectNoLateWrite(
+      endpoint: string,
+      fault: { start(): unknown; end(giveUp: () => Promise<void>): Promise<unknown> },
+    ): Promise<void> {
+      const names = Array.from({ length: 12 }, () => `late/${randomUUID()}`);
+      const putAll = (body: string, signal?: AbortSignal) =>
+        Promise.all(names.map((name) => put(`${endpoint}/v1/kv/${name}`, body, signal)));
+      // This opens the connections. A proxy avoids a node for a few seconds after a fault.
+      await sleep(3_000);
+      await putAll("first");
+      const controller = new AbortController();
+      await fault.start();
+      const statuses = putAll("stuck", controller.signal);
+      await sleep(3_000);
+      await Promise.all(names.map((name) => until(async () => (await put(direct(name), "later")) === 204)));
+      await fault.end(async () => {
+        controller.abort();
+        await sleep(500);
+      });
+      const results = await statuses;
+      await until(
+        "the send queues to node 3 are empty",
+        async () => !/^\S+ +\d+ +[1-9]/m.test((await run("ss", ["-Htn", "dst", nodes[2]!.client])).stdout),
+      );
+      await sleep(1_000);
+      for (const name of names) expect(await (await fetch(direct(name))).text()).to.equal("later");
+      expect(
+        results.filter((status) => status !== 204),
+        "puts that were stuck",
+      ).to.not.deep.equal([]);
+    }
+
+    it("haproxy delivers no late write after packets to a node were lost", () =>
+      expectNoLateWrite(proxies.haproxy.endpoint, {
+        start: () =>
+          runNft(`add table ip loss
+            add chain ip loss arriving { type filter hook input priority 0; }
+            add rule ip loss arriving tcp dport ${nodes[2]!.client.split(":")[1]} tcp flags & syn == 0 drop\n`),
+        end: (giveUp) => giveUp().then(() => runNft("delete table ip loss\n")),
+      }));
+
     for (const [name, { endpoint }] of Object.entries(proxies)) {
+      it(`${name} delivers no late write when a paused node resumes`, () =>
+        expectNoLateWrite(endpoint, {
+          start: () => signalNode3("SIGSTOP"),
+          end: (giveUp) => giveUp().then(() => signalNode3("SIGCONT")),
+        }));
+
+      it(`${name} delivers no late write when a paused node is killed, but avoids that node`, () =>
+        expectNoLateWrite(endpoint, {
+          start: () => signalNode3("SIGSTOP"),
+          async end() {
+            signalNode3("SIGKILL");
+            await sleep(2_500);
+            const statuses = new Set();
+            for (let i = 0; i < 6; i++) statuses.add(await put(`${endpoint}/v1/kv/${name}/down`, `put ${i}`));
+            expectCode(await harness.local("start", "node-3"), 0);
+            expect([...statuses]).to.deep.equal([204]);
+          },
+        }));
+
       it(`${name} forwards requests up to the limits of a node, and refuses larger ones as a node does`, async () => {
         const MIB = 1024 * 1024;
         const send = async (method: string, target: string, init: RequestInit = {}) => {
