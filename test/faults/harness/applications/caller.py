@@ -5,7 +5,11 @@ import sys
 
 from dynamokv import DynamoClient, DynamoError, Operation
 
-client = DynamoClient(sys.argv[1:])
+client = DynamoClient(sys.argv[2:], ca_file=sys.argv[1] or None)
+
+
+def merge(lists):
+    return list({token for tokens in lists for token in tokens})
 
 
 def batch(*args, **options):

@@ -1,4 +1,5 @@
 import { spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { Redis } from "ioredis";
@@ -27,17 +28,22 @@ export interface Caller {
   close?(): void;
 }
 
-const LWW = "profiles.lww";
+export const LWW = "profiles.lww";
 const VALUES = ["profiles", LWW];
-const DOCUMENTS = "counts.doc";
-const ITEMS = "mail";
+export const DOCUMENTS = "counts.doc";
+export const ITEMS = "mail";
 /** The only bucket whose puts have a context, and so the only one that may have siblings. */
-const CARTS = "carts";
+export const CARTS = "carts";
 
-const urlsOf = (nodes: readonly FaultNode[]): string[] => nodes.map((node) => `http://${node.client}`);
+/** A caller uses TLS if it has a `caFile`. */
+const urlsOf = (nodes: readonly FaultNode[], caFile: string | undefined): string[] =>
+  nodes.map((node) => node.url(caFile ? "https" : "http"));
 
-export function nodeCaller(nodes: readonly FaultNode[]): Caller {
-  const client = new DynamoClient({ endpoints: urlsOf(nodes) });
+export function nodeCaller(nodes: readonly FaultNode[], caFile?: string): Caller {
+  const client = new DynamoClient({
+    endpoints: urlsOf(nodes, caFile),
+    ca: caFile && readFileSync(caFile, "utf8"),
+  });
   const merge = (lists: string[][]): string[] => [...new Set(lists.flat())];
   const append =
     (token: string) =>
@@ -83,9 +89,9 @@ export function nodeCaller(nodes: readonly FaultNode[]): Caller {
   };
 }
 
-export function pythonCaller(nodes: readonly FaultNode[]): Caller {
+export function pythonCaller(nodes: readonly FaultNode[], caFile?: string): Caller {
   const resolve = (file: string): string => fileURLToPath(new URL(file, import.meta.url));
-  const child = spawn("python3", ["-B", resolve("caller.py"), ...urlsOf(nodes)], {
+  const child = spawn("python3", ["-B", resolve("caller.py"), caFile ?? "", ...urlsOf(nodes, caFile)], {
     env: { ...process.env, PYTHONPATH: resolve("../../../../client/python") },
     stdio: ["pipe", "pipe", "inherit"],
   });
@@ -115,16 +121,25 @@ export function pythonCaller(nodes: readonly FaultNode[]): Caller {
     [ITEMS, "read", python("[item.value for item in client.items(bucket, key).range()]")],
     [ITEMS, "append", python("client.items(bucket, key).put(token, token)")],
     [ITEMS, "clear", python("client.items(bucket, key).delete_range(all=True)")],
+    [
+      CARTS,
+      "append",
+      python("client.update(bucket, key, lambda old: (old or []) + [token], atomic=False, merge=merge)"),
+    ],
   ];
   return { name: "Python", actions, close: () => child.kill() };
 }
 
 /** After an error it closes its connection, as a pool does. By default, ioredis would wait forever, or resend an increment. */
-export function redisCaller(node: FaultNode): Caller {
+export function redisCaller(node: FaultNode, caFile?: string): Caller {
   let connection: Redis | undefined;
   const connected = new WeakSet<Redis>();
   function open(): Redis {
-    const opened = new Redis(`redis://${node.redis}`, { commandTimeout: 2_000, retryStrategy: null });
+    const opened = new Redis(`redis://${node.redis}`, {
+      commandTimeout: 2_000,
+      retryStrategy: null,
+      ...(caFile && { tls: { ca: readFileSync(caFile) } }),
+    });
     return opened.on("error", () => undefined).on("connect", () => connected.add(opened));
   }
   const close = (): void => {
@@ -165,9 +180,10 @@ export function redisCaller(node: FaultNode): Caller {
   return { name: "ioredis", onlyNode: node, actions, close };
 }
 
-export function cliCaller({ nodes }: FaultCluster): Caller {
+export function cliCaller(nodes: readonly FaultNode[], caFile?: string): Caller {
+  const flags = ["--endpoint", urlsOf(nodes, caFile).join(), ...(caFile ? ["--ca-file", caFile] : [])];
   async function run(...args: string[]): Promise<string> {
-    const { code, out, err } = await cli([...args, "--endpoint", urlsOf(nodes).join()]);
+    const { code, out, err } = await cli([...args, ...flags]);
     if (code === EXIT.ok || code === EXIT.notFound) return out;
     throw new DynamoError(err, {
       code: code === EXIT.severalValues ? "siblings_unresolved" : "cli",

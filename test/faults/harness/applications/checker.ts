@@ -14,7 +14,10 @@ export interface Call {
   readonly token: string;
   readonly startMs: number;
   readonly endMs: number;
-  /** "abandoned": the caller's only node was paused from before the call until after its connection was closed. */
+  /**
+   * "abandoned" must have no effect. From before the call until after its end, the caller's only node was paused, received
+   * none of its packets, or knew that it reached no other node.
+   */
   readonly outcome: "ok" | "abandoned" | Failure;
   /** The tokens that a read has returned. */
   readonly seen: readonly string[];
