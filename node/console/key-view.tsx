@@ -94,8 +94,12 @@ function Values({ bucket, name, sort, onWrite }: ValuesProps) {
     const result = await apiGet<StoredKey>(path);
     setError("error" in result ? result.error : "");
     setReplicas(replicasBeforeRead);
+    // If no owner responds, a value can still be written, because the one that this read misses stays as a sibling.
+    const isWritable =
+      "error" in result && result.status === 503 && bucketKind(decodeName(bucket)) === "values";
+    const shown = isWritable ? await apiGet<StoredKey>(`${path}?pr=0`) : result;
     // After a write, the earlier values must not pass for the current ones.
-    setStored("error" in result ? undefined : result);
+    setStored("error" in shown ? undefined : shown);
   };
   const isReadable = !isDotSegment(name) && !isDotSegment(sort ?? "");
   useEffect(() => void (isReadable && load()), []);
@@ -106,7 +110,7 @@ function Values({ bucket, name, sort, onWrite }: ValuesProps) {
     <>
       {error !== "" && <Failure message={error} onRetry={() => void load()} />}
       {error === "" && stored === undefined && <p role="status">Reading…</p>}
-      {stored !== undefined && stored.siblings.length === 0 && (
+      {error === "" && stored?.siblings.length === 0 && (
         <p>This {sort === undefined ? "key" : "item"} currently has no value.</p>
       )}
       {stored !== undefined && stored.siblings.length > 1 && (
@@ -232,7 +236,7 @@ function KeyEditor({ path, stored: { siblings, context }, isDocument, onChange }
   const [error, setError] = useState("");
   const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
     // The form may have been open for minutes, and an outdated expiry would end a session that is in use.
-    const current = await apiGet<StoredKey>(path);
+    const current = await apiGet<StoredKey>(siblings.length === 0 && !isDocument ? `${path}?pr=0` : path);
     if ("error" in current) return setError(current.error);
     if (isDocument && current.siblings[0]?.value !== siblings[0]?.value)
       return setError(

@@ -4,6 +4,7 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
+import { chromium } from "playwright-core";
 import { EXIT } from "../../cli/io.ts";
 import { DynamoClient, DynamoError } from "../../client/client.ts";
 import { cli } from "../unit/cli/run-cli.ts";
@@ -319,6 +320,38 @@ describe("faults: calls of the clients and the CLI on two of five nodes, cut off
     });
     await client.put(CARTS, cart, ["healed"]);
     expect(await change).to.deep.equal(["healed"]);
+  });
+
+  it("the console reports no miss, and writes a value that becomes a sibling", async () => {
+    const key = await createKey(CARTS);
+    const { out: url } = await cli([
+      "console",
+      "--admin",
+      `http://${side[0]!.admin}`,
+      "--secret-file",
+      cluster.secretFile,
+    ]);
+    const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+    try {
+      const page = await browser.newPage();
+      page.setDefaultTimeout(WAIT_TIMEOUT_MS);
+      await page.goto(url.trim());
+      await page.getByRole("link", { name: "Data" }).click();
+      await page.getByLabel("Bucket").fill(CARTS);
+      await page.getByLabel("Key or prefix").fill(key);
+      await waitForConvergence(cluster, WAIT_TIMEOUT_MS);
+      await partition(cluster, side, async () => {
+        await page.getByRole("button", { name: "Open key" }).click();
+        await page.getByText("Write a value").click();
+        expect(await page.getByText("currently has no value").count()).to.equal(0);
+        await page.getByLabel("New value").fill('["new"]');
+        await page.getByRole("button", { name: "Write" }).click();
+        await page.getByText("Edit value").waitFor();
+      });
+    } finally {
+      await browser.close();
+    }
+    expect((await client.get(CARTS, key)).siblings).to.have.length(2);
   });
 });
 
