@@ -52,6 +52,7 @@ function toExpiry(attribute) {
 }
 
 let lineNumber = 0;
+let hasSeenTtl = false;
 
 function convert(line) {
   lineNumber += 1;
@@ -60,6 +61,7 @@ function convert(line) {
   if (item === undefined) throw new Error('"Item" is missing: pass the data files of a full export');
   const key = toKey(item, names.key);
   const sort = names.sort && toSortKey(item, names.sort);
+  hasSeenTtl ||= item[names.ttl]?.N !== undefined;
   const expires = names.ttl && toExpiry(item[names.ttl]);
   return `${JSON.stringify({ key, sort, value: toJson({ M: item }), expires })}\n`;
 }
@@ -73,6 +75,11 @@ async function* convertLines(chunks) {
     yield lines.map(convert).join("");
   }
   yield convert(rest);
+  // After a typo, no item would expire, and those that have expired would be back.
+  if (names.ttl !== undefined && !hasSeenTtl)
+    throw new Error(
+      `the export has ended, and no item had a number in "${names.ttl}": correct --ttl, or omit it`,
+    );
 }
 
 await pipeline(process.stdin.setEncoding("utf8"), convertLines, process.stdout).catch((error) => {

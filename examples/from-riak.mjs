@@ -43,7 +43,13 @@ async function readSiblings(key) {
   const whole = { headers: response.headers, body: Buffer.from(await response.arrayBuffer()) };
   if (response.status === 404) return [];
   const parts = response.status === 300 ? splitMultipart(whole) : [whole];
-  return parts.filter(({ headers }) => !headers.has("x-riak-deleted")).map(toSibling);
+  const tombstones = parts.filter(({ headers }) => headers.has("x-riak-deleted"));
+  const siblings = parts.filter((part) => !tombstones.includes(part)).map(toSibling);
+  const deletedMs = Math.max(...tombstones.map(({ headers }) => Date.parse(headers.get("last-modified"))));
+  // Only the application knows whether such a key counts as deleted.
+  if (siblings.length > 0 && siblings.every(({ modified }) => modified <= deletedMs))
+    throw new Error("its latest sibling is a tombstone: in Riak, delete it again or resolve its siblings");
+  return siblings;
 }
 
 const { keys } = await (await get("keys?keys=true", "application/json", [200])).json();

@@ -291,9 +291,8 @@ export function redisEvents(
       durations.observe({ group }, durationMs / 1_000);
     },
     unsupportedCommand: (command, reason, { userName, library }) => {
-      // The status can be read without credentials. So it has no user, and no name that could be a mistyped password.
-      const name = /^[A-Z._-]{1,24}$/.test(command) ? command : "a command";
-      const summary = `${name}${library === "" ? "" : ` from ${library}`} is ${reason}`;
+      // Only the log names the user, because the status can be read without credentials.
+      const summary = `${command}${library === "" ? "" : ` from ${library}`} is ${reason}`;
       const message = userName === undefined ? summary : `user ${userName}: ${summary}`;
       const action = "see docs/reference/redis.md, or keep using Redis for this part of the application";
       if (unsupportedCommands.record({ message, summary }, performance.now()))

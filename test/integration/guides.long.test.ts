@@ -145,9 +145,13 @@ describe("cluster: the code of the guides", () => {
       }
     });
 
+    it("fails if no item has the TTL attribute", async () => {
+      expect(await convert(item("1", { T: { N: "4102444800" } }))).to.include({ code: 1 });
+    });
+
     it("stops at a line that it cannot convert", async () => {
       for (const line of [item("-1"), { Item: { s: { N: "1" } } }, { Keys: {}, NewImage: {} }]) {
-        const { code, err } = await convert(item("1"), line);
+        const { code, err } = await convert(item("1", { t: { N: "0" } }), line);
         expect(`${code} ${err}`).to.match(/^1 line 2: /);
       }
     });
@@ -155,17 +159,22 @@ describe("cluster: the code of the guides", () => {
 
   it("converts Riak's values and siblings, omits its tombstones, and names what it cannot read", async () => {
     const modified = "Wed, 10 Mar 2021 18:01:06 GMT";
-    const part = (header: string, body: string): string =>
-      `\r\n--B0\r\nContent-Type: image/png\r\nLast-Modified: ${modified}\r\n${header}\r\n\r\n${body}`;
+    const part = (header: string, body: string, time = modified): string =>
+      `\r\n--B0\r\nContent-Type: image/png\r\nLast-Modified: ${time}\r\n${header}\r\n\r\n${body}`;
     const parts = [
       part("Etag: 1", "\xff\r\n\r\n"),
-      part("X-Riak-Deleted: true", ""),
+      part("X-Riak-Deleted: true", "", "Tue, 09 Mar 2021 18:01:06 GMT"),
       part("Content-Encoding: gzip", gzipSync("two").toString("latin1")),
     ];
     const objects: Record<string, [status: number, type: string, body: string]> = {
       "a/b ü": [200, "application/json", "[1]"],
       conflict: [300, "multipart/mixed; boundary=B0", `${parts.join("")}\r\n--B0--\r\n`],
       deleted: [404, "text/plain", "not found"],
+      undecided: [
+        300,
+        "multipart/mixed; boundary=B0",
+        `${parts[0]}${part("X-Riak-Deleted: true", "")}\r\n--B0--\r\n`,
+      ],
       counter: [200, "application/riak_counter", "E"],
       late: [503, "text/plain", "request timed out"],
     };
@@ -180,7 +189,9 @@ describe("cluster: the code of the guides", () => {
     const { code, out, err } = await runScript("from-riak.mjs", [`http://127.0.0.1:${port}/buckets/b`]);
     riak.close();
     expect(code).to.equal(1);
-    expect(err).to.match(/^counter was not .*\nlate was not .*\n2 keys converted, 1 deleted/m);
+    expect(err).to.match(
+      /^undecided was not .*\ncounter was not .*\nlate was not .*\n2 keys converted, 1 deleted/m,
+    );
     await importInto("riak", out);
     expect((await client.get("riak", "a/b ü")).value).to.deep.equal([1]);
     const { siblings } = await client.get("riak", "conflict");

@@ -20,9 +20,16 @@ describe("the Redis commands that doctor lists", () => {
     ];
     const client = await harness.connect();
     client.send(...refused, ["MULTI"], ["SADD", "set", ...members], ["EXEC"]);
-    client.send(["SET", "k", "text"], ["INCR", "k"], ["HGET", "k", "field"], ["GET"], ["PING"]);
+    client.send(
+      ["SET", "k", "text"],
+      ["INCR", "k"],
+      ["HGET", "k", "field"],
+      ["GET"],
+      ["my-password"],
+      ["PING"],
+    );
     await until(() => client.text.endsWith("+PONG\r\n"));
-    expect(harness.refused).to.have.members([...refused.map(([name]) => name), "SADD"]);
+    expect(harness.refused).to.have.members([...refused.map(([name]) => name), "SADD", "a command"]);
   });
 
   it("include one that is too large to be read", async () => {

@@ -51,8 +51,6 @@ describe("unsupported Redis commands", () => {
       `user ada: ${summary}`,
       `user bob: ${summary}`,
     ]);
-    observer.unsupportedCommand("PASSWORD".repeat(4), "unknown", { userName: "ada", library: "" });
-    expect(commands.recent(performance.now())).to.deep.equal([summary, "a command is unknown"]);
   });
 
   it("are limited in number, to bound memory and logging", () => {
