@@ -118,9 +118,11 @@ describe("the commands in the documentation run as written", function () {
   it("README.md, with every command run twice", async () => {
     const blocks = ["Quick start", "Use it from code"].flatMap((heading) => readReadmeBlocks(heading, "sh"));
     // test/kubernetes/other-installs.test.ts runs the first Kubernetes block. The second needs Docker.
-    expect([...blocks, ...readReadmeBlocks("Run in Kubernetes", "sh")]).to.have.members(
-      readShellBlocks("README.md"),
-    );
+    expect([
+      ...blocks,
+      ...readReadmeBlocks("How it works", "sh"),
+      ...readReadmeBlocks("Run in Kubernetes", "sh"),
+    ]).to.have.members(readShellBlocks("README.md"));
     writeFileSync(path.join(checkout, "myapp/cart.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
     const commands = `${blocks.join("")}node myapp/cart.mjs`
       .replace("make up", "./dynamokv local up")
@@ -131,6 +133,14 @@ describe("the commands in the documentation run as written", function () {
     expect(output.split("\n").filter((line) => /^(\[|\{ )/.test(line))).to.deep.equal(
       results.flatMap((line) => [line, line]),
     );
+  });
+
+  it("README.md makes two siblings and resolves them", async () => {
+    const [first, second, get, resolve] = readReadmeBlocks("How it works", "sh")[0]!.split("\n");
+    const conflict = await shell(`./dynamokv local up; ${first}; ${second}; ! ${get} 2>&1`);
+    expect(conflict).to.include("2 siblings").and.include('["milk"]').and.include('["tea"]');
+    await shell(resolve!.replace("CONTEXT", /VALUE --context (\S+)/.exec(conflict)![1]!));
+    expect(await shell(get!)).to.equal('["milk","tea"]');
   });
 
   it(`the Compose service of ${TESTING}, without its container`, async () => {
