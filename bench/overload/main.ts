@@ -41,7 +41,9 @@ const CLOSED_LOOP_CONNECTIONS = 192;
 const OPEN_LOOP_CONNECTIONS = 1_024;
 const BYSTANDER_RATE = 40;
 const NEW_CLIENT_RATE = 20;
-const STRANGER_RATE = 200;
+const STRANGER_RATE = 300;
+/** Unmeasured seconds before a half load, in percent of the capacity. */
+const RAMP = [5, 15, 30];
 /** This share of each second's requests must succeed, from at most this long after the load has fallen. */
 const RECOVERY = { share: 0.95, maxSeconds: 10, observedSeconds: 12 };
 
@@ -166,8 +168,10 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     const full = closedLoop && closedLoop.filter((each) => isGood(each) && each.dueUs >= 1e6).length / 2;
     if (full === 0) throw new Error(`cannot measure the capacity for "${title}": no request succeeded`);
     if (isCold) pinNodes(await cluster.restartWithTls(interrupted));
+    const ramp = isHalfLoad ? RAMP : [];
     const percents = [
-      ...repeat(options.load).map((percent, second) => (isHalfLoad ? ([5, 25][second] ?? 50) : percent)),
+      ...ramp,
+      ...repeat(isHalfLoad ? 50 : options.load),
       ...repeat(options.loadAfter, recovers ? RECOVERY.observedSeconds : 0),
     ];
     const pace = full
@@ -178,12 +182,21 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     const [all, beside, probesMs] = await Promise.all([
       running,
       bystander === "new clients"
-        ? send({ mode: "get", ...openLoop(repeat(NEW_CLIENT_RATE)), "close-after": "response" }, firstNode)
+        ? send(
+            { mode: "get", ...openLoop(repeat(NEW_CLIENT_RATE, percents.length)), "close-after": "response" },
+            firstNode,
+          )
         : bystander && send({ mode: "mixed", ...openLoop(repeat(BYSTANDER_RATE)), ...user }),
       probeLiveness(cluster, running),
-      stranger && send({ mode: "get", ...openLoop(repeat(STRANGER_RATE)), ...stranger }, firstNode),
+      stranger &&
+        send({ mode: "get", ...openLoop(repeat(STRANGER_RATE, percents.length)), ...stranger }, firstNode),
     ]);
-    const requests = all.filter(({ dueUs }) => dueUs < seconds * 1e6);
+    const isMeasured = ({ dueUs }: SentRequest): boolean =>
+      dueUs >= ramp.length * 1e6 && dueUs < (ramp.length + seconds) * 1e6;
+    const requests = all.filter(isMeasured);
+    // The open connections could carry the load even if the node never accepted another.
+    const latecomers = beside?.filter(({ dueUs }) => dueUs >= (seconds + RECOVERY.maxSeconds) * 1e6) ?? [];
+    const isOpen = latecomers.filter(isGood).length >= RECOVERY.share * latecomers.length;
     const elapsedSeconds = load.requests === undefined ? seconds : percentileMs(requests, 100) / 1_000;
     const goodput = requests.filter(isGood).length / elapsedSeconds;
     const timeline = full ? bySecond(all, percents.length, full) : [];
@@ -192,8 +205,8 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
       ...summarize(requests),
       goodput,
       share: full && goodput / full,
-      bystander: beside && summarize(beside),
-      recoverySeconds: recovers && secondsToRecover(timeline.slice(seconds)),
+      bystander: beside && summarize(beside.filter(isMeasured)),
+      recoverySeconds: recovers && (isOpen ? secondsToRecover(timeline.slice(seconds)) : null),
       timeline,
       failedLivenessProbes: probesMs.filter((ms) => ms === Infinity).length,
     };
@@ -246,14 +259,14 @@ function formatReport(report: Report, options: Options): string {
     formatRecovery(results[i]!),
     bystander ? percent(bystander.rejected + bystander.failed, bystander.requests) : "",
     bystander ? formatInteger(bystander.p99Ms) : "",
+    formatInteger(results[i]!.sendLagP99Ms),
   ]);
   const headings = ["Scenario", "Served/s", "Of capacity", "Rejected", "Failed", "p99 ms", "Recovery"];
   return [
-    markdownTable([...headings, "Bystander: not served", "p99 ms"], rows, 1),
+    markdownTable([...headings, "Bystander: not served", "p99 ms", "Send lag, p99 ms"], rows, 1),
     "",
     `- ${describeRun(report, options)}`,
     `- Failed liveness probes: ${results.reduce((sum, each) => sum + each.failedLivenessProbes, 0)}.`,
-    `- Largest send lag (p99): ${formatInteger(Math.max(...results.map((each) => each.sendLagP99Ms)))} ms.`,
   ].join("\n");
 }
 

@@ -14,7 +14,7 @@ export interface Scenario {
   readonly isHalfLoad?: true;
   /** Who sends a few requests meanwhile. New clients open a connection to the first node for each. */
   readonly bystander?: "another user" | "the same user" | "new clients";
-  /** How somebody else ends the 200 connections per second that they open to the first node meanwhile. */
+  /** How somebody else ends the 300 connections per second that they open to the first node meanwhile. */
   readonly stranger?: Pick<Load, "close-after" | "resets">;
   readonly target?: Target;
   /** The nodes are restarted first. */
