@@ -29,6 +29,10 @@ jobs:
         with:
           node-version: 24
           cache: npm
+      - uses: helm/kind-action@v1
+        with:
+          version: v0.30.0
+          install_only: true
       - uses: azure/setup-helm@v4
         with:
           version: v3.19.0

@@ -100,7 +100,8 @@ function locateUnresponsiveNodes(
 
 /**
  * The departed nodes that may still hold data. This excludes one whose volume was destroyed, as before `dynamokv ring
- * replace`: a member now runs in the pod where it was last seen, and no unidentified pod could have its volume.
+ * replace`: nobody reaches it, a member now runs in the pod where it was last seen, and no unidentified pod could have
+ * its volume.
  */
 export function survivingDeparted(nodes: readonly NodeView[], ring: AdminRing): readonly string[] {
   const memberships = resolveMemberships(nodes, ring);
@@ -109,7 +110,10 @@ export function survivingDeparted(nodes: readonly NodeView[], ring: AdminRing): 
     memberships.some(({ node, membership }) => node.pod === pod && membership === "member");
   return ring.departed.filter((id) => {
     const pods = lastKnownPods(nodes, id);
-    return respondingIds(nodes).has(id) || pods.length === 0 || !pods.every(hasMember);
+    const isReached = nodes.some(({ report }) =>
+      report?.members.some((peer) => peer.id === id && peer.reachable),
+    );
+    return isReached || respondingIds(nodes).has(id) || pods.length === 0 || !pods.every(hasMember);
   });
 }
 

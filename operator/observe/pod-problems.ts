@@ -37,7 +37,7 @@ export function findPodProblem(
   if (isHostNotReady(pod))
     return {
       reason: "HostNotReady",
-      message: `its host ${pod.spec?.nodeName} is not ready. ${adviseOnHost(pod)}`,
+      message: `its host ${pod.spec?.nodeName} is not ready`,
     };
   const eviction = explainEviction(pod);
   if (eviction !== undefined) return { reason: "Evicted", message: eviction };
@@ -77,22 +77,24 @@ function isHostNotReady({ status: { conditions = [] } = {} }: V1Pod): boolean {
   );
 }
 
-function adviseOnHost({ spec }: V1Pod): string {
-  return `If the host is gone for good, run \`kubectl delete node ${spec?.nodeName}\``;
+/** A sentence to append to the problem of a pod that does not respond. Empty unless its host may be dead. */
+export function adviseOnHost(pod: V1Pod): string {
+  // This is the only sign of a dead host on a pod that was not ready anyway.
+  const isTainted =
+    pod.status?.conditions?.some(({ reason }) => reason === "DeletionByTaintManager") === true;
+  if (!isTainted && !isHostNotReady(pod)) return "";
+  return `. If the host is gone for good, run \`kubectl delete node ${pod.spec?.nodeName}\``;
 }
 
 /** Evictions through the API are omitted, because drains and rollouts are intended. */
-export function explainEviction(pod: V1Pod): string | undefined {
-  const { status } = pod;
+export function explainEviction({ status }: V1Pod): string | undefined {
   if (status?.phase === "Failed" && status.reason !== undefined)
     return `its pod was stopped by its host: ${status.reason}: ${status.message ?? "no details given"}`;
   const disruption = status?.conditions?.find(
     (each) => each.type === "DisruptionTarget" && each.status === "True",
   );
   if (disruption === undefined || disruption.reason === "EvictionByEvictionAPI") return undefined;
-  // This is the only sign of a dead host on a pod that was not ready anyway.
-  const advice = disruption.reason === "DeletionByTaintManager" ? `. ${adviseOnHost(pod)}` : "";
-  return `its pod was evicted: ${disruption.message ?? disruption.reason}${advice}`;
+  return `its pod was evicted: ${disruption.message ?? disruption.reason}`;
 }
 
 /** How long a crash is reported after the container has restarted. */

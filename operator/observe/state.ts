@@ -19,6 +19,7 @@ import type { DynamoRestore } from "../api/v1beta1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
 import type { ProvenTemplates, ResolvedTemplate } from "../resources/statefulset.ts";
 import {
+  adviseOnHost,
   describeExit,
   explainEviction,
   findPodProblem,
@@ -228,12 +229,15 @@ function findCreationProblem(pod: string, { podCreationErrors }: ObservedState):
 function findNodeProblem(
   pod: V1Pod,
   claim: V1PersistentVolumeClaim | undefined,
-  { warnings }: ObservedState,
+  { warnings, reports }: ObservedState,
 ): PodProblem | undefined {
   const isWaitingForVolume = claim !== undefined && isUnbound(claim);
   const claimWarning = isWaitingForVolume ? warnings?.get(claim.metadata?.uid ?? "") : undefined;
   const problem = findPodProblem(pod, warnings, claimWarning);
-  if (problem?.message.includes("PersistentVolumeClaim") !== true) return problem;
+  if (problem === undefined || reports.some((each) => each.responded && each.pod === pod.metadata?.name))
+    return problem;
+  if (!problem.message.includes("PersistentVolumeClaim"))
+    return { ...problem, message: problem.message + adviseOnHost(pod) };
   const hint = `For details, run \`kubectl describe pvc ${claimName(pod.metadata!.name!)}\``;
   return { ...problem, message: `${problem.message}. ${hint}` };
 }

@@ -45,7 +45,10 @@ export function explainReplicationRisk(
     return `all ${ring.members.length} members must have a pod`;
   // An unidentified node may itself be the departed one.
   if (survivingDeparted(nodes, ring).filter(isMissing).length > (ownId === undefined ? 1 : 0))
-    return "the nodes that have left the ring must respond, because they may still hold writes";
+    return (
+      "the nodes that have left the ring must respond, because they may still hold writes. `dynamokv ring show` lists " +
+      'them. If they are gone for good, see "Replace a lost volume" in docs/how-to/recovery.md'
+    );
   return undefined;
 }
 

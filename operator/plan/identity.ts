@@ -4,7 +4,7 @@ import { isDecommissioned, isUnbound, type NodeView, type ObservedState } from "
 import { claimName } from "../resources/metadata.ts";
 import { decisionRequired, discardVolumesCommand, hasSingleReplica } from "./data-safety.ts";
 import type { Step } from "./step.ts";
-import { isLost, isNodeClaim } from "./volumes.ts";
+import { isLost, isNodeClaim, revertPlacementStep, SEE_TWO_LOST } from "./volumes.ts";
 
 /**
  * Lets a node rejoin after losing its volume. The node comes back with a new ID and no ring, so this step
@@ -55,9 +55,15 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
           `${pod} came back with an empty volume. It rejoins as member ${lost}` +
           (hasSingleReplica(ring)
             ? ", but its keys are lost because they had no other replica. Restore them from a backup"
-            : " and recovers its data from the other nodes"),
+            : " and recovers its data from the other nodes") +
+          (ignored.length > 0
+            ? `. ${ignored.length} members are empty, so writes without pw=2 may be lost`
+            : ""),
         operation: { type: "Rejoin", node: pod },
-        event: { type: hasSingleReplica(ring) ? "Warning" : "Normal", reason: "NodeRejoined" },
+        event: {
+          type: hasSingleReplica(ring) || ignored.length > 0 ? "Warning" : "Normal",
+          reason: "NodeRejoined",
+        },
       };
     }
     const otherUnresponsive = unresponsive.filter((id) => id !== lost && !ignored.includes(id));
@@ -70,11 +76,14 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
       const unreplaced = otherLost.filter((other) => !newNodes.includes(other)).map((other) => other.pod);
       const advice =
         unreplaced.length > 0
-          ? `To do so, run ${discardVolumesCommand(observed, unreplaced)}`
-          : recoveryAdvice(witnesses.length, ring, { lost, id: report!.status.node.id });
-      return decisionRequired(
-        `${pod} and ${otherLost[0]!.pod} lost their volumes, so some keys may be lost. You must decide whether to ` +
-          `continue without them. ${advice}`,
+          ? `Bring back the host of ${unreplaced.join(", ")}, or discard that data with ${discardVolumesCommand(observed, unreplaced)}`
+          : recoveryAdvice(witnesses.length, ring, { pod, lost });
+      return (
+        revertPlacementStep(observed, nodes) ??
+        decisionRequired(
+          `${pod} and ${otherLost[0]!.pod} lost their volumes, so some keys may be lost. You must decide whether to ` +
+            `continue without them. ${advice}`,
+        )
       );
     }
     const message = `${pod} came back with an empty volume. It can rejoin once the other ${others.length} members respond`;
@@ -93,15 +102,14 @@ function canRejoinIndependently(ids: readonly string[], ring: AdminRing): boolea
   return readOwners(ring).every((owners) => owners.filter((id) => ids.includes(id)).length <= 1);
 }
 
-/** The operator cannot recover these members, so this tells the administrator how to proceed. */
+/** `ring replace` would never finish here: it copies a partition from two of its three owners, and only one is left. */
 function recoveryAdvice(
   respondingCount: number,
   { members }: AdminRing,
-  { lost, id }: { readonly lost: string; readonly id: string },
+  { pod, lost }: { readonly pod: string; readonly lost: string },
 ): string {
   return 2 * respondingCount > members.length
-    ? "Replace the lost members with the new nodes one at a time, starting with `dynamokv ring replace " +
-        `${lost} ${id} --yes\``
+    ? `To do so, send {"id":"${lost}"} to POST /admin/v1/identity on ${pod}. ${SEE_TWO_LOST}`
     : "A majority of the members is lost. To continue with the remaining ones, see `dynamokv ring " +
         "recover --help`";
 }

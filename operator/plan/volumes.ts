@@ -382,13 +382,11 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
   const isClaimTerminating = lost.claim.metadata?.deletionTimestamp !== undefined;
   if (isClaimTerminating && (lost.object === undefined || lost.isTerminating)) return undefined;
   const decision = describeRequiredDecision(lost, { observed, nodes, ring });
-  const displaced = nodes.find((node) => isDisplaced(observed, node) && !isMarkedLost(node));
-  if (decision !== undefined && displaced !== undefined)
-    return decisionRequired(
-      `${displaced.pod} cannot run where its volume is, and replacing that volume now could lose data. Revert ` +
-        "pod.nodeSelector and pod.affinity, and change them again once all nodes are serving",
+  if (decision !== undefined)
+    return (
+      revertPlacementStep(observed, nodes) ??
+      decisionRequired(`${lost.pod}: ${reason}. You must decide: ${decision}`)
     );
-  if (decision !== undefined) return decisionRequired(`${lost.pod}: ${reason}. You must decide: ${decision}`);
   const blocker = findReplacementBlocker(lost, nodes, ring);
   if (blocker !== undefined) {
     const message = `${lost.pod}: ${reason}. Before it can be replaced, ${blocker}`;
@@ -407,6 +405,16 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
     operation: { type: "Rejoin", node: lost.pod, phase: "volume", message: reason },
     event: { type: "Warning", reason: "VolumeReplaced" },
   };
+}
+
+/** Takes the place of any advice to discard data, if a volume that counts as lost is intact and only displaced. */
+export function revertPlacementStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  const displaced = nodes.find((node) => isDisplaced(observed, node) && !isMarkedLost(node));
+  if (displaced === undefined) return undefined;
+  return decisionRequired(
+    `${displaced.pod} cannot run where its volume is, and replacing that volume now could lose data. Revert ` +
+      "pod.nodeSelector and pod.affinity, and change them again once all nodes are serving",
+  );
 }
 
 /** A node that responds still has its volume, regardless of what Kubernetes or an annotation indicates. */
@@ -445,7 +453,7 @@ export function isChangeStuck(
   return lost.length >= (change?.phase === "cutover" ? readQuorum : writeQuorum);
 }
 
-const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/recovery.md';
+export const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/recovery.md';
 
 /** Describes the administrator's options if replacing the volume could lose data. Undefined if it is safe. */
 function describeRequiredDecision(

@@ -326,7 +326,10 @@ function degraded(summary: ClusterSummary): ConditionResult {
     ({ report }) => (report?.status.uptimeSeconds ?? 0) < STARTUP_GRACE_SECONDS,
   );
   const [fault] = summary.serving.flatMap((node) => {
-    const cause = describeFault(node, { areNodesStarting });
+    const cause =
+      node.problem?.reason === "HostNotReady"
+        ? node.problem.message
+        : describeFault(node, { areNodesStarting });
     return cause === undefined ? [] : [`${node.pod}: ${cause}`];
   });
   if (impaired.length === 0 && fault !== undefined) return yes("Degraded", "NodeFailing", fault);

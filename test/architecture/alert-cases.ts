@@ -65,6 +65,7 @@ function condition(type: string): string {
   return `dynamokv_cluster_condition{namespace="n",cluster="c",condition="${type}"}`;
 }
 
+const AVAILABILITY_UNKNOWN = { [condition("Bootstrapped")]: "1x200", [condition("Hibernated")]: "0x200" };
 const REQUESTS = 'dynamokv_http_requests_total{cluster="c",status="200"}';
 
 /** Keyed by the alert's `code` label. */
@@ -83,9 +84,12 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       ...reportedByMajority("quorum_lost").fires,
       // All nodes are down, so only the operator can report it.
       { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "1x200" },
+      // The pods are ready, but neither the operator nor Prometheus reaches them.
+      AVAILABILITY_UNKNOWN,
     ],
     quiet: [
       ...reportedByMajority("quorum_lost").quiet,
+      { ...AVAILABILITY_UNKNOWN, 'dynamokv_ring_epoch{namespace="n",cluster="c"}': "4x200" },
       { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "0x200" },
       { [condition("Available")]: "1x200", [condition("Bootstrapped")]: "1x200" },
       {

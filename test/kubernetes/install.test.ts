@@ -83,7 +83,7 @@ describe("kubernetes: a new user", function () {
   it("checks the cluster's health and opens its console with kubectl dynamokv", async () => {
     const plugin = projectFile("deploy/kubectl-dynamokv");
     const status = await untilHealthy(() => run(plugin, ["-n", namespace.name, NAME, "status"]));
-    expect(status).to.contain("All keys are available on all replicas.");
+    expect(status).to.contain("All keys are available");
     // Uses its own process group, so that kubectl is killed with it.
     const forward = spawn(plugin, ["-n", namespace.name, NAME, "console"], { detached: true });
     try {

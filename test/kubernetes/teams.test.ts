@@ -78,7 +78,11 @@ describe("kubernetes: two teams on one cluster", function () {
 
   before(async () => {
     await Promise.all([installOperator(), data.create(), shop.create(), rival.create()]);
-    await data.applyCluster("demo", grant([shop, rival]));
+    // Where NetworkPolicies are enforced, a team without a grant would otherwise time out instead of getting 401.
+    await data.applyCluster("demo", {
+      ...grant([shop, rival]),
+      network: { clients: [{ namespaceSelector: {} }] },
+    });
     for (const { name } of [shop, rival])
       await kubectl(["-n", name, "create", "rolebinding", "team", "--clusterrole=admin", `--user=${name}`]);
   });

@@ -31,7 +31,8 @@ groups:
       - alert: DynamoKVQuorumLost
         # An isolated node reports this issue even if the rest of the cluster is healthy, so require a majority of
         # the members. Unjoined nodes have no ring and are not counted. The operator's condition covers the case in
-        # which all nodes are down.
+        # which all nodes are down. While it is Unknown, it has no series, and the alert fires only if Prometheus
+        # reaches no node either.
         expr: >-
           count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_health_issue{code="quorum_lost"}))
           > 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
@@ -40,6 +41,12 @@ groups:
             and on (namespace, cluster) dynamokv_cluster_condition{condition="Bootstrapped"} == 1
             unless on (namespace, cluster) dynamokv_cluster_condition{condition="Hibernated"} == 1
           ) == 0
+          or max by (namespace, cluster) (
+            dynamokv_cluster_condition{condition="Bootstrapped"} == 1
+            and on (namespace, cluster) dynamokv_cluster_condition{condition="Hibernated"} == 0
+            unless on (namespace, cluster) dynamokv_cluster_condition{condition="Available"}
+            unless on (namespace, cluster) dynamokv_ring_epoch
+          )
         for: 1m
         labels: { code: quorum_lost, severity: critical }
         annotations:

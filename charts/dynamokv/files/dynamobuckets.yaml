@@ -134,7 +134,9 @@ spec:
                         isQuantity(string(self)) && !quantity(string(self)).isLessThan(quantity('1')) &&
                         !quantity(string(self)).isGreaterThan(quantity('1Pi'))
                       message: quota must be a quantity from 1 to 1Pi
-                  description: Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.
+                  description: >-
+                    Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key. Use the
+                    largest unit that fits: 1Gi instead of 1048576Ki.
                 quotaKeys:
                   type: integer
                   description: Approximate limit on the number of keys and items in the bucket.

@@ -51,7 +51,8 @@ export const bucketSettingsSchema = {
     quota: {
       ...quotaSchema,
       description:
-        "Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key.",
+        "Approximate limit on the size of the bucket, such as 5Gi, counting one replica of each key. " +
+        "Use the largest unit that fits: 1Gi instead of 1048576Ki.",
     },
     quotaKeys: {
       type: "integer",

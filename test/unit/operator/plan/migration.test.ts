@@ -225,6 +225,11 @@ describe("operator: moving to other hosts", () => {
       strandedClaims: new Map([["data-demo-0", { host: "old", acceptingHosts, currentHosts: 3 }]]),
     });
     expect(nextStep(displaced(3))).to.include({ kind: "replace_volume", pod: "demo-0" });
+    const empty = { id: "new", hasRing: false };
+    const { reports } = makeObservedState(cluster, [{ ...UNRESPONSIVE, id: "unreachable" }, empty]);
+    expect(nextStep({ ...displaced(3), reports }).message, "beside an empty node").to.include(
+      "Revert pod.nodeSelector",
+    );
     const tooSmall = onLargeVolumes(displaced(3), 60 * GIB);
     for (const observed of [
       displaced(1),

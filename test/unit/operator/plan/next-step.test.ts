@@ -437,9 +437,9 @@ describe("operator: a lost volume", () => {
     const two = nextStep(makeObservedState(makeCluster(), [{}, emptyNode, other]));
     expect(two).to.have.property("message").that.includes("ring recover");
     const ofFive = nextStep(makeObservedState(makeCluster({ size: 5 }), [{}, emptyNode, other, {}, {}]));
-    expect(ofFive)
-      .to.have.property("message")
-      .that.includes(`ring replace ${nodeIdOf(1)} ${emptyNode.id}`);
+    expect(ofFive.message).to.include(`{"id":"${nodeIdOf(1)}"} to POST /admin/v1/identity on demo-1`);
+    const afterwards = makeObservedState(makeCluster({ size: 5 }), [{}, { state: "recovering" }, other]);
+    expect(nextStep(afterwards)).to.include({ kind: "adopt_identity", pod: "demo-2" });
   });
 
   it("rejoins beside another empty node only if they share no partition", () => {

@@ -59,13 +59,13 @@ describe("operator: a volume that was lost with its host", () => {
   });
 
   it("does not wait for a departed node whose pod has become a member with a new volume", () => {
-    const stepIfLastSeenAt = (pod: string, scenario: Partial<ScalingScenario> = {}) => {
+    const stepIfLastSeenAt = (pod: string, scenario: Partial<ScalingScenario> = {}, reachable = false) => {
       const observed = withLostVolume({ departed: [7], ...scenario });
       const departed = {
         id: nodeIdOf(7),
         address: `${pod}.demo-nodes`,
         state: "none",
-        reachable: false,
+        reachable,
       } as const;
       const reports = observed.reports.map((report) =>
         report.responded && report.ring !== undefined
@@ -77,6 +77,7 @@ describe("operator: a volume that was lost with its host", () => {
     expect(stepIfLastSeenAt("demo-2")).to.equal("replace_volume");
     expect(stepIfLastSeenAt("demo-1")).to.equal("replace_volume");
     expect(stepIfLastSeenAt("demo-7")).to.equal("wait");
+    expect(stepIfLastSeenAt("demo-2", {}, true), "peers still reach it").to.equal("wait");
     const unidentifiedPod = { size: 4, pods: 4, nodeOverrides: { 3: UNRESPONSIVE } };
     expect(stepIfLastSeenAt("demo-2", unidentifiedPod)).to.equal("wait");
   });

@@ -111,6 +111,14 @@ describe("operator: the cause of a failing pod", () => {
         expect(statusOf(observed).phase).to.equal("Degraded");
       });
 
+    it("does not advise deleting a host whose node still responds", () => {
+      const { phase, message } = statusOf(
+        withPodStatus(makeObservedState(), { conditions: [unready, containersReady] }),
+      );
+      expect(phase).to.equal("Degraded");
+      expect(message).to.include("is not ready").and.not.include("delete node");
+    });
+
     it("is not confused with a readiness gate", () => {
       const conditions = [{ ...unready, reason: "ReadinessGatesNotReady" }, containersReady];
       expect(condition(withPodStatus(down, { conditions }), "PodsHealthy").status).to.equal("True");
