@@ -129,9 +129,7 @@ export class RingChangeLoad {
     this.#send("changes", { changeId, epoch: ring.epoch, ...change });
   }
 
-  #send(endpoint: "changes", body: RingChangeRequest): void;
-  #send(endpoint: "changes/cancel", body: { changeId: string }): void;
-  #send(endpoint: string, body: { changeId: string }): void {
+  #send(endpoint: "changes" | "changes/cancel", body: RingChangeRequest | { changeId: string }): void {
     const { nodes, token } = this.#cluster;
     const node = nodes[Math.floor(Math.random() * nodes.length)]!;
     const request = post(node, { path: `ring/${endpoint}`, body, token }).then(({ status, code }) => {
