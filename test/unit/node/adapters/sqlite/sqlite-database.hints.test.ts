@@ -7,10 +7,12 @@ import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import { NO_OWNER } from "../../../../../node/core/ports/node-store.ts";
 import { repairHintRow } from "../../../../../node/core/storage/writer/hints.ts";
-import { OWNER_A, OWNER_B } from "../../core/storage/sample-writes.ts";
+import { encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { emptyRecord } from "../../../../../node/core/version/record.ts";
+import { keyNamed, OWNER_A, OWNER_B } from "../../core/storage/sample-writes.ts";
 
-const position = new Uint8Array(16).fill(7);
-const record = new Uint8Array(100).fill(3);
+const { position, ...key } = keyNamed("ada");
+const record = encodeRecord(emptyRecord(key));
 const row = {
   position,
   record,
