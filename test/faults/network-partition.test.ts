@@ -118,6 +118,8 @@ describe("cluster: complete network partition 2|3: N=3 W=2 R=2", function () {
     try {
       await owning.put(BUCKET, "eve", "milk", { pw: 3 });
       await owning.items(BUCKET, "eve").put("note", "urgent", { pw: 3 });
+      // If an owner was slow, the other nodes have hints, from which they could serve the key.
+      await waitForConvergence(cluster, MAX_CONVERGE_MS);
       expect((await watch.next()).value?.text()).to.equal("milk");
       await cluster.network.cut(between(hostsOf(owners), hostsOf(others)), "drop");
       for (const node of others) await until(async () => (await cluster.status(node)).peers.down === 3);
