@@ -78,7 +78,7 @@ async function* convertLines(chunks) {
   // After a typo, no item would expire, and those that have expired would be back.
   if (names.ttl !== undefined && !hasSeenTtl)
     throw new Error(
-      `the export has ended, and no item had a number in "${names.ttl}": correct --ttl, or omit it`,
+      `the export has ended, and no item had a number in "${String(names.ttl)}": correct --ttl, or omit it`,
     );
 }
 
