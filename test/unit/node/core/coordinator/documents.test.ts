@@ -136,6 +136,16 @@ describe("a document", () => {
       expect(await remaining()).to.deep.equal([20, 20]);
     });
 
+    for (const minutes of [60, 0])
+      it(`cuts a TTL of ${minutes} minutes to the maximum age in an update, but refuses it in a put`, async () => {
+        expect(await client.update(add("a"), ttl(minutes, 30))).to.equal("ok");
+        expect(await remaining()).to.deep.equal([30, 30]);
+        await client.write({ text: '{"a":1}', ...ttl(5, 20) });
+        expect(await client.update(add("a"), ttl(minutes, 30))).to.equal("ok");
+        expect(await remaining()).to.deep.equal([20, 20]);
+        expect(await client.write({ text: "1", ...ttl(minutes, 30) })).to.equal("invalid_ttl");
+      });
+
     it("is renewed up to its maximum age", async () => {
       await client.write({ text: '{"a":1}', ...ttl(5, 20) });
       expect(await client.renew(30 * MINUTE_MS)).to.equal("ok");
