@@ -1,7 +1,11 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { mock } from "node:test";
 import type { TLSSocket } from "node:tls";
 import { KubeConfig } from "@kubernetes/client-node";
 import { expect } from "chai";
@@ -34,5 +38,31 @@ describe("the connection to the API server", () => {
     }
 
     expect(presented).to.deep.equal([first, second].map(({ cert }) => new X509Certificate(cert).fingerprint));
+  });
+
+  it("sends the ServiceAccount's new token once the kubelet has replaced the file", async () => {
+    const sent: unknown[] = [];
+    server.on("request", ({ headers }) => sent.push(headers.authorization));
+    const directory = mkdtempSync(join(tmpdir(), "dynamokv-token-"));
+    const tokenFile = join(directory, "token");
+    const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const config = new KubeConfig();
+    config.loadFromClusterAndUser(
+      { name: "test", server: url, caFile: first.caFile, skipTLSVerify: false },
+      { name: "operator", authProvider: { name: "tokenFile", config: { tokenFile } } },
+    );
+    const api = new ApiConnection(config);
+    mock.timers.enable({ apis: ["Date"], now: Date.now() });
+    try {
+      for (const token of ["old", "new"]) {
+        writeFileSync(tokenFile, token);
+        mock.timers.tick(120_000);
+        await api.json({ method: "GET", path: "/version" });
+      }
+    } finally {
+      mock.timers.reset();
+      rmSync(directory, { recursive: true });
+    }
+    expect(sent).to.deep.equal(["Bearer old", "Bearer new"]);
   });
 });
