@@ -111,7 +111,7 @@ const messageCodec = oneOf(
     renew: struct({
       operation: literal("renew"),
       timing: timingCodec,
-      request: struct({ ...requestFields, ttlMs: varint }),
+      request: struct({ ...requestFields, ttlMs: varint, marginMs: varint }),
     }),
     write: struct({ operation: literal("write"), timing: timingCodec, request: writeCodec }),
     update: struct({

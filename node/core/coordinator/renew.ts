@@ -11,8 +11,8 @@ import { isOnWriteQuorum, isUnconfirmedMiss, noOwnerResponded, readMerged } from
 import { checkReachable, storeAndReplicate, type WriteDeps } from "./quorum/write.ts";
 import type { RenewResult, RequestError, RenewRequest } from "./types.ts";
 
-/** A renewal request whose TTL has been resolved. */
-export type Renewal = RenewRequest & { readonly ttlMs: number };
+/** A renewal request whose TTL has been resolved. `marginMs` is `ClusterClock.ttlMarginMs`, which can be days and so gets no slack. */
+export type Renewal = RenewRequest & { readonly ttlMs: number; readonly marginMs: number };
 
 /**
  * Coordinates a renewal on this node, so that every visible value lives for at least `ttlMs` from now, up to
@@ -45,10 +45,10 @@ export async function coordinateRenewal(
   });
   if (record === undefined || lifetimes.length === 0)
     return isUnconfirmedMiss(read) ? noOwnerResponded : notFound;
-  const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.ttlMs;
+  const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.marginMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(lifetimes);
   // An expiry that is late enough is only replicated, so that it does not depend on which owners had it.
-  const untilMs = isLongEnough ? 0 : nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK));
+  const untilMs = isLongEnough ? 0 : nowMs + request.marginMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK));
   const extended = lifetimes.map(({ expiresAtMs, renewableUntilMs }) => ({
     expiresAtMs: Math.max(expiresAtMs, Math.min(untilMs, renewableUntilMs)),
     renewableUntilMs,

@@ -341,7 +341,7 @@ const seen = withDot(emptyVectorClock, { actor: parseActorId("00000000000000bb#1
 
 const requests: ForwardedRequest[] = [
   { operation: "get", request: { ...common, requestId: "req-1" } },
-  { operation: "renew", request: { ...common, requestId: "req-1", ttlMs: 1_800_000 } },
+  { operation: "renew", request: { ...common, requestId: "req-1", ttlMs: 1_800_000, marginMs: 7 } },
   { operation: "write", request: write },
   { operation: "write", request: { ...write, expiry: { expiresAtMs: 60_000, renewableUntilMs: 3_600_000 } } },
   {

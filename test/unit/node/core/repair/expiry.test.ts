@@ -173,3 +173,15 @@ describe("a value with a TTL that is put soon after all clocks were set back by 
     expect(await client.values()).to.deep.equal(["a", "b"]);
   });
 });
+
+describe("a renewal through a node that distrusts the clocks", () => {
+  it("gets that node's margin once, and its slack only on the TTL", async () => {
+    const client = await connect("sessions", 4);
+    const [via, marginMs] = [client.fallbacks[0]!, 1_600 * MINUTE_MS];
+    await client.write({ text: "a", timeToLive: { ttlMs: MINUTE_MS, maxAgeMs: 2 * marginMs } });
+    via.core.clusterClock.ttlMarginMs = () => marginMs;
+    await client.cluster.run(client.change({ renewForMs: 16 * MINUTE_MS }, via));
+    const { expiresAtMs } = (await client.get()).siblings[0]!.lifetime;
+    expect(expiresAtMs - via.core.clusterClock.nowMs()).to.be.closeTo(marginMs + 17 * MINUTE_MS, 1_000);
+  });
+});
