@@ -157,6 +157,8 @@ export interface Page<T> {
   readonly items: readonly T[];
   /** The cursor for the next page, or undefined after the last one. Earlier pages may be short or empty. */
   readonly next: string | undefined;
+  /** From `scan`: about how many bytes of expired documents, which are still on disk, the page has passed over. Absent if 0. */
+  readonly expiredBytes?: number;
 }
 
 export interface BucketKey {

@@ -120,8 +120,9 @@ function parseKeyPage(response: HttpResponse, meta: RequestMeta): KeyPage {
 }
 
 function parseRecordPage(response: HttpResponse, meta: RequestMeta): Page<Entry> {
-  const { items, next } = parsePage(response, meta, { list: "records", parseItem: parseEntry });
-  return { items, next };
+  const { items, next, page } = parsePage(response, meta, { list: "records", parseItem: parseEntry });
+  const { expiredBytes } = page;
+  return { items, next, ...(typeof expiredBytes === "number" && { expiredBytes }) };
 }
 
 /** Parses a scan page without values. */

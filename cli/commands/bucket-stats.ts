@@ -69,7 +69,11 @@ async function showBucket(bucket: string, options: GlobalOptions, io: CliIo): Pr
   await scanAll(
     options,
     io,
-    (client, page) => client.scan({ ...page, bucket }),
+    async (client, request) => {
+      const page = await client.scan({ ...request, bucket });
+      stats.totals.expiredBytes += page.expiredBytes ?? 0;
+      return page;
+    },
     (entry) => stats.add(entry),
   );
   io.out(options.output === "json" ? `${JSON.stringify(toJson(bucket, stats))}\n` : toText(bucket, stats));
@@ -142,7 +146,7 @@ class Ranking {
 }
 
 class BucketStats {
-  readonly totals = { keys: 0, items: 0, bytes: 0, withoutTtl: 0 };
+  readonly totals = { keys: 0, items: 0, bytes: 0, withoutTtl: 0, expiredBytes: 0 };
   readonly values = new Ranking();
   readonly collections = new Ranking(MAX_COLLECTIONS);
   readonly siblings = new Ranking();
@@ -173,7 +177,7 @@ function toJson(bucket: string, { totals, values, collections, siblings }: Bucke
 }
 
 function toText(bucket: string, { totals, values, collections, siblings }: BucketStats): string {
-  const { keys, items, bytes, withoutTtl } = totals;
+  const { keys, items, bytes, withoutTtl, expiredBytes } = totals;
   const table = ({ top }: Ranking, header: readonly string[], format: (count: number) => string = String) =>
     top.length === 0
       ? []
@@ -186,6 +190,9 @@ function toText(bucket: string, { totals, values, collections, siblings }: Bucke
       ["BUCKET", "KIND", "KEYS", "ITEMS", "SIZE", "WITHOUT TTL"],
       [[bucket, bucketKind(bucket), String(keys), String(items), formatBytes(bytes), String(withoutTtl)]],
     ),
+    expiredBytes === 0
+      ? []
+      : `Expired documents still take about ${formatBytes(expiredBytes)} per replica.\n`,
     table(values, ["LARGEST VALUES", "SIZE"], formatBytes),
     table(collections, ["LARGEST COLLECTIONS", "ITEMS"]),
     table(siblings, ["MOST SIBLINGS", "SIBLINGS"]),
@@ -201,6 +208,7 @@ Without a bucket, it reads no values, and lists every bucket that has keys or it
 
 A size is that of the values as a get returns them, with all siblings. A quota also counts names and metadata.
 WITHOUT TTL counts the keys and items that never expire. With --output json, names are percent-encoded.
+Expired documents that are still on disk are reported separately ("expiredBytes").
 
 Examples:
   dynamokv bucket stats

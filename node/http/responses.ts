@@ -208,7 +208,10 @@ export function sendPage(
     ctx.endStreaming(
       200,
       headers,
-      serializePage("records", result.records, toJson, { next: encodeCursor(result.next) }),
+      serializePage("records", result.records, toJson, {
+        next: encodeCursor(result.next),
+        expiredBytes: result.expiredBytes,
+      }),
     );
     return;
   }

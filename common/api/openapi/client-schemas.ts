@@ -92,7 +92,19 @@ const ScanRecord = Type.Object(
   { title: "ScanRecord" },
 );
 
-export const ScanPage = Type.Object({ records: Type.Array(ScanRecord), next }, { title: "ScanPage" });
+export const ScanPage = Type.Object(
+  {
+    records: Type.Array(ScanRecord),
+    next,
+    expiredBytes: Type.Optional(
+      Type.Integer({
+        description:
+          "Approximate size of one replica of the expired documents that this page has passed over. Omitted if 0.",
+      }),
+    ),
+  },
+  { title: "ScanPage" },
+);
 
 export const ChangePage = Type.Object(
   {

@@ -263,6 +263,8 @@ export type PageResult =
       readonly records: readonly ScannedRecord[];
       /** The cursor for the next page, or undefined at the end of the scan. */
       readonly next: Uint8Array | undefined;
+      /** The size of the records of expired documents that the page has passed over. Absent if 0, or in a listing of keys. */
+      readonly expiredBytes?: number;
     }
   | RequestError;
 

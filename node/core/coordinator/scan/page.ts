@@ -90,6 +90,7 @@ class PageScan {
   #after: Uint8Array;
   #bytes = 0;
   #listedBytes = 0;
+  #expiredBytes = 0;
   #sliceStartMs = 0;
 
   constructor(source: PageSource, request: PageOptions, deps: ReadDeps) {
@@ -113,13 +114,18 @@ class PageScan {
       const initialRing = ring.current();
       error = await this.#round(timeLeftMs);
       if (error === memoryBudgetExceeded) return memoryBudgetExceeded;
-      if (this.#isAtEnd) return { kind: "page", records: this.#records, next: undefined };
+      if (this.#isAtEnd) return this.#toPage(undefined);
       // If a replica rejected the query because it has a newer ring, this node has fetched it by now and can
       // retry.
       if (error !== undefined && initialRing === ring.current()) break;
     }
     if (error !== undefined && this.#after === this.#source.after) return error;
-    return { kind: "page", records: this.#records, next: this.#after };
+    return this.#toPage(this.#after);
+  }
+
+  #toPage(next: Uint8Array | undefined): PageResult {
+    const expiredBytes = this.#expiredBytes;
+    return { kind: "page", records: this.#records, next, ...(expiredBytes > 0 && { expiredBytes }) };
   }
 
   get #isAtEnd(): boolean {
@@ -199,6 +205,9 @@ class PageScan {
       return;
     }
     const { siblings, context } = record.view({ clusterId, position }, hash, nowMs);
+    const isMissingDocument = siblings.length === 0 && kindOf({ bucket, key }) === "documents";
+    if (isMissingDocument && visibleLifetimes(record.decode(), 0).length > 0)
+      this.#expiredBytes += record.bytes.length;
     if (siblings.length === 0) return;
     this.#records.push({ bucket, key, siblings, context });
     this.#bytes += record.bytes.length;

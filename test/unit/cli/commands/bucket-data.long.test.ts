@@ -12,6 +12,21 @@ describe("dynamokv bucket stats and clear", () => {
   beforeEach(() => void (stores = new TestStores()));
   afterEach(() => stores.close());
 
+  it("stats shows the space of expired documents that are still stored", async () => {
+    const { client, run } = await stores.start();
+    const text = "x".repeat(10_240);
+    for (const key of ["live", "expired"]) await client.put("s.doc", key, { text }, { ttlSeconds: 600 });
+    await client.put(
+      "s.doc",
+      "expired",
+      { text },
+      { expires: new Date((await client.time()).getTime() - 1_000) },
+    );
+    expect((await run("bucket", "stats", "s.doc")).out).to.match(
+      /^Expired documents still take about 10(\.\d)? KiB/m,
+    );
+  });
+
   it("stats counts what a get would return, and ranks values, collections and siblings", async () => {
     const { client, run } = await stores.start();
     for (let i = 1; i <= 12; i++)
@@ -31,6 +46,7 @@ describe("dynamokv bucket stats and clear", () => {
       items: 3,
       bytes: 66 + 20 + 3,
       withoutTtl: 5 + 1 + 3,
+      expiredBytes: 0,
       largestValues: [
         { key: "a%2Fb", bytes: 20 },
         ...[11, 10, 9, 8, 7, 6, 5, 4, 3].map((bytes) => ({ key: `k${bytes}`, bytes })),
