@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=9cc1e2a4f6afe0e034084159806b3c98b3c5d814
+pinned=c6948fa5d7ec13d7cc3efbf2d233a1abc4ab7be9
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
