@@ -10,13 +10,13 @@ export class Sessions {
 
   constructor(client) {
     // In a bucket whose name ends in .lww, the last write wins, so a session never has siblings.
-    this.#bucket = client.bucket("shop-sessions.lww");
+    this.#bucket = client.bucket("shop-sessions.lww", { ttlSeconds, maxAgeSeconds });
   }
 
   /** Starts a session and returns its secret token. */
   async start(user) {
     const token = randomBytes(32).toString("hex");
-    await this.#bucket.put(keyOf(token), { user }, { ttlSeconds, maxAgeSeconds });
+    await this.#bucket.put(keyOf(token), { user });
     return token;
   }
 
@@ -26,7 +26,7 @@ export class Sessions {
     if (!session.exists) return undefined;
     try {
       // Unlike a put, a renewal cannot undo a concurrent logout. Most renewals write nothing.
-      await this.#bucket.renew(keyOf(token), { ttlSeconds });
+      await this.#bucket.renew(keyOf(token));
     } catch (error) {
       if (error.code === "key_not_found") return undefined;
       // The session is valid until it expires, even if it has reached its maximum age or a node is busy.
