@@ -10,16 +10,17 @@ import { gzipSync } from "node:zlib";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
 import { readBlocks } from "../shell-blocks.ts";
+import { until } from "../unit/until.ts";
 import { expectCode } from "./local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 const example = (name: string): string => fileURLToPath(new URL(`../../examples/${name}`, import.meta.url));
 
-/** Runs the guide's block of JavaScript that contains `text`, with these variables. */
-function runBlock(guide: string, text: string, variables: object): Promise<void> {
+/** Runs the guide's block of JavaScript that contains `text`, with these variables, and then evaluates `result`. */
+function runBlock<T = void>(guide: string, text: string, variables: object, result = ""): Promise<T> {
   const block = readBlocks(`docs/how-to/${guide}.md`, "js").find((each) => each.includes(text))!;
-  const source = `async ({ ${Object.keys(variables).join()} }) => { ${block} }`;
-  return (runInThisContext(source) as (variables: object) => Promise<void>)(variables);
+  const source = `async ({ ${Object.keys(variables).join()} }) => { ${block}\nreturn ${result}; }`;
+  return (runInThisContext(source) as (variables: object) => Promise<T>)(variables);
 }
 
 function runScript(name: string, args: readonly string[], input = "") {
@@ -112,6 +113,39 @@ describe("cluster: the code of the guides", () => {
     };
     await runBlock("inbox", ".watchRange(", { inbox, render, signal: controller.signal });
     expect(shown).to.deep.equal(["f", "e", "d", "c", "b", "a", true]);
+  });
+
+  it("refuses a user's flood without queueing it", async () => {
+    type IsAllowed = (user: string) => Promise<boolean>;
+    const isAllowed = await runBlock<IsAllowed>("rate-limits", "isAllowed", { client }, "isAllowed");
+    const answers = await Promise.all(Array.from({ length: 4_000 }, () => isAllowed("flooder")));
+    expect(answers.filter(Boolean)).to.have.length(100);
+    const counter = client.document("limits.doc", "flooder");
+    expect(await counter.get()).to.equal(100);
+    await counter.delete();
+    expect(await isAllowed("flooder")).to.equal(true);
+  });
+
+  it("keeps the last flags after a typing error, and follows its correction", async () => {
+    let warnings = 0;
+    const console = { warn: () => (warnings += 1) };
+    type Flags = [follow: (signal: AbortSignal) => Promise<void>, isOn: () => unknown];
+    const result = "[followFlags, () => flags.newCheckout]";
+    const [follow, isOn] = await runBlock<Flags>("feature-flags", "watch(", { client, console }, result);
+    await client.put("config.lww", "flags", { newCheckout: true });
+    const controller = new AbortController();
+    const following = follow(controller.signal);
+    await until("the flag is on", () => isOn() === true);
+    for (const contentType of ["text/plain", "application/json"]) {
+      const before = warnings;
+      await client.put("config.lww", "flags", Buffer.from("{newCheckout:false}"), { contentType });
+      await until("the error is reported", () => warnings > before);
+      expect(isOn()).to.equal(true);
+    }
+    await client.put("config.lww", "flags", { newCheckout: false });
+    await until("the flag is off", () => isOn() === false);
+    controller.abort();
+    await following;
   });
 
   describe("the conversion of a DynamoDB export", () => {
