@@ -4,6 +4,7 @@ import { integer } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
 import {
   type DatabaseName,
+  hasPassedMore,
   type IdentityStore,
   maxGcEpoch,
   type GcEpoch,
@@ -56,8 +57,9 @@ export interface StaleDataDetectorDeps extends Runtime {
 }
 
 /**
- * How much weight a node's GC epochs carry. A witness is a serving member that has lost no data. Other
- * serving nodes are unverified, because they may have copied their epochs from a single peer.
+ * How much weight a node's GC epochs carry. A witness is a serving member that has lost no data and whose
+ * epochs are confirmed. Other serving nodes are unverified, because they may have copied their epochs from a
+ * single peer.
  */
 type Role = (typeof ROLES)[number];
 const ROLES = ["witness", "unverified", "outvoted", "stale"] as const;
@@ -126,7 +128,8 @@ export class StaleDataDetector {
 
   /** The GC epochs that this node reports to its peers. */
   get clock(): GcEpoch {
-    return this.#epochs.data;
+    const { reached, passed } = this.#epochs.data;
+    return { reached, passed };
   }
 
   get isStale(): boolean {
@@ -201,7 +204,8 @@ export class StaleDataDetector {
     // A single claim that makes rows stale is not adopted permanently, because a witness may still contradict
     // it.
     const claim = this.#trustedSingleClaim();
-    if (claim > this.#accepted.passed && this.#databasesBehind(claim).length === 0) this.#acceptPassed(claim);
+    if (claim > this.#accepted.passed && this.#databasesBehind(claim).length === 0)
+      this.#acceptPassed(claim, { isUnconfirmed: true });
     const { hasLocalEvidence } = this.#deps.recovery;
     this.#updateStaleness(Math.max(this.#accepted.passed, hasLocalEvidence ? claim : 0));
     const members = this.#deps.ring.current()?.members.length ?? 0;
@@ -251,6 +255,7 @@ export class StaleDataDetector {
   #role(): Role {
     if (this.isStale) return "stale";
     if (this.#isOutvoted) return "outvoted";
+    if (this.#accepted.isUnconfirmed === true) return "unverified";
     const { recovery } = this.#deps;
     const membershipState = this.#membershipState();
     return (membershipState === "active" || membershipState === "leaving") && !recovery.isRecovering
@@ -282,7 +287,7 @@ export class StaleDataDetector {
   #acceptCorroborated(): void {
     const clocks = this.#witnessEpochs().filter((clock) => isLater(clock, this.#accepted));
     const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
-    if (second > this.#accepted.passed) this.#acceptPassed(second);
+    if (second >= this.#accepted.passed) this.#acceptPassed(second);
     // A witness that is not ahead has purged nothing that this node missed, up to the round that it reached.
     for (const clock of clocks)
       if (!this.#isBehind(clock))
@@ -300,9 +305,9 @@ export class StaleDataDetector {
     return Math.max(0, ...claims.map(({ clock }) => clock.passed).filter((round) => round <= reachedByAll));
   }
 
-  #acceptPassed(round: number): void {
+  #acceptPassed(round: number, evidence: Pick<GcEpoch, "isUnconfirmed"> = {}): void {
     const hadReached = this.#accepted.reached >= round;
-    this.#accepted = maxGcEpoch(this.#accepted, { reached: round, passed: round });
+    this.#accepted = maxGcEpoch(this.#accepted, { reached: round, passed: round, ...evidence });
     if (hadReached) return;
     // These peers do not know yet that they are now behind this node. Their next report will reflect it.
     for (const [peer, report] of this.#reports)
@@ -444,5 +449,5 @@ function isServing(role: Role): boolean {
 }
 
 function isLater(one: GcEpoch, other: GcEpoch): boolean {
-  return one.reached > other.reached || one.passed > other.passed;
+  return one.reached > other.reached || hasPassedMore(one, other);
 }

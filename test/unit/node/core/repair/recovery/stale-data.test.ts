@@ -223,6 +223,29 @@ describe("StaleDataDetector", () => {
     expect(x.quarantined).to.deep.equal([]);
   });
 
+  it("is no witness of an epoch from a single peer until a second confirms it, even after a restart", async () => {
+    await runGcRound(100);
+    x.crash();
+    await restore(y, { data: emptyFile, hints: emptyFile });
+    // A ring without x lets y finish its recovery with z alone.
+    for (const node of [y, z])
+      await node.restart(() =>
+        node.writeRing(makeRing({ members: makeMembers(3).slice(1), partitions: 8, replicas: 2 })),
+      );
+    await cluster.advance(2_000);
+    markSynced(y, z.id);
+    await cluster.advance(6_000);
+    await y.restart();
+    expect(y.core.recovery.isRecovering).to.equal(false);
+    const report = () => y.core.recovery.staleData.reportTo(x.id);
+    expect(report()).to.deep.include({ clock: { reached: 100, passed: 100 }, role: "unverified" });
+    await x.restart();
+    await cluster.advance(2_000);
+    x.crash();
+    await y.restart();
+    expect(report().role).to.equal("witness");
+  });
+
   it("excludes two restored nodes from read quorums, although they agree with each other", async () => {
     const snapshots = [takeSnapshot(x), takeSnapshot(y)] as const;
     await runGcRound(100);
