@@ -32,9 +32,14 @@ function validate(response: RecordedResponse, receiver: keyof typeof validatedCo
 
 const originalFetch = globalThis.fetch;
 globalThis.fetch = async (input, init) => {
-  const response = await originalFetch(input, init);
   const url = new URL(input instanceof Request ? input.url : input);
   const method = init?.method ?? (input instanceof Request ? input.method : "GET");
+  const response = await originalFetch(input, init).catch((error: unknown) => {
+    // Mocha's parallel workers report only "fetch failed", without its cause.
+    if (error instanceof TypeError && error.cause instanceof Error)
+      error.message += `: ${method} ${url.href}: ${error.cause.message}`;
+    throw error;
+  });
   // Skip responses that are not from a node, such as those of a test's fake server.
   if (!response.headers.has("x-dynamo-request-id")) return response;
   const copy = response.clone();
