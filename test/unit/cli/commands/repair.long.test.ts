@@ -94,7 +94,10 @@ describe("dynamokv repair", () => {
   });
 
   it("applies the normal timeout to an unresponsive node", async () => {
-    const unresponsive = net.createServer(() => undefined).listen(0, "127.0.0.1");
+    // The command resets the connection when it gives up.
+    const unresponsive = net
+      .createServer((socket) => socket.on("error", () => undefined))
+      .listen(0, "127.0.0.1");
     await once(unresponsive, "listening");
     const endpoint = `http://127.0.0.1:${(unresponsive.address() as net.AddressInfo).port}`;
     const run = await cli(["repair", "--timeout-ms", "100", "--admin", endpoint, ...secret]);
