@@ -10,6 +10,12 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     edits: [{ file: STALE_DATA_FILE, search: "const [, second = 0] =", replace: "const [second = 0] =" }],
   },
   {
+    name: "copied_gc_epoch_witnessed",
+    breaks: "a node that took its GC epoch from a single peer counts as a second witness of it",
+    script: "test/unit/node/core/repair/recovery/stale-data.test.ts",
+    edits: [{ file: STALE_DATA_FILE, search: "this.#accepted.isUnconfirmed === true", replace: "false" }],
+  },
+  {
     name: "hints_quarantined_on_one_claim",
     breaks: "a recovering node discards its hints because of one peer's false GC epoch",
     needs: ["unconfirmed_quarantine", "default_quorums", "five_members"],
