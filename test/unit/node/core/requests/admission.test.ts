@@ -203,10 +203,12 @@ describe("admission control", () => {
 
   it("does not start a queued request that has too little time left to finish", async () => {
     const running = await send(16);
-    const queued = await send(1, { timeoutMs: 800 });
-    await clock.advance(500);
+    const late = await send(1, { timeoutMs: 800 });
+    await clock.advance(200);
+    const recent = await send(1, { timeoutMs: 800 });
+    await clock.advance(100);
     await finish(running);
-    expect(tally(queued)).to.deep.equal({ queue_timeout: 1 });
+    expect(tally([...late, ...recent])).to.deep.equal({ queue_timeout: 1, running: 1 });
   });
 
   it("keeps the slot of a write that has timed out at once, because the disk still has it", async () => {
@@ -256,6 +258,13 @@ describe("admission control", () => {
         await saturate(costMs);
         expect(admission.load().limit).to.equal(limit);
       });
+
+    it("falls by only a quarter after one busy window in which no request finishes", async () => {
+      await send(48);
+      busyMs += 250;
+      await clock.advance(250);
+      expect(admission.load().limit).to.equal(36);
+    });
 
     it("starts low, and rises to the maximum while requests wait for a disk or a peer", async () => {
       const requests = await send(300);
