@@ -295,7 +295,7 @@ export class DynamoClient extends ForeignNames {
   /**
    * Extends the TTL of a value, such as a session in use, up to the `maxAgeSeconds` of its put. Returns the
    * new expiry time, or undefined if the value never expires. Rejects with DynamoError key_not_found if it
-   * has expired or was deleted, and with not_renewable at its maximum age, which by default is its TTL.
+   * has expired or was deleted, and with not_renewable at its maximum age, or if a value has none.
    */
   async renew(bucket: Name, key: Key, options: RenewOptions = {}): Promise<Date | undefined> {
     assertOptions("renew", options);

@@ -176,7 +176,7 @@ export class Sibling<T = Untyped> {
   readonly modified: Date | undefined;
   /** Undefined if the value never expires. */
   readonly expires: Date | undefined;
-  /** The latest time to which a renewal can extend `expires`. Not reported by writes. */
+  /** The end of the maximum age, or undefined if the value has none. Not reported by writes. */
   readonly renewableUntil: Date | undefined;
   #value: T | undefined;
 

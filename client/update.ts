@@ -1,5 +1,5 @@
 import { isJsonType } from "../common/api/content-type.ts";
-import { bucketKind } from "../common/api/http.ts";
+import { bucketKind, isRedisDatabase, NO_MAX_AGE } from "../common/api/http.ts";
 import {
   assertNotDocument,
   Entry,
@@ -83,7 +83,7 @@ export async function updateValue<T>(
     try {
       return await requests.put(entry, bytes, {
         ...withDefaults<PutOptions>("put", options),
-        ...keptExpiry(entry.siblings, options, isMaxAgeDefault),
+        ...keptExpiry(bucket, entry.siblings, options, isMaxAgeDefault),
         contentType,
         ...(atomic && { ifMatch: entry.etag }),
       });
@@ -142,6 +142,7 @@ function formOf(value: unknown): string {
 
 /** The options that give the new value the times of its siblings, where `options` has no new ones. */
 function keptExpiry(
+  bucket: Name,
   siblings: readonly Sibling[],
   options: UpdateOptions,
   isMaxAgeDefault: boolean,
@@ -154,8 +155,15 @@ function keptExpiry(
   const { expires, renewableUntil } = latestExpiry(siblings);
   // A value that never expires must not get the bucket's default TTL.
   if (expires === undefined) return hasTtl ? {} : permanent;
-  // A handle's maximum age is sent too. The kept limit takes precedence, and the node then lets no TTL move it.
-  return { ...(hasTtl ? {} : { expires }), ...(hasMaxAge ? {} : { renewableUntil }) };
+  if (hasMaxAge) return hasTtl ? {} : { expires };
+  // A value without a maximum age gets the default one only together with a new TTL.
+  if (siblings.every((each) => each.renewableUntil === undefined))
+    return hasTtl ? {} : { expires, renewableUntil: new Date(NO_MAX_AGE) };
+  if (!hasTtl) return { expires, renewableUntil };
+  // A limit 1 ms after the expiry is no maximum age there, but marks the default TTL.
+  const isDefaultTtl =
+    isRedisDatabase(pathSegment(bucket, "bucket")) && Number(renewableUntil) - Number(expires) === 1;
+  return isDefaultTtl ? {} : { renewableUntil };
 }
 
 /**

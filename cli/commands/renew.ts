@@ -23,8 +23,8 @@ export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCo
       "after",
       `
 The TTL can be extended only up to the --max-age of the put. A renewal never shortens a TTL or restores a deleted
-value. Prints the new expiry time, or fails if the value has reached its maximum age. By default, that is the TTL of
-its put, and unlimited for a document.
+value. Prints the new expiry time, or fails if the value has reached its maximum age. Without one, only a document
+can be renewed.
 
 Example:
   dynamokv renew sessions.lww s1 --ttl 30m`,

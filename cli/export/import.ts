@@ -6,7 +6,7 @@ import { type Entry, latestExpiry, Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { namePath, pathSegment } from "../../client/http.ts";
 import { type BucketKey, keyOf } from "../../client/options.ts";
-import { bucketKind, EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
+import { bucketKind, EMPTY_CONTEXT_TOKEN, NO_MAX_AGE } from "../../common/api/http.ts";
 import { parseExactJson } from "../exact-json.ts";
 import { retryBatch, retryWrite, withRetries } from "../retry.ts";
 import type { KeyLine } from "./lines.ts";
@@ -284,9 +284,7 @@ export class BatchImporter {
     // A plain put would replace a document that a client has created since the get.
     const guard = { new: { ifNew: true }, missing: { ifMissing: true }, replace: {} }[this.#options.mode];
     const contentType = value.contentType.endsWith(".document+json") ? value.contentType : "application/json";
-    const put = buildPut(line, value, { contentType, ...guard });
-    if (value.expires === undefined || hasDefaultMaxAge(line)) return { outcome, puts: [put] };
-    return { outcome, puts: [{ ...put, renewableUntil: value.renewableUntil ?? NO_MAX_AGE }] };
+    return { outcome, puts: [buildPut(line, value, { contentType, ...guard })] };
   }
 
   #classify({ siblings }: Current, isEqual: boolean, isDeleted: boolean): Outcome {
@@ -394,14 +392,9 @@ function replaceCopies(line: KeyLine, current: Current | DynamoError): Put[] {
   );
 }
 
-/** The `renewableUntil` with which a document does not get its bucket's maximum age. */
-const NO_MAX_AGE = new Date("9999-12-31T23:59:59.999Z");
-
-/** Whether the line leaves the maximum age to the bucket. An exported document that names none has none. */
-function hasDefaultMaxAge({ bucket, siblings }: KeyLine): boolean {
-  const isExported = siblings[0]!.modified !== undefined;
-  if (isExported && bucketKind(pathSegment(bucket, "bucket")) === "documents") return false;
-  return siblings.every(({ renewableUntil }) => renewableUntil === undefined);
+/** Whether the line is a plain one, which leaves the maximum age to the bucket. An exported value that names none has none. */
+function hasDefaultMaxAge({ siblings }: KeyLine): boolean {
+  return siblings[0]!.modified === undefined;
 }
 
 function isSame(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
@@ -455,10 +448,13 @@ function isSameValue(left: Sibling, right: Sibling): boolean {
  * would make its put a retry, which the store could acknowledge without writing a value that has been lost since.
  */
 function buildPut(
-  { bucket, key, sort, hasDefaultTtl }: KeyLine,
-  { bytes: value, contentType, expires, renewableUntil }: Sibling,
+  line: KeyLine,
+  { bytes: value, contentType, expires, renewableUntil: limit }: Sibling,
   options: Pick<Put, "context" | "modified" | "contentType" | "ifNew" | "ifMissing">,
 ): Put {
+  const { bucket, key, sort, hasDefaultTtl } = line;
+  const renewableUntil =
+    limit ?? (expires === undefined || hasDefaultMaxAge(line) ? undefined : new Date(NO_MAX_AGE));
   // Without an explicit 0, the bucket's default TTL would apply.
   const expiry = expires === undefined && !hasDefaultTtl ? { ttlSeconds: 0 } : { expires, renewableUntil };
   return { op: "put", bucket, key, sort, value, contentType, ...expiry, ...options };

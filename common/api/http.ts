@@ -12,7 +12,11 @@ export type BucketKind = "values" | "last-write-wins" | "documents";
 /** A bucket's name fixes its kind. The nodes have the same rule, as `kindOf` in node/core/version/kind.ts. */
 export function bucketKind(name: string): BucketKind {
   if (name.endsWith(".doc")) return "documents";
-  return name.endsWith(".lww") || /^redis\.\d+$/.test(name) ? "last-write-wins" : "values";
+  return name.endsWith(".lww") || isRedisDatabase(name) ? "last-write-wins" : "values";
+}
+
+export function isRedisDatabase(name: string): boolean {
+  return /^redis\.\d+$/.test(name);
 }
 
 /**
@@ -58,6 +62,8 @@ export const FENCING_TOKEN_HEADER = "X-Dynamo-Fencing-Token";
 
 /** The latest time to which a renewal can extend the single value of a 200 response (ISO 8601). */
 export const RENEWABLE_UNTIL_HEADER = "X-Dynamo-Renewable-Until";
+/** The limit for renewals with which a put gets no maximum age, not even its bucket's. */
+export const NO_MAX_AGE = "9999-12-31T23:59:59.999Z";
 
 /** The longest that a watch request can wait (`wait_ms`). */
 export const MAX_WAIT_MS = 60_000;

@@ -1,3 +1,5 @@
+import { NO_MAX_AGE } from "../../common/api/http.ts";
+
 /** Formatting, comparison and merging of values for the Data page. */
 
 /**
@@ -88,8 +90,9 @@ export function expiryQuery(siblings: readonly SiblingJson[]): string {
   if (siblings.some(({ expires }) => expires === undefined)) return "?ttl_s=0";
   const latestMs = (time: (sibling: SiblingJson) => string): number =>
     Math.max(...siblings.map((sibling) => Date.parse(time(sibling))));
-  // A document can expire without having a maximum age, which the latest possible time stands for.
-  const untilMs = latestMs(({ renewableUntil = "9999-12-31T23:59:59.999Z" }) => renewableUntil);
+  const untilMs = siblings.some(({ renewableUntil }) => renewableUntil !== undefined)
+    ? latestMs(({ expires, renewableUntil }) => renewableUntil ?? expires!)
+    : Date.parse(NO_MAX_AGE);
   return `?expires_ms=${latestMs(({ expires }) => expires!)}&renewable_until_ms=${untilMs}`;
 }
 

@@ -98,7 +98,8 @@ def run(job):
             field = name.replace("Until", "_until")
             assert getattr(entry.current, field) == getattr(saved["before"].current, field) is not None, entry
         for field, seconds in zip(("expires", "renewable_until"), step.get("lives", ())):
-            assert abs((getattr(entry.current, field) - entry.current.modified).total_seconds() - seconds) < 30, entry
+            end = getattr(entry.current, field)
+            assert end is None if seconds is None else abs((end - entry.current.modified).total_seconds() - seconds) < 30, entry
         if "shows" in step:
             assert bool(entry) == entry.exists == bool(step["shows"]), entry
             actual = sorted((sibling.content_type, sibling.bytes) for sibling in entry.siblings)

@@ -281,10 +281,10 @@ class CheckedBucket {
     nowMs: number,
   ): Outcome {
     const { entry } = this.#slots[step.place];
-    if (step.do === "renew") return renew(entry, step.ttlMs, nowMs);
+    if (step.do === "renew") return renew(entry, this.#kind, step.ttlMs, nowMs);
     if (step.do === "update") return update(entry, step, nowMs);
     if (step.do === "delete") return [204, undefined];
-    return [204, { fields: step.fields, ...newLifetime(step.ttl, this.#kind, nowMs) }];
+    return [204, { fields: step.fields, ...newLifetime(step.ttl, nowMs) }];
   }
 
   #expectStatus(place: Place, actual: number, [status, entry]: Outcome, context: string | undefined): void {

@@ -51,8 +51,8 @@ export function toJson(fields: Fields): object {
 }
 
 /** The lifetime after a put, or after an update that creates a document. */
-export function newLifetime(ttl: Ttl | undefined, kind: BucketKind, nowMs: number): Lifetime {
-  const { ttlMs = Infinity, maxAgeMs = kind === "documents" ? Infinity : ttlMs } = ttl ?? {};
+export function newLifetime(ttl: Ttl | undefined, nowMs: number): Lifetime {
+  const { ttlMs = Infinity, maxAgeMs = Infinity } = ttl ?? {};
   return { expiresMs: nowMs + ttlMs, renewableUntilMs: nowMs + maxAgeMs };
 }
 
@@ -63,10 +63,11 @@ function extend(entry: Entry, untilMs: number): Entry {
 /** The status of a write, and the entry after it. */
 export type Outcome = readonly [status: number, entry: Entry | undefined];
 
-export function renew(entry: Entry | undefined, ttlMs: number, nowMs: number): Outcome {
+export function renew(entry: Entry | undefined, kind: BucketKind, ttlMs: number, nowMs: number): Outcome {
   if (entry === undefined) return [404, entry];
   if (entry.expiresMs >= nowMs + ttlMs) return [204, entry];
-  return entry.expiresMs === entry.renewableUntilMs
+  const hasOnlyTtl = kind !== "documents" && entry.renewableUntilMs === Infinity;
+  return hasOnlyTtl || entry.expiresMs === entry.renewableUntilMs
     ? [409, entry]
     : [204, extend(entry, nowMs + (ttlMs * 17) / 16)];
 }
@@ -80,7 +81,7 @@ export function update(
   const fields = { ...entry?.fields };
   for (const operation of operations) if (!apply(operation, fields)) return [409, entry];
   if (Object.keys(fields).length === 0) return [204, undefined];
-  if (entry === undefined) return [200, { fields, ...newLifetime(ttl, "documents", nowMs) }];
+  if (entry === undefined) return [200, { fields, ...newLifetime(ttl, nowMs) }];
   return [200, extend({ ...entry, fields }, ttl === undefined ? 0 : nowMs + ttl.ttlMs)];
 }
 

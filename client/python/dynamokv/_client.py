@@ -124,7 +124,7 @@ class AsyncDynamoClient(ForeignNames):
         """Extends the key's values to expire at least `ttl` seconds from now, limited by their `max_age`.
 
         `ttl` defaults to the bucket's TTL. Returns the new expiry time. Raises `key_not_found` if the key has
-        expired or was deleted, and `not_renewable` at its `max_age`, which by default is its TTL.
+        expired or was deleted, and `not_renewable` at its `max_age`, or if a value has none.
         """
         checked = check_options("renew", RenewOptions, options)
         result = await self._send(Call("PATCH", key_path(bucket, key), to_query(checked), checked, expected=(204,)))

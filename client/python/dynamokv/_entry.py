@@ -34,7 +34,7 @@ class Sibling:
     expires: datetime | None = None
     """None if the value never expires."""
     renewable_until: datetime | None = None
-    """The latest time to which a renewal can extend `expires`. None in an entry returned by a write."""
+    """The end of the maximum age. None if the value has none, and in an entry returned by a write."""
 
     @cached_property
     def value(self) -> Any:

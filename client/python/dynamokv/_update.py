@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import enum
 import itertools
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime, timedelta, timezone
 from typing import Any, Final
 
 from ._caller import backoff
@@ -26,6 +28,7 @@ NO_CHANGE: Final = _NoChange.NO_CHANGE
 
 _MAX_PLAIN_ATTEMPTS = 10
 _MAX_ATOMIC_ATTEMPTS = 30  # of the atomic updates that compete for a key, only one succeeds at a time
+_NO_MAX_AGE = datetime(9999, 12, 31, 23, 59, 59, 999_000, timezone.utc)  # as a limit, it overrides any default
 _FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool"), ((int, float), "a number"),
                                  ((list, tuple), "a list"), (dict, "a dict")]
 
@@ -66,7 +69,8 @@ async def update_value(bucket: Name, get: Callable[..., Awaitable[Entry]], put: 
             # The function may have modified the value that the entry has parsed.
             return replace(entry, siblings=tuple(replace(sibling) for sibling in entry.siblings))
         body, content_type = _encode_result(entry.siblings, current, value, options.get("content_type"))
-        chosen = {**options, **_kept_expiry(entry.siblings, options, is_max_age_default), "content_type": content_type}
+        kept = _kept_expiry(bucket, entry.siblings, options, is_max_age_default)
+        chosen = {**options, **kept, "content_type": content_type}
         if is_atomic:
             chosen["if_match"] = entry.etag
         try:
@@ -103,7 +107,8 @@ def _form_of(value: object) -> str:
     return next((form for kind, form in _FORMS if isinstance(value, kind)), "another type")
 
 
-def _kept_expiry(siblings: Sequence[Sibling], options: Mapping[str, Any], is_max_age_default: bool) -> dict[str, Any]:
+def _kept_expiry(bucket: Name, siblings: Sequence[Sibling], options: Mapping[str, Any],
+                 is_max_age_default: bool) -> dict[str, Any]:
     """The options that give the new value the latest times of its siblings, where `options` has no new ones."""
     has_ttl = options.keys() & {"ttl", "expires"}
     has_max_age = not is_max_age_default and options.keys() & {"max_age", "renewable_until"}
@@ -117,5 +122,13 @@ def _kept_expiry(siblings: Sequence[Sibling], options: Mapping[str, Any], is_max
         # A sibling never expires, so the bucket's default TTL must not apply.
         return {} if has_ttl else permanent
     expires, until = map(max, zip(*times))
-    # A handle's maximum age is sent too. The kept limit takes precedence, and the node then lets no TTL move it.
-    return {**({} if has_ttl else {"expires": expires}), **({} if has_max_age else {"renewable_until": until})}
+    if has_max_age:
+        return {} if has_ttl else {"expires": expires}
+    if not any(sibling.renewable_until for sibling in siblings):
+        # A value without a maximum age gets the default one only together with a new TTL.
+        return {} if has_ttl else {"expires": expires, "renewable_until": _NO_MAX_AGE}
+    if not has_ttl:
+        return {"expires": expires, "renewable_until": until}
+    # A limit 1 ms after the expiry is no maximum age there, but marks the default TTL.
+    is_redis_database = re.fullmatch(r"redis\.\d+", encode_segment(bucket, "bucket"))
+    return {} if is_redis_database and until - expires == timedelta(milliseconds=1) else {"renewable_until": until}

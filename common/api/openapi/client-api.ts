@@ -143,8 +143,8 @@ const EXPIRES_AT = query(
 const RENEWABLE_UNTIL = query(
   "renewable_until_ms",
   "The limit for renewals, as Unix time in milliseconds. It takes precedence over `max_age_s`, and requires `ttl_s` or " +
-    "`expires_ms`. A later expiry ends at this limit if the request or the bucket has a maximum age, and otherwise " +
-    "moves it. For a document, 253402300799999 (the end of the year 9999) means no limit.",
+    "`expires_ms`. A later expiry ends at this limit. 253402300799999 (the end of the year 9999) means no maximum age, " +
+    "whatever the bucket's.",
   { minimum: 1 },
 );
 const MODIFIED = query(
@@ -228,7 +228,7 @@ const READ_HEADERS = { ...NEW_CONTEXT, ...DOCUMENT_HEADERS };
 const VALUE_HEADERS = {
   ...responseHeader(
     RENEWABLE_UNTIL_HEADER,
-    "The latest time to which a renewal can extend the value (ISO 8601). Omitted if there is no limit.",
+    "The end of the value's maximum age, which limits renewals (ISO 8601). Omitted if it has none.",
   ),
   ...responseHeader(MODIFIED_HEADER, "When the value was written (ISO 8601)."),
 };
@@ -418,7 +418,7 @@ const renew: Operation = {
   responses: {
     204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
   },
-  errors: { 409: "`not_renewable`: the value has reached its maximum age, which by default is its TTL." },
+  errors: { 409: "`not_renewable`: the value has reached its maximum age, or has none." },
 };
 
 const remove: Operation = {

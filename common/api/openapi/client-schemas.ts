@@ -32,7 +32,9 @@ const Sibling = Type.Object(
     modified: time("When the value was written."),
     expires: Type.Optional(time("When the value expires. Omitted if it never expires.")),
     renewableUntil: Type.Optional(
-      time("The latest time to which a renewal can extend `expires`. Omitted if there is no limit."),
+      time(
+        "The end of the maximum age, up to which a renewal can extend `expires`. Omitted if there is none.",
+      ),
     ),
   },
   { title: "Sibling" },

@@ -116,8 +116,8 @@ function toRenewResult(lifetimes: readonly Expiry[]): RenewResult {
 function notRenewable(remainingMs: number): RequestError {
   return requestError(
     "not_renewable",
-    `the value expires in ${Math.ceil(remainingMs / 1_000)} s and cannot be renewed beyond its maximum ` +
-      "age, which by default is its TTL: put it again with a maximum age above its TTL",
+    `the value expires in ${Math.ceil(remainingMs / 1_000)} s and has reached its maximum age, or has ` +
+      "none: to make it renewable, put it again with a maximum age above its TTL",
   );
 }
 

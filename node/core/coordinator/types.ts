@@ -29,7 +29,7 @@ export interface RequestOptions {
 export interface TimeToLive {
   /** The value expires after this time unless it is renewed. */
   readonly ttlMs: number;
-  /** The limit for renewals. At least `ttlMs`. */
+  /** The limit for renewals: at least `ttlMs`, or 0 for a value without a maximum age. */
   readonly maxAgeMs: number;
 }
 
@@ -41,8 +41,8 @@ export interface RequestedTimeToLive {
   /** In cluster time, instead of `ttlMs`. */
   readonly expiresAtMs?: number | undefined;
   /**
-   * In cluster time. It requires `expiresAtMs` or a positive `ttlMs`, and takes precedence over `maxAgeMs`. For a
-   * document, `MAX_TIME_MS` means no limit.
+   * In cluster time. It requires `expiresAtMs` or a positive `ttlMs`, and takes precedence over `maxAgeMs`.
+   * `MAX_TIME_MS` means no maximum age.
    */
   readonly renewableUntilMs?: number | undefined;
 }

@@ -17,8 +17,8 @@ export interface Lifetime {
   /** When the value stops being visible, or 0 for a tombstone. Only a renewal extends it. */
   readonly expiresAtMs: number;
   /**
-   * The limit for renewals, fixed by the put and at least `expiresAtMs`. For a tombstone, 0 unless the
-   * conflict policy delays its collection.
+   * The end of the maximum age, fixed by the put and at least `expiresAtMs`. 0 for a value that has only a TTL, and so
+   * cannot be renewed. For a tombstone, 0 unless the conflict policy delays its collection.
    */
   readonly renewableUntilMs: number;
   /**
@@ -38,6 +38,11 @@ export const MAX_TIME_MS = 253_402_300_799_999;
 
 /** The expiry times that a put specifies. */
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
+
+/** When a value expires after all possible renewals. */
+export function finalExpiryMs({ expiresAtMs, renewableUntilMs }: Expiry): number {
+  return Math.max(expiresAtMs, renewableUntilMs);
+}
 
 /**
  * The default TTL of a Redis database stands in for eviction, so commands must tell it from a TTL that the application

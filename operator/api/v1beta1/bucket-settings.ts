@@ -44,7 +44,7 @@ export const bucketSettingsSchema = {
     },
     maxAgeSeconds: {
       type: "integer",
-      description: "Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.",
+      description: "Maximum age, in seconds, to which renewals can extend a value. Required to renew one.",
       minimum: 1,
       maximum: 315_360_000,
     },

@@ -116,8 +116,8 @@ export interface Step {
   readonly hasType?: string;
   /** Which times of the only value are expected to be exactly those of the entry saved as "before". */
   readonly keeps?: readonly ("expires" | "renewableUntil")[];
-  /** The expected seconds from the write of the only value to its expiry and to its limit for renewals. */
-  readonly lives?: readonly [ttl: number, maxAge: number];
+  /** The expected seconds from the write of the only value to its expiry and to its limit for renewals, if it has one. */
+  readonly lives?: readonly [ttl: number, maxAge: number | null];
   /** Whether the values of the returned entry are expected to have an expiry time. */
   readonly expires?: boolean;
   /**

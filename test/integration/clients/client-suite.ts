@@ -42,6 +42,19 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       return unresponsiveServer.stop();
     });
 
+    it("an update keeps the default TTL of a Redis database, or replaces it with a later one", async () => {
+      expectCode(await harness.cli(1, ["bucket", "set", "redis.14", "--ttl", "10m"]), 0);
+      const key = runner.language;
+      const steps = [
+        { do: "putKey", key },
+        { do: "get", key, as: "before" },
+        { do: "replace", key, keeps: ["expires", "renewableUntil"] },
+        { do: "replace", key, ttl: 3_000, lives: [3_000, null] },
+      ] as const;
+      const endpoints = addresses.cluster.slice(0, 1);
+      await runner.run({ bucket: "redis.14", endpoints, timeoutMs: CASE_TIMEOUT_MS, steps });
+    });
+
     it("retries of a write reuse its request ID and its context", async () => {
       const error = { code: "quorum_unreachable", message: "planted", requestId: "", maybeApplied: true };
       const node = await ScriptedServer.start((_, count) => {

@@ -49,8 +49,9 @@ export class TypeScriptRunner implements ClientRunner {
       for (const time of step.keeps ?? [])
         expect(first![time]!.getTime(), time).to.equal(savedEntries.get("before")!.current![time]!.getTime());
       for (const [i, seconds] of step.lives?.entries() ?? []) {
-        const time = [first!.expires, first!.renewableUntil][i]!;
-        expect((time.getTime() - first!.modified!.getTime()) / 1_000).to.be.closeTo(seconds, 30);
+        const time = [first!.expires, first!.renewableUntil][i];
+        if (seconds === null) expect(time).to.equal(undefined);
+        else expect((time!.getTime() - first!.modified!.getTime()) / 1_000).to.be.closeTo(seconds, 30);
       }
       if (step.shows === undefined) continue;
       const expected = step.shows.map((content) => encodeValue(valueOf(content), undefined));

@@ -83,6 +83,19 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "ttl_moves_maximum_age",
+    breaks:
+      "a put with a new TTL extends the maximum age that it was to keep, so a session in use never ends",
+    script: "test/unit/node/core/coordinator/quorum/plan.test.ts",
+    edits: [
+      {
+        file: "node/core/coordinator/quorum/plan.ts",
+        search: "endingAt(renewableUntilMs)",
+        replace: "endingAt(Math.max(expiresAtMs, renewableUntilMs))",
+      },
+    ],
+  },
+  {
     name: "no_sweep_while_read_only",
     breaks: "a node with a full disk purges no expired rows, so the disk stays full",
     needs: ["sweep"],

@@ -6,7 +6,6 @@ import type {
   RequestError,
   ReadResult,
   RequestOptions,
-  TimeToLive,
   WriteResult,
 } from "../../../node/core/coordinator/types.ts";
 import { requestError } from "../../../node/core/coordinator/quorum/plan.ts";
@@ -102,9 +101,9 @@ function toPage(
   return { kind: "page", records, next } as const;
 }
 
-function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario): TimeToLive {
+function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario) {
   const ttlMs = 1_000 + random.below(maxTtlMs);
-  return { ttlMs, maxAgeMs: ttlMs * random.pick([1, 3]) };
+  return { ttlMs, maxAgeMs: random.pick([undefined, 3 * ttlMs]) };
 }
 
 /**

@@ -344,7 +344,7 @@ export function verifyRequestContext(
  * Resolves the TTL of a put, where undefined means no expiry. The bucket's defaults fill in what the request
  * omits, and are adjusted so that they never contradict it. For `marginMs`, see `ClusterClock.ttlMarginMs`.
  *
- * If neither has a maximum age, that of a value is its TTL, and a document has none.
+ * If neither has a maximum age, a value cannot be renewed, and a document can be renewed without end.
  */
 export function resolveTimeToLive(
   requested: RequestedTimeToLive | undefined,
@@ -353,18 +353,20 @@ export function resolveTimeToLive(
   writtenMs: () => number,
   isDocument = false,
 ): TimeToLive | Expiry | undefined | RequestError {
+  const noMaxAgeMs = isDocument ? Infinity : 0;
   if (requested !== undefined && (requested.expiresAtMs ?? requested.renewableUntilMs) !== undefined)
-    return resolveTimes(requested, settings, writtenMs() + marginMs, isDocument);
-  const defaultLimitMs = isDocument ? Infinity : 0;
+    return resolveTimes(requested, settings, writtenMs() + marginMs, noMaxAgeMs);
   const defaultMs = 1_000 * (settings?.ttlSeconds ?? 0);
   const ttlMs = requested?.ttlMs ?? Math.min(defaultMs, requested?.maxAgeMs ?? Infinity);
   if (requested?.maxAgeMs !== undefined && (ttlMs === 0 || requested.maxAgeMs < ttlMs)) return invalidMaxAge;
   if (ttlMs === 0) return undefined;
   if ((requested?.ttlMs ?? requested?.maxAgeMs) === undefined && isRedisBucket(settings!.name))
     return { ttlMs: ttlMs + marginMs, maxAgeMs: ttlMs + marginMs + EVICTION_MARK_MS };
-  const maxAgeMs =
-    requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? defaultLimitMs));
-  return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
+  const maxAgeMs = requested?.maxAgeMs ?? 1_000 * (settings?.maxAgeSeconds ?? 0);
+  return {
+    ttlMs: ttlMs + marginMs,
+    maxAgeMs: maxAgeMs === 0 ? noMaxAgeMs : Math.max(ttlMs, maxAgeMs) + marginMs,
+  };
 }
 
 /** For a request that has a point in time. Durations count from `startMs`. */
@@ -372,30 +374,26 @@ function resolveTimes(
   requested: RequestedTimeToLive,
   settings: BucketSettings | undefined,
   startMs: number,
-  isDocument: boolean,
+  noMaxAgeMs: number,
 ): Expiry {
   const { ttlMs = 0, maxAgeMs, expiresAtMs = startMs + ttlMs, renewableUntilMs } = requested;
   const endingAt = (limitMs: number): Expiry => ({
     expiresAtMs: Math.min(expiresAtMs, limitMs),
     renewableUntilMs: limitMs,
   });
-  const bucketSeconds = settings?.maxAgeSeconds;
-  if (renewableUntilMs !== undefined) {
-    if (isDocument && renewableUntilMs === MAX_TIME_MS) return endingAt(Infinity);
-    // A session that is saved with a new TTL must still end. But if nobody sets a maximum age, the limit that the
-    // client has read is only the end of the previous TTL.
-    const hasMaxAge = (maxAgeMs ?? bucketSeconds) !== undefined;
-    return endingAt(hasMaxAge ? renewableUntilMs : Math.max(expiresAtMs, renewableUntilMs));
-  }
+  const withoutMaxAge = { expiresAtMs, renewableUntilMs: noMaxAgeMs };
+  if (renewableUntilMs === MAX_TIME_MS) return withoutMaxAge;
+  if (renewableUntilMs !== undefined) return endingAt(renewableUntilMs);
   if (maxAgeMs !== undefined) return endingAt(startMs + maxAgeMs);
-  if (bucketSeconds !== undefined) return endingAt(Math.max(expiresAtMs, startMs + 1_000 * bucketSeconds));
-  return endingAt(isDocument ? Infinity : expiresAtMs);
+  if (settings?.maxAgeSeconds === undefined) return withoutMaxAge;
+  return endingAt(Math.max(expiresAtMs, startMs + 1_000 * settings.maxAgeSeconds));
 }
 
 /** The expiry times of a value that is written at `writtenMs`. Undefined means no expiry. */
 export function toExpiry(timeToLive: TimeToLive | Expiry | undefined, writtenMs: number): Expiry | undefined {
   if (timeToLive === undefined || "expiresAtMs" in timeToLive) return timeToLive;
-  return { expiresAtMs: writtenMs + timeToLive.ttlMs, renewableUntilMs: writtenMs + timeToLive.maxAgeMs };
+  const { ttlMs, maxAgeMs } = timeToLive;
+  return { expiresAtMs: writtenMs + ttlMs, renewableUntilMs: maxAgeMs === 0 ? 0 : writtenMs + maxAgeMs };
 }
 
 export const timeToLiveCodec: Codec<TimeToLive | Expiry | undefined> = oneOf(

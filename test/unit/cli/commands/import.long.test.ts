@@ -116,6 +116,21 @@ describe("dynamokv export and import", () => {
       expect(await client.renew(bucket, "s")).to.be.above(expires);
     });
 
+  for (const bucket of ["b", "b.lww"])
+    it(`an exported value keeps its maximum age in ${bucket}, or its lack of one`, async () => {
+      const [from, to] = [await stores.start(), await stores.start()];
+      await from.client.put(bucket, "plain", "v", { ttlSeconds: 600 });
+      await from.client.put(bucket, "at its limit", "v", { ttlSeconds: 600, maxAgeSeconds: 600 });
+      await from.run("export", file);
+      await to.store.setBuckets([{ name: bucket, ttlSeconds: 1_800, maxAgeSeconds: 43_200 }]);
+      await to.run("import", file);
+      expect((await to.run("import", file)).out).to.equal("imported 0 keys\n2 already present\n");
+      for (const key of ["plain", "at its limit"]) {
+        const { expires, renewableUntil } = (await from.client.get(bucket, key)).current!;
+        expect((await to.client.get(bucket, key)).current, key).to.deep.include({ expires, renewableUntil });
+      }
+    });
+
   it("an imported document keeps its times, and its counters and sets can be updated", async () => {
     const [from, to] = [await stores.start(), await stores.start()];
     const lifetimes = {

@@ -77,10 +77,9 @@ describe("console values", () => {
     const at = (seconds: number): string => new Date(1_000 * seconds).toISOString();
     const permanent = { value: "", contentType: "", modified: "" };
     const renewable = { ...permanent, expires: at(70), renewableUntil: at(510) };
-    const fixed = { ...permanent, expires: at(100), renewableUntil: at(100) };
-    const document = { ...permanent, expires: at(100) };
+    const fixed = { ...permanent, expires: at(100) };
     expect(
-      [[renewable, fixed], [fixed, permanent], [document], []].map((siblings) => expiryQuery(siblings)),
+      [[renewable, fixed], [fixed, permanent], [fixed], []].map((siblings) => expiryQuery(siblings)),
     ).to.deep.equal([
       "?expires_ms=100000&renewable_until_ms=510000",
       "?ttl_s=0",

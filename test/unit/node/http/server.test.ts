@@ -91,7 +91,6 @@ describe("client port", () => {
       contentType: "text/a",
       modified: "2023-11-14T22:13:20.123Z",
       expires: "2023-11-14T22:14:20.123Z",
-      renewableUntil: "2023-11-14T22:14:20.123Z",
     };
     const record = {
       bucket: "scanned",

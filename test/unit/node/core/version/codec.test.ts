@@ -44,6 +44,7 @@ describe("golden records", () => {
       "record-last-write-wins",
       "record-live",
       "record-no-siblings",
+      "record-only-ttl",
       "record-ranks",
       "record-siblings",
       "record-text",
@@ -112,11 +113,13 @@ describe("record codec", () => {
     const name = fc.uint8Array({ maxLength: 10 });
     const timeMs = fc.maxSafeNat();
     const later = fc.oneof(fc.constant(0), fc.constant(Infinity), fc.integer({ min: 1, max: 1_000_000 }));
-    const expiring = fc.tuple(fc.nat(), later, later).map(([expiresAtMs, renewable, retention]) => ({
-      expiresAtMs,
-      renewableUntilMs: expiresAtMs + renewable,
-      retainUntilMs: expiresAtMs + retention,
-    }));
+    const expiring = fc
+      .tuple(fc.nat(), fc.option(later), later)
+      .map(([expiresAtMs, renewable, retention]) => ({
+        expiresAtMs,
+        renewableUntilMs: renewable === null ? 0 : expiresAtMs + renewable,
+        retainUntilMs: expiresAtMs + retention,
+      }));
     const sibling = fc.record({
       value: fc.uint8Array({ maxLength: 60 }),
       contentType: fc.oneof(text, fc.constantFrom("", "application/json", "text/plain")),
@@ -231,7 +234,7 @@ describe("record codec", () => {
       const sibling = { ...base, contentType: "application/json", modifiedMs: atMs, requestHash, ...fields };
       return encodeRecord(singleSibling(sibling, names)).length - names.bucket.length - names.key.length;
     };
-    const lifetime = { expiresAtMs: atMs, renewableUntilMs: atMs, retainUntilMs: atMs };
+    const lifetime = { expiresAtMs: atMs, renewableUntilMs: 0, retainUntilMs: atMs };
     expect({
       newKey: bytesWith({}),
       overwrite: bytesWith({ replacedMs: atMs }),
@@ -262,6 +265,11 @@ describe("record codec", () => {
       "an unsorted log": { ...singleSibling(base, names), attempts: [attempt(1), attempt(2)] },
     };
     expect(() => decodeRecord(spelledOut)).to.throw(MalformedBytes, "content type");
+    const lifetime = { expiresAtMs: 0, renewableUntilMs: -1, retainUntilMs: 0 };
+    expect(() => decodeRecord(encodeRecord(singleSibling({ ...base, lifetime }, names)))).to.throw(
+      MalformedBytes,
+      "TTL",
+    );
     for (const [name, record] of Object.entries(records))
       expect(() => decodeRecord(encodeRecord(record)), name).to.throw(MalformedBytes);
   });

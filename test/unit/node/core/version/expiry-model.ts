@@ -138,7 +138,7 @@ class ExpiryRun {
     if (tombstone && seenWrites.size === 0) return;
     const clockMs = this.#clockOf(at);
     const expiresAtMs = clockMs + 2 + this.#random() * 30;
-    const renewableUntilMs = expiresAtMs + (this.#random() < 0.5 ? 0 : this.#random() * 40);
+    const renewableUntilMs = this.#random() < 0.5 ? 0 : expiresAtMs + this.#random() * 40;
     const expires = !tombstone && this.#random() < 0.75;
     const actor = `${(this.#writes.size + 1).toString(16).padStart(16, "0")}#1` as ActorId;
     const dot = { actor, n: 1 };

@@ -21,7 +21,7 @@ function withWrite(
   { tombstone = false, expiresAtMs = Infinity, originMs = modifiedMs, seenUntilMs = Infinity } = {},
 ): KeyRecord {
   const dot = { actor: `${String(modifiedMs).padStart(16, "0")}#1` as ActorId, n: 1 };
-  const expiry = expiresAtMs === Infinity ? undefined : { expiresAtMs, renewableUntilMs: expiresAtMs };
+  const expiry = expiresAtMs === Infinity ? undefined : { expiresAtMs, renewableUntilMs: 0 };
   const value = {
     tombstone,
     value: new Uint8Array(),

@@ -204,7 +204,9 @@ function withWrite(
   const atMs = NOW_MS + n;
   const expiresAtMs = atMs + (ttlMs ?? 0);
   const expiry =
-    ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: atMs + (maxAgeMs ?? ttlMs) };
+    ttlMs === undefined
+      ? undefined
+      : { expiresAtMs, renewableUntilMs: maxAgeMs === undefined ? 0 : atMs + maxAgeMs };
   const value = {
     tombstone,
     value: tombstone ? new Uint8Array(0) : key.key,

@@ -3,7 +3,7 @@ import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../..
 import { resolveTimeToLive } from "../../../../../../node/core/coordinator/quorum/plan.ts";
 import type { RequestedTimeToLive, TimeToLive } from "../../../../../../node/core/coordinator/types.ts";
 import { MAX_TTL_SECONDS } from "../../../../../../node/core/ring/document.ts";
-import type { Expiry } from "../../../../../../node/core/version/lifetime.ts";
+import { type Expiry, MAX_TIME_MS } from "../../../../../../node/core/version/lifetime.ts";
 import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { CoordinatorHarness, NOW_MS } from "../coordinator-harness.ts";
 
@@ -28,13 +28,13 @@ describe("TTL resolution", () => {
     TimeToLive | Expiry | undefined | "rejected",
   ])[] = [
     [{}, undefined, undefined],
-    [{ ttlMs: 5_000 }, undefined, { ttlMs: 5_000, maxAgeMs: 5_000 }],
+    [{ ttlMs: 5_000 }, undefined, { ttlMs: 5_000, maxAgeMs: 0 }],
     [{ ttlMs: 5_000, maxAgeMs: 9_000 }, undefined, { ttlMs: 5_000, maxAgeMs: 9_000 }],
     [{ maxAgeMs: 9_000 }, undefined, "rejected"],
     [{ ttlMs: 0, maxAgeMs: 9_000 }, sessions, "rejected"],
     [{ ttlMs: 9_001, maxAgeMs: 9_000 }, sessions, "rejected"],
     [{}, sessions, { ttlMs: 60_000, maxAgeMs: 600_000 }],
-    [{}, short, { ttlMs: 60_000, maxAgeMs: 60_000 }],
+    [{}, short, { ttlMs: 60_000, maxAgeMs: 0 }],
     [{ ttlMs: 0 }, sessions, undefined],
     [{ ttlMs: 5_000 }, sessions, { ttlMs: 5_000, maxAgeMs: 600_000 }],
     [{ ttlMs: 900_000 }, sessions, { ttlMs: 900_000, maxAgeMs: 900_000 }],
@@ -42,7 +42,7 @@ describe("TTL resolution", () => {
     [{ maxAgeMs: 59_000 }, sessions, { ttlMs: 59_000, maxAgeMs: 59_000 }],
     [{ maxAgeMs: 0 }, sessions, "rejected"],
     [{ ttlMs: 0, maxAgeMs: 0 }, sessions, "rejected"],
-    [{ expiresAtMs: 5_000 }, short, times(5_000, 5_000)],
+    [{ expiresAtMs: 5_000 }, short, times(5_000, 0)],
     [{ expiresAtMs: 5_000 }, sessions, times(5_000, 601_000)],
     [{ expiresAtMs: 900_000 }, sessions, times(900_000, 900_000)],
     [{ expiresAtMs: 5_000, maxAgeMs: 2_000 }, sessions, times(3_000, 3_000)],
@@ -52,7 +52,8 @@ describe("TTL resolution", () => {
     [{ ttlMs: 2_000, renewableUntilMs: 5_000 }, sessions, times(3_000, 5_000)],
     [{ ttlMs: 9_000, renewableUntilMs: 5_000 }, sessions, times(5_000, 5_000)],
     [{ ttlMs: 9_000, maxAgeMs: 90_000, renewableUntilMs: 5_000 }, undefined, times(5_000, 5_000)],
-    [{ ttlMs: 9_000, renewableUntilMs: 5_000 }, short, times(10_000, 10_000)],
+    [{ ttlMs: 9_000, renewableUntilMs: 5_000 }, short, times(5_000, 5_000)],
+    [times(5_000, MAX_TIME_MS), sessions, times(5_000, 0)],
   ];
   for (const [requested, settings, expected] of cases)
     it(`is ${JSON.stringify(expected) ?? "unlimited"} for ${JSON.stringify(requested)} with bucket settings: ${settings?.name ?? "none"}`, () => {

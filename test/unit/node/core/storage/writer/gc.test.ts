@@ -223,7 +223,7 @@ describe("expiry sweep", () => {
   /** Without `ttlMs`, the value never expires. */
   async function put(name: string, ttlMs?: number, overrides: Partial<CoordinatedWrite> = {}): Promise<void> {
     const expiresAtMs = NOW_MS + (ttlMs ?? 0);
-    const expiry = ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: expiresAtMs };
+    const expiry = ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: 0 };
     harness.store.coordinate(writeOf(name, "value", { modifiedMs: NOW_MS, expiry, ...overrides }));
     await harness.run();
   }
