@@ -74,8 +74,8 @@ export interface Runtime {
 
 /**
  * One end of a bidirectional channel between the main thread and a storage thread. Delivery is ordered and
- * reliable while both ends are alive. Buffers are transferred rather than cloned, so the sender must not use
- * them again.
+ * reliable while both ends are alive. A message must come from `ByteWriter`. Its buffer may be transferred, so the sender
+ * must not use it again.
  */
 export interface MessagePipe {
   post(message: Uint8Array): void;

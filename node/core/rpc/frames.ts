@@ -1,4 +1,4 @@
-import { decodeUtf8, MalformedBytes } from "../codec/bytes.ts";
+import { decodeUtf8, MalformedBytes, MAX_POOLED_BYTES } from "../codec/bytes.ts";
 import { counterOrigin } from "../counters.ts";
 import { invariant } from "../errors.ts";
 import type { Priority } from "../ports/transport.ts";
@@ -116,6 +116,8 @@ const MAX_COPY_BYTES = 8 * 1024;
 /** How many large messages are interleaved. Control messages may add more, up to MAX_PARTIAL_MESSAGES. */
 const MAX_INTERLEAVED = 8;
 const MAX_LINK_FRAMES = 64;
+/** The number of messages in a queue that may each keep a slab alive (`allocate` in codec/bytes.ts). */
+const MAX_POOLED_MESSAGES = 64;
 
 export class FrameQueue {
   readonly #limits: FrameQueueLimits;
@@ -154,7 +156,7 @@ export class FrameQueue {
       if (!fits(this.#controlBytes, cost, this.#limits.controlWindowBytes)) return false;
       this.#controlBytes += cost;
       if (isLarge) this.#waitingControl.push(this.#largeMessage(priority, bytes));
-      else this.#control.push({ priority, bytes });
+      else enqueue(this.#control, priority, bytes);
     } else if (isLarge) {
       if (!fits(this.#largeBytes, cost, this.#limits.windowBytes)) return false;
       this.#largeBytes += cost;
@@ -162,7 +164,7 @@ export class FrameQueue {
     } else {
       if (!fits(this.#smallBytes, cost, this.#limits.windowBytes)) return false;
       this.#smallBytes += cost;
-      this.#small.push({ priority, bytes });
+      enqueue(this.#small, priority, bytes);
     }
     return true;
   }
@@ -238,6 +240,12 @@ export class FrameQueue {
 
 function fits(queued: number, cost: number, window: number): boolean {
   return queued === 0 || queued + cost <= window;
+}
+
+/** A long queue takes copies, or a peer that stops reading could hold far more memory than its window. */
+function enqueue(messages: FrameFifo<SmallMessage>, priority: Priority, bytes: Uint8Array): void {
+  const isCopied = messages.length >= MAX_POOLED_MESSAGES && bytes.length <= MAX_POOLED_BYTES;
+  messages.push({ priority, bytes: isCopied ? new Uint8Array(bytes) : bytes });
 }
 
 /** Moves up to BATCH_BYTES of small messages into the batch, and returns their cost. */

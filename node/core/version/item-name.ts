@@ -25,7 +25,8 @@ export const ITEM_BUCKET = new Uint8Array(0);
 export function toStoredName({ bucket, key, sort }: ClientName): StoredName {
   if (sort === undefined) return { bucket, key };
   const writer = new ByteWriter(4 + bucket.length + key.length + sort.length);
-  return { bucket: ITEM_BUCKET, key: writer.bytes(bucket).bytes(key).raw(sort).finish() };
+  // Copied, because a watch keeps the name while it waits.
+  return { bucket: ITEM_BUCKET, key: writer.bytes(bucket).bytes(key).raw(sort).finish().slice() };
 }
 
 /** Returns `name` itself unless it is the name of an item. The parts are views into `name.key`. */

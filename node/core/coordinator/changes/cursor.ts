@@ -45,10 +45,9 @@ const CHECKSUM_BYTES = 8;
 
 export function encodeCursor(cursor: Cursor, bucket: Uint8Array, hash: Digester): Uint8Array {
   const body = encode(cursorCodec, cursor);
-  return new ByteWriter(body.length + CHECKSUM_BYTES)
-    .raw(body)
-    .raw(checksumOf(body, bucket, hash))
-    .finish();
+  const writer = new ByteWriter(body.length + CHECKSUM_BYTES).raw(body).raw(checksumOf(body, bucket, hash));
+  // Copied, because a request that waits for changes keeps its cursor.
+  return writer.finish().slice();
 }
 
 /** Returns undefined if the bytes are malformed, or a cursor of another bucket. */

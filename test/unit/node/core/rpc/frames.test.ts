@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { allocate, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import type { Priority } from "../../../../../node/core/ports/transport.ts";
 import {
@@ -39,6 +39,15 @@ describe("frame queue", () => {
     const large = new Uint8Array(20_000);
     queue.offer(large, "foreground");
     expect(queue.take()).to.include(large);
+  });
+
+  it("lets go of shared buffers once many messages are waiting", () => {
+    const queue = newQueue();
+    for (let i = 0; i < 100; i++) queue.offer(Uint8Array.of(0), "foreground");
+    const pooled = allocate(1).fill(1);
+    queue.offer(pooled, "foreground");
+    pooled.fill(2);
+    expect(drainToLog(queue).at(-1)).to.equal("foreground hex:01");
   });
 
   it("sends link frames first, then control messages, then foreground messages", () => {
