@@ -34,6 +34,12 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
     edits: [{ file: client, search: "read.invalidLeaves.length > 0", replace: "false" }],
   },
   {
+    name: "gets_skip_hints",
+    breaks: "a node answers gets without the hints that it has acknowledged",
+    script: "test/unit/node/core/storage/hint-reads.test.ts",
+    edits: [{ file: client, search: "this.#rows.hints !== 0", replace: "rows.hints !== 0" }],
+  },
+  {
     name: "swap_of_any_record",
     breaks: "a replica swaps a record that is not the one on which the put was built",
     edits: [

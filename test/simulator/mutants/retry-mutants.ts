@@ -61,12 +61,24 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "superseded_writes_not_persisted",
-    breaks: "an owner remembers a replaced write only during the batch that replaces it",
+    breaks: "an owner keeps its latest replaced writes only in the writer's memory",
     scenario: "retries.txt",
     edits: [
       {
         file: "node/core/storage/writer/batch.ts",
-        search: "    this.#supersededLog.flush();\n",
+        search: "    this.#supersededLog?.flush();\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "superseded_tail_not_rolled_back",
+    breaks: "an owner forgets replaced writes that a failed commit had moved from the tail to a page",
+    script: "test/unit/node/core/storage/superseded-log.test.ts",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "    this.#supersededLog?.rollback();\n",
         replace: "",
       },
     ],

@@ -25,6 +25,7 @@ class Harness {
       timers: { after: (_, run) => this.#after(run), soon: (run) => void this.#soon.push(run) },
       limits: { maxQueries, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
       onCorrupt: ({ dataRowsCorrupt }) => void this.corrupt.push(dataRowsCorrupt),
+      hasHintRows: () => false,
     });
   }
 

@@ -61,7 +61,7 @@ describe("ReplicaReader", () => {
   });
 
   function sendGets(...queries: ReplicaQuery[]) {
-    pipe.main.post(encode(readerRequestCodec, { kind: "gets", queries }));
+    pipe.main.post(encode(readerRequestCodec, { kind: "gets", readsHints: true, queries }));
     pipe.worker.deliver();
     pipe.main.deliver();
     return responses.pop()!;
