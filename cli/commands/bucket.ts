@@ -156,7 +156,7 @@ function bucketTable(buckets: readonly BucketSettings[], usage: Usage = []): str
     name,
     bucketKind(name),
     format(ttlSeconds, "never"),
-    format(maxAgeSeconds ?? (bucketKind(name) === "documents" ? undefined : ttlSeconds), "-"),
+    format(maxAgeSeconds, "-"),
     format(changesSeconds, "none"),
     formatQuotas(quotas),
     formatUsage(usage.find((each) => each.name === name)),

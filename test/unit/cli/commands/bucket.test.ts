@@ -61,7 +61,7 @@ describe("dynamokv bucket", () => {
     cli(["bucket", ...args, "--admin", server.endpoint, "--secret-file", path.join(scratch, "secret")]);
 
   it("lists the settings with durations that set accepts", async () => {
-    expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +values +90m +90m +none +none\n$/);
+    expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +values +90m +- +none +none\n$/);
     fake.buckets = [{ name: "carts.doc", ttlSeconds: 5_400 }];
     expect((await bucket()).out, "no maximum age").to.match(/\ncarts.doc +documents +90m +- +none +none\n$/);
     fake.buckets = [];
