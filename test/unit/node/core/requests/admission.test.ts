@@ -203,13 +203,25 @@ describe("admission control", () => {
 
   it("does not start a queued request that has too little time left to finish", async () => {
     const running = await send(16);
-    const late = await send(1, { timeoutMs: 800 });
+    const late = await send(32, { timeoutMs: 800 });
     await clock.advance(200);
     const recent = await send(1, { timeoutMs: 800 });
     await clock.advance(100);
     await finish(running);
-    expect(tally([...late, ...recent])).to.deep.equal({ queue_timeout: 1, running: 1 });
+    expect(tally([...late, ...recent])).to.deep.equal({ queue_timeout: 32, running: 1 });
   });
+
+  for (const [waitMs, state] of [
+    [800, "running"],
+    [1_000, "queue_timeout"],
+  ] as const)
+    it(`after a stall of ${waitMs} ms without overload, a request with a timeout of 2 s is ${state}`, async () => {
+      const running = await send(16);
+      const queued = await send(1, { timeoutMs: 2_000 });
+      await clock.advance(waitMs);
+      await finish(running);
+      expect(queued[0]!.state).to.equal(state);
+    });
 
   it("keeps the slot of a write that has timed out at once, because the disk still has it", async () => {
     const requests = await send(17, { operation: "put" });
