@@ -123,7 +123,7 @@ spec:
                   maximum: 315360000
                 maxAgeSeconds:
                   type: integer
-                  description: Maximum age, in seconds, to which renewals can extend a value. Required to renew one.
+                  description: Default maximum age, in seconds. Without a maximum age, only a document can be renewed.
                   minimum: 1
                   maximum: 315360000
                 quota:

@@ -128,7 +128,7 @@ const TTL = query("ttl_s", "Time to live in seconds, or 0 for no expiry. Default
 const MAX_AGE = query(
   "max_age_s",
   "Maximum lifetime in seconds, which renewals cannot extend. For a put, at least `ttl_s`. Defaults to the bucket's " +
-    "setting, or else to `ttl_s` for a value and to no limit for a document.",
+    "setting. Without either, a value cannot be renewed, and a document can be renewed without end.",
   {
     minimum: 1,
     maximum: MAX_TTL_SECONDS,
