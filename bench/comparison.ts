@@ -33,7 +33,7 @@ const LATENCY_LOAD = 0.3;
 const MAX_WARMUP_SECONDS = 60;
 
 /** Per system, whatever its size. */
-const REQUESTS_IN_FLIGHT = 66;
+export const REQUESTS_IN_FLIGHT = 66;
 /** Per node. Enough that a request at the fixed rate does not wait for a connection. */
 const OPEN_LOOP_CONNECTIONS = 1_024;
 
@@ -123,7 +123,7 @@ export async function compare(
   save: (comparison: Comparison) => void,
 ): Promise<Comparison> {
   const run = new Run(systems, plan, interrupted);
-  await run.storeKeys();
+  await storeKeys(systems, plan.keys, interrupted);
   const results: WorkloadResult[] = [];
   const comparison: Comparison = {
     date: new Date().toISOString().slice(0, 10),
@@ -153,7 +153,19 @@ export async function compare(
   return comparison;
 }
 
-const showProgress = (text: string): void => console.error(`[${Math.round(process.uptime())} s] ${text}`);
+export async function storeKeys(
+  systems: readonly SystemUnderTest[],
+  keys: number,
+  interrupted: AbortSignal,
+): Promise<void> {
+  const load = { mode: "fill", ...STORED_KEYS, keys, connections: REQUESTS_IN_FLIGHT } as const;
+  const empty = systems.filter(({ preloadedKeys }) => preloadedKeys === undefined);
+  for (const { name } of empty) showProgress(`writing ${keys} keys to ${name}`);
+  await Promise.all(empty.map((system) => runGenerator(system, load, interrupted)));
+}
+
+export const showProgress = (text: string): void =>
+  console.error(`[${Math.round(process.uptime())} s] ${text}`);
 
 /** Sends one workload to one system. Rejects if no request succeeds. */
 type Send = (pace: Partial<Load>) => Promise<SentRequest[]>;
@@ -168,18 +180,6 @@ class Run {
     this.#systems = systems;
     this.#plan = plan;
     this.#interrupted = interrupted;
-  }
-
-  async storeKeys(): Promise<void> {
-    const load = {
-      mode: "fill",
-      ...STORED_KEYS,
-      keys: this.#plan.keys,
-      connections: REQUESTS_IN_FLIGHT,
-    } as const;
-    const empty = this.#systems.filter(({ preloadedKeys }) => preloadedKeys === undefined);
-    for (const { name } of empty) showProgress(`writing ${load.keys} keys to ${name}`);
-    await Promise.all(empty.map((system) => runGenerator(system, load, this.#interrupted)));
   }
 
   async warmUpJvms(): Promise<JitWarmup[]> {

@@ -2,8 +2,9 @@ import { join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { format } from "prettier";
 import { BENCH_PORT_OFFSET, type ClusterOptions, prepareCheckout, startCluster } from "./cluster.ts";
-import { compare, type Comparison, type Plan } from "./comparison.ts";
+import { compare, type Plan } from "./comparison.ts";
 import { buildGenerator } from "./generator.ts";
+import { comparePaired, QUIET_NODES } from "./paired.ts";
 import { cassandra } from "./peers/cassandra.ts";
 import { etcd } from "./peers/etcd.ts";
 import { startPeer } from "./peers/peer.ts";
@@ -21,7 +22,7 @@ const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
 
 interface Options {
   readonly peer: readonly (keyof typeof PEERS)[];
-  readonly commit?: string;
+  readonly commit?: readonly string[];
   readonly nodes?: readonly number[];
   readonly preload?: readonly number[];
   readonly workloads: readonly Workload[];
@@ -49,7 +50,15 @@ const program = new Command("npm run bench --")
       .choices(Object.keys(PEERS))
       .default(["etcd"], "etcd"),
   )
-  .option("--commit <revision>", "compare with this commit of DynamoKV instead, or also if --peer is given")
+  .addOption(
+    new Option(
+      "--commit <revision...>",
+      "compare the CPU time of these commits and the working tree instead, by default in 40 short rounds " +
+        "of cached-get and overwrite on 5,000 keys",
+    )
+      .conflicts(["peer", "seconds", "latency", "output"])
+      .implies({ workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 40 }),
+  )
   .addOption(
     new Option("--nodes <n...>", "compare DynamoKV clusters of these sizes instead, each from 3 to 9")
       .argParser(collectCounts)
@@ -106,14 +115,6 @@ If a step fails, the run continues, lists it in the report, and exits with 1.`,
 async function main(options: Options): Promise<void> {
   if (options.render) return writeGeneratedFiles();
   if (options.publish) assertImageNodeVersion();
-  const comparison = await startAndCompare(options);
-  if (options.output === "json") console.log(JSON.stringify(comparison));
-  else process.stdout.write(await format(markdownReport(comparison), { parser: "markdown" }));
-  if (options.publish) await writeGeneratedFiles();
-  if (comparison.problems.length > 0) process.exitCode = 1;
-}
-
-async function startAndCompare(options: Options): Promise<Comparison> {
   const { keys, jitSeconds, rounds, seconds } = options;
   const starts = await chooseSystems(options);
   const plan: Plan = {
@@ -128,8 +129,24 @@ async function startAndCompare(options: Options): Promise<Comparison> {
   console.error("building the load generator");
   await buildGenerator();
   console.error("starting the systems");
+  if (options.commit !== undefined) {
+    Object.assign(process.env, QUIET_NODES);
+    return print(
+      await withSystems(starts, (systems, interrupted) => comparePaired(systems, plan, interrupted)),
+    );
+  }
   const save = options.publish ? storeResults : () => {};
-  return withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted, save));
+  const comparison = await withSystems(starts, (systems, interrupted) =>
+    compare(systems, plan, interrupted, save),
+  );
+  if (options.output === "json") console.log(JSON.stringify(comparison));
+  else await print(markdownReport(comparison));
+  if (options.publish) await writeGeneratedFiles();
+  if (comparison.problems.length > 0) process.exitCode = 1;
+}
+
+async function print(markdown: string): Promise<void> {
+  process.stdout.write(await format(markdown, { parser: "markdown" }));
 }
 
 /** The baseline comes first. It also starts first, because installing a peer can take minutes or fail. */
@@ -142,15 +159,18 @@ async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise
       cluster(i, { name: `${formatInteger(keys)} keys`, checkout, preloadedKeys: keys }),
     );
   const own = cluster(0, { name: "DynamoKV", checkout });
-  const older =
-    commit === undefined ? [] : [cluster(1, { name: commit, checkout: await prepareCheckout(commit) })];
-  if (commit !== undefined && program.getOptionValueSource("peer") === "default") return [...older, own];
+  if (commit !== undefined) {
+    const older = [];
+    for (const name of commit)
+      older.push(cluster(1 + older.length, { name, checkout: await prepareCheckout(name) }));
+    return [...older, own];
+  }
   const others = peer.map(
     (name): StartSystem =>
       (directory, interrupted) =>
         startPeer(PEERS[name], directory, interrupted),
   );
-  return [...others, ...older, own];
+  return [...others, own];
 }
 
 /** `index` gives the cluster a directory and ports of its own. */
