@@ -490,7 +490,7 @@ export class Cluster {
               `${id.slice(-2)} wrote a replica that cannot be read back`,
             );
           if (record === undefined) return;
-          registry.onStore(record);
+          registry.onWrite(record);
           if (record.siblings.some(({ erased }) => erased)) marks.hit("expired value erased");
           this.expiry.onWrite(host, record);
           this.#siblingLimit.onWrite(record);
@@ -505,7 +505,11 @@ export class Cluster {
           const problem = checkSwap(decodeValidRecord(replaced), decodeValidRecord(row));
           if (problem !== undefined) this.reportViolation("wrong_swap", `${id.slice(-2)} ${problem}`);
         },
-        onCommitStart: (durationMs) => {
+        onCommitStart: (durationMs, rows) => {
+          for (const row of rows) {
+            const record = row && decodeValidRecord(row);
+            if (record !== undefined) registry.onStore(record);
+          }
           trace.line(loop.nowMs, `${id.slice(-2)} commits for ${durationMs.toFixed(3)} ms`);
           this.hints.onCommitStart(host, loop.nowMs);
           this.#commitHandler(host, durationMs);
