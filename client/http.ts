@@ -74,7 +74,7 @@ export interface TlsOptions {
 export class HttpConnections {
   readonly #maxPerEndpoint: number;
   readonly #tls: TlsOptions;
-  readonly #pools = new Map<string, PoolEntry>();
+  readonly #pools = new Map<string, PacedPool>();
   readonly #lifetime = new AbortController();
 
   /**
@@ -96,23 +96,26 @@ export class HttpConnections {
     const ca = typeof this.#tls.ca === "function" ? this.#tls.ca() : this.#tls.ca;
     const existing = this.#pools.get(endpoint);
     if (existing !== undefined && existing.ca !== ca) this.#discard(endpoint, existing);
-    const entry = this.#pools.get(endpoint) ?? this.#open(endpoint, ca);
-    const responsesBefore = entry.responses;
+    const pool = this.#pools.get(endpoint) ?? this.#open(endpoint, ca);
+    const responsesBefore = pool.responses;
+    let attempt!: Attempt;
     try {
       const response = await new Promise<HttpResponse>((resolve, reject) => {
-        const attempt = new Attempt(request, { resolve, reject });
+        attempt = new Attempt(request, { resolve, reject });
         // By default, undici closes the connection after a HEAD request.
-        entry.pool.dispatch({ method, path: entry.path + path, headers, body, reset: false }, attempt);
+        pool.add(attempt, { method, path: pool.path + path, headers, body, reset: false });
       });
-      entry.responses += 1;
+      pool.responses += 1;
       return response;
     } catch (error) {
       if (!(error instanceof TransportError)) throw error;
       if (this.#lifetime.signal.aborted)
         throw new TransportError("aborted", error.sent, "the client was closed", error);
       // An endpoint that has answered other requests is only slow, and new connections would slow it further.
-      if (error.reason === "timeout" && entry.responses === responsesBefore) this.#discard(endpoint, entry);
+      if (error.reason === "timeout" && pool.responses === responsesBefore) this.#discard(endpoint, pool);
       throw error;
+    } finally {
+      pool.remove(attempt);
     }
   }
 
@@ -121,10 +124,9 @@ export class HttpConnections {
     this.#lifetime.abort();
   }
 
-  #open(endpoint: string, ca: string | undefined): PoolEntry {
+  #open(endpoint: string, ca: string | undefined): PacedPool {
     const { servername } = this.#tls;
-    const { origin, pathname } = new URL(endpoint);
-    const pool = new Pool(origin, {
+    const pool = new PacedPool(new URL(endpoint), ca, {
       connections: this.#maxPerEndpoint,
       maxHeaderSize: MAX_HEADER_BYTES,
       maxResponseSize: MAX_RESPONSE_BYTES,
@@ -138,11 +140,10 @@ export class HttpConnections {
         ...(servername === undefined ? {} : { servername }),
       }),
     });
-    const entry = { pool, ca, path: pathname === "/" ? "" : pathname, responses: 0 };
-    this.#pools.set(endpoint, entry);
+    this.#pools.set(endpoint, pool);
     const [oldest] = this.#pools.entries();
     if (this.#pools.size > MAX_POOLS) this.#discard(...oldest!);
-    return entry;
+    return pool;
   }
 
   /**
@@ -150,20 +151,76 @@ export class HttpConnections {
    * one connection has usually dropped the other idle ones too. Requests in flight on the old pool can still
    * complete.
    */
-  #discard(endpoint: string, entry: PoolEntry): void {
-    if (this.#pools.get(endpoint) !== entry) return;
+  #discard(endpoint: string, pool: PacedPool): void {
+    if (this.#pools.get(endpoint) !== pool) return;
     this.#pools.delete(endpoint);
-    entry.pool.close(() => undefined);
+    pool.close();
   }
 }
 
-/** The connection pool for one endpoint, and the prefix for its request paths. */
-interface PoolEntry {
-  readonly pool: Pool;
+/**
+ * The connections to one endpoint, of which only a few are opened at a time. A request that would need one more waits
+ * for whichever is free first.
+ *
+ * Otherwise a burst of requests starts as many TLS handshakes. They share the CPU at both ends, so all of them time out
+ * together, and so do those of the retries.
+ */
+class PacedPool {
   /** The CA that its connections trust. */
   readonly ca: string | undefined;
+  /** The prefix of its request paths. */
   readonly path: string;
-  responses: number;
+  responses = 0;
+  readonly #pool: Pool;
+  readonly #waiting = new Map<Attempt, Dispatcher.DispatchOptions>();
+  /** The open connections, plus those that may be opened now, less the requests in flight. */
+  #turns: number;
+  #isClosing = false;
+
+  constructor(url: URL, ca: string | undefined, options: Pool.Options & { connections: number }) {
+    this.ca = ca;
+    this.path = url.pathname === "/" ? "" : url.pathname;
+    // A pool that may grow larger grows faster, and that of the watches is not paced at all.
+    this.#turns = Math.max(MIN_HANDSHAKES, Math.ceil(options.connections / 16));
+    this.#pool = new Pool(url.origin, options)
+      .on("connect", () => this.#addTurn())
+      .on("disconnect", () => (this.#turns -= 1));
+  }
+
+  add(attempt: Attempt, options: Dispatcher.DispatchOptions): void {
+    this.#waiting.set(attempt, options);
+    this.#dispatch();
+  }
+
+  /** Call this once the attempt has settled. */
+  remove(attempt: Attempt): void {
+    if (this.#waiting.delete(attempt)) this.#dispatch();
+    else this.#addTurn();
+  }
+
+  /** Takes effect when the requests that were added have ended. */
+  close(): void {
+    this.#isClosing = true;
+    this.#dispatch();
+  }
+
+  /** undici frees a connection only in the next turn of the event loop. Until then it would open another. */
+  #addTurn(): void {
+    setImmediate(() => {
+      this.#turns += 1;
+      this.#dispatch();
+    });
+  }
+
+  #dispatch(): void {
+    for (const [attempt, options] of this.#waiting) {
+      if (this.#turns <= 0) return;
+      this.#turns -= 1;
+      this.#waiting.delete(attempt);
+      this.#pool.dispatch(options, attempt);
+    }
+    if (this.#isClosing && !this.#pool.closed) this.#pool.close(() => undefined);
+  }
 }
 
 interface Resolvers {
@@ -276,6 +333,7 @@ const INVALID_RESPONSE_CODES = /^HPE_|^UND_ERR_(?:HEADERS_OVERFLOW|RES_EXCEEDED_
 /** Fits siblings totaling 16 MiB in base64, with headroom. */
 const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
 const MAX_HEADER_BYTES = 256 * 1024;
+const MIN_HANDSHAKES = 4;
 /** Bounds memory as the addresses in the routing table change. */
 const MAX_POOLS = 1_024;
 

@@ -123,6 +123,26 @@ except DynamoError as error:
     }
   });
 
+  it("opens four connections at a time with asyncio, and all that its calls need in the end", () => {
+    const program = `import asyncio
+from dynamokv import AsyncDynamoClient
+async def main():
+    accepted = {"https": [], "http": []}
+    for scheme, writers in accepted.items():
+        silent = await asyncio.start_server(lambda _, writer, writers=writers: writers.append(writer), "127.0.0.1", 0)
+        client = AsyncDynamoClient(f"{scheme}://127.0.0.1:{silent.sockets[0].getsockname()[1]}", timeout=60, retries=0)
+        for key in range(64):
+            asyncio.create_task(client.get("bucket", str(key)))
+    while len(accepted["http"]) < 64 or len(accepted["https"]) < 4:
+        await asyncio.sleep(0.01)
+    print(len(accepted["https"]))
+asyncio.run(main())`;
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const options = { env, encoding: "utf8", timeout: 45_000 } as const;
+    const { stdout, stderr } = spawnSync(PYTHON, ["-B", "-c", program], options);
+    expect(stdout, stderr).to.equal("4\n");
+  });
+
   it("releases the lease of a task that is canceled again and again, as by AnyIO", () => {
     const program = `import asyncio, sys
 from dynamokv import AsyncDynamoClient

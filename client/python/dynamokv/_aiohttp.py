@@ -7,8 +7,10 @@ import inspect
 import io
 import socket
 import time
+from collections import defaultdict
 from collections.abc import Coroutine
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
+from contextvars import ContextVar
 from typing import Any
 
 import aiohttp
@@ -18,6 +20,7 @@ from ._error import DynamoError
 from ._runtime import CaFile, Request, Response, Stop, reset_on_close
 
 _MAX_CONCURRENT_CALLS = 64
+_MAX_HANDSHAKES = 4
 _MAX_UNCHUNKED_BYTES = 1024 * 1024  # aiohttp warns about a larger body that it cannot read piece by piece
 _MAX_HEADER_BYTES = 256 * 1024
 
@@ -29,6 +32,7 @@ class AsyncioRuntime:
         self._session: aiohttp.ClientSession | None = None
         # Without a limit, a burst of thousands of calls would open as many connections.
         self._slots = asyncio.Semaphore(_MAX_CONCURRENT_CALLS)
+        self._pacers: defaultdict[str, _Pacer] = defaultdict(_Pacer)
         # The event loop does not keep its tasks alive.
         self._tasks: set[asyncio.Task[object]] = set()
         self._is_closed = False
@@ -96,10 +100,11 @@ class AsyncioRuntime:
         url = yarl.URL(f"{request.url.scheme}://{request.url.netloc}{request.target}", encoded=True)
         is_large = request.body is not None and len(request.body) > _MAX_UNCHUNKED_BYTES
         body = io.BytesIO(request.body or b"") if is_large else request.body
+        _current_pacer.set(pacer := self._pacers[request.url.netloc])
         try:
-            async with session.request(request.method, url, headers=request.headers, data=body,
-                                       allow_redirects=False,
-                                       ssl=True if self._ca is None else self._ca.context()) as response:
+            async with (pacer if request.is_paced else nullcontext(),
+                        session.request(request.method, url, headers=request.headers, data=body, allow_redirects=False,
+                                        ssl=True if self._ca is None else self._ca.context()) as response):
                 headers = {name.lower(): value for name, value in response.headers.items()}
                 return Response(response.status, headers, await response.read())
         except (aiohttp.ClientError, OSError, RuntimeError) as error:
@@ -111,11 +116,51 @@ class AsyncioRuntime:
             raise (request.unreachable if is_unsent else request.unanswered)(error) from error
 
 
+class _Pacer:
+    """Admits as many requests to an endpoint as it has connections, and a few more, which open new ones.
+
+    Otherwise a burst of requests starts as many TLS handshakes. They share the CPU at both ends, so all of them time out
+    together, and so do those of the retries.
+    """
+
+    def __init__(self) -> None:
+        self._turns = asyncio.Semaphore(_MAX_HANDSHAKES)
+        self._open: set[asyncio.Future[None]] = set()
+        # A semaphore cannot shrink, so the next requests discard the turns of closed connections.
+        self._excess = 0
+
+    async def __aenter__(self) -> None:
+        await self._turns.acquire()
+        while self._excess > 0:
+            self._excess -= 1
+            await self._turns.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        self._turns.release()
+
+    def count(self, connection: aiohttp.connector.Connection) -> None:
+        closed = connection.protocol.closed if connection.protocol else None
+        if closed is not None and closed not in self._open:
+            self._open.add(closed)
+            closed.add_done_callback(self._on_closed)
+            self._turns.release()
+
+    def _on_closed(self, closed: asyncio.Future[None]) -> None:
+        self._open.remove(closed)
+        self._excess += 1
+        if not closed.cancelled():
+            closed.exception()  # Otherwise asyncio would log it.
+
+
+_current_pacer: ContextVar[_Pacer] = ContextVar("pacer")
+
+
 class _AbortingResponse(aiohttp.ClientResponse):
     """When a request is given up, aiohttp would keep its socket open to send the rest of it and to shut down TLS."""
 
     async def start(self, connection: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
         transport = connection.transport
+        _current_pacer.get().count(connection)
         try:
             return await super().start(connection)
         except asyncio.CancelledError:

@@ -230,7 +230,7 @@ class Caller:
             for credentials in self._auth_headers():
                 response = await self.runtime.send(Request(
                     endpoint.url, call.method, f"{endpoint.url.path}{call.path}?{query}", credentials | {**call.headers},
-                    call.body, max(0.001, end - time.monotonic()), stop, watchdog))
+                    call.body, max(0.001, end - time.monotonic()), stop, watchdog, is_paced=not call.wait))
                 if response.status != 401:
                     break
         except DynamoError as failure:

@@ -126,6 +126,8 @@ class Request:
     timeout: float
     stop: Stop
     watchdog: Watchdog | None = None
+    is_paced: bool = False
+    """Whether it may have to wait for another request's connection. Probes and long polls do not."""
 
     def unreachable(self, cause: BaseException) -> DynamoError:
         code = "timeout" if isinstance(cause, TimeoutError) else "unreachable"

@@ -1,3 +1,5 @@
+import { once, setMaxListeners } from "node:events";
+import { type AddressInfo, createServer, type Socket } from "node:net";
 import { expect } from "chai";
 import * as fc from "fast-check";
 import { HttpConnections, type HttpRequest, keyPath } from "../../../client/http.ts";
@@ -47,6 +49,28 @@ describe("HttpConnections", () => {
       await Promise.all([send(), send()]);
       expect(server.connections).to.equal(hasAnswered ? 3 : 4);
     });
+
+  it("opens four connections at a time, however many requests wait, and all that they need in the end", async () => {
+    const accepted: Socket[] = [];
+    const silent = createServer((socket) => accepted.push(socket)).listen(0, "127.0.0.1");
+    await once(silent, "listening");
+    connections = new HttpConnections(64);
+    const endpoint = `https://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+    const controller = new AbortController();
+    setMaxListeners(0, controller.signal);
+    const burst = (more: Partial<HttpRequest>) =>
+      Array.from({ length: 64 }, () => send({ ...more, signal: controller.signal }));
+    const sent = [...burst({ endpoint }), ...burst({ path: "/stuck" })];
+    try {
+      await until(() => server.requests.length === 64 && accepted.length >= 4);
+      expect(accepted).to.have.length(4);
+    } finally {
+      controller.abort();
+      for (const socket of accepted) socket.destroy();
+      silent.close();
+    }
+    expect(new Set(await Promise.all(sent))).to.deep.equal(new Set(["aborted"]));
+  });
 
   it("keeps a connection that is established after its request was given up", async () => {
     connections = new HttpConnections(1);
