@@ -148,6 +148,7 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
   after(async () => {
     const keepFiles = this.tests.some(({ state }) => state !== "passed");
     if (keepFiles) console.log(`The nodes' logs and data are in ${cluster.directory}`);
+    else if (MINUTES >= 120) writeFileSync(path.join(ROOT, "docs/pictures/soak.svg"), drawSamples(samples));
     await cluster.remove({ keepFiles });
   });
 

@@ -6,6 +6,7 @@ import { parseArgs } from "node:util";
 import { enterPrivateNetwork } from "../../private-network.ts";
 import { readSummary } from "../../simulator/exploration-summary.ts";
 import { readDetections } from "../../simulator/mutants/detection.ts";
+import { readSuites } from "../../suites.ts";
 import { treeCommit } from "../../tree-commit.ts";
 import { allScenarios, allFaults, type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
@@ -23,7 +24,7 @@ from all stored results. Requires Linux, nft, cc, and either root or user namesp
   --hours N           how long to run; the last run is completed (default 1)
   --scenarios REGEXP  run only the matching scenarios, such as 'kill.*W=2' or 'ring changes'
   --mixed             instead, make one long run that uses all features at once on one cluster, under all faults
-                      except power loss; the final checks take a few more minutes
+                      except power loss; it lasts until it has met each, and the final checks take a few more minutes
   --seed N            determines the order of the runs and the fault durations (default: from the clock)
   --fresh             archive the stored results first
   --page-only         only update the table
@@ -246,7 +247,10 @@ function print(options: Options, line: string): void {
 
 function writePage(results: readonly StoredResult[]): void {
   const page = readFileSync(PAGE, "utf8");
-  writeFileSync(PAGE, updateResultsTable(page, results, readSummary(EXPLORATION), readDetections()));
+  writeFileSync(
+    PAGE,
+    updateResultsTable(page, results, readSummary(EXPLORATION), readDetections(), readSuites()),
+  );
   spawnSync(path.join(ROOT, "node_modules/.bin/prettier"), ["--write", "--log-level", "warn", PAGE], {
     stdio: "inherit",
   });

@@ -35,7 +35,7 @@ import { eventually } from "../../unit/until.ts";
  * entire history.
  */
 export interface MixedRunOptions {
-  /** For how long faults are injected. The run takes longer if it still lacks a backup, a join or a leave. */
+  /** For how long faults are injected. The run takes longer if it still lacks a kind of fault, a backup, a join or a leave. */
   readonly durationMs: number;
   /** Ends the faults early. */
   readonly signal?: AbortSignal;
@@ -147,7 +147,7 @@ class MixedRun {
     let [sinceGc, extraFaults] = [0, 0];
     while (extraFaults < MAX_EXTRA_FAULTS) {
       if (signal?.aborted === true) break;
-      if (performance.now() - this.#startedMs > durationMs) {
+      if (performance.now() - this.#startedMs > durationMs && this.#counts.faults.injected >= FAULTS.length) {
         if (this.#backups.complete.length > 0 && findGaps({ ring: this.#counts.ring }).length === 0) break;
         extraFaults += 1;
       }

@@ -5,6 +5,7 @@ import { markdownRow, replaceGeneratedSection } from "../../../bench/report.ts";
 import { DATA_WORKLOADS, type DataWorkload, FORGERIES } from "../../simulator/checkers/verdicts.ts";
 import { type ExplorationSummary, listFailures } from "../../simulator/exploration-summary.ts";
 import type { Detection } from "../../simulator/mutants/detection.ts";
+import type { SuiteRun } from "../../suites.ts";
 import type { RunResult, WorkloadResult } from "./fault-run.ts";
 
 export interface StoredResult extends RunResult {
@@ -73,6 +74,7 @@ export function updateResultsTable(
   results: readonly StoredResult[],
   exploration: ExplorationSummary,
   detections: readonly Detection[],
+  suites: Readonly<Record<string, SuiteRun>>,
 ): string {
   const rowOf = (title: string, runs: readonly StoredResult[]): string[] =>
     runs.length > 0 ? [faultsRow(title, runs)] : (page.match(new RegExp(`^\\| ${title} .*`, "m")) ?? []);
@@ -90,6 +92,7 @@ export function updateResultsTable(
     simulatorRow(exploration),
     doctoringRow(exploration),
     mutantsRow(detections),
+    ...Object.entries(suites).map(([name, run]) => suiteRow(name, run)),
   ];
   return replaceGeneratedSection(page, "results", rows.join("\n"));
 }
@@ -149,6 +152,21 @@ function mutantsRow(detections: readonly Detection[]): string {
     `${bySeed} caught by a seed, ${bySchedule} by a saved schedule or a scenario` +
     (missed.length === 0 ? "" : `; not caught: ${missed.join(", ")}`);
   return markdownRow(["Mutants", commits(detections), `${detections.length} mutants`, result]);
+}
+
+function suiteRow(name: string, run: SuiteRun): string {
+  const { date, tests, minutes, hasPassed, failedFiles, repeated } = run;
+  const outcomes = failedFiles.map(
+    (file) =>
+      `\`${path.basename(file)}\` failed${file in repeated ? `, and passes on \`${repeated[file]}\`` : ""}`,
+  );
+  const result = hasPassed ? "passed" : outcomes.join("; ") || "failed";
+  return markdownRow([
+    `\`make ${name}\``,
+    `${commits([run])}, ${date}`,
+    `${tests} tests, ${minutes} minutes`,
+    result,
+  ]);
 }
 
 function commits(results: readonly { readonly commit: string }[]): string {
