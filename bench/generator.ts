@@ -24,6 +24,7 @@ export interface Load {
   readonly seconds?: number;
   readonly requests?: number;
   readonly deadline?: string;
+  readonly level?: string;
   readonly bucket?: string;
   readonly credentials?: string;
   readonly prefix?: string;

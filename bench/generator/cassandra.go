@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -13,7 +14,7 @@ type cassandra struct{ session *gocql.Session }
 // node. The mode ready creates the tables.
 func openCassandra(endpoint string, connections int) (store, error) {
 	cluster := gocql.NewCluster(endpoint)
-	cluster.Consistency = gocql.Quorum
+	cluster.Consistency = gocql.ParseConsistency(cmp.Or(*level, "QUORUM"))
 	cluster.HostFilter = gocql.WhiteListHostFilter(endpoint)
 	cluster.Timeout = 10 * time.Second
 	// By default, the driver holds each request for 200 µs to send several at once, which would count as latency.

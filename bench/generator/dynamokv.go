@@ -15,10 +15,11 @@ var (
 )
 
 func target(key string) string {
-	if *deadline == 0 {
-		return "/v1/kv/" + *bucket + "/" + key
+	query := *level
+	if *deadline != 0 {
+		query = strings.TrimSuffix(fmt.Sprintf("timeout_ms=%d&%s", deadline.Milliseconds(), query), "&")
 	}
-	return fmt.Sprintf("/v1/kv/%s/%s?timeout_ms=%d", *bucket, key, deadline.Milliseconds())
+	return strings.TrimSuffix("/v1/kv/"+*bucket+"/"+key+"?"+query, "?")
 }
 
 // There is no client library for Go, so programs use plain HTTP.

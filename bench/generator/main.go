@@ -67,6 +67,8 @@ var rates = flag.String("rates", "", "requests per second for each step of an op
 
 var deadline = flag.Duration("deadline", 0, "the timeout of a request, which DynamoKV is also told; 10s if not set")
 
+var level = flag.String("level", "", "Cassandra's consistency level, QUORUM if not set, or a query for DynamoKV, such as pr=2&pw=2")
+
 type openStore func(endpoint string, connections int) (store, error)
 
 var clients = map[string]openStore{
