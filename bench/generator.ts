@@ -33,6 +33,7 @@ export interface Load {
   readonly connections?: number;
   readonly "close-after"?: "connect" | "request" | "response";
   readonly resets?: boolean;
+  readonly "speculative-retry"?: string;
 }
 
 export interface SentRequest {
@@ -44,6 +45,8 @@ export interface SentRequest {
   readonly latencyUs: number;
   /** "rejected" is a 503 response with Retry-After, or LOADING. "siblings" was served, and read several versions. */
   readonly outcome: "succeeded" | "siblings" | "rejected" | "failed";
+  /** Why it was rejected or failed, such as "timeout", "not found" or "HTTP 503". */
+  readonly failure?: string;
 }
 
 /** The smallest time that at least `percent` % of the requests did not exceed, or NaN if there are none. */

@@ -3,10 +3,13 @@ package main
 import (
 	"cmp"
 	"context"
+	"flag"
 	"time"
 
 	gocql "github.com/apache/cassandra-gocql-driver/v2"
 )
+
+var speculativeRetry = flag.String("speculative-retry", "", "in the mode ready, changes this option of Cassandra's table")
 
 type cassandra struct{ session *gocql.Session }
 
@@ -37,7 +40,10 @@ func openCassandra(endpoint string, connections int) (store, error) {
 			return nil, err
 		}
 	}
-	return cassandra{session}, nil
+	if *speculativeRetry != "" {
+		err = session.Query("ALTER TABLE bench.items WITH speculative_retry = '" + *speculativeRetry + "'").Exec()
+	}
+	return cassandra{session}, err
 }
 
 func (s cassandra) put(ctx context.Context, key string, value []byte) error {

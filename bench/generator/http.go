@@ -35,11 +35,11 @@ func (n httpNode) send(request *http.Request) ([]byte, http.Header, error) {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if response.StatusCode == http.StatusServiceUnavailable && response.Header.Get("Retry-After") != "" {
-		err = fmt.Errorf("%w: %.300s", errRejected, body)
+		err = fmt.Errorf("%w: %w: %.300s", errRejected, httpStatus(response.StatusCode), body)
 	} else if err == nil && response.StatusCode == http.StatusMultipleChoices {
 		err = errSiblings
 	} else if err == nil && response.StatusCode >= 300 {
-		err = fmt.Errorf("%s: %.300s", response.Status, body)
+		err = fmt.Errorf("%w: %.300s", httpStatus(response.StatusCode), body)
 	}
 	return body, response.Header, err
 }

@@ -26,7 +26,7 @@ type load struct {
 	noise       []byte
 	lastKey     atomic.Int64
 	start       time.Time
-	logFailure  sync.Once
+	loggedKinds sync.Map
 	mutex       sync.Mutex
 	requests    []request
 }
@@ -41,6 +41,8 @@ type request struct {
 	LatencyUs int64 `json:"latencyUs"`
 	// "succeeded", "siblings", "rejected" or "failed".
 	Outcome string `json:"outcome"`
+	// Why it was rejected or failed.
+	Failure string `json:"failure,omitempty"`
 }
 
 type operation func(context.Context, store) error
@@ -181,14 +183,16 @@ func (l *load) record(send operation, s store, due time.Time, lag time.Duration)
 	ctx, cancel := context.WithDeadline(context.Background(), due.Add(cmp.Or(*deadline, requestTimeout)))
 	defer cancel()
 	err := send(ctx, s)
-	done := request{due.UnixMilli(), due.Sub(l.start).Microseconds(), lag.Microseconds(), time.Since(due).Microseconds(), "succeeded"}
+	done := request{due.UnixMilli(), due.Sub(l.start).Microseconds(), lag.Microseconds(), time.Since(due).Microseconds(), "succeeded", ""}
 	if errors.Is(err, errRejected) {
-		done.Outcome = "rejected"
+		done.Outcome, done.Failure = "rejected", kindOfFailure(err)
 	} else if err == errSiblings {
 		done.Outcome = "siblings"
 	} else if err != nil {
-		done.Outcome = "failed"
-		l.logFailure.Do(func() { log.Printf("request failed: %v", err) })
+		done.Outcome, done.Failure = "failed", kindOfFailure(err)
+		if _, isLogged := l.loggedKinds.LoadOrStore(done.Failure, true); !isLogged {
+			log.Printf("request failed (%s): %v", done.Failure, err)
+		}
 	}
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
