@@ -1,8 +1,9 @@
+import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Command, Option } from "commander";
 import { format } from "prettier";
 import { parseCount } from "../../cli/global-options.ts";
-import { buildGenerator, type Load, runGenerator, runLoad, STORED_KEYS } from "../generator.ts";
+import { buildGenerator, type Load, runGenerator, runLoad } from "../generator.ts";
 import { warmUpJit } from "../jit.ts";
 import { cassandra } from "../peers/cassandra.ts";
 import { etcd, isEtcdLeader } from "../peers/etcd.ts";
@@ -14,39 +15,51 @@ import {
   storeFailoverResults,
   writeGeneratedFiles,
 } from "../publish.ts";
-import { describeMachine, type SystemUnderTest, withSystems } from "../system.ts";
+import {
+  compilerSecondsOf,
+  cpuSecondsOf,
+  describeMachine,
+  majorFaultsOf,
+  stolenMs,
+  type SystemUnderTest,
+  warmPageCache,
+  withSystems,
+} from "../system.ts";
 import { nonOwnersFirst, startDynamoKV } from "./dynamokv.ts";
 import { cutOff, enterNetwork, HOSTS, onHosts } from "./network.ts";
 import { failoverReport } from "./report.ts";
 import {
   DEADLINE_MS,
-  type FailoverResults,
+  isDisturbed,
+  type Measurement,
   RATE,
   SECONDS,
   summarize,
-  type Summary,
   type View,
 } from "./summary.ts";
 
 /** `make bench-failover`: measures what clients see while nodes fail. */
 
 interface Subject {
-  readonly title: string;
   /** Without one, it is DynamoKV. */
   readonly peer?: Peer;
+  /** The generator's levels by their labels. They are measured at once, each on keys of its own. */
+  readonly levels: Readonly<Record<string, string>>;
+  /** Flags for the generator's mode `ready`. */
+  readonly table?: Partial<Load>;
   /** Returns all hosts, in the order in which faults choose their victims. */
   readonly victims?: () => Promise<string[]>;
 }
 
 const SUBJECTS = {
-  dynamokv: { title: "DynamoKV", victims: nonOwnersFirst },
-  cassandra: { title: "Cassandra", peer: cassandra(HOSTS) },
-  "etcd-leader": { title: "etcd, leader fails", peer: etcd(HOSTS), victims: leaderFirst },
-  "etcd-follower": {
-    title: "etcd, follower fails",
-    peer: etcd(HOSTS),
-    victims: async () => (await leaderFirst()).toReversed(),
+  dynamokv: { levels: { default: "", "pr=2&pw=2": "pr=2&pw=2" }, victims: nonOwnersFirst },
+  cassandra: {
+    peer: cassandra(HOSTS),
+    levels: { ONE: "ONE", QUORUM: "QUORUM" },
+    // With the default, 99p, the slow gets of one fault would delay the speculative retries in the next.
+    table: { "speculative-retry": "MIN(99p,50ms)" },
   },
+  etcd: { peer: etcd(HOSTS), levels: { linearizable: "" }, victims: leaderFirst },
 } satisfies Record<string, Subject>;
 
 interface Fault {
@@ -56,6 +69,7 @@ interface Fault {
   begin(hosts: string[], pid: number): Promise<() => unknown>;
 }
 
+/** They hit one cluster in this order, because a kill is not undone. */
 const FAULTS = {
   freeze: {
     clients: (hosts) => ({ freeze: hosts.slice(1) }),
@@ -77,11 +91,7 @@ const FAULTS = {
   },
 } satisfies Record<string, Fault>;
 
-/**
- * The faults of each cluster, in order. Nothing follows a kill, or a network partition: for a while after that,
- * Cassandra fails gets that it would otherwise serve.
- */
-const CLUSTERS = [["freeze", "partition"], ["kill"]] as const;
+type FaultName = keyof typeof FAULTS;
 
 interface Options {
   readonly systems: readonly (keyof typeof SUBJECTS)[];
@@ -93,9 +103,11 @@ interface Options {
   readonly publish?: true;
 }
 
-const KEYS = { ...STORED_KEYS, keys: 5_000 };
+const KEYS = { bucket: "bench", keys: 5_000 };
 /** The generators connect, and the cluster finishes recovering from the previous fault. */
-const SETTLE_SECONDS = 10;
+const SETTLE_SECONDS = 15;
+/** How often a fault is measured at most, if the machine keeps disturbing it. */
+const ATTEMPTS = 3;
 
 const choice = (flags: string, description: string, choices: object): Option =>
   new Option(flags, description).choices(Object.keys(choices)).default(Object.keys(choices), "all");
@@ -103,15 +115,16 @@ const parseSeconds = (text: string): number => parseCount(text, { min: 1, max: 3
 
 const program = new Command("npm run bench:failover --")
   .description(
-    `Sends ${RATE} requests per second to five nodes of each system in turn, while nodes fail. Requires Linux, ` +
+    `Sends ${RATE} requests per second and consistency level to five nodes of each system in turn, while nodes fail. ` +
+      "A measurement that the machine disturbs is repeated. Requires Linux, " +
       "Go, nftables, and root or user namespaces. Cassandra also requires Java 17, Maven and 10 GiB of memory. " +
       `${FAILOVER_PAGE} describes the method.`,
   )
   .addOption(choice("--systems <name...>", "the systems to measure", SUBJECTS))
   .addOption(choice("--faults <name...>", "the faults to cause", FAULTS))
-  .option("--seconds <n>", "length of a fault", parseSeconds, 20)
-  .option("--warmup <n>", "seconds of saturating load before the first fault", parseSeconds, 20)
-  .option("--jit-seconds <n>", "the longest that Cassandra is warmed up before that", parseSeconds, 600)
+  .option("--seconds <n>", "length of a fault", parseSeconds, 30)
+  .option("--warmup <n>", "seconds of saturating load before the first fault", parseSeconds, 40)
+  .option("--jit-seconds <n>", "the longest that Cassandra is warmed up before that", parseSeconds, 300)
   .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"))
   .addOption(
     new Option(
@@ -127,27 +140,10 @@ async function main(options: Options): Promise<void> {
   await buildGenerator();
   for (const { peer } of subjects) if (peer !== undefined) await installPeer(peer);
   await enterNetwork();
-  const results: FailoverResults = {};
-  for (const subject of subjects) {
-    const { title, peer } = subject;
-    const start = (directory: string, interrupted: AbortSignal): Promise<SystemUnderTest> =>
-      peer === undefined
-        ? startDynamoKV(directory)
-        : startPeer(
-            { ...peer, servers: (...args) => onHosts(peer.servers(...args)) },
-            directory,
-            interrupted,
-          );
-    for (const planned of CLUSTERS) {
-      const faults = planned.filter((name) => options.faults.includes(name));
-      if (faults.length === 0) continue;
-      console.error(`${title}: starting`);
-      const views = await withSystems([start], ([system], interrupted) =>
-        runFaults(subject, system!, faults, options, interrupted),
-      );
-      results[title] = { ...results[title], ...views };
-    }
-  }
+  const measurements: Measurement[] = [];
+  for (const subject of subjects) measurements.push(...(await measureSystem(subject, options)));
+  const date = new Date().toISOString().slice(0, 10);
+  const results = { date, machine: describeMachine(), faultSeconds: options.seconds, measurements };
   if (options.output === "json") console.log(JSON.stringify(results));
   else process.stdout.write(await format(failoverReport(results), { parser: "markdown" }));
   if (!options.publish) return;
@@ -155,74 +151,136 @@ async function main(options: Options): Promise<void> {
   await writeGeneratedFiles();
 }
 
-async function runFaults(
-  { title, victims }: Subject,
-  system: SystemUnderTest,
-  faults: readonly (keyof typeof FAULTS)[],
-  { seconds, warmup, jitSeconds }: Options,
-  interrupted: AbortSignal,
-): Promise<FailoverResults[string]> {
-  console.error(`${title}: storing keys and warming up`);
-  await runGenerator(system, { ...KEYS, mode: "fill", connections: 30 }, interrupted);
-  const saturate = async (load: Partial<Load>): Promise<boolean> =>
-    (await runLoad(system, { ...KEYS, mode: "overwrite", gets: 0.5, ...load }, interrupted)).length > 0;
-  const jitWarmup = system.compilerThreads?.length
-    ? await warmUpJit(system, ["ycsb-a"], jitSeconds, (_, burst) => saturate(burst))
-    : undefined;
-  await saturate({ seconds: warmup, connections: 30 });
-  const setup = {
-    version: system.version,
-    settings: system.settings,
-    date: new Date().toISOString().slice(0, 10),
-    machine: describeMachine(),
-    faultSeconds: seconds,
-    warmupSeconds: warmup,
-    jitWarmup,
+async function measureSystem(subject: Subject, options: Options): Promise<Measurement[]> {
+  const { peer } = subject;
+  const start = (directory: string, interrupted: AbortSignal): Promise<SystemUnderTest> =>
+    peer === undefined
+      ? startDynamoKV(directory)
+      : startPeer({ ...peer, servers: (...args) => onHosts(peer.servers(...args)) }, directory, interrupted);
+  const measurements: Measurement[] = [];
+  const isPending = (fault: FaultName): boolean => {
+    const attempts = measurements.filter((measurement) => measurement.fault === fault);
+    return options.faults.includes(fault) && attempts.length < ATTEMPTS && attempts.every(isDisturbed);
   };
-  const views: FailoverResults[string] = {};
-  for (const name of faults) {
-    const hosts = (await victims?.()) ?? HOSTS;
-    console.error(`${title}: ${name}`);
-    for (const [view, summary] of await measure(system, FAULTS[name], hosts, seconds, interrupted))
-      views[view] = { ...setup, ...summary };
+  const faults = Object.keys(FAULTS) as FaultName[];
+  while (faults.some(isPending)) {
+    console.error(`${peer?.name ?? "DynamoKV"}: starting`);
+    await withSystems([start], async ([system], interrupted) => {
+      const { name, version } = system!;
+      const warmupSeconds = await prepare(subject, system!, options, interrupted);
+      for (const fault of faults)
+        while (isPending(fault)) {
+          console.error(`${name}: ${fault}`);
+          const measured = await measure(subject, system!, FAULTS[fault], options.seconds, interrupted);
+          measurements.push({ system: name, version, fault, warmupSeconds, ...measured });
+          console.error(
+            `${name}: ${measured.stolenPercent} % stolen, ${measured.majorFaultsPerSecond} major page faults per second`,
+          );
+          // Another kill needs a new cluster.
+          if (fault === "kill") return;
+        }
+    });
   }
-  return views;
+  return measurements;
 }
 
+/** Stores the keys, and warms up. Returns how many seconds the warm-up took. */
+async function prepare(
+  { levels, table }: Subject,
+  system: SystemUnderTest,
+  { warmup, jitSeconds }: Options,
+  interrupted: AbortSignal,
+): Promise<number> {
+  console.error(`${system.name}: storing keys and warming up`);
+  await runGenerator(system, { ...table, mode: "ready", seconds: 60 }, interrupted);
+  const loads = loadsOf(levels);
+  for (const { prefix } of loads)
+    await runGenerator(system, { ...KEYS, prefix, mode: "fill", connections: 30 }, interrupted);
+  const saturate = async ({
+    seconds,
+    connections,
+  }: {
+    seconds: number;
+    connections: number;
+  }): Promise<boolean> => {
+    const burst = { mode: "overwrite", gets: 0.5, seconds, connections: connections / loads.length } as const;
+    const sent = await Promise.all(loads.map((load) => runLoad(system, { ...load, ...burst }, interrupted)));
+    return sent.every((requests) => requests.length > 0);
+  };
+  const startMs = performance.now();
+  if (system.compilerThreads?.length)
+    await warmUpJit(system, ["ycsb-a"], jitSeconds, (_, burst) => saturate(burst));
+  await saturate({ seconds: warmup, connections: 30 });
+  return Math.round((performance.now() - startMs) / 1_000);
+}
+
+const loadsOf = (levels: Subject["levels"]) =>
+  Object.values(levels).map((level, i) => ({ ...KEYS, level, prefix: `level${i}` }));
+
 async function measure(
-  { client, endpoints, pids }: SystemUnderTest,
+  { levels, victims }: Subject,
+  system: SystemUnderTest,
   fault: Fault,
-  hosts: string[],
   faultSeconds: number,
   signal: AbortSignal,
-): Promise<(readonly [View, Summary])[]> {
-  const wait = (seconds: number): Promise<void> => sleep(1_000 * seconds, undefined, { signal });
-  const causeFault = async (): Promise<number> => {
-    await wait(SETTLE_SECONDS + SECONDS.before);
-    const startUnixMs = Date.now() - 1_000 * SECONDS.before;
-    const undo = await fault.begin(hosts, pids[HOSTS.indexOf(hosts[0]!)]!);
+): Promise<Omit<Measurement, "system" | "version" | "fault" | "warmupSeconds">> {
+  const hosts = (await victims?.()) ?? HOSTS;
+  const pidOf = (host: string): number => system.pids[HOSTS.indexOf(host)]!;
+  const groups = Object.entries(fault.clients(hosts));
+  const seconds = SECONDS.before + faultSeconds + SECONDS.after;
+  const wait = (duration: number): Promise<void> => sleep(1_000 * duration, undefined, { signal });
+  const causeFault = async () => {
+    await wait(SETTLE_SECONDS);
+    const startUnixMs = Date.now();
+    const readUsage = watchUsage(
+      system,
+      groups.flatMap(([, group]) => group.map(pidOf)),
+      seconds,
+    );
+    await wait(SECONDS.before);
+    const undo = await fault.begin(hosts, pidOf(hosts[0]!));
     await wait(faultSeconds);
     await undo();
     await wait(SECONDS.after);
-    return startUnixMs;
+    return { startUnixMs, usage: readUsage() };
   };
+  await warmPageCache(system);
   const ended = causeFault();
-  const groups = Object.entries(fault.clients(hosts));
   // The limit on connections is never reached, so that no request waits for another in the client.
-  const load = {
-    ...KEYS,
-    rates: `${RATE / groups.length / 2}`,
-    deadline: `${DEADLINE_MS}ms`,
-    connections: 1_000,
+  const pace = { rates: `${RATE / groups.length / 2}`, deadline: `${DEADLINE_MS}ms`, connections: 1_000 };
+  const summaries = loadsOf(levels).flatMap((load, i) =>
+    groups.map(async ([view, group]) => {
+      const target = { ...system, endpoints: group.map((host) => system.endpoints[HOSTS.indexOf(host)]!) };
+      const send = (mode: Load["mode"]) => runLoad(target, { ...load, ...pace, mode }, signal, ended);
+      const [gets, puts, { startUnixMs }] = await Promise.all([send("get"), send("overwrite"), ended]);
+      const level = Object.keys(levels)[i]!;
+      return { level, view: view as View, ...summarize({ gets, puts }, startUnixMs, seconds) };
+    }),
+  );
+  const [{ usage }, ...all] = await Promise.all([ended, ...summaries]);
+  return { ...usage, summaries: all };
+}
+
+/** Returns a function to call after `seconds`. */
+function watchUsage(system: SystemUnderTest, pids: readonly number[], seconds: number) {
+  const compilerThreads = (system.compilerThreads ?? []).filter((thread) =>
+    pids.includes(Number.parseInt(thread)),
+  );
+  const nodes = { ...system, pids, compilerThreads };
+  const watch = (read: () => number): (() => number) => {
+    const before = read();
+    return () => Number(((read() - before) / seconds).toFixed(2));
   };
-  const views = groups.map(async ([view, group]) => {
-    const target = { client, endpoints: group.map((host) => endpoints[HOSTS.indexOf(host)]!) };
-    const send = (mode: Load["mode"]) => runLoad(target, { ...load, mode }, signal, ended);
-    const [gets, puts, startUnixMs] = await Promise.all([send("get"), send("overwrite"), ended]);
-    const seconds = SECONDS.before + faultSeconds + SECONDS.after;
-    return [view as View, summarize({ gets, puts }, startUnixMs, seconds)] as const;
+  const stolen = watch(() => stolenMs() / 10 / availableParallelism());
+  const [faults, cpu, compiler] = [majorFaultsOf, cpuSecondsOf, compilerSecondsOf].map((read) =>
+    watch(() => read(nodes)),
+  );
+  return () => ({
+    stolenPercent: stolen(),
+    majorFaultsPerSecond: faults!(),
+    cores: cpu!(),
+    compilerCores: compiler!(),
   });
-  return Promise.all(views);
 }
 
 async function leaderFirst(): Promise<string[]> {

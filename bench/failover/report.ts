@@ -2,9 +2,9 @@ import { CHART_STYLE, formatInteger, markdownTable, svgText as text } from "../r
 import {
   DEADLINE_MS,
   type FailoverResults,
+  isDisturbed,
   RATE,
   SECONDS,
-  SLOW_MS,
   type Summary,
   type View,
   VIEWS,
@@ -14,34 +14,63 @@ import {
 
 const VIEW_NAMES = Object.keys(VIEWS) as View[];
 
+/** Each row of DynamoKV is followed by the row of Cassandra that it compares with. */
+function rowsOf({ measurements }: FailoverResults) {
+  const rows = new Map<
+    string,
+    { system: string; level: string; rank: number; views: Partial<Record<View, Summary>> }
+  >();
+  for (const { system, summaries } of measurements) {
+    const levels = [...new Set(summaries.map(({ level }) => level))];
+    for (const summary of summaries) {
+      const { level, view } = summary;
+      // The strictest levels come last. A repeated measurement replaces the earlier one.
+      const row = rows.get(system + level) ?? {
+        system,
+        level,
+        rank: levels.indexOf(level) - levels.length,
+        views: {},
+      };
+      rows.set(system + level, { ...row, views: { ...row.views, [view]: summary } });
+    }
+  }
+  return [...rows.values()].sort((a, b) => a.rank - b.rank);
+}
+
 export function failoverReport(results: FailoverResults): string {
-  const runs = Object.entries(results);
-  const rows = VIEW_NAMES.flatMap((view) =>
-    runs
-      .flatMap(([title, views]) => (views[view] ? { ...views[view], title } : []))
-      .map(({ title, requests, failedGets, failedPuts, slow, slowestMs, longestGapMs }, i) => [
-        i === 0 ? VIEWS[view].join(": ") : "",
-        title,
-        ...[requests, failedGets, failedPuts, slow, Math.max(...slowestMs), longestGapMs].map(formatInteger),
-      ]),
+  const rows = rowsOf(results).map(({ system, level, views }) => [
+    `${system} \`${level}\``,
+    ...VIEW_NAMES.map((view) => (views[view] ? describeFailures(views[view]) : "")),
+  ]);
+  const table = markdownTable(
+    ["Failures (slowest success)", "Kill", "Freeze", "Cut, majority", "Cut, minority"],
+    rows,
+    5,
   );
-  const counts = ["Requests", "Failed gets", "Failed puts", `Over ${SLOW_MS} ms`];
-  const table = markdownTable(["Fault", "System", ...counts, "Slowest, ms", "Longest gap, ms"], rows, 2);
-  const notes = runs.map(([title, views]) => {
-    const measurements = Object.values(views);
-    const setups = measurements.map(
-      ({ version, settings, date, machine, warmupSeconds }) =>
-        `\`${version}\`, ${settings}. Measured on ${date} on ${machine}, after a warm-up of ${warmupSeconds} s.`,
+  const notes = [...new Set(results.measurements.map(({ system }) => system))].map((system) => {
+    const all = results.measurements.filter((measurement) => measurement.system === system);
+    const counted = [...new Map(all.map((measurement) => [measurement.fault, measurement])).values()];
+    const most = (figure: "cores" | "compilerCores"): number =>
+      Math.max(...counted.map((one) => one[figure]));
+    const compiling = most("compilerCores") > 0 ? ` (${most("compilerCores")} compiling)` : "";
+    const warmup = Math.min(...counted.map(({ warmupSeconds }) => warmupSeconds));
+    const disturbed = counted.filter(isDisturbed).map(({ fault }) => ` **The ${fault} stayed disturbed.**`);
+    return (
+      `- ${system} \`${all[0]!.version}\`: ${warmup} s of warm-up, up to ${most("cores")} cores busy${compiling}, ` +
+      `repeats: ${all.length - counted.length}.${disturbed.join("")}`
     );
-    const bursts = measurements.flatMap(({ jitWarmup: jit }) =>
-      jit
-        ? `${jit.seconds} s (${Math.round(100 * jit.shares["ycsb-a"]!)} % of the CPU time still went to compiling)`
-        : [],
-    );
-    const jit = `Before that, its clusters got bursts of load for ${[...new Set(bursts)].join(" and ")}.`;
-    return [`- ${title}:`, ...new Set(setups), ...(bursts.length > 0 ? [jit] : [])].join(" ");
   });
   return `${table}\n\n${notes.join("\n")}\n`;
+}
+
+function describeFailures({ failed, slowestMs }: Summary): string {
+  const parts = Object.entries(failed).flatMap(([requests, kinds]) => {
+    const counts = Object.keys(kinds)
+      .sort()
+      .map((kind) => `${formatInteger(kinds[kind]!)}× ${kind}`);
+    return counts.length === 0 ? [] : `${requests}: ${counts.join(", ")}`;
+  });
+  return `${parts.join("; ") || "none"} (${formatInteger(Math.max(...slowestMs))} ms)`;
 }
 
 /** In pixels. A panel has a line for its label, then the plot. */
@@ -73,12 +102,12 @@ const [BOLD, NOTE] = ['font-weight="600"', 'class="note"'];
 
 /** A row of panels per system, and a column per group of clients. All panels have the same scales. */
 export function failoverChart(results: FailoverResults): string {
-  const runs = Object.entries(results);
+  const runs = rowsOf(results);
   const { width, left, top, panelWidth, columnGap, plotHeight, rowHeight } = CHART;
   const bottom = top + (runs.length - 1) * rowHeight + plotHeight;
   const height = bottom + 66;
   const columnX = (column: number): number => left + column * (panelWidth + columnGap);
-  const { faultSeconds, machine, date } = runs[0]![1].kill!;
+  const { faultSeconds, machine, date } = results;
   const seconds = SECONDS.before + faultSeconds + SECONDS.after;
   const offsetOf = (sinceFault: number): number =>
     Math.round((panelWidth * (SECONDS.before + sinceFault)) / seconds);
@@ -89,12 +118,12 @@ export function failoverChart(results: FailoverResults): string {
       text(columnX(column) + offsetOf(time), bottom + 15, `${time} s`, `${NOTE} text-anchor="middle"`),
     ),
   ]);
-  const rows = runs.flatMap(([title, views], row) => {
+  const rows = runs.flatMap(({ system, level, views }, row) => {
     const y = top + row * rowHeight;
-    const [system, victim = ""] = title.split(", ");
     return [
-      text(16, y + 28, system!, BOLD),
-      text(16, y + 43, victim, NOTE),
+      text(16, y + 28, system, BOLD),
+      text(16, y + 43, level.replace("&", "&amp;"), 'font-size="12"'),
+      ...(system === "etcd" ? [text(16, y + 57, "loses its leader", NOTE)] : []),
       ...GRID.map(([ms, label]) => text(left - 6, y + depthOf(ms) + 4, label, `${NOTE} text-anchor="end"`)),
       ...VIEW_NAMES.flatMap((view, column) => {
         const faultEnd = view === "kill" ? panelWidth : offsetOf(faultSeconds);
@@ -107,7 +136,7 @@ export function failoverChart(results: FailoverResults): string {
       }),
     ];
   });
-  const load = `${RATE} gets and puts per second, no retries, ${DEADLINE_MS / 1_000} s timeout`;
+  const load = `${RATE} gets and puts per second in each row, no retries, ${DEADLINE_MS / 1_000} s timeout`;
   const elements = [
     `<style>${STYLE}\n  </style>`,
     `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
@@ -123,7 +152,7 @@ export function failoverChart(results: FailoverResults): string {
     text(
       16,
       height - 27,
-      "The price: during a cut, DynamoKV's gets can be stale, and one side's put can overwrite the other's. etcd and Cassandra (QUORUM) fail instead.",
+      "In the first two rows, gets can be stale, and one side's put can overwrite the other's. A put is on two disks in the first row, and on one in the second.",
       NOTE,
     ),
     text(16, height - 12, `${load}. One run on ${machine}, ${date}.`, NOTE),
@@ -142,10 +171,10 @@ const GRID = [
 const depthOf = (ms: number): number =>
   Math.round(CHART.plotHeight * Math.min(1, Math.log(DEADLINE_MS / ms) / Math.log(DEADLINE_MS / 2)));
 
-function panel({ requests, failedGets, failedPuts, slowestMs, failedPercent }: Summary): string[] {
+function panel({ requests, failed: { gets, puts }, slowestMs, failedPercent }: Summary): string[] {
   const { panelWidth, plotHeight } = CHART;
   const step = panelWidth / slowestMs.length;
-  const failed = failedGets + failedPuts;
+  const failed = [gets, puts].flatMap((kinds) => Object.values(kinds)).reduce((sum, count) => sum + count, 0);
   const xOf = (interval: number): string => (interval * step).toFixed(1);
   const bars = failedPercent.map(
     (percent, i) => `V${(plotHeight * (1 - percent / 100)).toFixed(1)}H${xOf(i + 1)}`,

@@ -1,15 +1,13 @@
-import { countOutcomes, percentileMs, type SentRequest } from "../generator.ts";
-import type { JitWarmup } from "../jit.ts";
+import { percentileMs, type SentRequest } from "../generator.ts";
 
 /** What the failover benchmark keeps of a run. */
 
 export const DEADLINE_MS = 2_000;
-export const SLOW_MS = 300;
-/** Requests per second of all clients together. */
-export const RATE = 200;
+/** Requests per second at each consistency level. It is low, so that five nodes leave two slow cores time to spare. */
+export const RATE = 40;
 /** A fault begins this long into a measurement, and is undone this long before its end. */
 export const SECONDS = { before: 5, after: 10 };
-export const INTERVAL_MS = 500;
+export const INTERVAL_MS = 1_000;
 
 /** The groups of clients that are reported. A network partition has two. */
 export const VIEWS = {
@@ -21,27 +19,44 @@ export const VIEWS = {
 
 export type View = keyof typeof VIEWS;
 
-/** By the title of the system, which for etcd says which member fails. */
-export type FailoverResults = Record<string, Partial<Record<View, Measurement>>>;
-
-export interface Measurement extends Summary {
-  readonly version: string;
-  readonly settings: string;
+export interface FailoverResults {
   readonly date: string;
   readonly machine: string;
   readonly faultSeconds: number;
-  readonly warmupSeconds: number;
-  readonly jitWarmup: JitWarmup | undefined;
+  /** All of them, in order. If a fault was repeated, its last measurement counts. */
+  readonly measurements: readonly Measurement[];
 }
+
+/** One fault in one cluster. The figures of the nodes leave out one that is frozen or killed. */
+export interface Measurement {
+  readonly system: string;
+  readonly version: string;
+  readonly fault: string;
+  readonly warmupSeconds: number;
+  /** Of the time of all cores. */
+  readonly stolenPercent: number;
+  readonly majorFaultsPerSecond: number;
+  /** The CPU time of the nodes, per second. */
+  readonly cores: number;
+  /** The part of `cores` that JVMs spent compiling. */
+  readonly compilerCores: number;
+  readonly summaries: readonly (Summary & { readonly level: string; readonly view: View })[];
+}
+
+/**
+ * Ignores the requests, so that no result is dropped for being bad. Even the send lag depends on how busy the nodes
+ * are. Five Cassandra nodes can have a steady 30 major page faults per second, which no repeat would remove.
+ */
+export const isDisturbed = ({ stolenPercent, majorFaultsPerSecond }: Measurement): boolean =>
+  stolenPercent > 2 || majorFaultsPerSecond > 100;
 
 export interface Summary {
   readonly requests: number;
-  readonly failedGets: number;
-  readonly failedPuts: number;
-  /** Requests that succeeded after more than `SLOW_MS`. */
-  readonly slow: number;
-  /** The longest time in which no request succeeded. */
-  readonly longestGapMs: number;
+  /** By the kind of failure. */
+  readonly failed: Readonly<Record<"gets" | "puts", Readonly<Record<string, number>>>>;
+  /** Gets that returned several versions, which is a success. */
+  readonly siblings: number;
+  readonly sendLagP99Ms: number;
   /** For each interval, the latency of the slowest request that was due in it and succeeded, or 0. */
   readonly slowestMs: readonly number[];
   /** For each interval, how many of the requests that were due in it failed, rounded up. */
@@ -59,20 +74,26 @@ export function summarize(
     requests.filter(({ dueUnixMs }) => dueUnixMs >= startUnixMs + fromMs && dueUnixMs < startUnixMs + toMs);
   const [gets, puts] = [dueIn(sent.gets, 0, lengthMs), dueIn(sent.puts, 0, lengthMs)];
   const all = [...gets, ...puts];
-  const succeeded = all.filter(({ outcome }) => outcome === "succeeded");
-  const responsesMs = succeeded.map(({ dueUnixMs, latencyUs }) => dueUnixMs - startUnixMs + latencyUs / 1e3);
-  const timesMs = [0, ...responsesMs, lengthMs].sort((a, b) => a - b);
+  const succeeded = all.filter(({ failure }) => failure === undefined);
   const perInterval = (requests: SentRequest[], measure: (due: SentRequest[]) => number): number[] =>
     Array.from({ length: lengthMs / INTERVAL_MS }, (_, i) =>
       Math.ceil(measure(dueIn(requests, i * INTERVAL_MS, (i + 1) * INTERVAL_MS)) || 0),
     );
   return {
     requests: all.length,
-    failedGets: countOutcomes(gets).failed,
-    failedPuts: countOutcomes(puts).failed,
-    slow: succeeded.filter(({ latencyUs }) => latencyUs > 1_000 * SLOW_MS).length,
-    longestGapMs: Math.round(timesMs.slice(1).reduce((max, ms, i) => Math.max(max, ms - timesMs[i]!), 0)),
+    failed: { gets: countByKind(gets), puts: countByKind(puts) },
+    siblings: gets.filter(({ outcome }) => outcome === "siblings").length,
+    sendLagP99Ms: percentileMs(all, 99, "sendLagUs"),
     slowestMs: perInterval(succeeded, (due) => percentileMs(due, 100)),
-    failedPercent: perInterval(all, (due) => (100 * countOutcomes(due).failed) / due.length),
+    failedPercent: perInterval(
+      all,
+      (due) => (100 * due.filter(({ failure }) => failure).length) / due.length,
+    ),
   };
+}
+
+function countByKind(requests: readonly SentRequest[]): Record<string, number> {
+  const counts: Record<string, number> = {};
+  for (const { failure } of requests) if (failure !== undefined) counts[failure] = (counts[failure] ?? 0) + 1;
+  return counts;
 }
