@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { localNode } from "../cli/local/layout.ts";
 import { runGenerator, runProgram } from "./generator.ts";
 import { preload } from "./preload.ts";
-import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
+import { BENCH_DIRECTORY, findCompilerThreads, ROOT, type SystemUnderTest } from "./system.ts";
 
 /** Starts a local DynamoKV cluster from the working tree or from a commit. */
 
@@ -87,6 +87,7 @@ export async function startCluster(
       endpoints,
       tlsEndpoints: endpoints.map(tlsAddress),
       pids: nodes.map(({ pid }) => pid),
+      compilerThreads: nodes.flatMap(({ pid }) => findCompilerThreads(pid)),
       preloadedKeys,
       adminUrls: nodes.map(({ admin }) => admin),
       redisEndpoints: nodes.map((_, i) => localNode(directory, i + 1, portOffset).redis),

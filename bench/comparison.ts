@@ -1,3 +1,5 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { disturbancesOf, meterUsage, needsRepeat, type Usage } from "./disturbance.ts";
 import {
   countOutcomes,
   type Load,
@@ -8,27 +10,17 @@ import {
   STORED_KEYS,
 } from "./generator.ts";
 import { type JitWarmup, warmUpJit } from "./jit.ts";
-import {
-  compilerSecondsOf,
-  anonymousMibOf,
-  cpuSecondsOf,
-  describeMachine,
-  hasAllNodes,
-  majorFaultsOf,
-  stolenMs,
-  type SystemUnderTest,
-  warmPageCache,
-} from "./system.ts";
-import { loadOf, supports, type Workload, WORKLOADS } from "./workloads.ts";
+import { median } from "./median.ts";
+import { describeMachine, hasAllNodes, type SystemUnderTest, warmPageCache } from "./system.ts";
+import { levelsOf, loadOf, type Workload, WORKLOADS } from "./workloads.ts";
 
 /**
- * Compares the cost of systems by saturating all of them at the same time, and dividing each one's CPU time by
- * its successful requests. Whatever else happens on the machine then affects them alike. Latency would depend on
- * how the kernel shares the cores, so for that the systems take turns.
+ * Compares systems on one machine. They take turns in short rounds, so that each has the machine to itself, and a
+ * change of the machine's speed affects them alike.
  */
 
-/** The fixed rate, as a share of the slowest system's capacity. */
-const LATENCY_LOAD = 0.3;
+/** The fixed rate, as a share of the lowest capacity. */
+const FIXED_LOAD = 0.3;
 /** Keeps a system that hardly responds from holding up the run. */
 const MAX_WARMUP_SECONDS = 60;
 
@@ -45,7 +37,6 @@ export interface Plan {
   readonly warmupRequests: number;
   /** The limit for the warm-up of a system on the JVM. */
   readonly jitSeconds: number;
-  readonly hasLatency: boolean;
   readonly rounds: number;
   /** The length of a round. */
   readonly seconds: number;
@@ -57,11 +48,9 @@ export interface Comparison {
   readonly date: string;
   readonly machine: string;
   readonly nodeVersion: string;
-  /** The first is the baseline for the others. */
   readonly systems: readonly Pick<SystemUnderTest, "name" | "version" | "settings" | "preloadedKeys">[];
   readonly plan: Plan;
   readonly jitWarmups: readonly JitWarmup[];
-  /** Fewer than planned if the run has not finished. */
   readonly results: readonly WorkloadResult[];
   /** The steps that failed, and why. */
   readonly problems: readonly string[];
@@ -69,63 +58,51 @@ export interface Comparison {
 
 export interface WorkloadResult {
   readonly workload: Workload;
-  /** Each round has a sample per system, which is null if it has no such workload or the step failed. */
-  readonly rounds: readonly (readonly (Sample | null)[])[];
-  /** One per system, if it was measured. */
-  readonly latencies?: readonly (Latency | null)[] | undefined;
-  /** Like `rounds`, at the fixed rate. */
-  readonly fixedRateRounds?: readonly (readonly (TimedSample | null)[])[];
-}
-
-export type TimedSample = Sample & Pick<Latency, "p50Ms" | "p99Ms">;
-
-/** How quickly one system responded while the others were idle. */
-export interface Latency {
-  /** The median with one request at a time. */
-  readonly oneClientMs: number;
-  /** Successful requests per second at saturation. */
-  readonly capacity: number;
-  /** The fixed rate, per second. The remaining fields describe all rounds at that rate. */
+  /** The fixed rate, per second. */
   readonly rate: number;
-  readonly p50Ms: number;
-  readonly p99Ms: number;
-  readonly maxMs: number;
-  readonly failed: number;
-  readonly majorFaults: number;
-  readonly stolenMs: number;
+  readonly rows: readonly Row[];
 }
 
-/** What one system did in one round. */
-export interface Sample {
+/** One system at one consistency level. */
+export interface Row {
+  readonly system: string;
+  readonly level: string;
+  readonly saturated: Rounds;
+  readonly fixedRate: Rounds;
+}
+
+/** The attempts of each round. They end with a round that stayed disturbed, or that is empty because a step failed. */
+export type Rounds = Attempt[][];
+
+export interface Attempt extends Usage {
   /** At least 1. */
   readonly succeeded: number;
   readonly failed: number;
-  /** Summed over the nodes, without the load generator. */
-  readonly cpuSeconds: number;
-  /** The part of it that JVMs spent compiling. */
-  readonly compilerSeconds: number;
-  /** The anonymous memory of the largest node at the end of the round. */
-  readonly memoryMib: number;
+  /** Successful requests per second, until the last response. */
+  readonly throughput: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
 }
 
-/** Leaves out what a JVM spent compiling, which it would no longer do after running for days. */
-export const cpuUsPerRequest = ({ cpuSeconds, compilerSeconds, succeeded }: Sample): number =>
-  ((cpuSeconds - compilerSeconds) / succeeded) * 1e6;
+/** The attempts that count, or why there is no figure. */
+export function outcomeOf(rounds: Rounds): Attempt[] | "disturbed" | "error" {
+  if (rounds.some((attempts) => attempts.length === 0)) return "error";
+  const lasts = rounds.map((attempts) => attempts.at(-1)!);
+  return lasts.some((last) => disturbancesOf(last).length > 0) ? "disturbed" : lasts;
+}
 
-/**
- * Prints its progress to stderr, and passes the results so far to `save` after each workload. Once the keys are
- * stored, a step that fails is listed in `problems`, and the run continues.
- */
+/** Prints its progress to stderr. Once the keys are stored, a step that fails is listed in `problems`. */
 export async function compare(
   systems: readonly SystemUnderTest[],
   plan: Plan,
   interrupted: AbortSignal,
-  save: (comparison: Comparison) => void,
 ): Promise<Comparison> {
   const run = new Run(systems, plan, interrupted);
   await storeKeys(systems, plan.keys, interrupted);
-  const results: WorkloadResult[] = [];
-  const comparison: Comparison = {
+  const jitWarmups = await run.warmUpJvms();
+  const results = [];
+  for (const workload of plan.workloads) results.push(await run.measure(workload));
+  return {
     date: new Date().toISOString().slice(0, 10),
     machine: describeMachine(),
     nodeVersion: process.versions.node,
@@ -136,21 +113,10 @@ export async function compare(
       preloadedKeys,
     })),
     plan,
-    jitWarmups: await run.warmUpJvms(),
+    jitWarmups,
     results,
     problems: run.problems,
   };
-  for (const workload of plan.workloads) {
-    const rounds = await run.measureCost(workload);
-    const hasLatency = plan.hasLatency && workload !== "large-put";
-    results.push({
-      workload,
-      rounds,
-      ...(hasLatency && (await run.measureLatency(workload))),
-    });
-    save(comparison);
-  }
-  return comparison;
 }
 
 export async function storeKeys(
@@ -167,8 +133,13 @@ export async function storeKeys(
 export const showProgress = (text: string): void =>
   console.error(`[${Math.round(process.uptime())} s] ${text}`);
 
-/** Sends one workload to one system. Rejects if no request succeeds. */
-type Send = (pace: Partial<Load>) => Promise<SentRequest[]>;
+/** Sends one workload to one system at one level, and collects its rounds. */
+interface Contender {
+  readonly label: string;
+  readonly system: SystemUnderTest;
+  readonly load: Load;
+  readonly row: Row;
+}
 
 class Run {
   readonly problems: string[] = [];
@@ -186,142 +157,119 @@ class Run {
     // Large values would leave gigabytes to compact during the measurements.
     const workloads = this.#plan.workloads.filter((workload) => workload !== "large-put");
     const warmups = [];
-    for (const system of this.#systems.filter(({ compilerThreads = [] }) => compilerThreads.length > 0)) {
-      const sendBurst = async (workload: Workload, burst: Partial<Load>): Promise<boolean> =>
-        (await this.#step(system, workload, (send) => send(burst))) !== null;
+    for (const system of this.#systems.filter(({ client }) => client === "cassandra")) {
+      const sendBurst = async (workload: Workload, burst: Partial<Load>): Promise<boolean> => {
+        let isServed = true;
+        for (const contender of this.#contenders(system, workload))
+          isServed = (await this.#warmUp(contender, burst)) && isServed;
+        return isServed;
+      };
       warmups.push(await warmUpJit(system, workloads, this.#plan.jitSeconds, sendBurst));
     }
     return warmups;
   }
 
-  async measureCost(workload: Workload): Promise<(Sample | null)[][]> {
-    const plan = this.#plan;
-    const onAll = <T>(work: (send: Send, system: SystemUnderTest) => Promise<T>): Promise<(T | null)[]> =>
-      Promise.all(this.#systems.map((system) => this.#step(system, workload, (send) => work(send, system))));
+  async measure(workload: Workload): Promise<WorkloadResult> {
+    const { warmupRequests, seconds } = this.#plan;
+    const contenders = this.#systems.flatMap((system) => this.#contenders(system, workload));
     showProgress(`${workload}: warming up`);
-    const perNode = plan.warmupRequests * WORKLOADS[workload].warmupShare;
-    await onAll((send, { pids, warmupFactor = 1 }) =>
-      send({ requests: Math.ceil(perNode * pids.length * warmupFactor), seconds: MAX_WARMUP_SECONDS }),
-    );
-    const rounds = [];
-    for (let round = 1; round <= plan.rounds; round += 1) {
-      const samples = await onAll(
-        async (send, system) => (await takeSample(system, send, { seconds: plan.seconds })).sample,
-      );
-      const costs = samples.flatMap((sample, i) =>
-        sample ? [`${this.#systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`] : [],
-      );
-      showProgress(`${workload}: round ${round} of ${plan.rounds}: ${costs.join(", ")}`);
-      rounds.push(samples);
+    for (const contender of contenders) {
+      const { system } = contender;
+      const perNode = warmupRequests * WORKLOADS[workload].warmupShare;
+      const requests = Math.ceil((perNode * system.pids.length) / levelsOf(system.client, workload).length);
+      await this.#warmUp(contender, { requests, seconds: MAX_WARMUP_SECONDS });
     }
-    return rounds;
-  }
-
-  async measureLatency(workload: Workload): Promise<Pick<WorkloadResult, "latencies" | "fixedRateRounds">> {
-    showProgress(`${workload}: measuring latency`);
-    const { rounds, seconds } = this.#plan;
-    const half = Math.ceil(seconds / 2);
-    const turns: Turn[] = [];
-    for (const system of this.#systems) {
-      await this.#step(system, workload, async (send) => {
-        const capacity = Math.ceil(countOutcomes(await send({ seconds: half })).succeeded / half);
-        const oneClientMs = percentileMs(await send({ seconds: 1, connections: 1 }), 50);
-        turns.push({ system, capacity, oneClientMs, requests: [], majorFaults: 0, stolenMs: 0 });
-      });
-    }
-    const rate = Number((LATENCY_LOAD * Math.min(...turns.map(({ capacity }) => capacity))).toPrecision(2));
+    await this.#takeTurns(contenders, "saturated", { seconds });
+    const capacities = contenders
+      .map(({ row }) => median(row.saturated.flat().map(({ throughput }) => throughput)))
+      .filter((capacity) => capacity > 0);
+    const rate = Number((FIXED_LOAD * Math.min(...capacities)).toPrecision(2));
     const openLoop = { rates: `${rate}`, seconds, connections: OPEN_LOOP_CONNECTIONS };
     // Code that runs once per batch is rarely called at saturation, so it is compiled only now.
-    for (const { system } of turns)
-      await this.#step(system, workload, (send) => send({ ...openLoop, seconds: half }));
-    const fixedRateRounds = Array.from({ length: rounds }, () =>
-      this.#systems.map((): TimedSample | null => null),
-    );
-    for (const samples of fixedRateRounds) {
-      for (const turn of turns) {
-        samples[this.#systems.indexOf(turn.system)] = await this.#step(
-          turn.system,
-          workload,
-          async (send) => {
-            await warmPageCache(turn.system);
-            const [faultsBefore, stolenBefore] = [majorFaultsOf(turn.system), stolenMs()];
-            const { sample, requests } = await takeSample(turn.system, send, openLoop);
-            turn.requests = turn.requests.concat(requests);
-            turn.majorFaults += majorFaultsOf(turn.system) - faultsBefore;
-            turn.stolenMs += stolenMs() - stolenBefore;
-            return { ...sample, p50Ms: percentileMs(requests, 50), p99Ms: percentileMs(requests, 99) };
-          },
-        );
-      }
-    }
-    const latencies = this.#systems.map((system) => {
-      const turn = turns.find((candidate) => candidate.system === system);
-      return turn && turn.requests.length > 0 ? summarizeTurn(turn, rate) : null;
-    });
-    return { latencies, fixedRateRounds };
+    for (const contender of contenders) await this.#warmUp(contender, openLoop);
+    await this.#takeTurns(contenders, "fixedRate", openLoop);
+    return { workload, rate, rows: contenders.map(({ row }) => row) };
   }
 
-  /** Returns null if the system has no such workload, or if the step fails. */
-  async #step<T>(
-    system: SystemUnderTest,
-    workload: Workload,
-    work: (send: Send) => Promise<T>,
-  ): Promise<T | null> {
-    if (!supports(system.client, workload)) return null;
-    const load = {
-      ...loadOf(workload, system.preloadedKeys ?? this.#plan.keys),
-      connections: REQUESTS_IN_FLIGHT,
-    };
+  #contenders(system: SystemUnderTest, workload: Workload): Contender[] {
+    const load = loadOf(workload, system.preloadedKeys ?? this.#plan.keys);
+    return levelsOf(system.client, workload).map(([level, flag]) => ({
+      label: `${workload}, ${system.name}, ${level}`,
+      system,
+      load: { ...load, level: flag, connections: REQUESTS_IN_FLIGHT },
+      row: { system: system.name, level, saturated: [], fixedRate: [] },
+    }));
+  }
+
+  /** A repeat waits for the contender's next turn, because a disturbance often lasts longer than a round. */
+  async #takeTurns(
+    contenders: readonly Contender[],
+    phase: "saturated" | "fixedRate",
+    pace: Partial<Load>,
+  ): Promise<void> {
+    // After a round that stayed disturbed or failed, more rounds could not give a figure.
+    const isDue = ({ row: { [phase]: rounds } }: Contender): boolean =>
+      needsRepeat(rounds.at(-1) ?? []) ||
+      (rounds.length < this.#plan.rounds && Array.isArray(outcomeOf(rounds)));
+    for (const order = [...contenders]; order.some(isDue); order.push(order.shift()!))
+      for (const contender of order.filter(isDue)) {
+        const rounds = contender.row[phase];
+        const attempt = await this.#orProblem(contender, this.#attempt(contender, pace));
+        if (attempt === undefined) rounds.push([]);
+        else if (needsRepeat(rounds.at(-1) ?? [])) rounds.at(-1)!.push(attempt);
+        else rounds.push([attempt]);
+      }
+  }
+
+  async #attempt(contender: Contender, pace: Partial<Load>): Promise<Attempt> {
+    const { label, system } = contender;
+    const others = this.#systems.filter((other) => other !== system && hasAllNodes(other));
+    await untilQuiet(system, others);
+    await warmPageCache(system);
+    const readUsage = meterUsage(system, others);
+    const requests = await this.#send(contender, pace);
+    const usage = readUsage();
+    const outcomes = countOutcomes(requests);
+    const endUs = requests.reduce((end, { dueUs, latencyUs }) => Math.max(end, dueUs + latencyUs), 0);
+    const throughput = Math.round((1e6 * outcomes.succeeded) / endUs);
+    const [p50Ms, p99Ms] = [percentileMs(requests, 50), percentileMs(requests, 99)];
+    const notes = disturbancesOf(usage).map((name) => `, disturbed by ${name}`);
+    showProgress(`${label}: ${throughput}/s, p99 ${p99Ms.toFixed(1)} ms${notes.join("")}`);
+    return { ...usage, ...outcomes, throughput, p50Ms, p99Ms };
+  }
+
+  /** Returns whether the load was served. */
+  async #warmUp(contender: Contender, pace: Partial<Load>): Promise<boolean> {
+    return (await this.#orProblem(contender, this.#send(contender, pace))) !== undefined;
+  }
+
+  async #send({ system, load }: Contender, pace: Partial<Load>): Promise<SentRequest[]> {
+    // Otherwise every later step would wait for its requests to time out.
+    if (!hasAllNodes(system)) throw new Error("a node has exited");
+    const requests = await runLoad(system, { ...load, ...pace }, this.#interrupted);
+    if (countOutcomes(requests).succeeded === 0) throw new Error("all requests failed");
+    return requests;
+  }
+
+  async #orProblem<T>({ label }: Contender, step: Promise<T>): Promise<T | undefined> {
     try {
-      return await work(async (pace) => {
-        // Otherwise every later step would wait for its requests to time out.
-        if (!hasAllNodes(system)) throw new Error("a node has exited");
-        const requests = await runLoad(system, { ...load, ...pace }, this.#interrupted);
-        if (countOutcomes(requests).succeeded === 0) throw new Error("all requests failed");
-        return requests;
-      });
+      return await step;
     } catch (error) {
       this.#interrupted.throwIfAborted();
-      const problem = `${system.name}, ${workload}: ${error instanceof Error ? error.message : String(error)}`;
+      const problem = `${label}: ${error instanceof Error ? error.message : String(error)}`;
       showProgress(`a step failed: ${problem}`);
       this.problems.push(problem);
-      return null;
+      return undefined;
     }
   }
 }
 
-async function takeSample(
-  system: SystemUnderTest,
-  send: Send,
-  pace: Partial<Load>,
-): Promise<{ sample: Sample; requests: SentRequest[] }> {
-  const [cpuBefore, compilerBefore] = [cpuSecondsOf(system), compilerSecondsOf(system)];
-  const requests = await send(pace);
-  const sample = {
-    ...countOutcomes(requests),
-    cpuSeconds: Number((cpuSecondsOf(system) - cpuBefore).toFixed(2)),
-    compilerSeconds: Number((compilerSecondsOf(system) - compilerBefore).toFixed(2)),
-    memoryMib: Math.round(Math.max(...system.pids.map(anonymousMibOf))),
-  };
-  return { sample, requests };
-}
-
-/** What is known so far about one system's latency. */
-interface Turn extends Pick<Latency, "capacity" | "oneClientMs"> {
-  readonly system: SystemUnderTest;
-  /** The rounds are pooled, because a median over them would hide a stall that only one has. */
-  requests: SentRequest[];
-  majorFaults: number;
-  stolenMs: number;
-}
-
-function summarizeTurn({ system: _system, requests, ...turn }: Turn, rate: number): Latency {
-  return {
-    ...turn,
-    rate,
-    p50Ms: percentileMs(requests, 50),
-    p99Ms: percentileMs(requests, 99),
-    maxMs: percentileMs(requests, 100),
-    failed: countOutcomes(requests).failed,
-  };
+/** Lets the systems finish what earlier rounds left them to replicate, compact or compile. Waits for 5 s at most. */
+async function untilQuiet(system: SystemUnderTest, others: readonly SystemUnderTest[]): Promise<void> {
+  for (let polls = 0; polls < 20; polls += 1) {
+    const readUsage = meterUsage(system, others);
+    await sleep(250);
+    const { cpuSeconds, othersSeconds, coreSeconds } = readUsage();
+    if (cpuSeconds + othersSeconds < 0.2 * coreSeconds) return;
+  }
 }

@@ -31,7 +31,6 @@ interface Options {
   readonly jitSeconds: number;
   readonly rounds: number;
   readonly seconds: number;
-  readonly latency: boolean;
   readonly output: "text" | "json";
   readonly publish?: true;
   readonly render?: true;
@@ -42,8 +41,8 @@ const WARMUP_REQUESTS_PER_NODE = 17_000;
 
 const program = new Command("npm run bench --")
   .description(
-    "Runs a DynamoKV cluster beside another system, and reports the CPU time that each needs per request, " +
-      `and its latency. ${PAGE} describes the method.`,
+    "Runs a DynamoKV cluster and other systems in turns, and reports the capacity of each, and its CPU time " +
+      `and latency at a fixed rate. ${PAGE} describes the method.`,
   )
   .addOption(
     new Option("--peer <name...>", "the databases to compare with")
@@ -56,7 +55,7 @@ const program = new Command("npm run bench --")
       "compare the CPU time of these commits and the working tree instead, by default in 40 short rounds " +
         "of cached-get and overwrite on 5,000 keys",
     )
-      .conflicts(["peer", "seconds", "latency", "output"])
+      .conflicts(["peer", "seconds", "output"])
       .implies({ workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 40 }),
   )
   .addOption(
@@ -72,9 +71,9 @@ const program = new Command("npm run bench --")
   .addOption(
     new Option("--workloads <name...>", "the workloads to run")
       .choices(WORKLOAD_NAMES)
-      .default(WORKLOAD_NAMES, "all"),
+      .default(["uniform-get", "ycsb-b", "ycsb-a", "overwrite", "conditional-put"]),
   )
-  .option("--keys <n>", "keys to store before the first workload", parseCount, 100_000)
+  .option("--keys <n>", "keys to store before the first workload", parseCount, 50_000)
   .option(
     "--warmup <n>",
     "unmeasured requests per node before a workload of gets; those with writes get a share of it",
@@ -85,28 +84,29 @@ const program = new Command("npm run bench --")
     "--jit-seconds <n>",
     "the longest that Cassandra is warmed up while it still compiles",
     parseCount,
-    3_600,
+    900,
   )
-  .option("--rounds <n>", "measurements per workload", parseCount, 7)
-  .option("--seconds <n>", "length of a round", parseCount, 5)
-  .option("--no-latency", "measure only CPU time")
+  .option("--rounds <n>", "measurements per workload and load", parseCount, 3)
+  .option("--seconds <n>", "length of a round", parseCount, 4)
   .addOption(
-    new Option("--output <format>", "a table, or every round").choices(["text", "json"]).default("text"),
+    new Option("--output <format>", "a table, or every attempt of every round")
+      .choices(["text", "json"])
+      .default("text"),
   )
   .addOption(
     new Option(
       "--publish",
-      `compare with etcd and Cassandra, write ${RESULTS} after each workload, and update the chart and tables`,
+      `compare with etcd and Cassandra, replace ${RESULTS}, and update the chart and tables; requires a clean commit`,
     )
       .conflicts(["commit", "nodes", "preload"])
-      .implies({ peer: ["etcd", "cassandra"] }),
+      .implies({ peer: ["cassandra", "etcd"] }),
   )
   .option("--render", "only regenerate the chart and tables from the stored results")
   .addHelpText(
     "after",
     `
 Requires Linux and Go. A database is installed under .local/peers on first use: etcd is built from source,
-Cassandra requires Java 17, Maven and 6 GiB of memory, and the others require micromamba. A million
+Cassandra requires Java 17, Maven and 8 GiB of memory, and the others require micromamba. A million
 preloaded keys take 4 GiB of disk.
 
 If a step fails, the run continues, lists it in the report, and exits with 1.`,
@@ -122,7 +122,6 @@ async function main(options: Options): Promise<void> {
     keys,
     warmupRequests: options.warmup,
     jitSeconds,
-    hasLatency: options.latency,
     rounds,
     seconds,
   };
@@ -135,10 +134,8 @@ async function main(options: Options): Promise<void> {
       await withSystems(starts, (systems, interrupted) => comparePaired(systems, plan, interrupted)),
     );
   }
-  const save = options.publish ? storeResults : () => {};
-  const comparison = await withSystems(starts, (systems, interrupted) =>
-    compare(systems, plan, interrupted, save),
-  );
+  const comparison = await withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted));
+  if (options.publish) storeResults(comparison);
   if (options.output === "json") console.log(JSON.stringify(comparison));
   else await print(markdownReport(comparison));
   if (options.publish) await writeGeneratedFiles();
@@ -149,9 +146,11 @@ async function print(markdown: string): Promise<void> {
   process.stdout.write(await format(markdown, { parser: "markdown" }));
 }
 
-/** The baseline comes first. It also starts first, because installing a peer can take minutes or fail. */
-async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise<StartSystem[]> {
+/** The first commit is the baseline for the others. */
+async function chooseSystems({ peer, commit, nodes, preload, publish }: Options): Promise<StartSystem[]> {
   const checkout = await prepareCheckout();
+  if (publish && checkout.version.endsWith("-dirty"))
+    throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
   if (nodes !== undefined)
     return nodes.map((size, i) => cluster(i, { name: `${size} nodes`, checkout, size }));
   if (preload !== undefined)
@@ -170,7 +169,7 @@ async function chooseSystems({ peer, commit, nodes, preload }: Options): Promise
       (directory, interrupted) =>
         startPeer(PEERS[name], directory, interrupted),
   );
-  return [...others, own];
+  return [own, ...others];
 }
 
 /** `index` gives the cluster a directory and ports of its own. */

@@ -4,13 +4,7 @@ import { format, resolveConfig } from "prettier";
 import type { Comparison } from "./comparison.ts";
 import { failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
-import {
-  markdownCores,
-  markdownOverview,
-  markdownReport,
-  replaceGeneratedSection,
-  svgChart,
-} from "./report.ts";
+import { markdownOverview, markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
 import { ROOT } from "./system.ts";
 
 /** Stores the published results, and generates the charts and the tables of the docs from them. */
@@ -19,8 +13,6 @@ export const RESULTS = "bench/results.json";
 export const PAGE = "docs/concepts/benchmarks.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
 export const FAILOVER_PAGE = "docs/concepts/benchmarks-failover.md";
-
-const README_WORKLOADS = new Set(["uniform-get", "ycsb-b", "ycsb-a", "overwrite", "conditional-put"]);
 
 /** Published results must describe what users run, so this throws unless Node.js has the image's major version. */
 export function assertImageNodeVersion(): void {
@@ -47,13 +39,11 @@ export async function writeGeneratedFiles(): Promise<void> {
 /** What the pages and the charts must contain, given the stored results. The keys are paths in the repository. */
 export async function generateFiles(): Promise<Record<string, string>> {
   const comparison = JSON.parse(read(RESULTS)) as Comparison;
-  const withOverview = (path: string, results = comparison.results): string =>
-    replaceGeneratedSection(read(path), "overview", markdownOverview({ ...comparison, results }));
-  const excerpt = comparison.results.filter(({ workload }) => README_WORKLOADS.has(workload));
-  const page = replaceGeneratedSection(withOverview(PAGE), "cores", markdownCores(comparison));
+  const withSection = (path: string, name: string, content: string): Promise<string> =>
+    formatFile(path, replaceGeneratedSection(read(path), name, content));
   return {
-    "README.md": await formatFile("README.md", withOverview("README.md", excerpt)),
-    [PAGE]: await formatFile(PAGE, replaceGeneratedSection(page, "results", markdownReport(comparison))),
+    "README.md": await withSection("README.md", "overview", markdownOverview(comparison)),
+    [PAGE]: await withSection(PAGE, "results", markdownReport(comparison)),
     "docs/pictures/benchmark.svg": svgChart(comparison),
     ...(await generateFailoverFiles()),
   };

@@ -1,213 +1,126 @@
-import { type Comparison, cpuUsPerRequest, type TimedSample, type WorkloadResult } from "./comparison.ts";
-import { type JitWarmup, WARM_SHARE } from "./jit.ts";
+import { type Attempt, type Comparison, outcomeOf, type Rounds, type Row } from "./comparison.ts";
+import { disturbancesOf } from "./disturbance.ts";
+import { WARM_SHARE } from "./jit.ts";
 import { median } from "./median.ts";
 import { WORKLOADS } from "./workloads.ts";
 
 /** Summarizes a comparison, and formats it as Markdown and as an SVG chart. */
 
-/** What one system did in one workload. */
-interface Summary {
-  readonly name: string;
-  /** The median over the rounds. */
-  readonly cpuUs: number;
-  /** Its CPU time per request divided by the baseline's, for each round. */
-  readonly ratios: readonly number[];
-  readonly memoryMib: number;
-  readonly failed: number;
+type Measure = (attempt: Attempt) => number;
+
+const throughputOf: Measure = ({ throughput }) => throughput;
+const cpuMsOf: Measure = ({ cpuSeconds, succeeded }) => (1_000 * cpuSeconds) / succeeded;
+
+const labelOf = ({ system, level }: Row): string => `${system}, ${level}`;
+
+/** The median, the lowest and the highest value over the rounds, or why there are none. */
+function summarize(rounds: Rounds, measure: Measure): [number, number, number] | string {
+  const outcome = outcomeOf(rounds);
+  if (typeof outcome === "string") return outcome;
+  const values = outcome.map(measure);
+  return [median(values), Math.min(...values), Math.max(...values)];
 }
 
-/** Leaves out the systems that have no sample. */
-function summarize({ rounds }: WorkloadResult, systems: Comparison["systems"]): Summary[] {
-  return systems.flatMap(({ name }, i) => {
-    const samples = rounds.flatMap((round) => round[i] ?? []);
-    if (samples.length === 0) return [];
-    return {
-      name,
-      cpuUs: median(samples.map(cpuUsPerRequest)),
-      ratios: ratiosOf(rounds, i, cpuUsPerRequest),
-      memoryMib: Math.max(...samples.map(({ memoryMib }) => memoryMib)),
-      failed: samples.reduce((sum, { failed }) => sum + failed, 0),
-    };
-  });
+/** Two significant digits, because rounds differ by more than the third. */
+const formatFigure = (value: number): string =>
+  value.toLocaleString("en-US", { maximumSignificantDigits: 2 });
+
+function formatMedian(rounds: Rounds, measure: Measure): string {
+  const summary = summarize(rounds, measure);
+  return typeof summary === "string" ? summary : formatFigure(summary[0]);
 }
 
-/**
- * A table of CPU time, with a row per workload of small values and a column per system, last first. It gives ratios,
- * because a cluster that shares its cores with others needs more time per request than it would alone.
- */
-export function markdownOverview(comparison: Comparison): string {
-  const { date, machine, jitWarmups } = comparison;
-  const systems = comparison.systems.toReversed();
-  const names = systems.slice(0, -1).map(({ name }) => name);
-  const results = comparison.results.filter(({ workload }) => workload !== "large-put");
-  const rows = results.flatMap((result) => {
-    const summaries = summarize(result, comparison.systems).filter(({ ratios }) => ratios.length > 0);
-    const cells = names.map((name) => {
-      const own = summaries.find((summary) => summary.name === name);
-      if (own === undefined) return "–";
-      const ratio = `${median(own.ratios).toFixed(1)} ×`;
-      return own.failed === 0 ? ratio : `${ratio} (failed: ${formatInteger(own.failed)})`;
+function formatRange(rounds: Rounds, measure: Measure): string {
+  const summary = summarize(rounds, measure);
+  if (typeof summary === "string") return summary;
+  const [middle, low, high] = summary.map(formatFigure);
+  return `${middle} (${low}–${high})`;
+}
+
+/** Disturbed attempts count too, so that a repeat cannot hide a failure. */
+const failedIn = (rounds: Rounds): number => rounds.flat().reduce((sum, { failed }) => sum + failed, 0);
+
+/** A table of capacities, with a row per workload and a column per system and level. */
+export function markdownOverview({ date, machine, systems, results }: Comparison): string {
+  const columns = results[0]!.rows;
+  const lines = results.map(({ workload, rows }) => {
+    const cells = columns.map(({ system, level }) => {
+      const own = rows.filter((row) => row.system === system);
+      // A workload to which the levels do not apply has one row for all of them.
+      const rounds = (own.find((row) => row.level === level) ?? own[0])?.saturated;
+      if (rounds === undefined) return "–";
+      const failed = failedIn(rounds);
+      return formatMedian(rounds, throughputOf) + (failed === 0 ? "" : ` (${formatInteger(failed)} failed)`);
     });
-    return summaries.length === 0 ? [] : [[WORKLOADS[result.workload].title, ...cells]];
+    return [WORKLOADS[workload].title, ...cells];
   });
   return [
-    markdownTable([`CPU time per request, relative to ${systems.at(-1)!.name}`, ...names], rows, 1),
+    markdownTable(["Requests per second", ...columns.map(labelOf)], lines, 1),
     "",
     `Measured on ${date} on ${machine}: ${systems.map(({ name, version }) => `${name} \`${version}\``).join(", ")}.`,
-    ...jitWarmups.map((warmup) => describeJitWarmup(warmup, comparison)),
   ].join("\n");
 }
 
-function describeJitWarmup({ system, seconds, shares }: JitWarmup, { plan }: Comparison): string {
-  const workloads = plan.workloads.filter((workload) => workload !== "large-put");
-  const isWarm = workloads.every((workload) => (shares[workload] ?? 1) < WARM_SHARE);
-  return `${system}'s JVM was first warmed up for ${seconds} s${isWarm ? "" : ", which was not enough for all workloads"}.`;
-}
-
-/** How many cores the last system kept busy at the fixed rate, summed over its nodes. */
-export function markdownCores({ results }: Comparison): string {
-  const rows = results.flatMap(({ workload, latencies = [], fixedRateRounds = [] }) => {
-    const [latency, samples] = [latencies.at(-1), fixedRateRounds.flatMap((round) => round.at(-1) ?? [])];
-    if (!latency || samples.length === 0) return [];
-    const coresAt = (rate: number): string =>
-      ((median(samples.map(cpuUsPerRequest)) * rate) / 1e6).toFixed(2);
-    return [[WORKLOADS[workload].title, formatInteger(latency.rate), coresAt(latency.rate), coresAt(1_000)]];
-  });
-  return markdownTable(["Workload", "Requests/s", "Busy cores", "Cores per 1,000 requests/s"], rows, 1);
-}
-
-/** Tables of cost and latency with a row per workload and system, followed by the conditions of the measurement. */
+/** A table with a row per workload, system and level, followed by the conditions of the measurement. */
 export function markdownReport(comparison: Comparison): string {
-  const { systems, results } = comparison;
-  const rows = results.flatMap((result) =>
-    summarize(result, systems).map(({ name, cpuUs, ratios, memoryMib, failed }, i) => {
-      const title = i === 0 ? WORKLOADS[result.workload].title : "";
-      return [
-        title,
-        name,
-        formatInteger(cpuUs),
-        formatRatios(ratios),
-        formatInteger(memoryMib),
-        formatInteger(failed),
-      ];
-    }),
+  const lines = comparison.results.flatMap(({ workload, rate, rows }) =>
+    rows.map((row, i) => [
+      i === 0 ? `${WORKLOADS[workload].title}, ${formatInteger(rate)}/s` : "",
+      labelOf(row),
+      formatRange(row.saturated, throughputOf),
+      formatRange(row.fixedRate, cpuMsOf),
+      formatRange(row.fixedRate, ({ p50Ms }) => p50Ms),
+      formatRange(row.fixedRate, ({ p99Ms }) => p99Ms),
+      formatInteger(failedIn([...row.saturated, ...row.fixedRate])),
+    ]),
   );
   const headings = [
-    "Workload",
-    "System",
-    "CPU µs per request",
-    `Ratio to ${systems[0]!.name} (range)`,
-    "MiB per node",
-    "Failed requests",
+    "Workload, fixed rate",
+    "System, level",
+    "Capacity/s",
+    "CPU, ms",
+    "p50, ms",
+    "p99, ms",
+    "Failed",
   ];
-  const latencyRows = results.flatMap((result) => formatLatencies(result, systems));
-  const fixedRateRows = results.flatMap((result) => formatFixedRate(result, systems));
-  const fixedRateHeadings = [
-    "At the fixed rate",
-    "System",
-    "CPU µs per request",
-    ...["CPU", "p50", "p99"].map((name) => `${name} ratio (range)`),
-  ];
-  return [
-    markdownTable(headings, rows, 2),
-    "",
-    ...(latencyRows.length === 0 ? [] : [markdownTable(LATENCY_HEADINGS, latencyRows, 2), ""]),
-    ...(fixedRateRows.length === 0 ? [] : [markdownTable(fixedRateHeadings, fixedRateRows, 2), ""]),
-    ...listConditions(comparison).map((condition) => `- ${condition}.`),
-  ].join("\n");
+  const conditions = listConditions(comparison).map((condition) => `- ${condition}.`);
+  return [markdownTable(headings, lines, 2), "", ...conditions].join("\n");
 }
 
-function listConditions({
-  date,
-  machine,
-  nodeVersion,
-  systems,
-  plan,
-  jitWarmups,
-  results,
-  problems,
-}: Comparison): string[] {
-  const missing = plan.workloads.slice(results.length);
+function listConditions(comparison: Comparison): string[] {
+  const { date, machine, nodeVersion, systems, plan, jitWarmups, results, problems } = comparison;
+  const rows = results.flatMap((result) => result.rows);
   return [
-    `Measured on ${date} with Node.js ${nodeVersion} on ${machine}`,
-    `${plan.rounds} rounds of ${plan.seconds} s per workload, after a warm-up of up to ${formatInteger(plan.warmupRequests)} requests per node`,
-    ...systems.map(
-      ({ name, version, settings, preloadedKeys = plan.keys }) =>
-        `${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} stored keys`,
-    ),
-    ...jitWarmups.map(({ system, seconds, shares }) => {
-      const list = Object.entries(shares).map(([workload, share]) => `${workload} ${formatPercent(share)}`);
-      return `The compiler's share of ${system}'s CPU time after its own warm-up of ${seconds} s: ${list.join(", ")}`;
+    `Measured on ${date} with Node.js ${nodeVersion} on ${machine}, in ${plan.rounds} rounds of ${plan.seconds} s per figure`,
+    ...systems.map(({ name, version, settings, preloadedKeys = plan.keys }) => {
+      const disturbances = describeDisturbances(rows.filter(({ system }) => system === name));
+      return `${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} keys. ${disturbances}`;
     }),
-    ...[...new Set(problems)].map((problem) => `**A step failed** and is left out: ${problem}`),
-    ...(missing.length === 0 ? [] : [`**The run ended early**, before ${missing.join(", ")}`]),
+    ...jitWarmups.map(({ system, seconds, shares }) => {
+      const cold = plan.workloads.filter((workload) => (shares[workload] ?? 1) >= WARM_SHARE);
+      const note = cold.length === 0 ? "" : `, which did not finish the warm-up of ${cold.join(", ")}`;
+      return `${system}'s JVM was first warmed up for ${formatInteger(seconds)} s${note}`;
+    }),
+    ...[...new Set(problems)].map((problem) => `**A step failed**: ${problem}`),
   ];
 }
 
-const formatMs = (ms: number): string => ms.toFixed(ms < 1 ? 2 : 1);
-const formatPercent = (share: number): string => `${Number((100 * share).toFixed(1))} %`;
-
-const LATENCY_HEADINGS = [
-  "Workload",
-  "System",
-  "One client, ms",
-  "Capacity/s",
-  "Fixed rate/s",
-  "p50, ms",
-  "p99, ms",
-  "Slowest, ms",
-  "Failed",
-  "Stolen, ms",
-  "Major page faults",
-];
-
-function formatLatencies(
-  { workload, latencies = [] }: WorkloadResult,
-  systems: Comparison["systems"],
-): string[][] {
-  const measured = latencies.flatMap((latency, i) => (latency ? { ...latency, name: systems[i]!.name } : []));
-  return measured.map(({ name, oneClientMs, capacity, rate, p50Ms, p99Ms, maxMs, ...counts }, i) => [
-    i === 0 ? WORKLOADS[workload].title : "",
-    name,
-    formatMs(oneClientMs),
-    ...[capacity, rate].map(formatInteger),
-    ...[p50Ms, p99Ms, maxMs].map(formatMs),
-    ...[counts.failed, counts.stolenMs, counts.majorFaults].map(formatInteger),
-  ]);
-}
-
-function formatFixedRate(
-  { workload, fixedRateRounds: rounds = [] }: WorkloadResult,
-  systems: Comparison["systems"],
-): string[][] {
-  const measures = [cpuUsPerRequest, ({ p50Ms }: TimedSample) => p50Ms, ({ p99Ms }: TimedSample) => p99Ms];
-  return systems
-    .flatMap(({ name }, i) => {
-      const costs = rounds.flatMap((round) => round[i] ?? []).map(cpuUsPerRequest);
-      const ratios = measures.map((measure) => formatRatios(ratiosOf(rounds, i, measure)));
-      return costs.length === 0 ? [] : [[name, formatInteger(median(costs)), ...ratios]];
-    })
-    .map((cells, row) => [row === 0 ? WORKLOADS[workload].title : ""].concat(cells));
-}
-
-/** The measure of system `i`, divided by the baseline's, for each round that has both. */
-function ratiosOf<S>(
-  rounds: readonly (readonly (S | null)[])[],
-  i: number,
-  measure: (sample: S) => number,
-): number[] {
-  return rounds.flatMap(({ 0: baseline, [i]: own }) =>
-    i > 0 && baseline && own ? measure(own) / measure(baseline) : [],
+function describeDisturbances(rows: readonly Row[]): string {
+  const rounds = rows.flatMap(({ saturated, fixedRate }) => [...saturated, ...fixedRate]);
+  const repeated = rounds.filter((attempts) => attempts.length > 1).length;
+  const causes = rounds.flat().flatMap(disturbancesOf);
+  const counts = [...new Set(causes)]
+    .map((name) => `${name}: ${causes.filter((cause) => cause === name).length}`)
+    .join(", ");
+  const others = median(rounds.flat().map(({ othersSeconds, coreSeconds }) => othersSeconds / coreSeconds));
+  return (
+    `${repeated} of its ${rounds.length} rounds were repeated${counts && ` (attempts disturbed by ${counts})`}. ` +
+    `The waiting systems typically took ${formatInteger(100 * others)} % of the cores`
   );
-}
-
-function formatRatios(ratios: readonly number[]): string {
-  if (ratios.length === 0) return "";
-  return `${median(ratios).toFixed(2)} (${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)})`;
 }
 
 /** In pixels. */
-const CHART = { width: 720, top: 46, barLeft: 290, barWidth: 345, barHeight: 15, barGap: 2, groupGap: 12 };
+const CHART = { width: 720, top: 46, barLeft: 345, barWidth: 315, barHeight: 15, barGap: 2, groupGap: 12 };
 
 /** The chart has its own background, so it stays readable on a page whose theme is not the browser's. */
 export const CHART_STYLE = `
@@ -224,34 +137,40 @@ export const CHART_STYLE = `
       .baseline { fill: #59636e }
     }`;
 
-/** A group of bars per workload. Each group has its own scale, because a large put costs as much as many gets. */
+/** A group of bars per workload, on one scale. */
 export function svgChart({ date, machine, systems, results }: Comparison): string {
   const { width, top, barLeft, barWidth, barHeight, barGap, groupGap } = CHART;
-  const groupHeight = systems.length * (barHeight + barGap) + groupGap;
-  const height = top + results.length * groupHeight + 22;
-  const groups = results.flatMap((result, group) => {
-    const groupTop = top + group * groupHeight;
-    const summaries = summarize(result, systems).toReversed();
-    const maxUs = Math.max(...summaries.map(({ cpuUs }) => cpuUs));
-    const bars = summaries.flatMap(({ name, cpuUs }, i) => {
-      const [y, length] = [groupTop + i * (barHeight + barGap), Math.round((barWidth * cpuUs) / maxUs)];
-      return [
-        `<text x="${barLeft - 8}" y="${y + 13}" text-anchor="end">${name}</text>`,
-        `<rect class="${name === systems.at(-1)!.name ? "bar" : "baseline"}" x="${barLeft}" y="${y}" width="${length}" height="${barHeight}" rx="2"/>`,
-        `<text x="${barLeft + length + 6}" y="${y + 13}">${formatInteger(cpuUs)} µs</text>`,
-      ];
-    });
+  const summaries = results.flatMap(({ rows }) => rows.map((row) => summarize(row.saturated, throughputOf)));
+  const max = Math.max(...summaries.map((summary) => (typeof summary === "string" ? 0 : summary[2])));
+  const lengthOf = (value: number): number => Math.round((barWidth * value) / max);
+  const drawBar = (row: Row, y: number): string[] => {
+    const summary = summarize(row.saturated, throughputOf);
+    if (typeof summary === "string") return [svgText(barLeft, y + 12, summary, 'class="note"')];
+    const [middle, low, high] = summary;
     return [
-      `<text x="16" y="${groupTop + 13}" font-weight="600">${WORKLOADS[result.workload].title}</text>`,
-      ...bars,
+      `<rect class="${row.system === systems[0]!.name ? "bar" : "baseline"}" x="${barLeft}" y="${y}" width="${lengthOf(middle)}" height="${barHeight}" rx="2"/>`,
+      `<rect x="${barLeft + lengthOf(low)}" y="${y + 7}" width="${lengthOf(high) - lengthOf(low)}" height="1.5"/>`,
+      svgText(barLeft + lengthOf(high) + 6, y + 12, formatFigure(middle)),
     ];
-  });
+  };
+  const groups = [];
+  let y = top;
+  for (const { workload, rows } of results) {
+    groups.push(svgText(16, y + 12, WORKLOADS[workload].title, 'font-weight="600"'));
+    for (const row of rows) {
+      const label = labelOf(row).replaceAll("&", "&amp;");
+      groups.push(svgText(barLeft - 8, y + 12, label, 'text-anchor="end"'), ...drawBar(row, y));
+      y += barHeight + barGap;
+    }
+    y += groupGap;
+  }
+  const height = y + 22;
   const elements = [
     `<style>${CHART_STYLE}\n  </style>`,
     `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
-    `<text x="16" y="26" font-weight="600">CPU time per request, summed over all nodes (lower is better)</text>`,
+    `<text x="16" y="26" font-weight="600">Requests per second that three nodes on one machine served (higher is better)</text>`,
     ...groups,
-    `<text class="note" x="16" y="${height - 12}">All systems saturated at once. Each workload has its own scale. ${machine}, ${date}.</text>`,
+    `<text class="note" x="16" y="${height - 12}">Median and range of the rounds. ${machine}, ${date}.</text>`,
   ];
   const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${elements.join("\n  ")}\n</svg>\n`;

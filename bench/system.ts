@@ -30,9 +30,7 @@ export interface SystemUnderTest {
   readonly pids: readonly number[];
   /** How many keys it stored before it started, if any. The benchmark then writes none before its gets. */
   readonly preloadedKeys?: number | undefined;
-  /** Scales its warm-up, if it needs more or fewer requests than DynamoKV to reach its full speed. */
-  readonly warmupFactor?: number | undefined;
-  /** The /proc entries of its JVMs' compiler threads, if it has any. */
+  /** The /proc entries of its compiler threads, if it has any. */
   readonly compilerThreads?: readonly string[];
   stop(): Promise<void>;
 }
@@ -44,16 +42,19 @@ export const hasAllNodes = ({ pids }: SystemUnderTest): boolean =>
 export const cpuSecondsOf = (system: SystemUnderTest): number =>
   sumStatFields(system.pids, [14, 15, 16, 17]) / 100;
 
-/** The part of `cpuSecondsOf` that JVMs have spent compiling. */
+/** The part of `cpuSecondsOf` that compiler threads have taken. */
 export const compilerSecondsOf = ({ compilerThreads = [] }: SystemUnderTest): number =>
   sumStatFields(compilerThreads, [14, 15]) / 100;
 
-/** Returns entries of /proc, such as "70/task/82". A process that is not a JVM has none. */
+/**
+ * Returns entries of /proc, such as "70/task/82". V8 has no threads that only compile, so its helper threads count,
+ * although they also collect garbage.
+ */
 export function findCompilerThreads(pid: number): string[] {
   const threads = readdirSync(`/proc/${pid}/task`).map((id) => `${pid}/task/${id}`);
   return threads.filter((thread) => {
     try {
-      return /^C[12] Compiler/.test(readFileSync(`/proc/${thread}/comm`, "utf8"));
+      return /^C[12] Compiler|V8Worker/.test(readFileSync(`/proc/${thread}/comm`, "utf8"));
     } catch {
       // It has exited since the listing, which compiler threads are configured not to do.
       return false;
@@ -64,12 +65,14 @@ export function findCompilerThreads(pid: number): string[] {
 /** How often the nodes have waited for the disk to read a page of their code or of a mapped file. */
 export const majorFaultsOf = (system: SystemUnderTest): number => sumStatFields(system.pids, [12]);
 
-/** Reads the nodes' executables and open files. Some virtual machines drop the cached pages of an idle system. */
+/** Reads the nodes' mapped and open files. Some virtual machines drop the cached pages of an idle system. */
 export async function warmPageCache({ pids }: SystemUnderTest): Promise<void> {
   const inodes = new Set<number>();
   for (const pid of pids)
-    for (const entry of ["exe", ...readdirSync(`/proc/${pid}/fd`).map((fd) => `fd/${fd}`)]) {
-      const path = `/proc/${pid}/${entry}`;
+    for (const path of [
+      ...(readFileSync(`/proc/${pid}/maps`, "utf8").match(/\/.*/g) ?? []),
+      ...readdirSync(`/proc/${pid}/fd`).map((fd) => `/proc/${pid}/fd/${fd}`),
+    ]) {
       const stat = statSync(path, { throwIfNoEntry: false });
       if (stat?.isFile() !== true || inodes.has(stat.ino)) continue;
       inodes.add(stat.ino);

@@ -49,9 +49,28 @@ const CHANGE_MODES: Readonly<Record<string, readonly Load["mode"][]>> = {
   etcd: ["overwrite", "get-put", "conditional"],
 };
 
-/** Whether the generator can send this workload with a system's client. */
-export const supports = (client: string, workload: Workload): boolean =>
-  ["get", "put", ...(CHANGE_MODES[client] ?? [])].includes(WORKLOADS[workload].load.mode);
+/** The name of a consistency level, and the generator's flag for it. */
+type Level = readonly [name: string, flag: string];
+
+const LEVELS: Readonly<Record<string, readonly Level[]>> = {
+  dynamokv: [
+    ["default", ""],
+    ["pr=2&pw=2", "pr=2&pw=2"],
+  ],
+  cassandra: [
+    ["ONE", "ONE"],
+    ["QUORUM", "QUORUM"],
+  ],
+  etcd: [["linearizable", ""]],
+  redis: [["primary", ""]],
+};
+
+/** The levels at which a system runs a workload. There are none if its client cannot send it. */
+export function levelsOf(client: string, workload: Workload): readonly Level[] {
+  const { mode } = WORKLOADS[workload].load;
+  if (!["get", "put", ...(CHANGE_MODES[client] ?? [])].includes(mode)) return [];
+  return mode === "conditional" ? [["linearizable", ""]] : LEVELS[client]!;
+}
 
 /** The generator's flags for a system that stores `storedKeys` keys. */
 export function loadOf(workload: Workload, storedKeys: number): Load {

@@ -9,8 +9,6 @@ export const etcd = (hosts: readonly string[]): Peer => ({
   client: "etcd",
   settings: `defaults with a quota of 8 GiB; ${hosts.length} members, linearizable gets`,
   endpoints: hosts.map((host) => new URL(clientUrl(host)).host),
-  // It is compiled ahead of time.
-  warmupFactor: 0.2,
   servers: (installDir, directory) =>
     hosts.map((host) => ({
       dataDir: join(directory, `etcd-${host}`),

@@ -4,13 +4,10 @@ import { type ServerCommand, startServers } from "../servers.ts";
 import { BENCH_DIRECTORY, findCompilerThreads, ROOT, type SystemUnderTest } from "../system.ts";
 
 /**
- * A database to compare DynamoKV with. Like DynamoKV, it has a write on the disks of at least two nodes
- * before acknowledging it. `install.sh` knows it by its name in lower case.
+ * A database to compare DynamoKV with. Like DynamoKV, each of its nodes syncs a write to disk before
+ * acknowledging it. `install.sh` knows it by its name in lower case.
  */
-export interface Peer extends Pick<
-  SystemUnderTest,
-  "name" | "settings" | "client" | "endpoints" | "warmupFactor"
-> {
+export interface Peer extends Pick<SystemUnderTest, "name" | "settings" | "client" | "endpoints"> {
   /** The commands that start its servers. */
   servers(installDir: string, directory: string): readonly ServerCommand[];
 }
@@ -28,12 +25,12 @@ export async function startPeer(
   directory: string,
   interrupted: AbortSignal,
 ): Promise<SystemUnderTest> {
-  const { name, settings, client, endpoints, warmupFactor } = peer;
+  const { name, settings, client, endpoints } = peer;
   const version = await installPeer(peer, interrupted);
   const installDir = join(BENCH_DIRECTORY, "peers", `${name.toLowerCase()}-${version}`);
   const servers = await startServers(peer.servers(installDir, directory), async () => {
     await runGenerator(peer, { mode: "ready", seconds: READY_SECONDS }, interrupted);
   });
   const compilerThreads = servers.pids.flatMap(findCompilerThreads);
-  return { name, version, settings, client, endpoints, warmupFactor, compilerThreads, ...servers };
+  return { name, version, settings, client, endpoints, compilerThreads, ...servers };
 }

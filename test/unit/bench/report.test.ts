@@ -1,84 +1,96 @@
 import { expect } from "chai";
-import type { Comparison, Sample } from "../../../bench/comparison.ts";
-import { markdownCores, markdownOverview, markdownReport, svgChart } from "../../../bench/report.ts";
+import type { Attempt, Comparison, Rounds } from "../../../bench/comparison.ts";
+import { disturbancesOf, needsRepeat } from "../../../bench/disturbance.ts";
+import { markdownOverview, markdownReport, svgChart } from "../../../bench/report.ts";
 
-const sample = (cpuSeconds: number, succeeded: number, failed = 0): Sample => ({
-  cpuSeconds,
-  compilerSeconds: 0,
-  succeeded,
-  failed,
-  memoryMib: 100 * cpuSeconds,
+/** It is just within every limit. */
+const attempt = (throughput: number, changes: Partial<Attempt> = {}): Attempt => ({
+  seconds: 5,
+  coreSeconds: 10,
+  cpuSeconds: 2,
+  compilerSeconds: 0.2,
+  majorFaults: 100,
+  stolenSeconds: 0.7,
+  othersSeconds: 2,
+  succeeded: 1_000,
+  failed: 0,
+  throughput,
+  p50Ms: 1,
+  p99Ms: 9,
+  ...changes,
 });
 
-const COMPARISON: Comparison = {
+const STOLEN = attempt(9_000, { stolenSeconds: 0.71 });
+
+const comparisonOf = (own: Rounds, other: Rounds): Comparison => ({
   date: "2026-01-01",
   machine: "2 × CPU",
   nodeVersion: "24.0.0",
   systems: [
-    { name: "etcd", version: "3", settings: "defaults" },
     { name: "DynamoKV", version: "abc", settings: "defaults" },
+    { name: "Cassandra", version: "5", settings: "batch" },
   ],
-  plan: {
-    jitSeconds: 1,
-    workloads: ["put"],
-    keys: 10,
-    warmupRequests: 1,
-    hasLatency: false,
-    rounds: 3,
-    seconds: 1,
-  },
+  plan: { jitSeconds: 1, workloads: ["put"], keys: 10, warmupRequests: 1, rounds: 3, seconds: 5 },
   jitWarmups: [],
   problems: [],
   results: [
     {
       workload: "put",
-      rounds: [
-        [sample(1, 2_000), sample(1, 1_000, 500)],
-        [sample(1, 1_250), sample(2, 1_000, 7)],
-        [sample(4, 1_000), sample(6, 1_000)],
+      rate: 200,
+      rows: [
+        { system: "DynamoKV", level: "pr=2&pw=2", saturated: own, fixedRate: [[attempt(200)]] },
+        { system: "Cassandra", level: "QUORUM", saturated: other, fixedRate: [[]] },
       ],
     },
   ],
-};
+});
 
 describe("benchmark report", () => {
-  it("divides CPU time by the successful requests, and takes ratios within each round", () => {
-    expect(markdownReport(COMPARISON)).to.include(
-      "| Put, new key | etcd | 800 |  | 400 | 0 |\n|  | DynamoKV | 2,000 | 2.00 (1.50 to 2.50) | 600 | 507 |",
+  const own = [[attempt(700)], [{ ...STOLEN, failed: 7 }, attempt(1_500)], [attempt(1_000)]];
+
+  it("takes figures from undisturbed attempts, and failures and repeats from all", () => {
+    const report = markdownReport(comparisonOf(own, own));
+    expect(report).to.include("| 1,000 (700–1,500) | 2 (2–2) | 1 (1–1) | 9 (9–9) | 7 |");
+    expect(report).to.include("1 of its 4 rounds were repeated (attempts disturbed by stolen time: 1)");
+  });
+
+  it("gives no figure if a round stayed disturbed or a step failed", () => {
+    const comparison = comparisonOf(own, [[attempt(800)], [STOLEN, STOLEN]]);
+    expect(markdownReport(comparison)).to.include(
+      "| Cassandra, QUORUM | disturbed | error | error | error |",
     );
-    expect(markdownOverview(COMPARISON)).to.include("| Put, new key | 2.0 × (failed: 507) |");
+    expect(markdownOverview(comparison)).to.include("| Put, new key | 1,000 (7 failed) | disturbed |");
+    expect(svgChart(comparison)).to.include(">disturbed<").and.not.to.include('class="baseline"');
   });
 
-  it("leaves out missing samples and the time that a JVM spent compiling", () => {
-    const rounds = [
-      [null, { ...sample(3, 1_000, 2), compilerSeconds: 1 }],
-      [null, null],
+  it("draws bars in proportion to the capacities", () => {
+    const chart = svgChart(comparisonOf([[attempt(1_500)]], [[attempt(500)]]));
+    const widths = [...chart.matchAll(/class="(?:bar|baseline)".* width="(\d+)"/g)].map(([, w]) => Number(w));
+    expect(widths[0]! / widths[1]!).to.equal(3);
+  });
+});
+
+describe("disturbed benchmark rounds", () => {
+  it("are those that exceed a limit", () => {
+    const excess = [
+      {},
+      { stolenSeconds: 0.71 },
+      { majorFaults: 101 },
+      { compilerSeconds: 0.21 },
+      { othersSeconds: 2.01 },
     ];
-    const partial: Comparison = { ...COMPARISON, results: [{ workload: "put", rounds }] };
-    expect(markdownReport(partial)).to.include("| Put, new key | DynamoKV | 2,000 |  | 300 | 2 |");
-    expect(markdownOverview(partial)).not.to.include("Put, new key");
+    expect(excess.map((changes) => disturbancesOf(attempt(1, changes)))).to.deep.equal([
+      [],
+      ["stolen time"],
+      ["page faults"],
+      ["compiler"],
+      ["other systems"],
+    ]);
   });
 
-  it("gives the cores of the last system from its CPU time at the fixed rate", () => {
-    const timing = { p50Ms: 1, p99Ms: 2 };
-    const latency = {
-      ...timing,
-      rate: 250,
-      oneClientMs: 1,
-      capacity: 900,
-      maxMs: 3,
-      failed: 0,
-      majorFaults: 0,
-      stolenMs: 0,
-    };
-    const fixedRateRounds = [[1, 3].map((cpuSeconds) => ({ ...sample(cpuSeconds, 1_000), ...timing }))];
-    const results = [{ ...COMPARISON.results[0]!, latencies: [latency, latency], fixedRateRounds }];
-    expect(markdownCores({ ...COMPARISON, results })).to.include("| Put, new key | 250 | 0.75 | 3.00 |");
-  });
-
-  it("draws bars in proportion to the CPU times", () => {
-    const bars = svgChart(COMPARISON).matchAll(/width="(\d+)"[^>]*>\s*<text[^>]*>([\d,]+) µs/g);
-    const [own, other] = [...bars].map(([, width, label]) => ({ width: Number(width), label }));
-    expect([own!.label, other!.label, own!.width / other!.width]).to.deep.equal(["2,000", "800", 2.5]);
+  it("are repeated until one is undisturbed, but only three times", () => {
+    const thrice = [STOLEN, STOLEN, STOLEN];
+    const rounds = [[STOLEN], [STOLEN, attempt(1)], thrice, [...thrice, STOLEN]];
+    expect(rounds.map(needsRepeat)).to.deep.equal([true, false, true, false]);
   });
 });
