@@ -15,10 +15,8 @@ const LOGGING = `<configuration>
 export const cassandra = (hosts: readonly string[]): Peer => ({
   name: "Cassandra",
   client: "cassandra",
-  settings: `commitlog_sync batch, Paxos v2; ${hosts.length} nodes, 3 replicas, QUORUM, 1.5 GiB heaps`,
+  settings: `commitlog_sync batch, Paxos v2, the storage options of cassandra_latest.yaml; ${hosts.length} nodes, 3 replicas, 1.5 GiB heaps`,
   endpoints: hosts,
-  // It has had a longer warm-up of its own: see jit.ts.
-  warmupFactor: 0.2,
   servers: (installDir, directory) =>
     hosts.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);
@@ -47,6 +45,16 @@ const buildConfig = (address: string, hosts: readonly string[]): object => ({
   commitlog_sync: "batch",
   // It needs fewer round trips than the default, and is recommended for new clusters.
   paxos_variant: "v2",
+  // The storage options of cassandra_latest.yaml, which is meant for new clusters.
+  storage_compatibility_mode: "NONE",
+  commitlog_disk_access_mode: "auto",
+  memtable: { configurations: { default: { class_name: "TrieMemtable" } } },
+  memtable_allocation_type: "offheap_objects",
+  sstable: { selected_format: "bti" },
+  column_index_size: "4KiB",
+  key_cache_size: "0MiB",
+  trickle_fsync: true,
+  default_compaction: { class_name: "UnifiedCompactionStrategy", parameters: { scaling_parameters: "T4" } },
   partitioner: "org.apache.cassandra.dht.Murmur3Partitioner",
   endpoint_snitch: "SimpleSnitch",
   seed_provider: [
