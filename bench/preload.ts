@@ -14,7 +14,6 @@ import { STORED_KEYS } from "./generator.ts";
  * and the other nodes get a copy of its database.
  */
 
-const BUCKET = Buffer.from(STORED_KEYS.bucket);
 const KEYS_PER_STEP = 10_000;
 const KEYS_PER_PROGRESS_LINE = 200_000;
 
@@ -26,12 +25,18 @@ export async function preload(
   [first, ...others]: readonly string[],
   keys: number,
   interrupted?: AbortSignal,
+  bucket: string = STORED_KEYS.bucket,
 ): Promise<void> {
-  await writeKeys(first!, keys, interrupted);
+  await writeKeys(first!, Buffer.from(bucket), keys, interrupted);
   for (const dataDir of others) await copyDatabase(storageFiles(first!).data, storageFiles(dataDir).data);
 }
 
-async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSignal): Promise<void> {
+async function writeKeys(
+  dataDir: string,
+  bucket: Uint8Array,
+  keys: number,
+  interrupted?: AbortSignal,
+): Promise<void> {
   const storage = await startStorage({
     dataDir,
     limits: defaultSettings,
@@ -40,14 +45,13 @@ async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSigna
     observer: { event: () => {} },
     onFatal: (error) => console.error(error.message),
   });
-  const value = randomBytes(STORED_KEYS["value-bytes"]);
   try {
     for (let written = 0; written < keys; written += KEYS_PER_STEP) {
       interrupted?.throwIfAborted();
       if (written % KEYS_PER_PROGRESS_LINE === 0) console.error(`  preloaded ${written} of ${keys} keys`);
       const writes = Array.from(
         { length: Math.min(KEYS_PER_STEP, keys - written) },
-        (_, i) => storage.store.coordinate(buildWrite(written + i + 1, value)).durable,
+        (_, i) => storage.store.coordinate(buildWrite(bucket, written + i + 1)).durable,
       );
       for (const result of await Promise.all(writes))
         if (result.kind === "failed") throw new Error(`cannot preload ${dataDir}: ${result.message}`);
@@ -57,15 +61,16 @@ async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSigna
   }
 }
 
-function buildWrite(n: number, value: Uint8Array): CoordinatedWrite {
+function buildWrite(bucket: Uint8Array, n: number): CoordinatedWrite {
   const key = Buffer.from(`${STORED_KEYS.prefix}-${n}`);
   return {
-    position: positionOf({ bucket: BUCKET, key }, md5Digester),
-    bucket: BUCKET,
+    position: positionOf({ bucket, key }, md5Digester),
+    bucket,
     key,
     seen: new Uint8Array(0),
     tombstone: false,
-    value,
+    // A backup would compress equal values to almost nothing.
+    value: randomBytes(STORED_KEYS["value-bytes"]),
     contentType: "application/octet-stream",
     modifiedMs: Date.now(),
     requestHash: randomBytes(8).toString("hex"),
