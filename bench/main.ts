@@ -9,7 +9,7 @@ import { cassandra } from "./peers/cassandra.ts";
 import { etcd } from "./peers/etcd.ts";
 import { startPeer } from "./peers/peer.ts";
 import { redis, valkey } from "./peers/redis.ts";
-import { assertImageNodeVersion, PAGE, RESULTS, storeResults, writeGeneratedFiles } from "./publish.ts";
+import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
 import { formatInteger, markdownReport } from "./report.ts";
 import { type StartSystem, withSystems } from "./system.ts";
 import { type Workload, WORKLOADS } from "./workloads.ts";
@@ -135,10 +135,9 @@ async function main(options: Options): Promise<void> {
     );
   }
   const comparison = await withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted));
-  if (options.publish) storeResults(comparison);
+  if (options.publish) await publish(RESULTS, comparison);
   if (options.output === "json") console.log(JSON.stringify(comparison));
   else await print(markdownReport(comparison));
-  if (options.publish) await writeGeneratedFiles();
   if (comparison.problems.length > 0) process.exitCode = 1;
 }
 
@@ -147,9 +146,15 @@ async function print(markdown: string): Promise<void> {
 }
 
 /** The first commit is the baseline for the others. */
-async function chooseSystems({ peer, commit, nodes, preload, publish }: Options): Promise<StartSystem[]> {
+async function chooseSystems({
+  peer,
+  commit,
+  nodes,
+  preload,
+  publish: isPublished,
+}: Options): Promise<StartSystem[]> {
   const checkout = await prepareCheckout();
-  if (publish && checkout.version.endsWith("-dirty"))
+  if (isPublished && checkout.version.endsWith("-dirty"))
     throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
   if (nodes !== undefined)
     return nodes.map((size, i) => cluster(i, { name: `${size} nodes`, checkout, size }));

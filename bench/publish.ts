@@ -1,6 +1,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
+import { bulkReport, type BulkResult } from "./bulk/report.ts";
 import type { Comparison } from "./comparison.ts";
 import { failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
@@ -10,6 +11,7 @@ import { ROOT } from "./system.ts";
 /** Stores the published results, and generates the charts and the tables of the docs from them. */
 
 export const RESULTS = "bench/results.json";
+export const BULK_RESULTS = "bench/bulk/results.json";
 export const PAGE = "docs/concepts/benchmarks.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
 export const FAILOVER_PAGE = "docs/concepts/benchmarks-failover.md";
@@ -21,45 +23,59 @@ export function assertImageNodeVersion(): void {
     throw new Error(`--publish requires Node.js ${major}, as in the image, but this is ${process.version}`);
 }
 
-/** Replaces the stored comparison. */
-export function storeResults(comparison: Comparison): void {
-  write(RESULTS, JSON.stringify(comparison));
+/** What each file of results generates. */
+const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
+  [RESULTS]: (json) => {
+    const comparison = JSON.parse(json) as Comparison;
+    return [
+      { path: "README.md", section: "overview", text: markdownOverview(comparison) },
+      { path: PAGE, section: "results", text: markdownReport(comparison) },
+      { path: "docs/pictures/benchmark.svg", text: svgChart(comparison) },
+    ];
+  },
+  [FAILOVER_RESULTS]: (json) => {
+    const results = JSON.parse(json) as FailoverResults;
+    return [
+      { path: FAILOVER_PAGE, section: "results", text: failoverReport(results) },
+      { path: "docs/pictures/benchmark-failover.svg", text: failoverChart(results) },
+    ];
+  },
+  [BULK_RESULTS]: (json) => [
+    { path: PAGE, section: "bulk", text: bulkReport(JSON.parse(json) as BulkResult) },
+  ],
+};
+
+/** A whole file, or a generated section of a page. */
+interface Output {
+  readonly path: string;
+  readonly section?: string;
+  readonly text: string;
 }
 
-/** Replaces all stored measurements, so that the chart never mixes runs. */
-export function storeFailoverResults(results: FailoverResults): void {
-  write(FAILOVER_RESULTS, JSON.stringify(results));
+/** Replaces a whole file of results, so that no chart or table mixes runs, and regenerates those. */
+export async function publish(
+  file: string,
+  results: Comparison | FailoverResults | BulkResult,
+): Promise<void> {
+  write(file, await formatFile(file, JSON.stringify(results)));
+  await writeGeneratedFiles([file]);
 }
 
-export async function writeGeneratedFiles(): Promise<void> {
-  for (const path of [RESULTS, FAILOVER_RESULTS]) write(path, await formatFile(path, read(path)));
-  for (const [path, text] of Object.entries(await generateFiles())) write(path, text);
+export async function writeGeneratedFiles(resultFiles?: readonly string[]): Promise<void> {
+  for (const [path, text] of Object.entries(await generateFiles(resultFiles))) write(path, text);
 }
 
 /** What the pages and the charts must contain, given the stored results. The keys are paths in the repository. */
-export async function generateFiles(): Promise<Record<string, string>> {
-  const comparison = JSON.parse(read(RESULTS)) as Comparison;
-  const withSection = (path: string, name: string, content: string): Promise<string> =>
-    formatFile(path, replaceGeneratedSection(read(path), name, content));
-  return {
-    "README.md": await withSection("README.md", "overview", markdownOverview(comparison)),
-    [PAGE]: await withSection(PAGE, "results", markdownReport(comparison)),
-    "docs/pictures/benchmark.svg": svgChart(comparison),
-    ...(await generateFailoverFiles()),
-  };
-}
-
-async function generateFailoverFiles(): Promise<Record<string, string>> {
-  const results = JSON.parse(read(FAILOVER_RESULTS)) as FailoverResults;
-  const pageWith = (section: string): Promise<string> =>
-    formatFile(FAILOVER_PAGE, replaceGeneratedSection(read(FAILOVER_PAGE), "results", section));
-  if (Object.keys(results).length === 0)
-    return { [FAILOVER_PAGE]: await pageWith("No results are published for this version.") };
-  const picture = "![Latency and failed requests over time](../pictures/benchmark-failover.svg)";
-  return {
-    [FAILOVER_PAGE]: await pageWith(`${picture}\n\n${failoverReport(results)}`),
-    "docs/pictures/benchmark-failover.svg": failoverChart(results),
-  };
+export async function generateFiles(
+  resultFiles: readonly string[] = Object.keys(GENERATORS),
+): Promise<Record<string, string>> {
+  const files: Record<string, string> = {};
+  for (const { path, section, text } of resultFiles.flatMap((file) => GENERATORS[file]!(read(file))))
+    files[path] =
+      section === undefined
+        ? text
+        : await formatFile(path, replaceGeneratedSection(files[path] ?? read(path), section, text));
+  return files;
 }
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");

@@ -1,170 +1,177 @@
-import { execFile } from "node:child_process";
-import { randomBytes } from "node:crypto";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { promisify } from "node:util";
-import { createClient } from "redis";
-import { localNode, localSecretFile } from "../../cli/local/layout.ts";
+import { localEnvironment, localNode, type LocalNode } from "../../cli/local/layout.ts";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
-import type { AdminStatus } from "../../common/api/admin.ts";
 import { BENCH_PORT_OFFSET } from "../cluster.ts";
+import { runProgram, STORED_KEYS } from "../generator.ts";
+import { preload } from "../preload.ts";
 
 /** The bulk operations, each performed on a local cluster as a user would. */
 
 export interface Operation {
   readonly title: string;
+  readonly hasClients: boolean;
+  /** Whose disk space is reported afterwards. */
+  readonly directory: string;
   /** Not measured. */
   readonly prepare?: () => Promise<unknown>;
-  /** Resolves to the number of keys that it has processed. */
+  /** Resolves to the number of keys that it has copied. Rejects if any is missing. */
   readonly run: () => Promise<number>;
 }
 
 export interface BulkCluster {
-  /** Holds the cluster's files in `nodes`, and receives the export and the backup. */
+  /** Holds the cluster's files in `nodes`, and receives the backup. */
   readonly directory: string;
   readonly checkout: string;
   readonly keys: number;
   readonly interrupted: AbortSignal;
 }
 
-/** Redis database 0, so that FLUSHDB can delete the same keys that the other operations copy. */
-const BUCKET = "redis.0";
-const VALUE_BYTES = 1_024;
-const FILL_CONNECTIONS = 64;
-const IDLE_MS = 5_000;
-const POLL_INTERVAL_MS = 250;
-const MAX_WAIT_MS = 3_600_000;
+/** Of the default kind, which keeps siblings. */
+export const BUCKET = "bench";
+const REPLICAS = 3;
+const IDLE_MS = 30_000;
+const POLL_INTERVAL_MS = 500;
+const PROGRESS_INTERVAL_MS = 30_000;
+const MAX_STALL_MS = 600_000;
 
-/** Rounds start at once, with a grace period of 4 s. The defaults would add minutes of waiting. */
-const QUICK_GC = {
-  DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
-  DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "4000",
-  DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "2000",
-};
-
-/** Stores the keys that the operations work on. */
-export function fill({ keys, interrupted }: BulkCluster): Promise<void> {
-  return withClient(async (client) => {
-    let written = 0;
-    const write = async (): Promise<void> => {
-      while (written < keys)
-        await client.putBlind(BUCKET, `key-${written++}`, randomBytes(VALUE_BYTES), {
-          timeoutMs: 30_000,
-          signal: interrupted,
-        });
-    };
-    await Promise.all(Array.from({ length: FILL_CONNECTIONS }, write));
-  });
+/**
+ * Stores the keys that the operations work on. A restore would take longer, and would write them in the order
+ * of the ring, which clients do not.
+ */
+export async function fill(cluster: BulkCluster): Promise<void> {
+  await local(cluster, "down");
+  const dataDirs = firstNodes(cluster, 3).map(({ dataDir }) => dataDir);
+  await preload(dataDirs, cluster.keys, cluster.interrupted, BUCKET);
+  await local(cluster, "up");
 }
 
-/** In the order in which they must run. Nodes 1 and 2 are up during every `run`. */
+/** In the order in which they must run. Nodes 1 and 2 are up during every `run`, and clients must add no keys. */
 export function bulkOperations(cluster: BulkCluster): Operation[] {
-  const { directory, keys, interrupted } = cluster;
-  const nodes = join(directory, "nodes");
-  const backups = join(directory, "backups");
-  const cli = (...args: string[]) => runCli(cluster, args);
-  const local = (...args: string[]) => cli("local", ...args, "--dir", nodes);
-  const restart = async (settings = {}): Promise<void> => {
-    await local("down");
-    await runCli(cluster, ["local", "up", "--dir", nodes], settings);
-  };
-  const storedKeys = async (index: number): Promise<number> => (await statusOf(index)).storage.keys;
-  const until = async (isDone: () => Promise<boolean>): Promise<void> => {
-    const deadlineMs = performance.now() + MAX_WAIT_MS;
-    while (!(await isDone())) {
-      if (performance.now() > deadlineMs) throw new Error("the operation did not finish within an hour");
-      await sleep(POLL_INTERVAL_MS, undefined, { signal: interrupted });
-    }
-  };
-  /** For work on all buckets. The keys that clients add meanwhile are not counted. */
-  const onAllKeys = (work: () => Promise<unknown>) => async (): Promise<number> => {
-    const count = await storedKeys(1);
-    await work();
-    return count;
-  };
-  const onBucket = (work: () => Promise<unknown>) => () => work().then(() => keys);
+  const { keys, interrupted } = cluster;
+  const backups = join(cluster.directory, "backups");
+  const nodes = firstNodes(cluster, 4);
+  const [third, fourth] = [nodes[2]!, nodes[3]!];
 
   return [
-    { title: "None", run: () => sleep(IDLE_MS, 0) },
-    { title: "Scan with values", run: () => scan(interrupted) },
-    { title: "Export", run: onAllKeys(() => cli("export", join(directory, "export"))) },
-    { title: "Backup", run: onAllKeys(() => cli("backup", "create", "--to", backups)) },
-    { title: "FLUSHDB", run: onBucket(flush) },
+    { title: "None", hasClients: true, directory: third.dataDir, run: () => sleep(IDLE_MS, 0) },
     {
-      title: "Tombstone collection",
-      prepare: () => restart(QUICK_GC),
-      run: onBucket(() => until(async () => (await countPurged()) >= keys)),
+      title: "Backup to a directory",
+      hasClients: true,
+      directory: backups,
+      run: async () => {
+        const backup = JSON.parse(await cli(cluster, "backup", "create", "--to", backups)) as {
+          keys: number;
+        };
+        return assertCount(backup.keys, keys);
+      },
     },
     {
-      title: "Restore",
-      prepare: restart,
-      run: onBucket(() => cli("restore", "--from", backups, "--bucket", BUCKET)),
+      title: "Restart of a node",
+      hasClients: true,
+      directory: third.dataDir,
+      run: async () => {
+        await local(cluster, "stop", third.name);
+        await local(cluster, "start", third.name);
+        assertCount(await countOwnedKeys([third]), keys);
+        // Only with the node's own replica do all three owners respond.
+        const client = new DynamoClient({ endpoints: [`http://${third.client}`] });
+        await client
+          .get(BUCKET, `${STORED_KEYS.prefix}-1`, { r: REPLICAS, pr: REPLICAS })
+          .finally(() => client.close());
+        return 0;
+      },
     },
     {
       title: "Refill of an empty node",
+      hasClients: true,
+      directory: third.dataDir,
       prepare: async () => {
-        await local("stop", "node-3");
-        rmSync(localNode(nodes, 3, BENCH_PORT_OFFSET).dataDir, { recursive: true });
+        await local(cluster, "stop", third.name);
+        rmSync(third.dataDir, { recursive: true });
       },
-      run: onAllKeys(async () => {
-        await local("start", "node-3");
-        await until(async () => {
-          const { recovery, storage } = await statusOf(3);
-          return !recovery.recovering && storage.keys >= keys;
-        });
-      }),
+      run: async () => {
+        await local(cluster, "start", third.name);
+        await untilFilled(third, keys, interrupted);
+        return assertCount(await countOwnedKeys([third]), keys);
+      },
     },
-    { title: "Join of a fourth node", run: () => local("up", "--nodes", "4").then(() => storedKeys(4)) },
+    {
+      title: "Join of a fourth node",
+      hasClients: true,
+      directory: fourth.dataDir,
+      run: async () => {
+        await local(cluster, "up", "--nodes", "4");
+        assertCount(await countOwnedKeys(nodes), REPLICAS * keys);
+        return countOwnedKeys([fourth]);
+      },
+    },
+    {
+      title: "Restore into a new cluster",
+      hasClients: false,
+      directory: third.dataDir,
+      prepare: async () => {
+        await local(cluster, "wipe");
+        await local(cluster, "up", "--nodes", "3", "--port-offset", String(BENCH_PORT_OFFSET));
+      },
+      run: async () => {
+        const output = await cli(cluster, "restore", "--from", backups, "--unverified");
+        assertCount((JSON.parse(output) as { stored: number }).stored, keys);
+        for (const node of nodes.slice(0, 3)) await untilFilled(node, keys, interrupted);
+        return keys;
+      },
+    },
   ];
 }
 
-const addressesOf = (index: number) => localNode("", index, BENCH_PORT_OFFSET);
-
-function runCli({ directory, checkout, interrupted }: BulkCluster, args: string[], settings = {}) {
-  const urls = (port: "client" | "admin"): string =>
-    [1, 2, 3].map((index) => `http://${addressesOf(index)[port]}`).join();
-  const env = {
-    ...process.env,
-    ...settings,
-    DYNAMOKV_ENDPOINTS: urls("client"),
-    DYNAMOKV_ADMIN_ENDPOINTS: urls("admin"),
-    DYNAMOKV_CLUSTER_SECRET_FILE: localSecretFile(join(directory, "nodes")),
-  };
-  const main = join(checkout, "dist/cli/main.js");
-  return promisify(execFile)(process.execPath, [main, ...args], { env, signal: interrupted });
+function assertCount(actual: number, expected: number): number {
+  if (actual !== expected) throw new Error(`counted ${actual} keys instead of ${expected}`);
+  return actual;
 }
 
-async function statusOf(index: number): Promise<AdminStatus> {
-  const admin = new AdminClient({ endpoint: `http://${addressesOf(index).admin}`, timeoutMs: 10_000 });
-  return admin.status().finally(() => admin.close());
+const firstNodes = ({ directory }: BulkCluster, length: number): LocalNode[] =>
+  Array.from({ length }, (_, i) => localNode(join(directory, "nodes"), i + 1, BENCH_PORT_OFFSET));
+
+/** Returns the command's JSON output. Its progress goes to the terminal. */
+function cli(cluster: BulkCluster, ...args: string[]): Promise<string> {
+  const variables = Object.entries(
+    localEnvironment(join(cluster.directory, "nodes"), firstNodes(cluster, 3)),
+  );
+  const command = [process.execPath, join(cluster.checkout, "dist/cli/main.js"), "--output", "json", ...args];
+  return runProgram("env", [...variables.map((each) => each.join("=")), ...command], cluster.interrupted);
 }
 
-async function countPurged(): Promise<number> {
-  const metrics = await (await fetch(`http://${addressesOf(1).admin}/metrics`)).text();
-  return Number(/^dynamokv_tombstone_gc_rows_total\{result="purged"\} (\d+)/m.exec(metrics)?.[1] ?? 0);
+const local = (cluster: BulkCluster, ...args: string[]): Promise<string> =>
+  cli(cluster, "local", ...args, "--dir", join(cluster.directory, "nodes"));
+
+function withAdmin<T>(node: LocalNode, call: (admin: AdminClient) => Promise<T>): Promise<T> {
+  const admin = new AdminClient({ endpoint: `http://${node.admin}`, timeoutMs: 30_000 });
+  return call(admin).finally(() => admin.close());
 }
 
-async function withClient<T>(work: (client: DynamoClient) => Promise<T>): Promise<T> {
-  const client = new DynamoClient({ endpoints: [1, 2, 3].map((i) => `http://${addressesOf(i).client}`) });
-  return work(client).finally(() => client.close());
+/** Leaves out the keys that a node has yet to drop after a join. */
+async function countOwnedKeys(nodes: readonly LocalNode[]): Promise<number> {
+  const lists = await Promise.all(nodes.map((node) => withAdmin(node, (admin) => admin.partitions())));
+  const owned = lists.flatMap(({ partitions }) => partitions).filter(({ role }) => role === "owner");
+  return owned.reduce((sum, { keys }) => sum + keys, 0);
 }
 
-function scan(signal: AbortSignal): Promise<number> {
-  return withClient(async (client) => {
-    let count = 0;
-    let after: string | undefined;
-    do {
-      const page = await client.scan({ after, limit: 1_000, signal });
-      count += page.items.length;
-      after = page.next;
-    } while (after !== undefined);
-    return count;
-  });
-}
-
-async function flush(): Promise<void> {
-  const redis = await createClient({ url: `redis://${addressesOf(1).redis}` }).connect();
-  await redis.flushDb().finally(() => redis.destroy());
+/** Waits until the node has that many keys and counts toward read quorums, for as long as it makes progress. */
+async function untilFilled(node: LocalNode, keys: number, signal: AbortSignal): Promise<void> {
+  let [progress, progressMs, printedMs] = ["", performance.now(), performance.now()];
+  for (;;) {
+    const { storage, recovery } = await withAdmin(node, (admin) => admin.status());
+    if (storage.keys >= keys && !recovery.recovering) return;
+    const nowMs = performance.now();
+    const line = `${node.name} has ${storage.keys} keys, and ${recovery.partitionsRemaining} partitions to recover`;
+    if (line !== progress) [progress, progressMs] = [line, nowMs];
+    if (nowMs - progressMs > MAX_STALL_MS) throw new Error(`no progress for ten minutes: ${line}`);
+    if (nowMs - printedMs > PROGRESS_INTERVAL_MS) {
+      console.error(line);
+      printedMs = nowMs;
+    }
+    await sleep(POLL_INTERVAL_MS, undefined, { signal });
+  }
 }

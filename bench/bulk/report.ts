@@ -15,32 +15,37 @@ export interface BulkResult {
 
 export interface OperationResult {
   readonly title: string;
+  /** How many it has copied. */
   readonly keys: number;
   readonly seconds: number;
-  /** The client requests that were sent during the operation. */
-  readonly clients: {
-    readonly succeeded: number;
-    readonly failed: number;
-    readonly p50Ms: number;
-    readonly p99Ms: number;
-  };
+  /** Of the backup, or of one node's data directory afterwards. */
+  readonly diskBytes: number;
+  /** The client requests that were sent during the operation, if any. */
+  readonly clients?: { succeeded: number; failed: number; p50Ms: number; p99Ms: number } | undefined;
 }
 
 export function bulkReport(result: BulkResult): string {
-  const rows = result.operations.map(({ title, keys, seconds, clients }) => [
+  const rows = result.operations.map(({ title, keys, seconds, diskBytes, clients }) => [
     title,
-    keys === 0 ? "" : formatInteger(keys / seconds),
-    ...[clients.p50Ms, clients.p99Ms, clients.failed].map(formatInteger),
+    seconds < 10 ? seconds.toFixed(1) : formatInteger(seconds),
+    ...(keys === 0 ? ["", ""] : [keys, keys / seconds].map(formatInteger)),
+    formatInteger(diskBytes / 2 ** 20),
+    ...(clients === undefined
+      ? ["no clients", ""]
+      : [
+          formatInteger(clients.p99Ms),
+          [clients.failed, clients.failed + clients.succeeded].map(formatInteger).join(" of "),
+        ]),
   ]);
   return [
     markdownTable(
-      ["Operation", "Keys per second", "Client p50, ms", "Client p99, ms", "Failed requests"],
+      ["Operation", "Seconds", "Keys copied", "Keys/s", "Disk, MiB", "Client p99, ms", "Failed requests"],
       rows,
       1,
     ),
     "",
-    `- Measured on ${result.date} with Node.js ${result.nodeVersion} on ${result.machine}.`,
-    `- DynamoKV \`${result.version}\` with ${formatInteger(result.keys)} keys of 1 KiB, beside ` +
-      `${result.requestsPerSecond} client requests per second.`,
+    `Measured once on ${result.date} with Node.js ${result.nodeVersion} on ${result.machine}: DynamoKV \`${result.version}\`.`,
+    `It stored ${formatInteger(result.keys)} keys with random values of 1 KiB. Clients sent ${result.requestsPerSecond} ` +
+      "requests per second to two nodes, half gets and half overwrites.",
   ].join("\n");
 }

@@ -8,13 +8,7 @@ import { warmUpJit } from "../jit.ts";
 import { cassandra } from "../peers/cassandra.ts";
 import { etcd, isEtcdLeader } from "../peers/etcd.ts";
 import { installPeer, type Peer, startPeer } from "../peers/peer.ts";
-import {
-  assertImageNodeVersion,
-  FAILOVER_PAGE,
-  FAILOVER_RESULTS,
-  storeFailoverResults,
-  writeGeneratedFiles,
-} from "../publish.ts";
+import { assertImageNodeVersion, FAILOVER_PAGE, FAILOVER_RESULTS, publish } from "../publish.ts";
 import {
   compilerSecondsOf,
   cpuSecondsOf,
@@ -144,11 +138,9 @@ async function main(options: Options): Promise<void> {
   for (const subject of subjects) measurements.push(...(await measureSystem(subject, options)));
   const date = new Date().toISOString().slice(0, 10);
   const results = { date, machine: describeMachine(), faultSeconds: options.seconds, measurements };
+  if (options.publish) await publish(FAILOVER_RESULTS, results);
   if (options.output === "json") console.log(JSON.stringify(results));
   else process.stdout.write(await format(failoverReport(results), { parser: "markdown" }));
-  if (!options.publish) return;
-  storeFailoverResults(results);
-  await writeGeneratedFiles();
 }
 
 async function measureSystem(subject: Subject, options: Options): Promise<Measurement[]> {

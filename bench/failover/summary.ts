@@ -45,7 +45,7 @@ export interface Measurement {
 
 /**
  * Ignores the requests, so that no result is dropped for being bad. Even the send lag depends on how busy the nodes
- * are. Five Cassandra nodes can have a steady 30 major page faults per second, which no repeat would remove.
+ * are. Five nodes that map their files can have a steady 30 major page faults per second, which no repeat would remove.
  */
 export const isDisturbed = ({ stolenPercent, majorFaultsPerSecond }: Measurement): boolean =>
   stolenPercent > 2 || majorFaultsPerSecond > 100;
