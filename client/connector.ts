@@ -8,9 +8,14 @@ import buildConnector from "undici/lib/core/connect.js";
  * an ordinary close, the kernel would keep resending the first put, which would replace the newer value when the network
  * recovers. A reset discards what the kernel still holds.
  */
-export function resettingConnector(options: buildConnector.BuildOptions): buildConnector.connector {
+export function resettingConnector(
+  options: buildConnector.BuildOptions & { signal?: AbortSignal },
+): buildConnector.connector {
   const connect = buildConnector(options);
   return (target, callback) => {
+    // Node.js would report the abort, and connect anyway.
+    if (options.signal?.aborted)
+      return queueMicrotask(() => callback(new Error("the client is closed"), null));
     const isTls = target.protocol === "https:";
     // Node.js cannot reset a TLS socket, so open the TCP socket below it separately.
     connect({ ...target, protocol: "http:", port: target.port || (isTls ? "443" : "80") }, (error, tcp) => {

@@ -101,7 +101,7 @@ export class HttpConnections {
     let attempt!: Attempt;
     try {
       const response = await new Promise<HttpResponse>((resolve, reject) => {
-        attempt = new Attempt(request, { resolve, reject });
+        attempt = new Attempt(request, { resolve, reject, release: () => pool.release() });
         // By default, undici closes the connection after a HEAD request.
         pool.add(attempt, { method, path: pool.path + path, headers, body, reset: false });
       });
@@ -115,7 +115,7 @@ export class HttpConnections {
       if (error.reason === "timeout" && pool.responses === responsesBefore) this.#discard(endpoint, pool);
       throw error;
     } finally {
-      pool.remove(attempt);
+      pool.withdraw(attempt);
     }
   }
 
@@ -183,7 +183,7 @@ class PacedPool {
     // A pool that may grow larger grows faster, and that of the watches is not paced at all.
     this.#turns = Math.max(MIN_HANDSHAKES, Math.ceil(options.connections / 16));
     this.#pool = new Pool(url.origin, options)
-      .on("connect", () => this.#addTurn())
+      .on("connect", () => this.release())
       .on("disconnect", () => (this.#turns -= 1));
   }
 
@@ -192,10 +192,9 @@ class PacedPool {
     this.#dispatch();
   }
 
-  /** Call this once the attempt has settled. */
-  remove(attempt: Attempt): void {
+  /** Does nothing unless the attempt is still waiting. */
+  withdraw(attempt: Attempt): void {
     if (this.#waiting.delete(attempt)) this.#dispatch();
-    else this.#addTurn();
   }
 
   /** Takes effect when the requests that were added have ended. */
@@ -204,8 +203,9 @@ class PacedPool {
     this.#dispatch();
   }
 
-  /** undici frees a connection only in the next turn of the event loop. Until then it would open another. */
-  #addTurn(): void {
+  /** Adds a turn. */
+  release(): void {
+    // undici frees a connection only in the next iteration of the event loop. Until then it would open another.
     setImmediate(() => {
       this.#turns += 1;
       this.#dispatch();
@@ -226,6 +226,8 @@ class PacedPool {
 interface Resolvers {
   readonly resolve: (response: HttpResponse) => void;
   readonly reject: (error: TransportError) => void;
+  /** undici is done with the request. If that was given up during a handshake, this is when the handshake ends. */
+  readonly release: () => void;
 }
 
 /** An in-flight request. It settles once, on response, error, timeout or abort, whichever comes first. */
@@ -239,6 +241,7 @@ class Attempt implements Dispatcher.DispatchHandler {
   /** Set when the request is assigned a connection. Until then, nothing has been sent. */
   #connection: Dispatcher.DispatchController | undefined;
   #isSettled = false;
+  #isReleased = false;
 
   constructor(request: HttpRequest, resolvers: Resolvers) {
     this.#request = request;
@@ -265,11 +268,13 @@ class Attempt implements Dispatcher.DispatchHandler {
   }
 
   onResponseEnd(): void {
+    this.#release();
     const body = this.#chunks.length === 1 ? this.#chunks[0]! : Buffer.concat(this.#chunks);
     this.#settle(() => this.#resolvers.resolve({ ...this.#head, body }));
   }
 
   onResponseError(_: unknown, error: Error): void {
+    this.#release();
     const { endpoint } = this.#request;
     const code = codeOf(error);
     const detail = messageOf(error);
@@ -304,6 +309,11 @@ class Attempt implements Dispatcher.DispatchHandler {
     const sent = this.#connection !== undefined;
     this.#settle(() => this.#resolvers.reject(new TransportError(reason, sent, message, cause)));
     this.#connection?.abort(new Error(message));
+  }
+
+  #release(): void {
+    if (!this.#isReleased) this.#resolvers.release();
+    this.#isReleased = true;
   }
 
   #settle(notify: () => void): void {

@@ -8,8 +8,8 @@ import io
 import socket
 import time
 from collections import defaultdict
-from collections.abc import Coroutine
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -102,7 +102,7 @@ class AsyncioRuntime:
         body = io.BytesIO(request.body or b"") if is_large else request.body
         _current_pacer.set(pacer := self._pacers[request.url.netloc])
         try:
-            async with (pacer if request.is_paced else nullcontext(),
+            async with (pacer.turn(may_wait=request.is_paced),
                         session.request(request.method, url, headers=request.headers, data=body, allow_redirects=False,
                                         ssl=True if self._ca is None else self._ca.context()) as response):
                 headers = {name.lower(): value for name, value in response.headers.items()}
@@ -124,30 +124,44 @@ class _Pacer:
     """
 
     def __init__(self) -> None:
-        self._turns = asyncio.Semaphore(_MAX_HANDSHAKES)
+        self._turns = _MAX_HANDSHAKES
+        self._waiting: list[asyncio.Future[None]] = []
         self._open: set[asyncio.Future[None]] = set()
-        # A semaphore cannot shrink, so the next requests discard the turns of closed connections.
-        self._excess = 0
 
-    async def __aenter__(self) -> None:
-        await self._turns.acquire()
-        while self._excess > 0:
-            self._excess -= 1
-            await self._turns.acquire()
-
-    async def __aexit__(self, *_: object) -> None:
-        self._turns.release()
+    @asynccontextmanager
+    async def turn(self, may_wait: bool) -> AsyncIterator[None]:
+        while may_wait and self._turns <= 0:
+            self._waiting.append(woken := asyncio.get_running_loop().create_future())
+            try:
+                await woken
+            except asyncio.CancelledError:
+                if woken in self._waiting:
+                    self._waiting.remove(woken)
+                self._add_turns(0)  # In case it was woken at the same time.
+                raise
+        self._turns -= 1
+        try:
+            yield
+        finally:
+            self._add_turns(1)
 
     def count(self, connection: aiohttp.connector.Connection) -> None:
-        closed = connection.protocol.closed if connection.protocol else None
+        closed = None if connection.protocol is None else connection.protocol.closed
         if closed is not None and closed not in self._open:
             self._open.add(closed)
             closed.add_done_callback(self._on_closed)
-            self._turns.release()
+            self._add_turns(1)
+
+    def _add_turns(self, count: int) -> None:
+        self._turns += count
+        # The newest goes first. The oldest has the least time left, and its timeout would end its handshake too.
+        while self._turns > 0 and self._waiting:
+            if not (woken := self._waiting.pop()).done():
+                return woken.set_result(None)
 
     def _on_closed(self, closed: asyncio.Future[None]) -> None:
         self._open.remove(closed)
-        self._excess += 1
+        self._turns -= 1
         if not closed.cancelled():
             closed.exception()  # Otherwise asyncio would log it.
 

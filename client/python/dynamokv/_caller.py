@@ -44,6 +44,7 @@ class Call:
     wait: float = 0
     """For a watch, how long the node may wait for a change. Each attempt gets this much more time."""
     preferred: Endpoint | None = None
+    is_paced: bool = True
 
 
 @dataclass(frozen=True)
@@ -115,7 +116,7 @@ class Caller:
     async def call(self, call: Call, stop: Stop | None = None) -> Result:
         """Only watches and leases have a `stop`. They neither wait for other calls nor use up their retries."""
         if stop is not None:
-            return await self._call(call, stop, self._background_budget)
+            return await self._call(replace(call, is_paced=False), stop, self._background_budget)
         async with self.runtime.slot():
             return await self._call(call, Stop(), self.budget)
 
@@ -230,7 +231,7 @@ class Caller:
             for credentials in self._auth_headers():
                 response = await self.runtime.send(Request(
                     endpoint.url, call.method, f"{endpoint.url.path}{call.path}?{query}", credentials | {**call.headers},
-                    call.body, max(0.001, end - time.monotonic()), stop, watchdog, is_paced=not call.wait))
+                    call.body, max(0.001, end - time.monotonic()), stop, watchdog, is_paced=call.is_paced))
                 if response.status != 401:
                     break
         except DynamoError as failure:

@@ -127,7 +127,7 @@ class Request:
     stop: Stop
     watchdog: Watchdog | None = None
     is_paced: bool = False
-    """Whether it may have to wait for another request's connection. Probes and long polls do not."""
+    """Whether it may have to wait for another request's connection. Probes, watches and leases do not."""
 
     def unreachable(self, cause: BaseException) -> DynamoError:
         code = "timeout" if isinstance(cause, TimeoutError) else "unreachable"

@@ -1,5 +1,5 @@
 import { once, setMaxListeners } from "node:events";
-import { type AddressInfo, createServer, type Socket } from "node:net";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { expect } from "chai";
 import * as fc from "fast-check";
 import { HttpConnections, type HttpRequest, keyPath } from "../../../client/http.ts";
@@ -55,7 +55,8 @@ describe("HttpConnections", () => {
     const silent = createServer((socket) => accepted.push(socket)).listen(0, "127.0.0.1");
     await once(silent, "listening");
     connections = new HttpConnections(64);
-    const endpoint = `https://127.0.0.1:${(silent.address() as AddressInfo).port}`;
+    const { port } = silent.address() as AddressInfo;
+    const endpoint = `https://127.0.0.1:${port}`;
     const controller = new AbortController();
     setMaxListeners(0, controller.signal);
     const burst = (more: Partial<HttpRequest>) =>
@@ -63,13 +64,20 @@ describe("HttpConnections", () => {
     const sent = [...burst({ endpoint }), ...burst({ path: "/stuck" })];
     try {
       await until(() => server.requests.length === 64 && accepted.length >= 4);
-      expect(accepted).to.have.length(4);
-    } finally {
+      // The handshakes of these go on, so the next request must not start another.
       controller.abort();
+      await Promise.all(sent);
+      const next = send({ endpoint });
+      await send();
+      connections.close();
+      expect(await next).to.equal("aborted");
+      await once(connect(port, "127.0.0.1").unref(), "connect");
+      await until(() => accepted.length > 4);
+      expect(accepted, "four of the client, and the one above").to.have.length(5);
+    } finally {
       for (const socket of accepted) socket.destroy();
       silent.close();
     }
-    expect(new Set(await Promise.all(sent))).to.deep.equal(new Set(["aborted"]));
   });
 
   it("keeps a connection that is established after its request was given up", async () => {
