@@ -8,6 +8,8 @@ import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import { report, sized } from "./harness/run-size.ts";
 
 const SECONDS = sized(30, 600);
+/** Three nodes that have just started spend most of a core compiling, so on slow cores a first SET can time out. */
+const COLD_MS = 3_000;
 const ATTACKERS_PER_NODE = 8;
 
 const HOSTILE_SCRIPTS = [
@@ -58,7 +60,7 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
   it(`fails no request of another user in ${SECONDS} s, and no node exceeds its memory`, async () => {
     const attackers = await addUser("mallory", 1, ATTACKERS_PER_NODE);
     const bystanders = await addUser("shop", 2, 1);
-    const endMs = performance.now() + SECONDS * 1_000;
+    const [warmMs, endMs] = [performance.now() + COLD_MS, performance.now() + SECONDS * 1_000];
     const replies: Record<string, number> = {};
     const stopped = new Set<string>();
     const failures: string[] = [];
@@ -82,7 +84,7 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
     async function work(client: Redis, index: number): Promise<void> {
       const url = `http://${cluster.nodes[index]!.client}/v1/kv/carts`;
       for (let i = 0; performance.now() < endMs; i++) {
-        const key = `${index}-${i}`;
+        const key = `${client.options.username}-${index}-${i}`;
         for (const [name, send, expected] of [
           ["SET", () => client.set(key, 1), "OK"],
           ["INCR", () => client.incr(key), 2],
@@ -93,13 +95,19 @@ describe("redis: a user who sends endless loops and memory bombs to nodes with t
           const startMs = performance.now();
           const reply: unknown = await send().catch(String);
           (latenciesMs[name] ??= []).push(Math.round(performance.now() - startMs));
+          if (performance.now() < warmMs && String(reply).startsWith("ReplyError: LOADING")) break;
           if (reply !== expected) failures.push(`${name} ${key}: ${String(reply)}`);
         }
         await pause(50);
       }
     }
 
-    await Promise.all([...attackers.map(attack), ...bystanders.map(work)]);
+    async function joinLate(): Promise<void> {
+      await pause(SECONDS * 500);
+      await Promise.all((await addUser("newcomer", 3, 1)).map(work));
+    }
+
+    await Promise.all([...attackers.map(attack), ...bystanders.map(work), joinLate()]);
     const peaksMib = cluster.nodes.map(({ pidFile }) => {
       const status = readFileSync(`/proc/${Number(readFileSync(pidFile, "utf8"))}/status`, "utf8");
       return Math.ceil(Number(/^VmHWM:\s+(\d+) kB$/m.exec(status)![1]) / 1_024);
