@@ -152,7 +152,7 @@ export function failoverChart(results: FailoverResults): string {
     text(
       16,
       height - 27,
-      "In the first two rows, gets can be stale, and one side's put can overwrite the other's. A put is on two disks in the first row, and on one in the second.",
+      "In the first two rows, gets can be stale, and one side's put can overwrite the other's. A put waits for two disks in the first row, and for one in the second.",
       NOTE,
     ),
     text(16, height - 12, `${load}. One run on ${machine}, ${date}.`, NOTE),
