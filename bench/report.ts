@@ -164,13 +164,14 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
     }
     y += groupGap;
   }
-  const height = y + 22;
+  const height = y + 37;
   const elements = [
     `<style>${CHART_STYLE}\n  </style>`,
     `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
     `<text x="16" y="26" font-weight="600">Requests per second that three nodes on one machine served (higher is better)</text>`,
     ...groups,
-    `<text class="note" x="16" y="${height - 12}">Median and range. All sync each put, which Cassandra by default does not. ${machine}, ${date}.</text>`,
+    `<text class="note" x="16" y="${height - 27}">All sync a put to disk before they answer, which Cassandra by default does not.</text>`,
+    `<text class="note" x="16" y="${height - 12}">Median and range of the rounds. ${machine}, ${date}.</text>`,
   ];
   const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${elements.join("\n  ")}\n</svg>\n`;
