@@ -3,6 +3,7 @@ import {
   DEADLINE_MS,
   type FailoverResults,
   isDisturbed,
+  type Measurement,
   RATE,
   SECONDS,
   type Summary,
@@ -37,6 +38,10 @@ function rowsOf({ measurements }: FailoverResults) {
   return [...rows.values()].sort((a, b) => a.rank - b.rank);
 }
 
+const lastAttempts = (measurements: readonly Measurement[]): Measurement[] => [
+  ...new Map(measurements.map((each) => [each.system + each.fault, each])).values(),
+];
+
 export function failoverReport(results: FailoverResults): string {
   const rows = rowsOf(results).map(({ system, level, views }) => [
     `${system} \`${level}\``,
@@ -49,12 +54,17 @@ export function failoverReport(results: FailoverResults): string {
   );
   const notes = [...new Set(results.measurements.map(({ system }) => system))].map((system) => {
     const all = results.measurements.filter((measurement) => measurement.system === system);
-    const counted = [...new Map(all.map((measurement) => [measurement.fault, measurement])).values()];
+    const counted = lastAttempts(all);
     const most = (figure: "cores" | "compilerCores"): number =>
       Math.max(...counted.map((one) => one[figure]));
     const compiling = most("compilerCores") > 0 ? ` (${most("compilerCores")} compiling)` : "";
     const warmup = Math.min(...counted.map(({ warmupSeconds }) => warmupSeconds));
-    const disturbed = counted.filter(isDisturbed).map(({ fault }) => ` **The ${fault} stayed disturbed.**`);
+    const disturbed = counted
+      .filter(isDisturbed)
+      .map(
+        ({ fault, stolenPercent }) =>
+          ` **The ${fault} stayed disturbed** (${Math.round(stolenPercent)} % stolen).`,
+      );
     return (
       `- ${system} \`${all[0]!.version}\`: ${warmup} s of warm-up, up to ${most("cores")} cores busy${compiling}, ` +
       `repeats: ${all.length - counted.length}.${disturbed.join("")}`
@@ -105,7 +115,7 @@ export function failoverChart(results: FailoverResults): string {
   const runs = rowsOf(results);
   const { width, left, top, panelWidth, columnGap, plotHeight, rowHeight } = CHART;
   const bottom = top + (runs.length - 1) * rowHeight + plotHeight;
-  const height = bottom + 66;
+  const height = bottom + 81;
   const columnX = (column: number): number => left + column * (panelWidth + columnGap);
   const { faultSeconds, machine, date } = results;
   const seconds = SECONDS.before + faultSeconds + SECONDS.after;
@@ -137,6 +147,12 @@ export function failoverChart(results: FailoverResults): string {
     ];
   });
   const load = `${RATE} gets and puts per second in each row, no retries, ${DEADLINE_MS / 1_000} s timeout`;
+  const caveats = new Set(
+    lastAttempts(results.measurements).flatMap((each) => [
+      ...(isDisturbed(each) ? [`The machine disturbed ${each.system}'s ${each.fault}.`] : []),
+      ...(each.compilerCores > 0 ? [`${each.system}'s JVMs were still compiling.`] : []),
+    ]),
+  );
   const elements = [
     `<style>${STYLE}\n  </style>`,
     `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
@@ -151,10 +167,11 @@ export function failoverChart(results: FailoverResults): string {
     ...rows,
     text(
       16,
-      height - 27,
+      height - 42,
       "In the first two rows, gets can be stale, and one side's put can overwrite the other's. A put waits for two disks in the first row, and for one in the second.",
       NOTE,
     ),
+    text(16, height - 27, `The counts cover the whole panel. ${[...caveats].join(" ")}`, NOTE),
     text(16, height - 12, `${load}. One run on ${machine}, ${date}.`, NOTE),
   ];
   const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;
