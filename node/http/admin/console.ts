@@ -23,10 +23,8 @@ const MODULES: Readonly<Record<string, string>> = {
  * node.
  */
 const PROJECT_MODULE = /^(?:node\/console|common|common\/api)\/[a-z-]+\.js$/;
-/**
- * Comments at the start of a line. They are stripped because one refers to a source map, which is not served.
- */
-const COMMENTS = /^ *(?:\/\*\*[^]*?\*\/|\/\/.*)\n?/gm;
+/** These are stripped from the start of each line, to save bytes. One comment also refers to a source map, which is not served. */
+const COMMENTS_AND_INDENTATION = /^ *(?:\/\*\*[^]*?\*\/|\/\/.*)\n?|^ +/gm;
 const STYLE = new URL("../../console/console.css", import.meta.url);
 
 const IMPORT_MAP = JSON.stringify({
@@ -85,7 +83,7 @@ export function addConsole(app: Express, timeoutMs: number): void {
     response
       .set(HEADERS)
       .type(name.endsWith(".css") ? "css" : "js")
-      .end(text.replaceAll(COMMENTS, ""));
+      .end(text.replaceAll(COMMENTS_AND_INDENTATION, ""));
   });
 }
 
