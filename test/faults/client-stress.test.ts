@@ -5,6 +5,7 @@ import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { eventually } from "../unit/until.ts";
 import { runNft } from "./harness/packet-filter.ts";
 
 const CLIENT = new URL("../../dist/client/client.js", import.meta.url).href;
@@ -59,10 +60,13 @@ describe("the client under stress", function () {
     const client = new DynamoClient({ endpoints: [endpoint] });
     try {
       await client.putBlind("carts", "eve", "milk");
-      await Promise.all(Array.from({ length: 30 }, () => client.get("carts", "eve")));
-      const ports = localPortsTo(Number(new URL(endpoint).port));
-      expect(ports.length).to.be.greaterThan(20);
-      await blackhole(ports);
+      const ports = (): number[] => localPortsTo(Number(new URL(endpoint).port));
+      // The client opens a few connections at a time, and reuses those that become free meanwhile.
+      await eventually(async () => {
+        await Promise.all(Array.from({ length: 30 }, () => client.get("carts", "eve")));
+        expect(ports().length).to.be.greaterThan(20);
+      });
+      await blackhole(ports());
       expect((await client.get("carts", "eve")).text()).to.equal("milk");
     } finally {
       client.close();
