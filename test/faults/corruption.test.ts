@@ -343,7 +343,7 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
   async function expectExit(message: string, env: Environment = {}): Promise<void> {
     spawnVictim(env);
     await eventually(async () => expect(await runningPid(victim)).to.equal(undefined));
-    expect(logTail(victim, 1)).to.include(message);
+    expect(logTail(victim, 1), logTail(victim, 5)).to.include(message);
   }
 
   async function expectHealed(): Promise<void> {
