@@ -103,7 +103,7 @@ function toPage(
 
 function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario) {
   const ttlMs = 1_000 + random.below(maxTtlMs);
-  return { ttlMs, maxAgeMs: random.pick([undefined, 3 * ttlMs]) };
+  return { ttlMs, maxAgeMs: random.pick([undefined, ttlMs, 3 * ttlMs]) };
 }
 
 /**
