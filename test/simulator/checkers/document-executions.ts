@@ -118,7 +118,7 @@ function checkShown(write: Write): Finding["kind"] | undefined {
 
   if (effect.kind !== "signature") return undefined;
   if (runs.every((run) => past.certain.some((end) => mustEnd(end, run, write)))) return "delete_undone";
-  if (runs.every((run) => finalExpiryMs(run, past) <= read.earliestMs)) return "expired_value_returned";
+  if (runs.every((run) => finalExpiryMs(run, write) <= read.earliestMs)) return "expired_value_returned";
   return undefined;
 }
 
@@ -148,15 +148,26 @@ function mayBeginAfter(run: Execution, end: Execution): boolean {
 }
 
 /** The latest time to which requests can have prolonged the document without a gap. */
-function finalExpiryMs(run: Execution, { possible }: Past): number {
+function finalExpiryMs(run: Execution, { past, rules }: Write): number {
   const parts = new Set([run]);
   let untilMs = 0;
   for (const part of parts) {
     untilMs = Math.max(untilMs, part.lifetime.expiresAtMs);
-    for (const each of possible)
-      if (each.request.kind === "renewal" ? shows(each, part) : each.earliestMs < untilMs) parts.add(each);
+    const joins = (each: Execution): boolean =>
+      each.earliestMs < untilMs || (mayShareOrigin(each, part) && rules.allows("clock skew"));
+    for (const each of past.possible)
+      if (each.request.kind === "renewal" ? shows(each, part) : joins(each)) parts.add(each);
   }
   return untilMs;
+}
+
+/**
+ * A creation is dated no earlier than what it has read. So if a document is emptied and the clocks are set back, two
+ * updates that miss each other create it with the same date, and are merged although the first has expired in between.
+ */
+function mayShareOrigin(a: Execution, b: Execution): boolean {
+  if (a.saw.has(b) || b.saw.has(a) || !mayCreate(a) || !mayCreate(b)) return false;
+  return [...a.saw].some((read) => b.saw.has(read) && read.latestMs > a.earliestMs);
 }
 
 function lossOf({ kind }: Effect): Finding["kind"] {
