@@ -58,6 +58,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "take_removes_unseen_increments",
     breaks: "a take that uses a counter up also removes concurrent increments",
+    scenario: "documents.txt",
     edits: [{ file: OPERATIONS, search: "if (isUsedUp) markRemoved(draft, cells);", replace: "" }],
   },
   {
