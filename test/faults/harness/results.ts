@@ -164,7 +164,7 @@ function suiteRow(name: string, run: SuiteRun): string {
   return markdownRow([
     `\`make ${name}\``,
     `${commits([run])}, ${date}`,
-    `${tests} tests, ${minutes} minutes`,
+    `${tests} tests, ${minutes} minute${minutes === 1 ? "" : "s"}`,
     result,
   ]);
 }
