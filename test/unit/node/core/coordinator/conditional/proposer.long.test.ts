@@ -234,6 +234,27 @@ describe("conditional requests", () => {
     expect(await client.put("c", { precondition: PRESENT }, first)).to.equal("ok");
   });
 
+  for (const copies of [2, 3])
+    it(`are refused if all ${copies} copies are corrupt, until a plain put replaces them`, async () => {
+      const ring = makeRing({ members: makeMembers(3), partitions: 8 });
+      const client = await connect(SIBLINGS, { readCacheBytes: 0, scrubIntervalMs: 10_000 }, ring);
+      const { cluster, owners, position } = client;
+      if (copies === 2) await cluster.partition(owners[2]);
+      await client.put("a", { precondition: ABSENT });
+      await cluster.advance(100);
+      for (const { disk } of owners.slice(0, copies)) {
+        const row = disk.data.rows.get(toRowKey(position))!;
+        disk.data.putRow({ ...row, record: row.record.subarray(1) });
+      }
+      await cluster.heal();
+      for (const node of owners) node.enable("antiEntropy");
+      await cluster.advance(MINUTE_MS);
+      expect(await client.get(true).catch(String)).to.match(/had a corrupt copy/);
+      expect(await client.put("b", { context: undefined })).to.equal("ok");
+      await cluster.advance(MINUTE_MS);
+      expect((await client.get(true)).text).to.equal("b");
+    });
+
   it("do not take a corrupt row for a missing key", async () => {
     const client = await connect(SIBLINGS, { readCacheBytes: 0 });
     const [first, second, third] = client.owners;
