@@ -173,6 +173,15 @@ export async function checkStable(cluster: Cluster): Promise<void> {
   if (outdatedEntry !== undefined) cluster.reportViolation("gossip_not_propagated", outdatedEntry);
   // The owners differ while a GC round purges, and until the next round if one of them missed the request.
   if (cluster.hasTombstoneGc) await awaitConvergence(cluster, "after a GC round");
+  // They also differ after the first one's sweep has emptied a log, until the others have swept or merged it.
+  const wasTrimmed = (old: StoredRow | undefined, current: StoredRow): boolean =>
+    !isSame(old, current) && isTrimmed(cluster, old, current);
+  if (
+    hosts.some(({ disk }, i) =>
+      [...disk.data.rows].some(([key, row]) => wasTrimmed(before[i]!.get(key), row)),
+    )
+  )
+    await awaitConvergence(cluster, "after a sweep");
   const problem = findDivergence(cluster);
   if (problem !== undefined) cluster.reportViolation("changed_after_convergence", problem);
   const isStillRetained = (row: StoredRow): boolean => isRetained(cluster, row);

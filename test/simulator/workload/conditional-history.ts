@@ -1,6 +1,7 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
+import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Forgery } from "../checkers/verdicts.ts";
@@ -122,7 +123,7 @@ export class ConditionalHistory {
     await this.#attempt(request, ++request.sentCount);
   }
 
-  /** A consistent get in a healed cluster, which must succeed. */
+  /** A consistent get in a healed cluster, which must succeed unless the key is lost. */
   async readFinal(): Promise<Answer | undefined> {
     // With long delays, rounds for different keys can keep evicting each other from the few promises of a node.
     this.#cluster.network.limitLatency(FINAL_LATENCY_MS);
@@ -132,11 +133,20 @@ export class ConditionalHistory {
       if (answer !== undefined) return answer;
       await this.#cluster.sleep(1_000);
     }
+    if (this.#isLost()) return undefined;
     this.#cluster.reportViolation(
       "wrongly_rejected",
       `a healed cluster serves no consistent get of ${this.key}`,
     );
     return undefined;
+  }
+
+  /** Whether most owners have a corrupt row, and nobody has a copy to repair it with (data_lost in troubleshooting.md). */
+  #isLost(): boolean {
+    const cluster = this.#cluster;
+    const { owners } = cluster.preferenceList(this.key);
+    const holders = owners.filter((id) => cluster.host(id).disk.data.rows.has(rowKeyFor(this.key)));
+    return 2 * holders.length > owners.length && mergeAllReplicas(cluster.hosts, this.key) === undefined;
   }
 
   /**
