@@ -49,7 +49,7 @@ export function startNode(node: LocalNode, flags: readonly string[]): number {
       env: nodeEnvironment(),
       stdio: ["ignore", log, log] satisfies StdioOptions,
     };
-    // Passing the heap flags spares the node an execve, during which `runningPid` would not recognize it.
+    // Passing the heap flags spares the node an execve.
     const child = spawn(process.execPath, [...heapFlags(), NODE_MAIN, ...flags], options);
     if (child.pid === undefined) throw new Error(`cannot start ${process.execPath} ${NODE_MAIN}`);
     child.unref();
@@ -127,12 +127,21 @@ const NODE_MAIN = fileURLToPath(new URL("../../node/main.js", import.meta.url));
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
 const STOP_TIMEOUT_MS = 20_000;
 const KILL_TIMEOUT_MS = 5_000;
+/** A kernel thread never has arguments. */
+const EXEC_TIMEOUT_MS = 2_000;
 
 /** A process's arguments, with the platform's separator. Empty if it does not exist or is a zombie. */
 export async function commandLine(pid: number): Promise<string> {
-  if (hasProc()) return readProcCmdline(pid);
   // ps fails if there is no such process.
-  return ps("command=", "-p", String(pid)).catch(() => "");
+  if (!hasProc()) return ps("command=", "-p", String(pid)).catch(() => "");
+  // Linux also shows no arguments in the midst of an exec or an exit, and `spawn` can return before its exec is complete.
+  const deadlineMs = performance.now() + scaled(EXEC_TIMEOUT_MS);
+  for (;;) {
+    const text = readProc(pid, "cmdline");
+    const isAlive = (): boolean => /^State:\s+[^ZX\s]/m.test(readProc(pid, "status"));
+    if (text !== "" || !isAlive() || performance.now() >= deadlineMs) return text;
+    await new Promise((resolve) => setTimeout(resolve, 1));
+  }
 }
 
 /** Finds a process whose command line contains these consecutive arguments. */
@@ -142,7 +151,7 @@ async function pidByCommand(args: readonly string[]): Promise<number | undefined
     return readdirSync("/proc")
       .filter((name) => /^\d+$/.test(name))
       .map(Number)
-      .find((pid) => readProcCmdline(pid).includes(needle));
+      .find((pid) => readProc(pid, "cmdline").includes(needle));
   }
   const needle = ` ${args.join(" ")} `;
   const line = (await ps("pid=,command=", "-ax")).split("\n").find((each) => `${each} `.includes(needle));
@@ -154,9 +163,9 @@ function hasProc(): boolean {
   return existsSync("/proc/self/cmdline");
 }
 
-function readProcCmdline(pid: number): string {
+function readProc(pid: number, file: "cmdline" | "status"): string {
   try {
-    return readFileSync(`/proc/${pid}/cmdline`, "utf8");
+    return readFileSync(`/proc/${pid}/${file}`, "utf8");
   } catch {
     return "";
   }

@@ -114,7 +114,6 @@ export class FaultNode implements LocalNode {
     const flags = Object.entries(this.flags).flatMap(([name, value]) => [`--${name}`, value]);
     const log = openSync(this.logFile, "a");
     try {
-      // Without the flags the node re-executes itself, and its command line is briefly empty, like a zombie's.
       this.#child = spawn(process.execPath, [...heapFlags(), this.program, ...flags], {
         env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
