@@ -110,7 +110,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
         ? {
             level: "error",
             message: `no owner has a valid replica of a corrupt row in partition ${partition}`,
-            action: "restore one of the owners from a backup, or delete the key",
+            action: 'see "data_lost" in the troubleshooting guide',
             throttleBy: String(partition),
           }
         : {
