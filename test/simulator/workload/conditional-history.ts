@@ -133,19 +133,22 @@ export class ConditionalHistory {
       if (answer !== undefined) return answer;
       await this.#cluster.sleep(1_000);
     }
-    if (this.#isLost()) return undefined;
-    this.#cluster.reportViolation(
-      "wrongly_rejected",
-      `a healed cluster serves no consistent get of ${this.key}`,
+    this.#cluster.verdicts.judge(this.key, (allows) =>
+      this.#isLost() && allows("damaged row")
+        ? undefined
+        : { kind: "wrongly_rejected", detail: "a healed cluster serves no consistent get" },
     );
     return undefined;
   }
 
-  /** Whether most owners have a corrupt row, and nobody has a copy to repair it with (data_lost in troubleshooting.md). */
+  /** Whether faults have corrupted the row on most owners, and nobody has a valid copy (data_lost in troubleshooting.md). */
   #isLost(): boolean {
     const cluster = this.#cluster;
     const { owners } = cluster.preferenceList(this.key);
-    const holders = owners.filter((id) => cluster.host(id).disk.data.rows.has(rowKeyFor(this.key)));
+    const holders = owners.filter(
+      (id) =>
+        cluster.dataLossMs(id) !== undefined && cluster.host(id).disk.data.rows.has(rowKeyFor(this.key)),
+    );
     return 2 * holders.length > owners.length && mergeAllReplicas(cluster.hosts, this.key) === undefined;
   }
 
