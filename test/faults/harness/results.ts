@@ -120,12 +120,14 @@ function summarizeCoverage(results: readonly StoredResult[]): string {
 
 function simulatorRow(exploration: ExplorationSummary): string {
   const { at, seeds, operations, rechecked } = exploration;
+  const outcomes = listFailures(exploration).concat(
+    rechecked === undefined ? [] : `${rechecked.seeds.length} failed, and passed on ${commits([rechecked])}`,
+  );
   return markdownRow([
     "Simulator",
-    `${commits([exploration])}, ${at.slice(0, 10)}` +
-      (rechecked === undefined ? "" : `; ${rechecked.seeds.length} seeds again on ${commits([rechecked])}`),
+    `${commits([exploration])}, ${at.slice(0, 10)}`,
     `${seeds} seeds, ${operations} operations`,
-    listFailures(exploration).join("; ") || "no violations",
+    outcomes.join("; ") || "no violations",
   ]);
 }
 
