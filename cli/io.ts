@@ -127,8 +127,8 @@ function hintForError(error: DynamoError): string {
     case "stale_epoch":
     case "concurrent_change":
       return "The ring changed concurrently; check `dynamokv ring show` and try again.";
-    case "majority_survives":
-      return "`dynamokv ring leave` and `dynamokv ring replace` work without the lost members.";
+    case "members_unreachable":
+      return "";
     case "cursor_expired":
       return "Delete the cursor file, if any, and run again without --now and --follow; then discard the keys that were not printed.";
     case "unauthenticated":

@@ -163,6 +163,7 @@ const COMMANDS = {
     bucket: async () => (await import("./commands/bucket.ts")).addBucketCommand,
     user: async () => (await import("./commands/user.ts")).addUserCommand,
     repair: async () => (await import("./commands/repair.ts")).addRepairCommand,
+    "acknowledge-loss": async () => (await import("./commands/ring-forget.ts")).addAcknowledgeLossCommand,
     "accept-stale-data": async () =>
       (await import("./commands/accept-stale-data.ts")).addAcceptStaleDataCommand,
   },

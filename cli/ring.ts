@@ -241,7 +241,7 @@ async function propose(
 
 export type ChangeResult =
   | { readonly kind: "done"; readonly ring: AdminRing }
-  /** The change was canceled, or the ring was recovered. */
+  /** The change was canceled, by an administrator or because a node was forgotten. */
   | { readonly kind: "canceled"; readonly ring: AdminRing };
 
 export interface WatchOptions {

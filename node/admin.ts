@@ -51,6 +51,7 @@ export function createRingAdmin({
     ring,
     changes: ringChanges,
     blockers: () => transfers.blockers(),
+    awaitedOffers: () => transfers.awaitedOffers,
     store: storage.store,
     storage: () => storageStatus(storage),
     timers,

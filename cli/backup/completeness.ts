@@ -43,7 +43,7 @@ export async function fetchQuorums(
   ring: AdminRing,
   fetchCluster: () => Promise<AdminCluster>,
 ): Promise<Quorums> {
-  // After a ring recovery there can be fewer members than replicas.
+  // After forgotten members have left, there can be fewer members than replicas.
   const members = ring.members.filter(({ state }) => state !== "joining").length;
   const replicas = Math.min(ring.parameters.replicas, members);
   return { replicas, writeQuorum: Math.min(replicas, (await fetchCluster()).ring?.writeQuorum ?? 1) };
@@ -95,7 +95,9 @@ export async function awaitHints(
         else fewest.set(owner, Math.min(count, before));
       }
     }
-    const silent = nodes.filter(({ id, membership }) => membership !== "none" && !pending.has(id));
+    const silent = nodes.filter(
+      ({ id, membership, forgotten }) => membership !== "none" && !forgotten && !pending.has(id),
+    );
     const reporting = nodes.filter(({ id }) => pending.has(id));
     const pairs = reporting.flatMap((holder) =>
       reporting.filter(({ id }) => pending.get(holder.id)!.has(id)).map((owner) => ({ holder, owner })),

@@ -27,6 +27,7 @@ export interface Scope extends ModeFlags {
   readonly bucket?: readonly string[] | undefined;
   readonly only?: readonly string[] | undefined;
   readonly prefix?: string | undefined;
+  readonly onlyLost?: boolean | undefined;
 }
 
 interface RestoreOptions extends Scope, ResumeFlags {
@@ -36,6 +37,8 @@ interface RestoreOptions extends Scope, ResumeFlags {
   /** Undefined if the files are not encrypted. */
   readonly cipher: BackupCipher | undefined;
   readonly members: number;
+  /** For `onlyLost`: whether the key is in one of the affected partitions. */
+  readonly selects?: ((key: KeyLine) => boolean) | undefined;
 }
 
 interface RestoreCheckpoint {
@@ -69,7 +72,7 @@ const prefixSelector = (prefix: string): string => `keys that start with ${JSON.
 
 /** Does not depend on the backup, so that a resumed restore can look up which one it was restoring. */
 function checkpointKey(scope: Scope): string {
-  const text = JSON.stringify([listSelectors(scope).toSorted(), modeOf(scope)]);
+  const text = JSON.stringify([listSelectors(scope).toSorted(), modeOf(scope), scope.onlyLost === true]);
   return createHash("sha256").update(text).digest("hex").slice(0, 16);
 }
 
@@ -204,7 +207,7 @@ export class KeyRestore {
   }
 
   async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<KeyLine, void, undefined> {
-    const { storage, cipher, bucket: buckets, only, prefix } = this.#options;
+    const { storage, cipher, bucket: buckets, only, prefix, selects } = this.#options;
     // Each line starts with its bucket (client/entry.ts), so those of other buckets need not be parsed.
     const starts = buckets?.map((name) => ({
       name,
@@ -217,6 +220,7 @@ export class KeyRestore {
       if (bucket !== undefined) this.#unmatched.delete(bucketSelector(bucket.name));
       else if (starts !== undefined) continue;
       const line = parseBackupLine(raw, file.name);
+      if (selects?.(line) === false) continue;
       if (prefix !== undefined) {
         if (!startsWith(line.key, prefix)) continue;
         this.#unmatched.delete(prefixSelector(prefix));

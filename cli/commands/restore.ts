@@ -1,6 +1,9 @@
 import { existsSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { DynamoError } from "../../client/errors.ts";
+import type { BucketKey } from "../../client/options.ts";
+import { partitionOf, positionOf } from "../../client/routing.ts";
+import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
 import { formatRecipients } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
@@ -60,6 +63,12 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
       new Option("--prefix <text>", "with --bucket: restore only keys with this prefix, and their items")
         .argParser(parsePrefix)
         .conflicts("only"),
+    )
+    .addOption(
+      new Option(
+        "--only-lost",
+        "restore only the partitions that the cluster reports as lost or incomplete",
+      ).conflicts(["only", "prefix", "replace"]),
     );
   addModeOptions(restore)
     .option(
@@ -98,6 +107,9 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           const message = `the cluster has the ID ${ring.clusterId}, but --cluster-id is ${flags.clusterId}; nothing was restored`;
           throw new DynamoError(message, { code: "invalid_argument" });
         }
+        if (flags.onlyLost === true && ring.loss === undefined)
+          throw new UsageError("the cluster reports no loss of data, so --only-lost selects nothing");
+        const loss = flags.onlyLost === true ? ring.loss : undefined;
         const record =
           flags.once === undefined
             ? undefined
@@ -122,7 +134,12 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           backup = checkpoint.backup;
           io.err(`The restore of ${backup} was interrupted. To restore another backup, pass --backup.\n`);
         }
-        const criteria = { trust, backup, beforeMs: flags.before, clusterId: ring.clusterId };
+        const criteria = {
+          trust,
+          backup,
+          beforeMs: flags.before ?? (backup === undefined ? loss?.declaredMs : undefined),
+          clusterId: ring.clusterId,
+        };
         const manifest = await chooseBackup(storage, criteria, io);
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
@@ -134,7 +151,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           ...flags,
           admins,
           hasCredentials,
-          bucketSettings: flags.bucketSettings && !selectsKeys,
+          bucketSettings: flags.bucketSettings && !selectsKeys && loss === undefined,
         };
         const users = await restoreUsers(readAccess(manifest, cipher), target, io);
         const { restoreQuotas, ...buckets } = await restoreBucketSettings(
@@ -144,7 +161,15 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           io,
         );
         const source = new KeyRestore(
-          { ...flags, client, storage, manifest, cipher, members: ring.members.length },
+          {
+            ...flags,
+            client,
+            storage,
+            manifest,
+            cipher,
+            members: ring.members.length,
+            selects: loss && isIn(loss, ring),
+          },
           io,
         );
         await source.startFrom(checkpoint);
@@ -161,6 +186,12 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         storage.close();
       }
     });
+}
+
+function isIn({ lostPartitions, incompletePartitions }: DataLoss, { parameters }: AdminRing) {
+  const partitions = new Set([...lostPartitions, ...incompletePartitions]);
+  return ({ bucket, key }: BucketKey): boolean =>
+    partitions.has(partitionOf(positionOf(Buffer.from(bucket), Buffer.from(key)), parameters.partitions));
 }
 
 /** Returns the last millisecond of the given second, so that a backup completed within it qualifies. */
@@ -184,7 +215,10 @@ half the size of another, you must choose one with --backup. Restoring an incomp
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
 without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs. With
---only or --prefix, no settings change.
+--only, --prefix or --only-lost, no settings change.
+
+After \`dynamokv ring forget\`, --only-lost takes the latest backup from before that, and leaves the other partitions
+alone. In the affected ones, it cannot tell a lost key from one that was deleted after the backup, and restores both.
 
 It is safe to interrupt. With --resume, the next run continues with the same backup and skips the files that are
 done; without it, it checks every key.

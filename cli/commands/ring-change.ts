@@ -62,7 +62,7 @@ export function addRingChangeCommands(ring: Command, io: CliIo, exit: (code: Exi
   });
   addChangeCommand(ring, io, exit, {
     type: "replace",
-    description: `replace a member, even one that is permanently lost: ${REPLACE_HELP}`,
+    description: `replace a member that runs, or that was forgotten: ${REPLACE_HELP}`,
     usage: "<old> <new>",
     example: "dynamokv ring replace node-2 node-4 --yes",
   });

@@ -1,6 +1,7 @@
 import type { Command } from "commander";
 import { callAnyNode } from "../../client/admin.ts";
 import type { AdminMember, AdminRing } from "../../common/api/admin.ts";
+import { describeLoss } from "../../common/api/health.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { formatWord, NodeNames, sortByName } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, openAdmins } from "../global-options.ts";
@@ -8,11 +9,11 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { nodeTable } from "../output.ts";
 import { addRingChangeCommands } from "./ring-change.ts";
 import { addRingBootstrapCommand } from "./ring-bootstrap.ts";
-import { addRingRecoverCommand } from "./ring-recover.ts";
+import { addRingForgetCommand } from "./ring-forget.ts";
 
 /** `dynamokv ring`: shows the ring and registers the subcommands that change it. */
 export function addRingCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  const ring = program.command("ring").description("show the ring, or add, remove and replace nodes");
+  const ring = program.command("ring").description("show the ring, or add, remove, replace and forget nodes");
   ring
     .command("show", { isDefault: true })
     .description("show the ring's parameters, its members and any change in progress")
@@ -34,7 +35,7 @@ export function addRingCommand(program: Command, io: CliIo, exit: (code: ExitCod
     });
   addRingBootstrapCommand(ring, io, exit);
   addRingChangeCommands(ring, io, exit);
-  addRingRecoverCommand(ring, io, exit);
+  addRingForgetCommand(ring, io, exit);
 }
 
 function formatRing(
@@ -46,11 +47,11 @@ function formatRing(
   const counts = ring.members.map(() => 0);
   for (const owner of ring.owners) counts[owner] = (counts[owner] ?? 0) + 1;
   const names = new NodeNames(known);
-  const rows = ring.members.map(({ id, zone, state }, i) => ({
+  const rows = ring.members.map(({ id, zone, state, forgotten }, i) => ({
     name: names.of(id),
     node: known.find((node) => node.id === id),
     cells: [
-      formatWord(state),
+      formatWord(forgotten ? "forgotten" : state),
       zone || "-",
       String(counts[i]),
       `${((100 * counts[i]!) / parameters.partitions).toFixed(1)}%`,
@@ -69,6 +70,7 @@ function formatRing(
   }
   if (departed.length > 0)
     fields.push(["Departed", `${departed.map((id) => names.of(id)).join(", ")} (handoff not yet confirmed)`]);
+  if (ring.loss !== undefined) fields.push(["Lost data", describeLoss(ring.loss, parameters.partitions)]);
   const table = nodeTable(
     ["MEMBERSHIP", "ZONE", "PRIMARY PARTITIONS", "SHARE"],
     sortByName(rows, ({ name }) => name),

@@ -36,8 +36,8 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
 const STATUS_HELP = `
 Columns:
   STATUS     Up, Slow or Down, as seen by the node that was queried, with the reason and duration
-  STATE      what the node reports about itself, such as Serving or Recovering, and whether it is Joining, Leaving
-             or NotMember
+  STATE      what the node reports about itself, such as Serving or Recovering, and whether it is Joining, Leaving,
+             Forgotten, Departed (it has left, but may still hold data) or NotMember
   KEYS       keys and items of which the node has a replica; a deleted one counts for a few more seconds, and an
              expired one until it is removed
   HINTS      writes that other nodes hold for this node until it can receive them
@@ -145,7 +145,8 @@ function nodeCells(node: ClusterNode): string[] {
   const states = [
     ...(isDown(node) ? [] : [state]),
     ...(membership === "joining" || membership === "leaving" ? [membership] : []),
-    ...(membership === "none" && state !== "no_ring" ? ["not_member"] : []),
+    ...(node.forgotten ? ["forgotten"] : []),
+    ...(node.departed ? ["departed"] : membership === "none" && state !== "no_ring" ? ["not_member"] : []),
   ];
   return [
     formatPeerStatus(node),

@@ -125,6 +125,9 @@ async function joinMissing(resize: ResizeContext): Promise<void> {
   const { ids, size, wait } = resize;
   const reporter = new ProgressReporter(resize);
   await wait.until("for the new nodes to join", async () => {
+    const { ring: latest } = await latestRing(resize.admins);
+    const lost = latest.members.flatMap(({ id, forgotten }) => (forgotten || ids.includes(id) ? [] : id));
+    if (lost.length > 0) await forgetLost(resize, latest, lost);
     const ring = await requireStableRing(resize, reporter);
     const joining = ids.slice(0, size).filter((id) => !isMember(ring, id));
     const leaving = ring.members.map(({ id }) => id).filter((id) => !ids.includes(id));
@@ -179,19 +182,16 @@ async function requireStableRing({ admins }: ResizeContext, reporter: ProgressRe
   throw new NotReadyError(progress?.waitingFor || `change ${ring.change.changeId} is in progress`);
 }
 
-/**
- * Errors that mean consensus was not reached. `no_ring` comes from a non-member that was tried after all
- * members had failed.
- */
-const NO_CONSENSUS_CODES = ["consensus_timeout", "no_ring"];
-
-/** Transient errors: the nodes have not discovered each other yet, or the ring has just changed. */
+/** Transient errors: the nodes have not discovered or readmitted each other yet, or the ring has just changed. */
 const TRANSIENT_CODES = [
   "not_joinable",
+  "node_running",
+  "members_unreachable",
   "stale_epoch",
   "concurrent_change",
   "change_in_progress",
-  ...NO_CONSENSUS_CODES,
+  "consensus_timeout",
+  "no_ring",
 ];
 
 /**
@@ -212,28 +212,27 @@ async function startChange(
     await callAnyProposer(admins, (admin) => admin.beginRingChange(change));
   } catch (error) {
     if (!(error instanceof DynamoError && TRANSIENT_CODES.includes(error.code))) throw error;
-    if (NO_CONSENSUS_CODES.includes(error.code)) await recoverRing(resize);
     throw new NotReadyError(error.message);
   }
   const { length } = request.joining ?? request.leaving ?? [];
   progress(`${length} ${length === 1 ? "node" : "nodes"} ${description}`);
 }
 
-/**
- * Recovers the ring into a new generation if most members have lost their files, which makes consensus
- * impossible. All nodes are running, so no member is excluded by mistake. The request is rejected if a
- * majority can still vote.
- */
-async function recoverRing({ admins, ids, progress }: ResizeContext): Promise<void> {
-  const { ring, admin } = await latestRing(admins);
-  const { generation, epoch, members } = ring;
-  const survivors = members.map(({ id }) => id).filter((id) => ids.includes(id));
+/** Gives up the members that match no node, because both their files and their stored IDs are gone. */
+async function forgetLost(
+  { admins, progress }: ResizeContext,
+  ring: AdminRing,
+  nodes: readonly string[],
+): Promise<never> {
+  const { generation, epoch } = ring;
   try {
-    await admin.recoverRing({ survivors, generation, epoch });
-    progress("most members had lost their files; recovered the ring from the remaining ones");
+    await callAnyProposer(admins, (admin) => admin.forgetNodes({ nodes, generation, epoch }));
   } catch (error) {
-    if (!(error instanceof DynamoError)) throw error;
+    if (!(error instanceof DynamoError && TRANSIENT_CODES.includes(error.code))) throw error;
+    throw new NotReadyError(error.message);
   }
+  progress(`forgot ${nodes.length === 1 ? "1 member" : `${nodes.length} members`} whose files are gone`);
+  throw new NotReadyError("replacing lost members");
 }
 
 /** Counts the keys and hints that a departed node still has to hand off. */

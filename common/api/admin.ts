@@ -142,6 +142,38 @@ export const AdminTombstoneGcRound = Type.Object(
 );
 export type AdminTombstoneGcRound = Infer<typeof AdminTombstoneGcRound>;
 
+export const DataLoss = Type.Object(
+  {
+    lostPartitions: Type.Array(Type.Integer(), {
+      description: "The partitions of which no owner has survived.",
+    }),
+    incompletePartitions: Type.Array(Type.Integer(), {
+      description:
+        "The other partitions that have lost at least W owners, and so may lack their latest writes.",
+    }),
+    declaredMs: Type.Integer({
+      description: "When the first of these owners were forgotten, in Unix milliseconds.",
+    }),
+  },
+  {
+    title: "DataLoss",
+    description: "What was lost with forgotten members. Absent once it has been acknowledged.",
+  },
+);
+export type DataLoss = Infer<typeof DataLoss>;
+
+/** The ways in which the ring can list a node besides its membership state. */
+export const listingFields = {
+  forgotten: Type.Optional(
+    Type.Literal(true, {
+      description: "Present for a member that an administrator has declared permanently lost.",
+    }),
+  ),
+  departed: Type.Optional(
+    Type.Literal(true, { description: "Present for a former member that may still hold data or hints." }),
+  ),
+};
+
 export const AdminRing = Type.Object(
   {
     format: Type.Integer({ description: "Format version of the document, currently 1." }),
@@ -167,6 +199,7 @@ export const AdminRing = Type.Object(
             description: "ID of the store in which the member persists its Paxos promises for ring changes.",
           }),
         ),
+        forgotten: listingFields.forgotten,
       }),
     ),
     owners: Type.Array(Type.Integer(), {
@@ -189,9 +222,10 @@ export const AdminRing = Type.Object(
     departed: Type.Array(Type.String(), {
       description:
         "IDs of former members that may still hold data or hints. Tombstone GC is suspended until they " +
-        "confirm that they hold none.",
+        "confirm that they hold none, or are forgotten.",
     }),
     buckets: Type.Array(BucketSettings),
+    loss: Type.Optional(DataLoss),
   },
   { title: "AdminRing" },
 );
@@ -489,6 +523,7 @@ export const AdminMember = Type.Object(
     state: Type.Enum(["active", "joining", "leaving", "none"], {
       description: "Membership state in the ring, or `none` for a non-member.",
     }),
+    ...listingFields,
     reachable: Type.Boolean({
       description: "Whether this node can currently reach the member. Always true for the node itself.",
     }),
@@ -527,7 +562,7 @@ export const AdminMember = Type.Object(
 );
 export type AdminMember = Infer<typeof AdminMember>;
 
-/** Ring members and other known nodes, including this one, sorted by ID. */
+/** Ring members, departed nodes and other known nodes, including this one, sorted by ID. */
 export const AdminMembers = Type.Object({ members: Type.Array(AdminMember) }, { title: "AdminMembers" });
 export type AdminMembers = Infer<typeof AdminMembers>;
 

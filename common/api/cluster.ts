@@ -1,5 +1,5 @@
 import { Type } from "typebox";
-import { NodeState, PeerStatus, slownessFields, TransferProgress } from "./admin.ts";
+import { DataLoss, listingFields, NodeState, PeerStatus, slownessFields, TransferProgress } from "./admin.ts";
 import { ISSUE_SEVERITIES } from "./health-issues.ts";
 import { RingChangeProgress } from "./ring.ts";
 import { withDescription, dictionary, openEnum, type Infer } from "./schema.ts";
@@ -9,7 +9,7 @@ import { withDescription, dictionary, openEnum, type Infer } from "./schema.ts";
 export const ClusterRing = Type.Object(
   {
     generation: Type.Integer({
-      description: "Number of times the ring was recovered after losing a majority.",
+      description: "Number of times the members have gone on without a majority.",
     }),
     epoch: Type.Integer(),
     hash: Type.String(),
@@ -20,6 +20,7 @@ export const ClusterRing = Type.Object(
       description: "Default R on the reporting node. `writeQuorum` is its default W.",
     }),
     writeQuorum: Type.Integer(),
+    loss: Type.Optional(DataLoss),
     owners: Type.Optional(
       Type.Array(Type.Array(Type.Integer()), {
         description:
@@ -115,6 +116,7 @@ export const ClusterNode = Type.Object(
     membership: Type.Enum(["active", "joining", "leaving", "none"], {
       description: "Membership state in the ring, or `none` for a non-member.",
     }),
+    ...listingFields,
     responded: Type.Boolean({
       description: "False if the node did not respond within 800 ms, in which case `report` is null.",
     }),
@@ -168,7 +170,7 @@ export const ClusterHealth = Type.Object(
   {
     status: withDescription(HealthStatus, {
       description:
-        "`down`: some keys cannot be read or written. `degraded`: all keys are available, but " +
+        "`down`: some keys cannot be read or written. `degraded`: requests succeed, but " +
         "something needs an administrator's attention.",
     }),
     summary: Type.String({ description: "One or two sentences, starting with the impact on clients." }),
@@ -193,7 +195,9 @@ export const AdminCluster = Type.Object(
     change: Type.Union([RingChangeProgress, Type.Null()], {
       description: "The ring change in progress, if any.",
     }),
-    nodes: Type.Array(ClusterNode, { description: "Members and other connected nodes, sorted by name." }),
+    nodes: Type.Array(ClusterNode, {
+      description: "Members, departed nodes and other connected nodes, sorted by name.",
+    }),
   },
   { title: "AdminCluster" },
 );

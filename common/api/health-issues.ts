@@ -10,6 +10,8 @@ export const ISSUE_SEVERITIES = {
   quorum_lost: "down",
   write_quorum_lost: "down",
   node_down: "degraded",
+  node_forgotten: "degraded",
+  data_lost: "degraded",
   disk_full: "degraded",
   storage_failing: "degraded",
   data_recovering: "degraded",

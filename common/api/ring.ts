@@ -165,26 +165,51 @@ export const CurrentRingChange = Type.Union([
   Type.Object({}, { ...closed, description: "No change is in progress." }),
 ]);
 
-export const RecoverRingRequest = Type.Object(
+export const ForgetNodesRequest = Type.Object(
   {
-    survivors: nodeIds({
+    nodes: nodeIds({
       minItems: 1,
       maxItems: 10_000,
-      description: "IDs of all surviving members, including the node that receives the request.",
+      description: "IDs of the members and departed nodes that are permanently lost.",
     }),
     generation: Type.Integer({
       minimum: 0,
       description: "Ring generation that the client last read from GET /admin/v1/ring.",
     }),
     epoch: Type.Integer({ minimum: 1, description: "Epoch of the same ring." }),
+    dryRun: Type.Optional(
+      Type.Boolean({ description: "Check the request and report its effect, but change nothing." }),
+    ),
   },
-  { title: "RecoverRingRequest", ...closed },
+  { title: "ForgetNodesRequest", ...closed },
 );
-export type RecoverRingRequest = Infer<typeof RecoverRingRequest>;
+export type ForgetNodesRequest = Infer<typeof ForgetNodesRequest>;
 
-/** The 200 response: the ring that all survivors have accepted. */
-export const RecoverRingResult = Type.Object(
+/** The 200 response: the ring that was decided. */
+export const DecidedRing = Type.Object(
   { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
-  { title: "RecoverRingResult" },
+  { title: "DecidedRing" },
 );
-export type RecoverRingResult = Infer<typeof RecoverRingResult>;
+export type DecidedRing = Infer<typeof DecidedRing>;
+
+export const ForgetNodesResult = Type.Object(
+  {
+    ...DecidedRing.properties,
+    lostPartitions: Type.Integer({ description: "Number of partitions that have no surviving owner." }),
+    incompletePartitions: Type.Integer({
+      description:
+        "Number of other partitions that have lost at least W owners, and so may lack their latest writes.",
+    }),
+    canceledChange: Type.Union([Type.String(), Type.Null()], {
+      description: "ID of the ring change that is canceled because it cannot complete without these nodes.",
+    }),
+  },
+  { title: "ForgetNodesResult" },
+);
+export type ForgetNodesResult = Infer<typeof ForgetNodesResult>;
+
+export const AcknowledgeLossRequest = Type.Object(
+  { epoch: Type.Integer({ minimum: 1, description: "Epoch of the ring whose `loss` the client has read." }) },
+  { title: "AcknowledgeLossRequest", ...closed },
+);
+export type AcknowledgeLossRequest = Infer<typeof AcknowledgeLossRequest>;

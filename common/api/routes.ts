@@ -266,6 +266,7 @@ export const ROUTES = {
     response: "RingPlan",
     summary: "Preview the data movement of a membership change without applying it",
     description: "A change that is not allowed gets the same error as from `POST /admin/v1/ring/changes`.",
+    errors: { 503: "`members_unreachable`: too many members are down to decide on a change." },
   },
   beginRingChange: {
     method: "POST",
@@ -286,7 +287,7 @@ export const ROUTES = {
         "`change_in_progress`: only one change can run at a time. `unknown_node`, `already_member`, " +
         "`too_few_members` or `too_many_members`: the change does not fit the ring. `not_joinable`: a " +
         "joining node is unreachable, still starting, too old a version, or has data from an earlier " +
-        "membership.",
+        "membership. `forgotten_members`: the change would move replicas to a forgotten member.",
       503: `\`consensus_timeout\`: no majority decided in time; retry with the same \`changeId\`. ${NO_RING}`,
     },
   },
@@ -312,23 +313,36 @@ export const ROUTES = {
     response: "CurrentRingChange",
     summary: "Get the progress of the current membership change",
   },
-  recoverRing: {
+  forgetNodes: {
     method: "POST",
-    path: "ring/recover",
+    path: "ring/forget",
     role: "administrator",
-    body: "RecoverRingRequest",
-    response: "RecoverRingResult",
-    summary: "Recover the ring from the surviving members after a majority is permanently lost",
+    body: "ForgetNodesRequest",
+    response: "ForgetNodesResult",
+    summary: "Give up nodes that are permanently lost",
     description:
-      "Use this only if no majority can be reached any more. Pass the generation and epoch of the latest " +
-      "ring that any survivor has. It succeeds once every survivor has accepted the next generation.",
+      "Nothing waits for these nodes afterward. Members keep their partitions until a leave or a replace moves " +
+      "them. If no majority of the members survives, all survivors must respond, and they start a new generation. " +
+      "The request is idempotent, and cannot be undone.",
     errors: {
       409:
-        "`majority_survives`: use a leave or replace instead. `unknown_node` or `stale_epoch`: the request " +
-        "does not match the ring.",
+        "`node_running`: a member can reach one of the nodes. `unknown_node`, `stale_epoch` or " +
+        "`concurrent_change`: the request does not match the ring.",
       503:
-        "`members_unreachable` or `consensus_timeout`: retry. With `maybeApplied`, some survivors may have " +
-        "accepted the new ring.",
+        "`members_unreachable`: there is no majority, and other members are down too. `consensus_timeout` or " +
+        "`no_ring`: retry, on another member if necessary.",
+    },
+  },
+  acknowledgeLoss: {
+    method: "POST",
+    path: "ring/loss/acknowledge",
+    role: "administrator",
+    body: "AcknowledgeLossRequest",
+    response: "DecidedRing",
+    summary: "Remove the report of lost data from the ring",
+    errors: {
+      409: "`stale_epoch` or `concurrent_change`: read the ring again.",
+      503: "`consensus_timeout` or `no_ring`: retry, on another member if necessary.",
     },
   },
   buckets: {

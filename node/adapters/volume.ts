@@ -3,11 +3,12 @@ import { basename, dirname } from "node:path";
 import type { Log } from "../../common/log.ts";
 import type { NodeId } from "../core/node-id.ts";
 import { DatabaseError, type QuarantineReason, type VolumePart } from "../core/ports/database.ts";
-import { generateId } from "../core/ports/runtime.ts";
-import type { RingState } from "../core/reconfig/ring-state.ts";
-import { decodeRingState, newRingStore } from "../core/reconfig/ring-store.ts";
+import { generateId, type RingStore } from "../core/ports/runtime.ts";
+import { type RingState, serving } from "../core/reconfig/ring-state.ts";
+import { decodeRingState, encodeRingState, newRingStore } from "../core/reconfig/ring-store.ts";
 import { RingInvalid } from "../core/ring/document.ts";
 import { computeRoutes } from "../core/ring/preference-list.ts";
+import { isForgotten } from "../core/ring/ring.ts";
 import { rejectNewerFormats } from "./file-formats.ts";
 import { CorruptRingFileError, FileRingStore } from "./files.ts";
 import { type NodeIdentity, openNodeIdentity, writeIdentity } from "./node-identity.ts";
@@ -55,7 +56,7 @@ export class Volume {
     self: NodeId,
     options: Omit<StorageOptions, "dataDir">,
     log: Log,
-  ): Promise<{ storage: Storage; ringStore: FileRingStore }> {
+  ): Promise<{ storage: Storage; ringStore: RingStore }> {
     const { data, ballast } = storageFiles(this.#dataDir);
     try {
       // SQLite takes even a file of one byte for a new database.
@@ -68,7 +69,7 @@ export class Volume {
       // The other files are repaired only after the check of the schema version, because another release's
       // files look corrupt, and that release must still be able to use them.
       if (this.#isIdentityLost) writeIdentity(this.#dataDir, self);
-      return { storage, ringStore: await this.#openRingStore(log) };
+      return { storage, ringStore: await this.#openRingStore(!isDataLost, log) };
     } catch (error) {
       throw this.#explain(error);
     }
@@ -122,21 +123,31 @@ export class Volume {
     }
   }
 
-  async #openRingStore(log: Log): Promise<FileRingStore> {
-    const open = (): Promise<FileRingStore> =>
-      FileRingStore.open(storageFiles(this.#dataDir).ring, () =>
-        newRingStore(generateId(new CryptoRandom())),
-      );
-    const store = await open();
+  /**
+   * A new ring store has another ID, so this node has no vote until the other members readmit it. If the node still has
+   * its data, the store starts with the ring of the copy, because the peers may have lost their ring.json too, and
+   * nothing else tells which node has which partitions. The votes in the copy are not used, since it may lack the latest.
+   */
+  async #openRingStore(hasData: boolean, log: Log): Promise<RingStore> {
+    const { ring, ringCopy } = storageFiles(this.#dataDir);
+    const create = (): Uint8Array => {
+      const store = generateId(new CryptoRandom());
+      const copied = hasData ? this.#readRing(ringCopy) : undefined;
+      if (copied?.state !== "serving") return newRingStore(store);
+      const { active } = copied.acceptor;
+      return encodeRingState(serving({ active, store, promised: undefined, accepted: undefined }));
+    };
+    let file = await FileRingStore.open(ring, create);
     try {
-      store.load();
-      return store;
+      file.load();
     } catch (error) {
       if (!(error instanceof CorruptRingFileError)) throw error;
-      // The new store has another ID, so this node has no vote until the other members readmit it.
       this.#quarantineCorrupt("ring", error, log);
-      return open();
+      file = await FileRingStore.open(ring, create);
     }
+    const copy = new FileRingStore(ringCopy);
+    if (this.#readRing(ringCopy)?.store !== this.#readRing()?.store) await copy.save(file.load());
+    return { load: () => file.load(), save: (bytes) => file.save(bytes).then(() => copy.save(bytes)) };
   }
 
   #quarantineCorrupt(part: VolumePart, { message }: Error, log: Log): void {
@@ -144,16 +155,20 @@ export class Volume {
     this.quarantine([part], "corrupt", log);
   }
 
-  /** Whether some partition has no other owner. Undefined if the node has no readable ring. */
+  /** Whether some partition has no other surviving owner. Undefined if the node has no readable ring. */
   #isOnlyReplica(self: NodeId): boolean | undefined {
     const state = this.#readRing();
     if (state?.state !== "serving") return undefined;
-    return computeRoutes(state.ring).some(({ read }) => read.owners.every((owner) => owner === self));
+    if (isForgotten(state.ring, self)) return false;
+    return computeRoutes(state.ring).some(
+      ({ read }) =>
+        read.owners.includes(self) &&
+        read.owners.every((owner) => owner === self || isForgotten(state.ring, owner)),
+    );
   }
 
   /** Undefined if the file is missing or corrupt. */
-  #readRing(): RingState | undefined {
-    const { ring } = storageFiles(this.#dataDir);
+  #readRing(ring = storageFiles(this.#dataDir).ring): RingState | undefined {
     try {
       return existsSync(ring) ? decodeRingState(new FileRingStore(ring).load(), md5Digester) : undefined;
     } catch (error) {

@@ -25,6 +25,8 @@ export interface StorageFiles {
   readonly hints: string;
   /** The ring document, and this node's Paxos state for the next one. */
   readonly ring: string;
+  /** A second copy of that file, so that the ring outlasts its loss on all nodes (../volume.ts). */
+  readonly ringCopy: string;
   /** The ACL. Does not exist until one is configured. */
   readonly access: string;
   /** The latest commits that each node is known to have acknowledged. */
@@ -41,6 +43,7 @@ export function storageFiles(dataDir: string): StorageFiles {
     data: join(dataDir, "data.db"),
     hints: join(dataDir, "hints.db"),
     ring: join(dataDir, "ring.json"),
+    ringCopy: join(dataDir, "ring-copy.json"),
     access: join(dataDir, "access.json"),
     ackLog: join(dataDir, "ack-log.json"),
     lock: join(dataDir, "lock.db"),

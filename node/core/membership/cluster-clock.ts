@@ -1,6 +1,7 @@
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { RingView } from "../ring/preference-list.ts";
+import { survivorsOf } from "../ring/ring.ts";
 import { sleep } from "../scheduling.ts";
 
 /**
@@ -159,7 +160,6 @@ export class ClusterClock {
   }
 
   #others(): NodeId[] {
-    const members = this.#deps.ring.current()?.members ?? [];
-    return members.flatMap(({ id }) => (id === this.#deps.self ? [] : [id]));
+    return survivorsOf(this.#deps.ring.current()).flatMap(({ id }) => (id === this.#deps.self ? [] : [id]));
   }
 }

@@ -3,7 +3,14 @@ import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
 import type { RingView } from "../ring/preference-list.ts";
-import { compareRings, departedOf, type Ring, type RingVersion } from "../ring/ring.ts";
+import {
+  compareRings,
+  departedOf,
+  isForgotten,
+  type Ring,
+  type RingVersion,
+  survivorsOf,
+} from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import type { NodeSettings } from "../settings.ts";
@@ -123,9 +130,10 @@ export class Membership {
     this.#gossip.gossipNow();
   }
 
-  /** Whether the node is not marked down; always true for this node. Costs one map lookup. */
+  /** Whether the node is neither marked down nor forgotten; always true for this node. Takes constant time. */
   isHealthy(id: NodeId): boolean {
-    return id === this.#deps.self || this.#deps.health.detector.isHealthy(id);
+    const { self, health, ring } = this.#deps;
+    return id === self || (health.detector.isHealthy(id) && !isForgotten(ring.current(), id));
   }
 
   /** For how long this process has run without a stall and with no member or departed node marked down. */
@@ -135,7 +143,10 @@ export class Membership {
     const peers = [...(current?.members ?? []).map(({ id }) => id), ...departedOf(current)].filter(
       (id) => id !== self,
     );
-    return Math.min(health.detector.stallFreeMs(), ...peers.map((id) => health.detector.healthyMs(id)));
+    return Math.min(
+      health.detector.stallFreeMs(),
+      ...peers.map((id) => (this.isHealthy(id) ? health.detector.healthyMs(id) : 0)),
+    );
   }
 
   /**
@@ -168,7 +179,7 @@ export class Membership {
     };
     return (
       ring.change === null &&
-      ring.members.every(({ id }) => isSettled(id)) &&
+      survivorsOf(ring).every(({ id }) => isSettled(id)) &&
       departedOf(ring).every(isSettled)
     );
   }
@@ -184,8 +195,12 @@ export class Membership {
     const others = (ring.current()?.members ?? []).filter(
       (each) => each.id !== self && this.isHealthy(each.id),
     );
-    const suspecting = this.#suspectedBy(id);
-    if (others.some((each) => !suspecting.includes(each.id))) return 0;
+    const reportsDown = (member: NodeId): boolean => {
+      const down = this.#table.get(member)?.down ?? [];
+      // A full list says nothing about the IDs after its last one.
+      return down.includes(id) || (down.length === MAX_DOWN && id > down.at(-1)!);
+    };
+    if (!others.every((each) => reportsDown(each.id))) return 0;
     const { reason, sinceMs } = this.view(id);
     return this.#deps.clock.monotonicMs() - (reason === "never_connected" ? this.#startedMs : sinceMs);
   }

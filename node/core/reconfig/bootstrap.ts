@@ -222,7 +222,7 @@ function findError(results: readonly NodeResult[]): BootstrapError | undefined {
   return { ...coreError("member_unreachable", message), member: node };
 }
 
-/** One member's result in a round that needs the consent of all: a bootstrap or a forced recovery. */
+/** One member's result in a round that needs the consent of all: a bootstrap or a new generation. */
 export interface NodeResult {
   readonly node: NodeId;
   readonly result: RingResult;

@@ -6,6 +6,8 @@ import {
   type BucketSettings,
   compareRings,
   departedOf,
+  hasVotingMajority,
+  survivorsOf,
   isAdmitted,
   type RingWithDigest,
   type Ring,
@@ -38,13 +40,6 @@ export interface SubmittedChange {
 export interface SubmittedSettings {
   readonly buckets: readonly BucketSettings[];
   /** The epoch on which the client based the request. */
-  readonly epoch: number;
-}
-
-export interface SubmittedRecovery {
-  readonly survivors: readonly NodeId[];
-  /** The ring version on which the client based the request. */
-  readonly generation: number;
   readonly epoch: number;
 }
 
@@ -88,22 +83,11 @@ export type SubmissionErrorCode =
   /** A different proposal was decided for this epoch. */
   | "concurrent_change"
   /** A joining node is unresponsive, is still starting, or may have stale data. */
-  | "not_joinable";
-
-export type RecoveryErrorCode =
-  | "no_ring"
-  | "majority_survives"
-  | "unknown_node"
-  | "invalid_document"
-  | "stale_epoch"
-  /** A survivor is unreachable. No node has accepted anything. */
+  | "not_joinable"
+  /** A node to be forgotten is not down. */
+  | "node_running"
+  /** Too many members are down. No node has accepted anything. */
   | "members_unreachable";
-
-export type RecoveryAttempt =
-  | { readonly kind: "recovered"; readonly decided: DecidedRing }
-  | CoreError<RecoveryErrorCode>
-  /** Some survivors may have accepted the ring; repeat the request. */
-  | ConsensusTimeout;
 
 /** Starts and cancels membership changes and updates bucket settings, by planning a step and proposing it. */
 interface ChangeSubmissionsDeps {
@@ -164,6 +148,22 @@ export class ChangeSubmissions {
     return toChangeResult(await this.#deps.proposer.propose(step), "the bucket settings update");
   }
 
+  /** Also returns "decided" if the ring records no loss, so the request can be retried. */
+  async acknowledgeLoss(epoch: number): Promise<ChangeResult> {
+    const active = this.#deps.serving();
+    if (active === undefined || !this.#deps.isMember()) return noRing;
+    const { ring } = active;
+    if (ring.epoch >= epoch && ring.loss === undefined)
+      return { kind: "decided", decided: toDecidedRing(active) };
+    // A later ring may record a loss that the administrator has not seen.
+    if (ring.epoch !== epoch)
+      return coreError(
+        "stale_epoch",
+        `the request is based on epoch ${epoch}, but the ring is at epoch ${ring.epoch}. Review the loss and retry.`,
+      );
+    return toChangeResult(await this.#deps.proposer.propose({ kind: "acknowledge" }), "the acknowledgment");
+  }
+
   /** Looks up what the joining nodes report about themselves. Fails on the first node that cannot join. */
   #resolveJoining(
     ids: readonly NodeId[],
@@ -221,7 +221,7 @@ function checkForStaleData(ring: Ring, id: NodeId, node: ReportedNode): string |
         "few seconds.";
 }
 
-function toChangeResult(decision: EpochDecision, subject: string): ChangeResult {
+export function toChangeResult(decision: EpochDecision, subject: string): ChangeResult {
   switch (decision.kind) {
     case "decided":
       return { kind: "decided", decided: toDecidedRing(decision.ring) };
@@ -306,7 +306,7 @@ export type ReportLookup = (id: NodeId) => ReportedNode | undefined;
  * report may come from an earlier incarnation.
  */
 export function findAutomaticStep(ring: Ring, getReport: ReportLookup, timeoutMs: number): Step | undefined {
-  for (const { id, ringStore: listed } of ring.members) {
+  for (const { id, ringStore: listed } of survivorsOf(ring)) {
     const { isHealthy, ring: reportedRing, ringStore = listed } = getReport(id) ?? NO_REPORT;
     const isUpToDate = isHealthy && reportedRing !== undefined && compareRings(reportedRing, ring) === 0;
     if (isUpToDate && ringStore !== listed) return { kind: "admit", node: id, ringStore };
@@ -326,6 +326,14 @@ export function isStoreLost(
 ): boolean {
   if (report?.ringStore === undefined || report.ring === undefined) return false;
   return compareRings(report.ring, ring) <= 0 && !isAdmitted(ring, id, report.ringStore);
+}
+
+/** Whether too few voters still have their listed ring stores to decide an epoch, even if all of them respond. */
+function hasLostMostStores(ring: Ring, getReport: ReportLookup): boolean {
+  return !hasVotingMajority(
+    ring,
+    ring.members.filter(({ id }) => !isStoreLost(ring, id, getReport(id))),
+  );
 }
 
 /** Returns the first departed node that has no data left or has been down for at least `timeoutMs`. */
@@ -357,6 +365,8 @@ interface AutoReconfigDeps extends Runtime {
   readonly departedNodeTimeoutMs: number;
   /** Resolves once the step is decided or cannot be decided for now. Never rejects. */
   readonly propose: (step: Step) => Promise<unknown>;
+  /** See `Forgetting.readmitAll` in forget.ts. */
+  readonly readmitAll: () => Promise<void>;
 }
 
 const CHECK_INTERVAL_MS = 1_000;
@@ -381,7 +391,7 @@ export class AutoReconfig {
   }
 
   async check(): Promise<void> {
-    const { self, ring, getReport, propose, departedNodeTimeoutMs } = this.#deps;
+    const { self, ring, getReport, propose, readmitAll, departedNodeTimeoutMs } = this.#deps;
     const current = ring.current();
     const step = current && findAutomaticStep(current, getReport, departedNodeTimeoutMs);
     if (current === undefined || step === undefined) {
@@ -390,6 +400,11 @@ export class AutoReconfig {
     }
     if (this.#pending?.ring !== current) this.#pending = { ring: current, checks: 0 };
     const checks = this.#pending.checks++;
+    if (step.kind === "admit" && hasLostMostStores(current, getReport)) {
+      const position = survivorsOf(current).findIndex(({ id }) => id === self);
+      if (position >= 0 && checks >= position * CHECKS_PER_RANK) await readmitAll();
+      return;
+    }
     const rank = proposerRank(current, self, getReport);
     if (rank !== undefined && checks >= rank * CHECKS_PER_RANK) await propose(step);
   }

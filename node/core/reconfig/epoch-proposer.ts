@@ -138,7 +138,8 @@ export class EpochProposer {
     const reasons = [...abstained.values()].slice(0, MAX_REASONS).map((reason) => `; ${reason}`);
     return (
       `no consensus on epoch ${ring.epoch}: ${majority} of ${voters.length} voters must ` +
-      `respond${reasons.join("")}. Check that they are running and can reach each other, then retry.`
+      `respond${reasons.join("")}. Check that they are running and can reach each other, then retry. ` +
+      "If some are gone for good, `dynamokv doctor` shows how to go on without them."
     );
   }
 

@@ -68,7 +68,7 @@ export const RING_STATE = endpoint(
   "control",
 );
 
-/** Asks a member to persist a first or force-recovered ring, without activating it. */
+/** Asks a member to persist a first ring or a new generation, without activating it. */
 export const RING_PROPOSE = endpoint("ring.propose", ringRequest, checkedJson(checkAck), "control");
 
 /** Activates a proposed ring, once all its members have accepted it. */

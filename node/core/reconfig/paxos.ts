@@ -111,7 +111,7 @@ export interface AcceptorState {
   readonly promised: EpochBallot | undefined;
   readonly accepted: Acceptance | undefined;
   /**
-   * A higher-generation ring that this node has accepted as a survivor but not activated (force-recover.ts).
+   * A higher-generation ring that this node has accepted as a survivor but not activated (forget.ts).
    */
   readonly recovery?: RingWithDigest | undefined;
 }

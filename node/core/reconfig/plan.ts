@@ -2,7 +2,7 @@ import { type CoreError, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import { claim } from "../ring/claim.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
-import type { PreferenceList, Ring, RingMember } from "../ring/ring.ts";
+import { isForgotten, type PreferenceList, type Ring, type RingMember } from "../ring/ring.ts";
 
 /**
  * Validates and plans a membership change: who owns each partition afterward (Dynamo §6.2, strategy 3).
@@ -153,11 +153,13 @@ function checkMembers(
   if (unknown !== undefined)
     return coreError("unknown_node", `${nodeName(unknown)} is not a member of this ring`);
   const remaining = members.length - leaving.length;
-  if (leaving.length > joining.length && remaining < replicas) {
+  // Removing a forgotten member takes no replica away, and may be the only way to a majority of the owners.
+  const removesReplicas = leaving.some((id) => !isForgotten({ members }, id));
+  if (leaving.length > joining.length && remaining < replicas && removesReplicas) {
     return coreError(
       "too_few_members",
       `only ${remaining} members would remain for ${replicas} replicas of each key. Add nodes first, or use ` +
-        "replace.",
+        "replace. Members that are gone for good can leave once `dynamokv ring forget` has given them up.",
     );
   }
   return undefined;

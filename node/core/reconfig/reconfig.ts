@@ -4,14 +4,12 @@ import type { Rpc } from "../rpc/rpc.ts";
 import {
   type ChangeResult,
   ChangeSubmissions,
-  type RecoveryAttempt,
   type ReportedNode,
   AutoReconfig,
   type SubmittedChange,
-  type SubmittedRecovery,
   type SubmittedSettings,
 } from "./changes.ts";
-import { ForcedRecovery } from "./force-recover.ts";
+import { type ForgetRequest, type ForgetResult, Forgetting } from "./forget.ts";
 import { type EpochDecision, EpochProposer } from "./epoch-proposer.ts";
 import type { RingManager } from "./ring-manager.ts";
 import type { ServingRing } from "./ring-state.ts";
@@ -34,13 +32,17 @@ interface RingChangesDeps extends Runtime {
   readonly rpc: Rpc;
   /** See changes.ts. */
   readonly departedNodeTimeoutMs: number;
+  /** See forget.ts for these three. */
+  readonly writeQuorum: number;
+  readonly hasPartition: (node: NodeId, partition: number) => boolean;
+  readonly clusterTimeMs: () => number;
 }
 
 export class RingChanges {
   readonly #autoReconfig: AutoReconfig;
   readonly #proposer: EpochProposer;
   readonly #submissions: ChangeSubmissions;
-  readonly #forcedRecovery: ForcedRecovery;
+  readonly #forgetting: Forgetting;
 
   constructor(deps: RingChangesDeps) {
     const { ring, membership } = deps;
@@ -55,14 +57,26 @@ export class RingChanges {
     const activate: RingManager["activate"] = (decided, from) => ring.activate(decided, from);
     this.#proposer = new EpochProposer({ ...deps, serving, activate, votes: ring.votes });
     const accept: RingManager["accept"] = (proposal) => ring.accept(proposal);
-    this.#forcedRecovery = new ForcedRecovery({ ...deps, serving, activate, accept, getReport });
+    this.#forgetting = new Forgetting({
+      ...deps,
+      serving,
+      activate,
+      accept,
+      getReport,
+      proposer: this.#proposer,
+    });
     this.#submissions = new ChangeSubmissions({
       serving,
       getReport,
       isMember: () => ring.isMember(),
       proposer: this.#proposer,
     });
-    this.#autoReconfig = new AutoReconfig({ ...deps, getReport, propose: (step) => this.propose(step) });
+    this.#autoReconfig = new AutoReconfig({
+      ...deps,
+      getReport,
+      propose: (step) => this.propose(step),
+      readmitAll: () => this.#forgetting.readmitAll(),
+    });
   }
 
   /** Runs until the process exits. */
@@ -85,11 +99,14 @@ export class RingChanges {
     return this.#submissions.submit(change);
   }
 
-  /**
-   * Forces a higher-generation ring with only these survivors, all of which must accept it (ring-state.ts).
-   */
-  recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
-    return this.#forcedRecovery.recover(recovery);
+  /** Gives up nodes that are permanently lost, with or without a surviving majority (forget.ts). */
+  forget(request: ForgetRequest): Promise<ForgetResult> {
+    return this.#forgetting.forget(request);
+  }
+
+  /** Removes the report of lost data that the ring had at this epoch. */
+  acknowledgeLoss(epoch: number): Promise<ChangeResult> {
+    return this.#submissions.acknowledgeLoss(epoch);
   }
 
   /** Reverts to the previous owners. Fails after the cutover. */

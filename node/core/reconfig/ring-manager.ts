@@ -9,6 +9,7 @@ import {
   compareRings,
   describeRing,
   isAdmitted,
+  isForgotten,
   mayAcknowledgeUnlisted,
   type RingWithDigest,
   type PreferenceList,
@@ -165,10 +166,16 @@ export class RingManager implements PlanningRing {
     return this.#isMember;
   }
 
+  /** False if this node has a ring that does not list it with its ring store. */
+  isAdmitted(): boolean {
+    return this.#isAdmitted;
+  }
+
   mayAcknowledge(): boolean {
-    if (this.#isAdmitted) return true;
     const { self, isStoreLost } = this.#options;
     const ring = this.current();
+    if (isForgotten(ring, self)) return false;
+    if (this.#isAdmitted) return true;
     return ring !== undefined && mayAcknowledgeUnlisted(ring, self, (id) => isStoreLost(id, ring));
   }
 
@@ -264,7 +271,7 @@ export class RingManager implements PlanningRing {
   #wouldAccept(proposal: RingWithDigest): RingResult {
     const decision = decideProposal(this.#stored.ringState, proposal, this.#options);
     if (decision.kind === "failed") return decision;
-    // Applies only to a bootstrap. In a forced recovery, peers are expected to have the older ring.
+    // Applies only to a bootstrap. For a new generation, peers are expected to have the older ring.
     if (decision.kind === "save" && decision.next.state === "proposed") {
       const other = this.#exchange.findPeerWithOtherRing(proposal.digest);
       if (other !== undefined) {
@@ -292,7 +299,7 @@ export class RingManager implements PlanningRing {
     const { self, observer } = this.#options;
     const { generation, epoch, members } = ringState.ring;
     this.#routes = computeRoutes(ringState.ring);
-    this.#isMember = members.some(({ id }) => id === self);
+    this.#isMember = membershipStateOf(ringState.ring, self) !== "left";
     this.#isAdmitted = isAdmitted(ringState.ring, self, ringState.store);
     observer.event({
       kind: "ring_installed",

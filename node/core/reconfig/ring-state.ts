@@ -1,19 +1,16 @@
 import { type CoreError, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import { claim } from "../ring/claim.ts";
-import { checkRing, RingInvalid } from "../ring/document.ts";
 import {
   compareRings,
   departedOf,
-  withDeparted,
   describeRing,
   FIRST_RING_VERSION,
+  hasVotingMajority,
   isAdmitted,
   type RingWithDigest,
   type Ring,
-  ringAt,
   type RingMember,
-  votersOf,
+  survivorsOf,
 } from "../ring/ring.ts";
 import { type AcceptorState, applyDecided } from "./paxos.ts";
 
@@ -69,8 +66,8 @@ type ProposalDecision =
   | RingError;
 
 /**
- * Decides whether node `self`, in failure domain `zone`, accepts a first or force-recovered ring. All members
- * must accept such a ring before it is activated. Accepting the same proposal again is a no-op.
+ * Decides whether node `self`, in failure domain `zone`, accepts a first ring or a new generation (forget.ts). All
+ * surviving members must accept such a ring before it is activated. Accepting the same proposal again is a no-op.
  *
  * A first ring may list a ring store other than this node's, if the node lost its disk after the proposer
  * queried it or after it accepted the ring. A later epoch then admits the new store.
@@ -109,7 +106,7 @@ export function decideProposal(
 }
 
 /**
- * An accepted recovery can be superseded by one with a higher generation, because its proposer may be gone.
+ * An accepted generation can be superseded by a higher one, because its proposer may be gone.
  * If the earlier ring was activated somewhere after all, it is fenced like any older generation.
  */
 function decideRecovery(
@@ -121,11 +118,7 @@ function decideRecovery(
   const { store, recovery } = ringState.acceptor;
   const self = listed.id;
   if (ringState.digest === digest || recovery?.digest === digest) return { kind: "keep" };
-  if (
-    ringState.ring.clusterId !== ring.clusterId ||
-    !sameParameters(ring, ringState.ring) ||
-    ring.change !== null
-  )
+  if (ringState.ring.clusterId !== ring.clusterId || !sameParameters(ring, ringState.ring))
     return coreError(
       "invalid_request",
       `${describeRing(ring)} is not a valid successor of the ring on ${nodeName(self)}`,
@@ -133,7 +126,7 @@ function decideRecovery(
   if (ring.generation <= ringState.ring.generation || ring.epoch <= ringState.ring.epoch) {
     return coreError(
       "ring_exists",
-      `${nodeName(self)} already has ${describeRing(ringState.ring)}. Send the recovery request to that node.`,
+      `${nodeName(self)} already has ${describeRing(ringState.ring)}. Send the request to that node.`,
     );
   }
   if (listed.ringStore !== store)
@@ -146,10 +139,9 @@ function decideRecovery(
       "proposal_conflict",
       `${nodeName(self)} has already accepted ${describeRing(recovery.ring)}`,
     );
-  if (ring.epoch === ringState.ring.epoch + 1) {
-    const possible = createRecoveredRing(ringState.ring, ring.members);
-    if (possible.kind === "failed") return coreError("invalid_request", possible.message);
-  }
+  // A majority could decide another successor at the same time, which the new generation would undo.
+  if (ring.epoch === ringState.ring.epoch + 1 && hasVotingMajority(ringState.ring, survivorsOf(ring)))
+    return coreError("invalid_request", "a majority of the voters survives, so no new generation is needed");
   return { kind: "save", next: serving({ ...ringState.acceptor, recovery: { ring, digest } }) };
 }
 
@@ -242,71 +234,4 @@ function findMember({ members }: Ring, id: NodeId): RingMember | undefined {
 export function sameParameters(a: Pick<Ring, "parameters">, b: Pick<Ring, "parameters">): boolean {
   const [mine, theirs] = [a.parameters, b.parameters];
   return mine.partitions === theirs.partitions && mine.replicas === theirs.replicas;
-}
-
-/**
- * The ring with which a cluster continues after permanently losing a majority of its voters. No epoch can be
- * decided in that state, so an administrator names the survivors and they continue with a higher generation,
- * which fences every epoch of the old one on every node. Any change in progress is dropped, and the data that
- * it had moved becomes misplaced.
- *
- * This is safe only if the administrator is right. A supposedly lost node that is still running keeps serving
- * the old generation until it contacts the new one.
- *
- * Recovery is therefore rejected while the survivors can still decide an epoch. Only survivors with their
- * listed ring store count toward that majority: if most voters have lost their stores, no epoch can admit the
- * new ones, and the remaining nodes must recover this way too.
- */
-type RecoveryResult =
-  | { readonly kind: "recovered"; readonly ring: Ring }
-  | CoreError<"majority_survives" | "unknown_node" | "invalid_document">;
-
-export interface Survivor {
-  readonly id: NodeId;
-  /** The ring store ID that the survivor reports (`RingMember` in ring/ring.ts). */
-  readonly ringStore: string;
-}
-
-export function createRecoveredRing(ring: Ring, survivors: readonly Survivor[]): RecoveryResult {
-  const stores = new Map(survivors.map(({ id, ringStore }) => [id, ringStore]));
-  const unknown = survivors.find(({ id }) => !ring.members.some((listed) => listed.id === id));
-  if (unknown !== undefined) {
-    return coreError("unknown_node", `${nodeName(unknown.id)} is not a member of this ring`);
-  }
-  const voters = votersOf(ring);
-  const surviving = voters.filter(({ id }) => {
-    const store = stores.get(id);
-    return store !== undefined && isAdmitted(ring, id, store);
-  }).length;
-  if (surviving > voters.length / 2) {
-    const message =
-      `${surviving} of ${voters.length} voters survive, which is still a majority. Use leave or replace ` +
-      "instead.";
-    return coreError("majority_survives", message);
-  }
-  const epoch = ring.epoch + 1;
-  const members = ring.members
-    .filter(({ id }) => stores.has(id))
-    .map((member) => ({ ...member, state: "active", ringStore: stores.get(member.id)! }) as const);
-  try {
-    const generation = ring.generation + 1;
-    const owners = members.length === 0 ? [] : claimForSurvivors(ring, members);
-    const recovered = { ...ring, generation, epoch, members, owners, change: null, minAcceptedEpoch: epoch };
-    const lost = ring.members.map(({ id }) => id);
-    return { kind: "recovered", ring: checkRing(withDeparted(recovered, lost)) };
-  } catch (error) {
-    if (!(error instanceof RingInvalid)) throw error;
-    return coreError("invalid_document", error.message);
-  }
-}
-
-/** Starts the claim from the owners that were serving reads, because they have the most data. */
-function claimForSurvivors(ring: Ring, members: Ring["members"]): number[] {
-  const { members: readMembers, owners } = ringAt(
-    ring,
-    ring.change?.phase === "cutover" ? "after" : "before",
-  );
-  const { partitions, replicas } = ring.parameters;
-  const previousOwners = owners.map((owner) => readMembers[owner]!.id);
-  return claim({ partitions, replicas, members, previousOwners });
 }

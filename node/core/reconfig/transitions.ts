@@ -4,7 +4,11 @@ import { checkRing, encodeRing, RingInvalid } from "../ring/document.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
 import {
   type BucketSettings,
+  type DataLoss,
   departedOf,
+  isEvicted,
+  isForgotten,
+  survivorsOf,
   withDeparted,
   type Ring,
   ringAt,
@@ -22,7 +26,7 @@ import { validateChange } from "./plan.ts";
  *                          └──────cancel──────▶ stable
  *
  * After an end or a cancel, nodes that are no longer members stay listed as departed until they are released
- * (ring/ring.ts).
+ * (ring/ring.ts). Forgotten members do not, because they have nothing to hand off.
  *
  * The documents do not show whether a step is due, for example whether all data has moved. `cutoverBlockers`
  * and `endBlockers` determine that from the nodes' reports.
@@ -35,6 +39,10 @@ export type Step =
   | { readonly kind: "admit"; readonly node: NodeId; readonly ringStore: string }
   /** Removes a departed node that has no data left or has been down for too long (ring/ring.ts). */
   | { readonly kind: "release"; readonly node: NodeId }
+  /** Gives up members and departed nodes (forget.ts). `loss` replaces the ring's. */
+  | { readonly kind: "forget"; readonly nodes: readonly NodeId[]; readonly loss: DataLoss | undefined }
+  /** Removes the ring's `loss`. */
+  | { readonly kind: "acknowledge" }
   /** Replaces all bucket settings. Not allowed during a change, so that a cancel never has to undo both. */
   | { readonly kind: "configure"; readonly buckets: readonly BucketSettings[] };
 
@@ -55,12 +63,14 @@ type StepResult = { readonly kind: "stepped"; readonly ring: Ring } | CoreError<
 
 export type StepErrorCode =
   | NonNullable<ReturnType<typeof validateChange>>["code"]
+  | "forgotten_members"
   | "no_change"
   | "change_id_mismatch"
   | "invalid_phase"
   | "nothing_to_admit"
   | "nothing_to_release"
   | "nothing_to_configure"
+  | "nothing_to_acknowledge"
   | "invalid_document";
 
 export function applyStep(ring: Ring, step: Step): StepResult {
@@ -71,6 +81,10 @@ export function applyStep(ring: Ring, step: Step): StepResult {
       return admit(ring, step);
     case "release":
       return release(ring, step.node);
+    case "forget":
+      return forget(ring, step);
+    case "acknowledge":
+      return acknowledge(ring);
     case "configure":
       return configure(ring, step.buckets);
     case "cutover":
@@ -82,11 +96,17 @@ export function applyStep(ring: Ring, step: Step): StepResult {
 
 /** Returns the step that leads from one document to the other, if any, by comparing entire documents. */
 export function stepBetween(ring: Ring, next: Ring): Step | undefined {
-  const step = inferStep(ring, next);
-  const result = step === undefined ? undefined : applyStep(ring, step);
-  return result?.kind === "stepped" && sameBytes(encodeRing(result.ring), encodeRing(next))
-    ? step
-    : undefined;
+  const listed = [...ring.members.map(({ id }) => id), ...departedOf(ring)];
+  const nodes = listed.filter((id) => !isForgotten(ring, id) && isEvicted(next, id));
+  const candidates: Step[] = [
+    inferStep(ring, next),
+    { kind: "forget", nodes, loss: next.loss },
+    { kind: "acknowledge" },
+  ];
+  return candidates.find((step) => {
+    const result = applyStep(ring, step);
+    return result.kind === "stepped" && sameBytes(encodeRing(result.ring), encodeRing(next));
+  });
 }
 
 function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: BeginStep): StepResult {
@@ -110,7 +130,28 @@ function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beg
     change: { changeId, type, phase: "transfer", nextOwners: nextOwners.map((id) => indexOf.get(id) ?? -1) },
     minAcceptedEpoch: epoch,
   };
-  return validateStep(withDeparted(next, []));
+  const result = validateStep(withDeparted(next, []));
+  return result.kind === "failed" ? result : (checkForgottenGainNothing(result.ring) ?? result);
+}
+
+/** A replica that moves to a forgotten member is lost, and the old owner's copy would no longer be read. */
+function checkForgottenGainNothing(ring: Ring): CoreError<"forgotten_members"> | undefined {
+  if (!movesToForgotten(ring)) return undefined;
+  const forgotten = ring.members.filter((member) => member.forgotten).map(({ id }) => id);
+  return coreError(
+    "forgotten_members",
+    "this change would move replicas to forgotten members. Remove all of them first, with " +
+      `\`dynamokv ring leave ${forgotten.join(" ")}\`.`,
+  );
+}
+
+function movesToForgotten(ring: Ring): boolean {
+  return (
+    ring.members.some(({ forgotten }) => forgotten) &&
+    computeMoves(ring).some(({ before, after }) =>
+      after.some((id) => isForgotten(ring, id) && !before.includes(id)),
+    )
+  );
 }
 
 function advanceChange(
@@ -148,10 +189,51 @@ function advanceChange(
             "submit the reverse change.",
         );
       }
-      // A joining node copies a key, and the join is canceled. The key is deleted and purged without that node, which
-      // then joins again and would bring it back. So it is listed as departed, and takes part in tombstone GC.
-      return validateStep(withDeparted({ ...ringAt(ring, "before"), epoch }, idsInState(ring, "joining")));
+      return validateStep(withoutChange({ ...ring, epoch }));
   }
+}
+
+/**
+ * Reverts to the previous owners. Joining nodes are listed as departed, so that they take part in tombstone GC.
+ * Example: one has copied a key, which is then deleted and purged without it. By joining again, it would bring it back.
+ */
+function withoutChange(ring: Ring): Ring {
+  return withDeparted(ringAt(ring, "before"), idsInState(ring, "joining"));
+}
+
+/** Raises `minAcceptedEpoch`, so that delayed messages from the forgotten nodes are rejected. */
+function forget(ring: Ring, { nodes, loss }: Extract<Step, { kind: "forget" }>): StepResult {
+  if (nodes.length === 0) return coreError("nothing_to_change", "the request lists no nodes");
+  const unknown = nodes.find((id) => isEvicted(ring, id));
+  if (unknown !== undefined)
+    return coreError("unknown_node", `${nodeName(unknown)} is neither a member nor a departed node`);
+  const { departed = [], loss: _, ...rest } = ring;
+  const epoch = ring.epoch + 1;
+  const members = ring.members.map((member): RingMember =>
+    nodes.includes(member.id) ? { ...member, forgotten: true } : member,
+  );
+  const next = withDeparted(
+    { ...rest, epoch, minAcceptedEpoch: epoch, members, ...(loss && { loss }) },
+    departed.filter((id) => !nodes.includes(id)),
+  );
+  return validateStep(mustCancel(next) ? withoutChange(next) : next);
+}
+
+/**
+ * A change is canceled if it has yet to move replicas to forgotten members, or if only leaving members survive. The
+ * latter is safe even after the cutover, because every write still goes to the previous owners too. A change that only
+ * joining members survive must go on.
+ */
+function mustCancel(ring: Ring): boolean {
+  const states = survivorsOf(ring).map(({ state }) => state);
+  if (ring.change === null || states.every((state) => state === "joining")) return false;
+  if (states.every((state) => state === "leaving")) return true;
+  return ring.change.phase === "transfer" && movesToForgotten(ring);
+}
+
+function acknowledge({ loss, ...ring }: Ring): StepResult {
+  if (loss === undefined) return coreError("nothing_to_acknowledge", "the ring records no loss of data");
+  return validateStep({ ...ring, epoch: ring.epoch + 1 });
 }
 
 function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: string }): StepResult {
@@ -197,8 +279,11 @@ function configure(ring: Ring, buckets: readonly BucketSettings[]): StepResult {
   return validateStep({ ...next, epoch: ring.epoch + 1 });
 }
 
-function idsInState({ members }: Ring, state: RingMember["state"]): NodeId[] {
-  return members.filter((member) => member.state === state).map(({ id }) => id);
+/** Omits forgotten members. */
+function idsInState(ring: Ring, state: RingMember["state"]): NodeId[] {
+  return survivorsOf(ring)
+    .filter((member) => member.state === state)
+    .map(({ id }) => id);
 }
 
 /**
@@ -213,7 +298,7 @@ function validateStep(ring: Ring): StepResult {
   }
 }
 
-function inferStep(ring: Ring, next: Ring): Step | undefined {
+function inferStep(ring: Ring, next: Ring): Step {
   const { change } = ring;
   if (change === null && next.change !== null) return inferBeginStep(next, next.change);
   if (change !== null && next.change === null)
@@ -254,12 +339,17 @@ function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
  *
  * The argument uses the default R and W. A request with a smaller `w` or `r` loses no replicas, but a read
  * may miss its write.
+ *
+ * Forgotten owners never count toward those N−W+1. If fewer owners survive, the new owner syncs with all of them, and
+ * so has every write that was not lost.
  */
 export interface PartitionMove {
   readonly partition: number;
   readonly before: readonly NodeId[];
   readonly after: readonly NodeId[];
-  /** The nodes that are only in `after`. */
+  /** The nodes in `before` that are not forgotten. */
+  readonly sources: readonly NodeId[];
+  /** The nodes that are only in `after`, and not forgotten. */
   readonly gaining: readonly NodeId[];
 }
 
@@ -269,9 +359,12 @@ export function computeMoves(ring: Ring): PartitionMove[] {
   const after = preferenceLists(ringAt(ring, "after"));
   return preferenceLists(ringAt(ring, "before")).flatMap(({ partition, owners: before }) => {
     const next = after[partition]!.owners;
-    const gaining = next.filter((id) => !before.includes(id));
-    const isMoved = gaining.length > 0 || next.length < before.length;
-    return isMoved ? [{ partition, before, after: next, gaining }] : [];
+    const added = next.filter((id) => !before.includes(id));
+    if (added.length === 0 && next.length === before.length) return [];
+    const survives = (id: NodeId): boolean => !isForgotten(ring, id);
+    return [
+      { partition, before, after: next, sources: before.filter(survives), gaining: added.filter(survives) },
+    ];
   });
 }
 
@@ -295,16 +388,24 @@ export function barrierSize({ owners, quorum }: { owners: number; quorum: number
   return Math.max(1, owners - quorum + 1);
 }
 
+/** The number of sources that a move waits for: enough to intersect every quorum, or else all that survive. */
+export function barrierOf(
+  { before, sources }: Pick<PartitionMove, "before" | "sources">,
+  quorum: number,
+): number {
+  return Math.min(sources.length, barrierSize({ owners: before.length, quorum }));
+}
+
 /**
  * Returns the previous owners that a new owner may sync with now: those that have persisted the epoch that
  * began the change, or a later one. Undefined while there are too few for a sync to prove anything.
  */
 export function transferSources(
-  { before }: Pick<PartitionMove, "before">,
+  move: Pick<PartitionMove, "before" | "sources">,
   { w, isFencing }: { w: number; isFencing: (node: NodeId) => boolean },
 ): readonly NodeId[] | undefined {
-  const fencing = before.filter(isFencing);
-  return fencing.length >= barrierSize({ owners: before.length, quorum: w }) ? fencing : undefined;
+  const fencing = move.sources.filter(isFencing);
+  return fencing.length >= barrierOf(move, w) ? fencing : undefined;
 }
 
 /**
@@ -319,9 +420,9 @@ export function cutoverBlockers(
   { w, syncedWith }: { w: number; syncedWith: (move: PartitionMove, node: NodeId) => readonly NodeId[] },
 ): Blocker[] {
   return moves.flatMap((move) => {
-    const required = barrierSize({ owners: move.before.length, quorum: w });
+    const required = barrierOf(move, w);
     return move.gaining.flatMap((node) => {
-      const actual = new Set(syncedWith(move, node).filter((id) => move.before.includes(id))).size;
+      const actual = new Set(syncedWith(move, node).filter((id) => move.sources.includes(id))).size;
       return actual >= required ? [] : [{ partition: move.partition, node, actual, required }];
     });
   });
@@ -337,9 +438,10 @@ export function endBlockers(
   moves: readonly PartitionMove[],
   { r, isFencing }: { r: number; isFencing: (node: NodeId) => boolean },
 ): Blocker[] {
-  return moves.flatMap(({ partition, before }) => {
-    const required = barrierSize({ owners: before.length, quorum: r });
-    const actual = before.filter(isFencing).length;
+  return moves.flatMap((move) => {
+    const { partition, sources } = move;
+    const required = barrierOf(move, r);
+    const actual = sources.filter(isFencing).length;
     return actual >= required ? [] : [{ partition, node: undefined, actual, required }];
   });
 }

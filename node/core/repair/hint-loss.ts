@@ -3,7 +3,7 @@ import type { HintsLoss, IdentityStore } from "../ports/database.ts";
 import { type HintRef, NO_OWNER } from "../ports/node-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { RingView } from "../ring/preference-list.ts";
-import { partitionOf } from "../ring/ring.ts";
+import { partitionOf, survivorsOf } from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { sleep } from "../scheduling.ts";
@@ -96,7 +96,7 @@ export class HintLosses {
 
   async #notifyPending(): Promise<void> {
     const { self, ring, compareSoon, isConnected, store } = this.#deps;
-    const members = new Set(ring.current()?.members.map(({ id }) => id));
+    const members = new Set(survivorsOf(ring.current()).map(({ id }) => id));
     for (const peer of [...this.#pendingPeers].sort())
       if (!members.has(peer)) this.#pendingPeers.delete(peer);
     if (this.#pendingPeers.delete(self)) compareSoon();

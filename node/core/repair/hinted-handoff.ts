@@ -16,7 +16,7 @@ import {
   type PartitionRoutes,
   type RingView,
 } from "../ring/preference-list.ts";
-import { isEvicted, partitionOf, type Ring } from "../ring/ring.ts";
+import { isEvicted, isForgotten, partitionOf, type Ring } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { backoffMs, every, sleep, type Throttle } from "../scheduling.ts";
@@ -36,7 +36,8 @@ import type { NodeSettings } from "../settings.ts";
  * *Orphaned* hints are those for nodes that are no longer members. They go to the current owners of their
  * partitions, and so do *displaced* hints, those for a member that no longer owns the partition, whether or
  * not it is connected. If some of the current owners are down, the others receive these hints once, and the
- * hints then wait until all owners are connected.
+ * hints then wait until all owners are connected. The hints for a forgotten member count as displaced, so they reach
+ * the other owners at once, and are kept until it has been replaced.
  */
 
 export interface HintedHandoffDeps extends HintDeliveryDeps {
@@ -398,7 +399,7 @@ export class HintDelivery {
     if (record === undefined) return { status: await this.#dropMarker(hint, owner), waitingFor: [] };
     const { ring } = this.#deps;
     const recipients = findRecipients(owner, position, ring);
-    const isForOwner = recipients[0] === owner;
+    const isForOwner = recipients[0] === owner && !isForgotten(ring.current(), owner);
     if (isForOwner && this.#isUnreachable(owner)) return { status: "waiting", waitingFor: [] };
     const unreachable = recipients.filter((recipient) => this.#isUnreachable(recipient));
     // Reads go to the hint's owner, so the owner does not wait for the node that is gaining the partition.
@@ -407,7 +408,7 @@ export class HintDelivery {
     const targets = recipients.filter((recipient) => !unreachable.includes(recipient));
     const results = await Promise.all(targets.map((recipient) => this.#send(recipient, position, record)));
     const undelivered = [...unreachable, ...targets.filter((_, i) => results[i] !== "delivered")];
-    const waitingFor = undelivered.filter((recipient) => recipient !== owner);
+    const waitingFor = undelivered.filter((recipient) => !isForOwner || recipient !== owner);
     const status = isForOwner ? results[0]! : combineStatuses(results);
     // The owner has the record, so the gaining node delays only this hint and not the ones after it.
     if (status === "delivered" && waitingFor.length > 0) return { status: "waiting", waitingFor };
@@ -467,7 +468,7 @@ export class HintDelivery {
  *
  * - If `owner` owns the partition: that node first, followed by any nodes that a ring change is moving the
  *   partition to.
- * - If it no longer owns the partition or has left the ring: all owners before and after the current change,
+ * - If it no longer owns the partition, has left the ring or is forgotten: all owners before and after the current change,
  *   possibly including this node. One would not be enough, because a write that W nodes acknowledged would
  *   then depend on a single disk.
  * - Without a ring: none.
@@ -481,7 +482,8 @@ function findRecipients(owner: NodeId, position: Uint8Array, ring: RoutingRing):
   if (current === undefined) return [];
   const partition = partitionOf(position, current.parameters.partitions);
   const owners = writeOwnersOf(ring, partition);
-  return owners.includes(owner) ? [owner, ...findGainingNodes(owner, ring.routes(partition))] : owners;
+  const isOwner = owners.includes(owner) && !isForgotten(current, owner);
+  return isOwner ? [owner, ...findGainingNodes(owner, ring.routes(partition))] : owners;
 }
 
 function findGainingNodes(owner: NodeId, { writeSets }: PartitionRoutes): readonly NodeId[] {

@@ -5,8 +5,8 @@ import type { GcRoundResult } from "../ports/events.ts";
 import type { TombstoneGcStore } from "../ports/node-store.ts";
 import { LEAF_COUNT } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { RingView } from "../ring/preference-list.ts";
-import { partitionOf, type Ring } from "../ring/ring.ts";
+import { type RingView, survivingOwnersOf } from "../ring/preference-list.ts";
+import { partitionOf, type Ring, survivorsOf } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
@@ -186,7 +186,7 @@ class Round {
   readonly #server: GcServer;
   readonly #ring: Ring;
   readonly #digest: string;
-  /** Includes departed nodes, which may still have data. */
+  /** Includes departed nodes, which may still have data, but no forgotten members, whose data nobody accepts. */
   readonly #members: readonly NodeId[];
   /** The partitions of the rows that have passed the first check. */
   readonly #partitions = new Set<number>();
@@ -199,7 +199,7 @@ class Round {
     this.#server = server;
     this.#ring = deps.ring.current()!;
     this.#digest = deps.ring.hash();
-    this.#members = [...this.#ring.members.map(({ id }) => id), ...deps.departed()];
+    this.#members = [...survivorsOf(this.#ring).map(({ id }) => id), ...deps.departed()];
   }
 
   async run(scan: CollectableScan): Promise<RoundResult> {
@@ -389,7 +389,7 @@ class Round {
 
   #ownersOf(partition: number): readonly NodeId[] {
     this.#checkRing();
-    return this.#deps.ring.preferenceList(partition).owners;
+    return survivingOwnersOf(this.#deps.ring, partition);
   }
 
   #checkRing(): void {
@@ -454,7 +454,7 @@ class GcServer {
 
   async handle(request: GcRequest, from: NodeId): Promise<GcResponse> {
     const { ring, timers, isRecovering } = this.#deps;
-    const members = ring.current()?.members ?? [];
+    const members = survivorsOf(ring.current());
     if (!members.some(({ id }) => id === from) || this.#inFlight >= MAX_REQUESTS_PER_MEMBER * members.length)
       return REJECTED;
     this.#inFlight += 1;
@@ -559,7 +559,7 @@ function primaryRanges(ring: RingView, self: NodeId): { after: Uint8Array; befor
   const count = ring.current()?.parameters.partitions ?? 0;
   const ranges: { first: number; end: number }[] = [];
   for (let partition = 0; partition < count; partition++) {
-    if (ring.preferenceList(partition).owners[0] !== self) continue;
+    if (survivingOwnersOf(ring, partition)[0] !== self) continue;
     const last = ranges.at(-1);
     if (last?.end === partition) last.end = partition + 1;
     else ranges.push({ first: partition, end: partition + 1 });

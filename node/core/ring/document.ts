@@ -18,6 +18,7 @@ import {
   MAX_BUCKET_BYTES,
   MAX_BUCKETS,
   type BucketSettings,
+  type DataLoss,
   FIRST_RING_VERSION,
   type RingWithDigest,
   type Ring,
@@ -48,6 +49,7 @@ const FIELDS = [
   "minAcceptedEpoch",
   "departed",
   "buckets",
+  "loss",
 ] as const satisfies readonly (keyof Ring)[];
 const PARAMETERS = [
   "partitions",
@@ -55,8 +57,19 @@ const PARAMETERS = [
   "hash",
   "leafFormat",
 ] as const satisfies readonly (keyof RingParameters)[];
-const MEMBER = ["id", "zone", "state", "ringStore"] as const satisfies readonly (keyof RingMember)[];
+const MEMBER = [
+  "id",
+  "zone",
+  "state",
+  "ringStore",
+  "forgotten",
+] as const satisfies readonly (keyof RingMember)[];
 const CHANGE = ["changeId", "type", "phase", "nextOwners"] as const satisfies readonly (keyof RingChange)[];
+const LOSS = [
+  "lostPartitions",
+  "incompletePartitions",
+  "declaredMs",
+] as const satisfies readonly (keyof DataLoss)[];
 
 const BUCKET = [
   "name",
@@ -79,6 +92,7 @@ export function encodeRing(ring: Ring): Uint8Array {
     members: ring.members.map((member) => orderFields(member, MEMBER)),
     change: ring.change === null ? null : orderFields(ring.change, CHANGE),
     buckets: ring.buckets?.map((settings) => orderFields(settings, BUCKET)),
+    loss: ring.loss && orderFields(ring.loss, LOSS),
   };
   return utf8.encode(JSON.stringify(orderFields(document, FIELDS)));
 }
@@ -180,6 +194,14 @@ const memberSchema = Type.Object({
   zone: Type.String({ maxLength: 255 }),
   state: Type.Enum(["active", "joining", "leaving"]),
   ringStore: randomIdSchema,
+  forgotten: Type.Optional(Type.Literal(true)),
+});
+
+const partitionsSchema = Type.Array(integer(0, MAX_PARTITIONS - 1), { maxItems: MAX_PARTITIONS });
+const lossSchema = Type.Object({
+  lostPartitions: partitionsSchema,
+  incompletePartitions: partitionsSchema,
+  declaredMs: integer(0),
 });
 
 const changeSchema = Type.Object({
@@ -224,6 +246,7 @@ const checkRingFields = validator(
     change: Type.Union([changeSchema, Type.Null()]),
     departed: Type.Optional(Type.Array(nodeIdSchema, { minItems: 1 })),
     buckets: Type.Optional(bucketsSchema),
+    loss: Type.Optional(lossSchema),
   }),
   RingInvalid,
 );
@@ -245,6 +268,8 @@ export function checkRing(value: unknown): Ring {
     ring.members.map(({ id }) => id),
     (i) => `members[${i}].id`,
   );
+  if (ring.members.every(({ forgotten }) => forgotten))
+    throw new RingInvalid("members", "must include one that is not forgotten");
   checkOwners(ring, ring.owners, "owners");
   if (ring.minAcceptedEpoch > ring.epoch)
     throw new RingInvalid("minAcceptedEpoch", `must be <= epoch ${ring.epoch}`);

@@ -1,6 +1,13 @@
 import { invariant } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import { type PreferenceList, type Ring, ringAt, type RingMember, type RingVersion } from "./ring.ts";
+import {
+  isForgotten,
+  type PreferenceList,
+  type Ring,
+  ringAt,
+  type RingMember,
+  type RingVersion,
+} from "./ring.ts";
 
 /**
  * Preference lists: which nodes store each partition. Walking the ring clockwise from the partition, the
@@ -188,7 +195,7 @@ export interface RingView {
 export interface PlanningRing extends RingView {
   /** Also a precomputed lookup. The `read` set of the result is the `preferenceList`. */
   routes(partition: number): PartitionRoutes;
-  /** False if there is no ring or this node has left it. */
+  /** False if there is no ring or this node has left it or was forgotten. */
   isMember(): boolean;
   /**
    * Whether this node's acks may count for a quorum. False if it has lost ring.json and is waiting for the
@@ -207,6 +214,11 @@ export interface PlanningRing extends RingView {
 
 /** The view needed to determine which nodes store a partition during a change. */
 export type RoutingRing = RingView & Pick<PlanningRing, "routes">;
+
+/** The owners that serve reads, without forgotten members. The partition must exist. */
+export function survivingOwnersOf(ring: RingView, partition: number): readonly NodeId[] {
+  return ring.preferenceList(partition).owners.filter((id) => !isForgotten(ring.current(), id));
+}
 
 /** The owners before and after the current change, all of which receive writes. The partition must exist. */
 export function writeOwnersOf(ring: RoutingRing, partition: number): readonly NodeId[] {

@@ -12,7 +12,10 @@ import { toClientName } from "../version/item-name.ts";
 export interface Ring {
   readonly format: 1;
   readonly clusterId: string;
-  /** Incremented only by a forced recovery. A higher generation fences every epoch of a lower one. */
+  /**
+   * Incremented only when the members go on without a majority (reconfig/forget.ts). A higher generation fences every
+   * epoch of a lower one.
+   */
   readonly generation: number;
   /** 1 for the first ring, and incremented by each step (reconfig/transitions.ts). */
   readonly epoch: number;
@@ -34,6 +37,18 @@ export interface Ring {
   readonly departed?: readonly NodeId[];
   /** Names are unique and stay in the order in which they were submitted. Omitted if empty. */
   readonly buckets?: readonly BucketSettings[];
+  /** What was lost with forgotten members. Omitted if nothing was, and once an administrator has acknowledged it. */
+  readonly loss?: DataLoss;
+}
+
+/** The lists are sorted and disjoint, and at least one of them is not empty. */
+export interface DataLoss {
+  /** No owner of these has survived. */
+  readonly lostPartitions: readonly number[];
+  /** At least W owners of these were lost, so they may lack their latest writes. */
+  readonly incompletePartitions: readonly number[];
+  /** The cluster time at which the first of these members were forgotten. */
+  readonly declaredMs: number;
 }
 
 /** Fixed for the lifetime of a cluster. Nodes with different parameters reject each other. */
@@ -60,6 +75,12 @@ export interface RingMember {
    * decide an epoch that lists the new store, which *admits* it.
    */
   readonly ringStore: string;
+  /**
+   * An administrator has declared the member and its data permanently lost (forget.ts in reconfig). It keeps its
+   * partitions until a leave or a replace has moved them, so that no node answers for data that it lacks. But it has no
+   * vote, nothing waits for it, and it is evicted in case it returns (`isEvicted`).
+   */
+  readonly forgotten?: true;
 }
 
 /**
@@ -135,17 +156,46 @@ export function ringAt(ring: Ring, when: "before" | "after"): Ring {
   };
 }
 
+/** The members that have not been forgotten. */
+export function survivorsOf(ring: Pick<Ring, "members"> | undefined): readonly RingMember[] {
+  return ring?.members.filter(({ forgotten }) => forgotten !== true) ?? [];
+}
+
+const forgottenIds = new WeakMap<readonly RingMember[], ReadonlySet<NodeId>>();
+
+/** Whether the node is a forgotten member. Takes constant time, because every request asks this about its replicas. */
+export function isForgotten(ring: Pick<Ring, "members"> | undefined, id: NodeId): boolean {
+  if (ring === undefined) return false;
+  let ids = forgottenIds.get(ring.members);
+  if (ids === undefined) {
+    ids = new Set(ring.members.flatMap((member) => (member.forgotten === true ? member.id : [])));
+    forgottenIds.set(ring.members, ids);
+  }
+  return ids.has(id);
+}
+
 /**
  * Returns the members that decide the next epoch: those before the change until the cutover, and those after
  * it from then on. A joining node that dies, or a leaving node that is already gone, therefore cannot block
- * the next epoch.
+ * the next epoch. Forgotten members do not vote, and if that leaves none, the joining ones do.
  *
  * The voters depend only on the decided document of an epoch, so nodes cannot disagree about them.
  */
 export function votersOf(ring: Pick<Ring, "members" | "change">): readonly RingMember[] {
-  if (ring.change === null) return ring.members;
-  const absent = ring.change.phase === "cutover" ? "leaving" : "joining";
-  return ring.members.filter(({ state }) => state !== absent);
+  const survivors = survivorsOf(ring);
+  const absent = ring.change?.phase === "cutover" ? "leaving" : "joining";
+  const voters = survivors.filter(({ state }) => state !== absent);
+  return voters.length > 0 ? voters : survivors;
+}
+
+/** Whether these nodes, with these ring stores, are enough to decide the next epoch. */
+export function hasVotingMajority(
+  ring: Pick<Ring, "members" | "change">,
+  nodes: readonly Pick<RingMember, "id" | "ringStore">[],
+): boolean {
+  const stores = new Map(nodes.map(({ id, ringStore }) => [id, ringStore]));
+  const voters = votersOf(ring);
+  return 2 * voters.filter(({ id, ringStore }) => stores.get(id) === ringStore).length > voters.length;
 }
 
 /**
@@ -155,8 +205,8 @@ export function votersOf(ring: Pick<Ring, "members" | "change">): readonly RingM
  * owner copies its rows. It loses its ring store, gets the earlier ring from a peer that lags, and acknowledges a write
  * that goes to the old owners alone. The epoch that lists the new store is later than every ring that it had before.
  *
- * If too many voters have lost their stores, no such epoch can be decided. The node then stops waiting so
- * that writes remain available.
+ * If too many voters have lost their stores, it takes all members to list the new ones (reconfig/forget.ts). The node
+ * then stops waiting so that writes remain available.
  *
  * @param isLost whether a member reports a ring store other than the listed one
  */
@@ -178,9 +228,9 @@ export function isAdmitted(ring: Pick<Ring, "members">, self: NodeId, store: str
   return ring.members.some(({ id, ringStore }) => id === self && ringStore === store);
 }
 
-/** This node's membership state. A node that has "left" is not a member and rejects client requests. */
+/** This node's membership state. A node that has "left" rejects client requests. So it is with a forgotten member. */
 export function membershipStateOf(ring: Pick<Ring, "members">, self: NodeId): RingMember["state"] | "left" {
-  return ring.members.find(({ id }) => id === self)?.state ?? "left";
+  return survivorsOf(ring).find(({ id }) => id === self)?.state ?? "left";
 }
 
 /** Whether the node has left, or is leaving and past the point at which that can be canceled. */
@@ -193,8 +243,8 @@ export function isRetiring(ring: Ring, id: NodeId): boolean {
  * Returns the departed nodes, sorted. These are former members that may still have data or hints to hand off,
  * so tombstone GC rounds query them like members for as long as the ring lists them.
  *
- * A departed node is *released* once it has nothing left or has been down for too long. It is then evicted
- * and its data abandoned, because that data may contain deleted keys whose tombstones have since been purged.
+ * A departed node is *released* once it has nothing left, has been down for too long, or is forgotten. It is then
+ * evicted and its data abandoned, because that data may contain deleted keys whose tombstones have since been purged.
  *
  * Invariant: the ring document alone determines which nodes a GC round queries. If a round skipped a node,
  * the round's ring had already released it, and members accept nothing from that node until it has that ring
@@ -206,7 +256,7 @@ export function departedOf(ring: Ring | undefined): readonly NodeId[] {
 
 /** Whether this node has been evicted, in which case it must neither send nor serve its data. */
 export function isEvicted(ring: Ring, self: NodeId): boolean {
-  return !ring.members.some(({ id }) => id === self) && !departedOf(ring).includes(self);
+  return membershipStateOf(ring, self) === "left" && !departedOf(ring).includes(self);
 }
 
 /** Returns the ring with these nodes added to the departed list. Current members are never listed. */
@@ -273,11 +323,11 @@ export function endOfShard(shard: number, shards: number): Uint8Array {
  * - "fetch": the request's ring is later. The replica persists that ring before responding, because it may no
  *   longer be a member. Requests that it coordinates afterward use that ring or a later one.
  *
- * Three steps raise `minAcceptedEpoch`:
+ * These steps raise `minAcceptedEpoch`:
  *
  * - After begin, a write must not go to the previous owners alone.
  * - After cutover, a read must not go to the previous owners.
- * - After release, delayed messages from the released node must be rejected.
+ * - After release and forget, delayed messages from the evicted nodes must be rejected.
  *
  * End, cancel and admit do not raise it, because requests planned before them go to the same owners or to a
  * superset.

@@ -2,7 +2,7 @@ import type { Request, Response } from "express";
 import type { AdminRing } from "../../../common/api/admin.ts";
 import { MAX_ACCESS_BYTES } from "../../core/auth/acl.ts";
 import type { CoreError } from "../../core/errors.ts";
-import type { RecoveryErrorCode, SubmissionErrorCode } from "../../core/reconfig/changes.ts";
+import type { SubmissionErrorCode } from "../../core/reconfig/changes.ts";
 import { type ErrorResponse, HttpError } from "../errors.ts";
 import { readBody } from "../request.ts";
 
@@ -31,10 +31,12 @@ const HTTP_STATUS = {
   nothing_to_admit: 409,
   nothing_to_release: 409,
   nothing_to_configure: 409,
+  nothing_to_acknowledge: 409,
   stale_epoch: 409,
   concurrent_change: 409,
   not_joinable: 409,
-  majority_survives: 409,
+  node_running: 409,
+  forgotten_members: 409,
   ring_exists: 409,
   busy: 409,
   identity_rejected: 409,
@@ -44,8 +46,7 @@ const HTTP_STATUS = {
   consensus_timeout: 503,
   members_unreachable: 503,
   storage_failed: 503,
-} as const satisfies Readonly<Record<SubmissionErrorCode | RecoveryErrorCode, number>> &
-  Readonly<Record<string, number>>;
+} as const satisfies Readonly<Record<SubmissionErrorCode, number>> & Readonly<Record<string, number>>;
 
 export interface AdminError<
   Code extends keyof typeof HTTP_STATUS = keyof typeof HTTP_STATUS,

@@ -153,7 +153,7 @@ export class ClusterView {
 
   #listedMembers(): readonly AdminMember[] {
     const { members } = this.#deps.status.members();
-    return members.filter(({ state, reachable }) => state !== "none" || reachable);
+    return members.filter(({ state, departed, reachable }) => state !== "none" || departed || reachable);
   }
 
   async #takeSnapshot(
@@ -202,7 +202,7 @@ export class ClusterView {
       : undefined;
   }
 
-  #ring({ generation, epoch, parameters, members }: Ring): ClusterRing {
+  #ring({ generation, epoch, parameters, members, loss }: Ring): ClusterRing {
     const { readQuorum, writeQuorum } = this.#deps.settings;
     const { partitions, replicas } = parameters;
     const hash = this.#deps.ring.hash();
@@ -215,6 +215,7 @@ export class ClusterView {
       members: members.length,
       readQuorum,
       writeQuorum,
+      ...(loss && { loss }),
     };
   }
 
@@ -250,6 +251,8 @@ function describeNode(
     clientAddress,
     version,
     membership: state,
+    ...(member.forgotten && { forgotten: true }),
+    ...(member.departed && { departed: true }),
     responded: selfReport !== undefined,
     state: selfReport?.state ?? (status === "down" ? "" : (member.reportedState as NodeState | "")),
     stateReason: selfReport?.stateReason ?? "",

@@ -6,12 +6,7 @@ import { isEqual } from "../../core/auth/acl-document.ts";
 import { AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
 import { coreError, isError } from "../../core/errors.ts";
 import { parseNodeId } from "../../core/node-id.ts";
-import type {
-  ChangeResult,
-  DecidedRing,
-  RecoveryAttempt,
-  SubmittedSettings,
-} from "../../core/reconfig/changes.ts";
+import type { ChangeResult, DecidedRing, SubmittedSettings } from "../../core/reconfig/changes.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
 import { HttpError } from "../errors.ts";
 import { withoutEncodingSuffixes } from "../precondition.ts";
@@ -73,8 +68,11 @@ export function createHandlers(
       decided(await ringChanges.submit({ changeId, epoch, ...parsePlannedChange(change) }), { changeId }),
     cancelRingChange: async ({ changeId }) => decided(await ringChanges.cancel(changeId), { changeId }),
     ringChangeProgress: () => ringChanges.progress() ?? {},
-    recoverRing: async ({ survivors, ...version }) =>
-      decided(await ringChanges.recover({ survivors: survivors.map(parseNodeId), ...version }), {}),
+    forgetNodes: async ({ nodes, ...request }) => {
+      const result = await ringChanges.forget({ ...request, nodes: nodes.map(parseNodeId) });
+      return isError(result) ? result : decided(result, result.effect);
+    },
+    acknowledgeLoss: async ({ epoch }) => decided(await ringChanges.acknowledgeLoss(epoch), {}),
     buckets: () => {
       const ring = status.ring();
       return ring === undefined ? NO_RING_ERROR : { epoch: ring.epoch, buckets: ring.buckets };
@@ -108,7 +106,7 @@ export function createHandlers(
 
 /** The version of the ring that was decided, together with `fields`. */
 function decided<Fields extends object>(
-  result: ChangeResult | RecoveryAttempt,
+  result: ChangeResult,
   fields: Fields,
 ): (Fields & DecidedRing) | AdminError {
   return result.kind === "failed" ? result : { ...fields, ...result.decided };

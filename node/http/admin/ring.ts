@@ -7,11 +7,10 @@ import type { PeerDescription } from "../../core/ports/transport.ts";
 import {
   type ChangeResult,
   noRing,
-  type RecoveryAttempt,
   type SubmittedChange,
-  type SubmittedRecovery,
   type SubmittedSettings,
 } from "../../core/reconfig/changes.ts";
+import type { ForgetRequest, ForgetResult } from "../../core/reconfig/forget.ts";
 import {
   type ChangePlan,
   type ChangePreview,
@@ -20,28 +19,32 @@ import {
   type PlannedTransfer,
 } from "../../core/reconfig/plan.ts";
 import type { RingChanges } from "../../core/reconfig/reconfig.ts";
-import { type Blocker, countReplicasMoved } from "../../core/reconfig/transitions.ts";
+import { applyStep, type Blocker, countReplicasMoved } from "../../core/reconfig/transitions.ts";
 import type { RingView } from "../../core/ring/preference-list.ts";
-import type { Ring } from "../../core/ring/ring.ts";
+import { departedOf, type Ring, survivorsOf, votersOf } from "../../core/ring/ring.ts";
 import type { AdminError } from "./bodies.ts";
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
 import { withReadTimeout } from "./read-timeout.ts";
 
 /**
  * Ring administration: planning, submitting and canceling membership changes, reporting
- * their progress, and forced recovery. The response types are in common/api/ring.ts.
+ * their progress, and forgetting lost nodes. The response types are in common/api/ring.ts.
  */
 
 export interface RingAdminDeps extends PeerSources {
   readonly ring: RingView;
-  readonly changes: Pick<RingChanges, "submit" | "cancel" | "configure" | "recover">;
+  readonly changes: Pick<RingChanges, "submit" | "cancel" | "configure" | "forget" | "acknowledgeLoss">;
   /** What blocks the change in progress, as far as this node knows. Empty if its next step can proceed. */
   readonly blockers: () => readonly Blocker[];
+  /** The nodes whose misplaced rows the cutover is waiting for. */
+  readonly awaitedOffers: () => readonly NodeId[];
   readonly store: Pick<MerkleStore, "partitionRoots">;
   readonly storage: () => { readonly keys: number; readonly bytes: number };
   readonly timers: Pick<Timers, "after">;
   readonly timeoutScale: number;
 }
+
+const ANY_RING_STORE = "0".repeat(16);
 
 export class RingAdmin {
   readonly #deps: RingAdminDeps;
@@ -62,14 +65,23 @@ export class RingAdmin {
     return withNames(await this.#deps.changes.configure(settings), this.#deps);
   }
 
-  async recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
-    return withNames(await this.#deps.changes.recover(recovery), this.#deps);
+  async forget(request: ForgetRequest): Promise<ForgetResult> {
+    return withNames(await this.#deps.changes.forget(request), this.#deps);
+  }
+
+  async acknowledgeLoss(epoch: number): Promise<ChangeResult> {
+    return withNames(await this.#deps.changes.acknowledgeLoss(epoch), this.#deps);
   }
 
   async plan({ type, joining, leaving }: PlannedChange): Promise<RingPlan | AdminError> {
     const ring = this.#deps.ring.current();
     const hash = this.#deps.ring.hash();
     if (ring === undefined) return noRing;
+    const voters = votersOf(ring);
+    if (2 * voters.filter(({ id }) => this.#deps.membership.isHealthy(id)).length <= voters.length) {
+      const message = `a ring change needs a majority of the members. ${this.#describeDown(ring)}`;
+      return withNames(coreError("members_unreachable", `${message}.`), this.#deps);
+    }
     const known = knownPeers(this.#deps);
     const unknown = joining.filter((id) => !known.has(id));
     if (unknown.length > 0) {
@@ -81,6 +93,14 @@ export class RingAdmin {
     const request = { type, leaving, joining: joining.map((id) => ({ id, zone: known.get(id)!.zone })) };
     const plan = planChange(ring, request);
     if (plan.kind === "failed") return withNames(plan, this.#deps);
+    const begun = applyStep(ring, {
+      kind: "begin",
+      changeId: "plan",
+      ...request,
+      joining: request.joining.map((node) => ({ ...node, ringStore: ANY_RING_STORE })),
+      nextOwners: plan.nextOwners,
+    });
+    if (begun.kind === "failed") return withNames(begun, this.#deps);
     const bytes = await this.#partitionBytes(ring.parameters.partitions);
     const preview = previewChange(ring, plan, bytes);
     return describePlan({ ring, hash, plan, preview, bytes, known });
@@ -91,7 +111,21 @@ export class RingAdmin {
     const ring = this.#deps.ring.current();
     if (ring === undefined || ring.change === null) return undefined;
     const progress = describeProgress(ring, this.#deps.blockers());
-    return { ...progress, waitingFor: knownNames(this.#deps).replaceIds(progress.waitingFor) };
+    const offers = this.#deps.awaitedOffers();
+    const cause =
+      progress.waitingFor ||
+      (offers.length === 0 ? "" : `misplaced keys have yet to arrive from ${offers.slice(0, 3).join(", ")}`);
+    const text = [cause, cause && this.#describeDown(ring)].filter(Boolean).join(". ");
+    return { ...progress, waitingFor: knownNames(this.#deps).replaceIds(text) };
+  }
+
+  /** The way out of a wait for nodes that are down, without a final period. Empty if none is down. */
+  #describeDown(ring: Ring): string {
+    const down = [...survivorsOf(ring).map(({ id }) => id), ...departedOf(ring)].filter(
+      (id) => !this.#deps.membership.isHealthy(id),
+    );
+    if (down.length === 0) return "";
+    return `Start the nodes that are down, or if they are gone for good, run \`dynamokv ring forget ${down.join(" ")}\``;
   }
 
   async #partitionBytes(partitions: number): Promise<number[] | undefined> {

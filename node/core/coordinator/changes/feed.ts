@@ -134,7 +134,7 @@ export class ChangeFeed {
     const name = this.#feedOf(request, plan);
     if (name === undefined) return notEnabled(bucket);
     if (cursor !== undefined && cursor.ring.generation < ring.generation)
-      return cursorExpired("the ring was recovered after it had lost most of its nodes");
+      return cursorExpired("the ring has since lost most of its nodes, or they have lost their files");
     return reader.read(name, cursor);
   }
 

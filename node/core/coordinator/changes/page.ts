@@ -3,7 +3,14 @@ import { isError } from "../../errors.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LogOrigin, LogRead } from "../../ports/change-log.ts";
 import type { PartitionRoutes } from "../../ring/preference-list.ts";
-import { compareRings, endOfShard, partitionOf, positionOf, type Ring } from "../../ring/ring.ts";
+import {
+  compareRings,
+  endOfShard,
+  partitionOf,
+  positionOf,
+  type Ring,
+  survivorsOf,
+} from "../../ring/ring.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import { decodeRecordKey, sameKey } from "../../storage/rows.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
@@ -99,7 +106,8 @@ export class PageReader {
     const origins = this.#originsOf(given);
     const gap = await this.#readLogs(bucket, origins);
     if (gap !== undefined) return gap;
-    const lostLogs = given === undefined ? ring.members.length - this.#logs.size : this.#countLost(given);
+    const lostLogs =
+      given === undefined ? survivorsOf(ring).length - this.#logs.size : this.#countLost(given);
     const owners = given?.owners ?? ownerCount(ring);
     // While a cluster grows to N members or shrinks below that, a majority of then need not be one of now.
     const canSpare = lostLogs <= (owners === ownerCount(ring) ? Math.floor(owners / 2) : 0);
@@ -132,7 +140,7 @@ export class PageReader {
       origins.set(node, { ...from, offset: from.offset + count, tag: entries[count - 1]?.tag ?? from.tag });
       hasMore ||= isTruncated || count < entries.length;
     }
-    const isCaughtUp = !hasMore && ring.members.every(({ id }) => this.#isIntact(id));
+    const isCaughtUp = !hasMore && survivorsOf(ring).every(({ id }) => this.#isIntact(id));
     const cursor: Cursor = {
       progress: hasMore ? "more" : isCaughtUp ? "caught_up" : "partial",
       cluster: shortId(this.#plan.clusterId, this.#deps.hash),
@@ -154,7 +162,7 @@ export class PageReader {
     const { member } = this.#deps;
     const query = { positions: [], maxBytes: 0, mustAdvance: false };
     const responses = await Promise.all(
-      this.#plan.ring.members.map(({ id }) => member.call(id, READ_ROWS, query, this.#within(1 / 2))),
+      survivorsOf(this.#plan.ring).map(({ id }) => member.call(id, READ_ROWS, query, this.#within(1 / 2))),
     );
     return responses.includes(undefined)
       ? requestError("no_ring", "this node does not have the cursor's ring yet: retry, or use another node")
@@ -166,7 +174,7 @@ export class PageReader {
     const known = new Map(cursor?.logs.map(({ member, from }) => [member, from]));
     const originOf = (node: NodeId): LogOrigin =>
       cursor === undefined ? "end" : (known.get(shortId(node, this.#deps.hash)) ?? "start");
-    return new Map(this.#plan.ring.members.map(({ id }) => [id, originOf(id)]));
+    return new Map(survivorsOf(this.#plan.ring).map(({ id }) => [id, originOf(id)]));
   }
 
   /** Step 1. Returns an error if a log lacks entries that the cursor needs. */
@@ -192,10 +200,10 @@ export class PageReader {
     return undefined;
   }
 
-  /** A log is lost if its node has left or has another one now. An "end" has been counted from the beginning. */
+  /** A log is lost if its node has left, was forgotten or has another one now. An "end" has been counted from the beginning. */
   #countLost({ logs, lostLogs }: Cursor): number {
     const { hash } = this.#deps;
-    const members = new Map(this.#plan.ring.members.map(({ id }) => [shortId(id, hash), id]));
+    const members = new Map(survivorsOf(this.#plan.ring).map(({ id }) => [shortId(id, hash), id]));
     const lost = logs.filter(({ member, from }) => {
       if (typeof from === "string") return false;
       const node = members.get(member);

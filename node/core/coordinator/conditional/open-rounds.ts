@@ -1,7 +1,7 @@
 import { bool, struct, varint } from "../../codec/codec.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import type { RingView } from "../../ring/preference-list.ts";
+import { type RingView, survivingOwnersOf } from "../../ring/preference-list.ts";
 import type { RingVersion } from "../../ring/ring.ts";
 import { endpoint } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
@@ -134,7 +134,7 @@ export class OpenRounds {
       return;
     const peers = new Map<NodeId, PeerProgress>();
     for (let partition = 0; partition < current.parameters.partitions; partition++) {
-      const { owners } = ring.preferenceList(partition);
+      const owners = survivingOwnersOf(ring, partition);
       if (!owners.includes(self)) continue;
       for (const peer of owners.filter((owner) => owner !== self)) {
         if (!peers.has(peer)) peers.set(peer, { partitions: new Set(), fencedMs: Infinity, nextStepMs: 0 });

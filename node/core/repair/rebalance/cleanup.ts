@@ -9,7 +9,7 @@ import {
   type RowDigest,
 } from "../../ports/replica-store.ts";
 import { writeOwnersOf, type RoutingRing } from "../../ring/preference-list.ts";
-import { isEvicted, type Ring } from "../../ring/ring.ts";
+import { isEvicted, isForgotten, type Ring } from "../../ring/ring.ts";
 import type { Throttle } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
@@ -67,8 +67,10 @@ export class MisplacedCleanup {
   readonly #deps: MisplacedCleanupDeps;
   readonly #drops = new Set<Promise<unknown>>();
   #rowsPerDrop = MIN_ROWS_PER_DROP;
-  /** The partitions that were offered to all connected owners under `#ring`. */
-  readonly #offered = new Set<number>();
+  /** By partition: the owners that have received all its rows under `#ring`. */
+  readonly #offered = new Map<number, readonly NodeId[]>();
+  /** The partitions that have misplaced rows. Valid if `#keys` is. */
+  #misplaced: readonly number[] = [];
   #ring: Ring | undefined;
   #keys: number | undefined;
   /** The local partitions, as of the last scan. */
@@ -96,6 +98,21 @@ export class MisplacedCleanup {
   state(): MisplacedState {
     const keys = this.#ring === this.#deps.ring.current() ? this.#keys : undefined;
     return { keys, waitingFor: [...this.#waitingFor].sort() };
+  }
+
+  /** Whether every owner that is not forgotten has received all misplaced rows of its partitions. */
+  hasOfferedAll(): boolean {
+    const { ring } = this.#deps;
+    const survivors = (partition: number): NodeId[] =>
+      writeOwnersOf(ring, partition).filter((owner) => !isForgotten(ring.current(), owner));
+    return (
+      this.state().keys !== undefined &&
+      this.#misplaced.every((partition) => this.#isOffered(partition, survivors(partition)))
+    );
+  }
+
+  #isOffered(partition: number, owners: readonly NodeId[]): boolean {
+    return owners.every((owner) => this.#offered.get(partition)?.includes(owner));
   }
 
   /** Resolves once no delete is in flight. */
@@ -157,6 +174,7 @@ export class MisplacedCleanup {
       (partition) => !isEmpty(read.partitions[partition]!) && !this.#isWriteOwner(partition),
     );
     this.#summaries = read.partitions;
+    this.#misplaced = misplaced;
     // A node that reports 0 can be released, so a non-empty partition must count as at least one key.
     this.#keys = misplaced.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
     if (misplaced.length === 0) this.#waitingFor = new Set();
@@ -182,16 +200,17 @@ export class MisplacedCleanup {
     const owners = writeOwnersOf(this.#deps.ring, partitions[0]!);
     const unreachable = owners.filter((owner) => !isReachable(owner));
     for (const owner of unreachable) waitingFor.add(owner);
-    if (unreachable.length > 0 && partitions.every((partition) => this.#offered.has(partition))) return;
+    let receivers = owners.filter((owner) => !unreachable.includes(owner));
+    if (unreachable.length > 0 && partitions.every((partition) => this.#isOffered(partition, receivers)))
+      return;
     let rowsDropped = 0;
-    let isOffered = true;
     for await (const page of this.#pages(partitions, ring)) {
       const result = page && (await this.#handOffPage(page, owners, ring));
       if (result === undefined) return;
       rowsDropped += result.rowsDropped;
-      isOffered &&= result.failed.every((owner) => unreachable.includes(owner));
+      receivers = receivers.filter((owner) => !result.failed.includes(owner));
     }
-    if (isOffered) for (const partition of partitions) this.#offered.add(partition);
+    if (this.#isCurrent(ring)) for (const partition of partitions) this.#offered.set(partition, receivers);
     observer.event({
       kind: "misplaced_handoff_completed",
       partitions: partitions.length,
@@ -291,7 +310,8 @@ export class MisplacedCleanup {
   }
 
   #isWriteOwner(partition: number): boolean {
-    return writeOwnersOf(this.#deps.ring, partition).includes(this.#deps.self);
+    const { ring, self } = this.#deps;
+    return writeOwnersOf(ring, partition).includes(self) && !isForgotten(ring.current(), self);
   }
 
   #isCurrent(ring: Ring): boolean {

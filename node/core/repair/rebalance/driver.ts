@@ -3,6 +3,8 @@ import { type Infer, stringWhere } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { Runtime } from "../../ports/runtime.ts";
 import {
+  barrierOf,
+  barrierSize,
   type Blocker,
   countReplicasMoved,
   endBlockers,
@@ -12,7 +14,14 @@ import {
   type Step,
 } from "../../reconfig/transitions.ts";
 import type { RingView } from "../../ring/preference-list.ts";
-import { isAdmitted, isRetiring, type Ring, type RingMember, votersOf } from "../../ring/ring.ts";
+import {
+  departedOf,
+  hasVotingMajority,
+  isRetiring,
+  type Ring,
+  survivorsOf,
+  votersOf,
+} from "../../ring/ring.ts";
 import { empty, endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
@@ -42,6 +51,8 @@ export interface ChangeDriverDeps extends Runtime {
   readonly isFencing: (node: NodeId) => boolean;
   /** The sources that this node has synced a partition with (transfer.ts). */
   readonly syncedWith: (partition: number) => ReadonlySet<NodeId>;
+  /** See `MisplacedCleanup.hasOfferedAll`. */
+  readonly hasOfferedAll: () => boolean;
   /** Resolves once the step is decided or cannot be decided for now. Never rejects. */
   readonly propose: (step: Step) => Promise<unknown>;
 }
@@ -59,12 +70,18 @@ interface ActiveChange {
   readonly moves: readonly PartitionMove[];
   /** By gaining node. */
   readonly movesOfNode: ReadonlyMap<NodeId, readonly PartitionMove[]>;
+  /**
+   * If too few owners of some partition survive, other nodes may have the only copies of its rows, from an earlier or a
+   * canceled change. The cutover then waits until all of these nodes have offered their misplaced rows to the new owners.
+   */
+  readonly mustOffer: readonly NodeId[];
 }
 
 export class ChangeDriver {
   readonly #deps: ChangeDriverDeps;
   #change: ActiveChange | undefined;
   #blockers: readonly Blocker[] = [];
+  #awaitedOffers: readonly NodeId[] = [];
   #lastPollMs = -Infinity;
   /** When this node activated the current ring of the change. */
   #sinceMs = 0;
@@ -81,7 +98,9 @@ export class ChangeDriver {
   ringChanged(): void {
     const ring = this.#deps.ring.current();
     const isChanging = ring !== undefined && ring.change !== null;
-    this.#change = isChanging ? toActiveChange(ring, this.#deps.ring.hash()) : undefined;
+    const { writeQuorum } = this.#deps.settings;
+    this.#change = isChanging ? toActiveChange(ring, this.#deps.ring.hash(), writeQuorum) : undefined;
+    this.#awaitedOffers = this.#change?.mustOffer ?? [];
     this.#blockers = this.#change === undefined ? [] : this.#computeBlockers(this.#change, new Map());
     this.#lastPollMs = this.#deps.clock.monotonicMs();
     this.#sinceMs = this.#lastPollMs;
@@ -94,6 +113,11 @@ export class ChangeDriver {
     return this.#blockers;
   }
 
+  /** The nodes whose misplaced rows the cutover was waiting for at the last poll. */
+  get awaitedOffers(): readonly NodeId[] {
+    return this.#awaitedOffers;
+  }
+
   /** The number of `blockers()`, for metrics. Reading it does not count as watching the change. */
   get blockerCount(): number {
     return this.#blockers.length;
@@ -102,7 +126,8 @@ export class ChangeDriver {
   #ownReport(): ReportMessage {
     const { self, ring, syncedWith } = this.#deps;
     const moves = this.#change?.movesOfNode.get(self) ?? [];
-    return buildReport({ digest: ring.hash(), ringStore: ring.ringStore(), moves, syncedWith });
+    const report = buildReport({ digest: ring.hash(), ringStore: ring.ringStore(), moves, syncedWith });
+    return { ...report, ...(this.#deps.hasOfferedAll() && { hasOfferedAll: true }) };
   }
 
   async #tick(): Promise<void> {
@@ -143,9 +168,11 @@ export class ChangeDriver {
     const reports = change.ring.change!.phase === "transfer" ? await this.#reports(change) : new Map();
     if (this.#change === change) {
       this.#blockers = this.#computeBlockers(change, reports);
+      this.#awaitedOffers = change.mustOffer.filter((node) => reports.get(node)?.hasOfferedAll !== true);
       this.#reportProgress(change.ring, this.#blockers);
       const isVoter = votersOf(change.ring).some(({ id }) => id === this.#deps.self);
-      const isDue = this.#blockers.length === 0 && hasVotingMajority(change.ring, reports);
+      const isDue =
+        this.#blockers.length + this.#awaitedOffers.length === 0 && keepsMajority(change.ring, reports);
       if (isDue && isVoter && !this.#areClientsMoving(change.ring))
         await this.#deps.propose(nextStep(change.ring));
     }
@@ -178,10 +205,14 @@ export class ChangeDriver {
     });
   }
 
-  /** Queries the nodes that are gaining partitions, and those that vote after the cutover. */
-  async #reports({ ring, digest, movesOfNode }: ActiveChange): Promise<Reports> {
+  /** Queries the nodes that are gaining partitions, vote after the cutover, or must offer their rows. */
+  async #reports({ ring, digest, movesOfNode, mustOffer }: ActiveChange): Promise<Reports> {
     const { self, rpc, isReachable } = this.#deps;
-    const nodes = new Set([...movesOfNode.keys(), ...votersAfterCutover(ring).map(({ id }) => id)]);
+    const nodes = new Set([
+      ...movesOfNode.keys(),
+      ...votersOf(afterCutover(ring)).map(({ id }) => id),
+      ...mustOffer,
+    ]);
     const reports = [...nodes].map(async (node) => {
       const isUnreachable = node !== self && !isReachable(node);
       const response = isUnreachable
@@ -212,27 +243,29 @@ type Reports = ReadonlyMap<NodeId, Report | undefined>;
 
 export interface Report {
   readonly ringStore: string;
+  readonly hasOfferedAll?: true;
   /** For each partition that the node is gaining, the previous owners that it has synced with. */
   readonly synced: ReadonlyMap<number, readonly NodeId[]>;
 }
 
-function votersAfterCutover(ring: Ring): readonly RingMember[] {
-  return votersOf({ ...ring, change: { ...ring.change!, phase: "cutover" } });
+function afterCutover(ring: Ring): Ring {
+  return { ...ring, change: { ...ring.change!, phase: "cutover" } };
 }
 
 /**
  * After the cutover, only the new members vote, and a member with a new ring store cannot vote until it is
- * admitted. If a majority of them were in that state, nobody could admit them and the change would never end.
+ * admitted. If a majority of them were in that state, only a new generation could admit them.
  * The cutover therefore waits for their admission.
  */
-function hasVotingMajority(ring: Ring, reports: Reports): boolean {
+function keepsMajority(ring: Ring, reports: Reports): boolean {
   if (ring.change!.phase === "cutover") return true;
-  const voters = votersAfterCutover(ring);
-  const admitted = voters.filter(({ id }) => isAdmitted(ring, id, reports.get(id)?.ringStore ?? ""));
-  return 2 * admitted.length > voters.length;
+  const reported = [...reports].flatMap(([id, report]) =>
+    report ? { id, ringStore: report.ringStore } : [],
+  );
+  return hasVotingMajority(afterCutover(ring), reported);
 }
 
-function toActiveChange(ring: Ring, digest: string): ActiveChange {
+function toActiveChange(ring: Ring, digest: string, w: number): ActiveChange {
   const moves = computeMoves(ring);
   const movesOfNode = new Map<NodeId, PartitionMove[]>();
   for (const move of moves) {
@@ -242,7 +275,13 @@ function toActiveChange(ring: Ring, digest: string): ActiveChange {
       else own.push(move);
     }
   }
-  return { ring, digest, moves, movesOfNode };
+  const lacksSources = (move: PartitionMove): boolean =>
+    barrierOf(move, w) < barrierSize({ owners: move.before.length, quorum: w });
+  const mustOffer =
+    ring.change!.phase === "transfer" && moves.some(lacksSources)
+      ? [...survivorsOf(ring).map(({ id }) => id), ...departedOf(ring)]
+      : [];
+  return { ring, digest, moves, movesOfNode, mustOffer };
 }
 
 function nextStep({ change }: Ring): Step {
@@ -261,6 +300,7 @@ const reportSchema = Type.Object({
   ring: Type.String(),
   ringStore: Type.String(),
   synced: stringWhere(/^[0-9a-f]*$/, "hex digits"),
+  hasOfferedAll: Type.Optional(Type.Literal(true)),
 });
 type ReportMessage = Infer<typeof reportSchema>;
 export const REPORT = endpoint("transfer.report", empty, json(reportSchema), "control");
@@ -295,18 +335,18 @@ export function parseReport(
   moves: readonly PartitionMove[],
 ): Report | undefined {
   if (message?.ring !== digest || message.synced.length !== moves.length * DIGITS) return undefined;
-  const { synced, ringStore } = message;
+  const { synced, ringStore, hasOfferedAll } = message;
   const sources = moves.map(({ partition, before }, index): [number, NodeId[]] => {
     const bits = Number.parseInt(synced.slice(index * DIGITS, (index + 1) * DIGITS), 16);
     return [partition, before.filter((_, i) => (bits & (1 << i)) !== 0)];
   });
-  return { ringStore, synced: new Map(sources) };
+  return { ringStore, synced: new Map(sources), ...(hasOfferedAll && { hasOfferedAll }) };
 }
 
 /** The dependencies of `RingTransfers`, which receives data, reports progress and hands off old data. */
 export type RingTransfersDeps = Omit<TransferDeps, "dropsSettled"> &
   MisplacedCleanupDeps &
-  Omit<ChangeDriverDeps, "syncedWith">;
+  Omit<ChangeDriverDeps, "syncedWith" | "hasOfferedAll">;
 
 export class RingTransfers {
   readonly #transfer: Transfer;
@@ -319,6 +359,7 @@ export class RingTransfers {
     this.#driver = new ChangeDriver({
       ...deps,
       syncedWith: (partition) => this.#transfer.syncedWith(partition),
+      hasOfferedAll: () => this.#misplaced.hasOfferedAll(),
     });
   }
 
@@ -347,6 +388,11 @@ export class RingTransfers {
   /** The number of `blockers()`, for metrics. Reading it does not count as watching the change. */
   get blockerCount(): number {
     return this.#driver.blockerCount;
+  }
+
+  /** The nodes whose misplaced rows the cutover is waiting for. */
+  get awaitedOffers(): readonly NodeId[] {
+    return this.#driver.awaitedOffers;
   }
 
   misplaced(): MisplacedState {

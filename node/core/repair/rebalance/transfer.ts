@@ -1,11 +1,6 @@
 import type { NodeId } from "../../node-id.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import {
-  barrierSize,
-  computeMoves,
-  type PartitionMove,
-  transferSources,
-} from "../../reconfig/transitions.ts";
+import { barrierOf, computeMoves, type PartitionMove, transferSources } from "../../reconfig/transitions.ts";
 import type { RingView } from "../../ring/preference-list.ts";
 import type { Ring } from "../../ring/ring.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
@@ -230,7 +225,7 @@ class TransferLedger {
 
   /** Returns a unique key for the change, and discards the entries of any other change. */
   open(ring: Ring): string {
-    // In the transfer phase, `minAcceptedEpoch` is the epoch at which the change began.
+    // In the transfer phase, `minAcceptedEpoch` is the epoch at which the change began, or a node was last forgotten.
     const change = `${ring.generation} ${ring.minAcceptedEpoch} ${ring.change?.changeId ?? ""}`;
     if (change !== this.#change) this.#syncedWith.clear();
     this.#change = change;
@@ -330,9 +325,9 @@ function pickPartitions(partitions: readonly number[], maxCount: number, first: 
 }
 
 /** Whether the partition has been synced with fewer owners than the barrier requires. */
-function isBelowBarrier({ partition, before }: PartitionMove, { w, syncedWith }: TransferView): boolean {
-  const done = syncedWith(partition);
-  return before.filter((id) => done.has(id)).length < barrierSize({ owners: before.length, quorum: w });
+function isBelowBarrier(move: PartitionMove, { w, syncedWith }: TransferView): boolean {
+  const done = syncedWith(move.partition);
+  return move.sources.filter((id) => done.has(id)).length < barrierOf(move, w);
 }
 
 function remainingSources(

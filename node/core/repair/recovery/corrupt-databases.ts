@@ -1,6 +1,7 @@
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { DatabaseName, IdentityStore } from "../../ports/database.ts";
 import type { NodeStore } from "../../ports/node-store.ts";
+import { survivorsOf } from "../../ring/ring.ts";
 import { sleep } from "../../scheduling.ts";
 import {
   CONFIRM_RETRY_MS,
@@ -80,7 +81,7 @@ export class CorruptDatabases {
   /** No replica can refill hints.db, so it is kept while a member that it has hints for is down. */
   #confirmHints(): RefillConfirmation {
     const { self, ring, store, isConnected } = this.#deps;
-    const members = new Set(ring.current()?.members.map(({ id }) => id));
+    const members = new Set(survivorsOf(ring.current()).map(({ id }) => id));
     const waitingFor = store.hintOwners().filter((id) => id !== self && members.has(id) && !isConnected(id));
     return { isConfirmed: waitingFor.length === 0, waitingFor };
   }

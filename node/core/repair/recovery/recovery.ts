@@ -96,7 +96,7 @@ export class Recovery {
   }
 
   /** Runs until the process exits. Call after the ring is loaded and before any peer connects. */
-  start(): void {
+  start({ isRingStoreNew }: { readonly isRingStoreNew: boolean }): void {
     const { store, ackLog, hash, observer } = this.#deps;
     // Every commit writes the identity, so rows without one mean that it was unreadable.
     if (store.opened().sequence === counterOrigin.value && store.rows().data > 0)
@@ -107,6 +107,7 @@ export class Recovery {
     this.#log = remembered ?? this.#log;
     const ownPoints = this.#log.pointsOf(this.#deps.self);
     this.#local.start(ownPoints);
+    if (isRingStoreNew) this.#local.lostRing();
     this.#pruneOwnPoints(ownPoints);
     this.staleData.evaluate();
     // Save immediately, so that a node that is repeatedly killed within a second still records its store.

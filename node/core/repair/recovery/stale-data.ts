@@ -13,7 +13,7 @@ import {
 } from "../../ports/database.ts";
 import type { Runtime } from "../../ports/runtime.ts";
 import type { RoutingRing } from "../../ring/preference-list.ts";
-import { departedOf, membershipStateOf } from "../../ring/ring.ts";
+import { departedOf, isForgotten, membershipStateOf, survivorsOf } from "../../ring/ring.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
@@ -208,7 +208,7 @@ export class StaleDataDetector {
       this.#acceptPassed(claim, { isUnconfirmed: true });
     const { hasLocalEvidence } = this.#deps.recovery;
     this.#updateStaleness(Math.max(this.#accepted.passed, hasLocalEvidence ? claim : 0));
-    const members = this.#deps.ring.current()?.members.length ?? 0;
+    const members = survivorsOf(this.#deps.ring.current()).length;
     this.#isOutvoted = this.peersBehind.length > Math.max(1, members / 2);
     this.#updateGates();
     if (!this.isStale && !this.#hasStored(this.#accepted))
@@ -271,7 +271,7 @@ export class StaleDataDetector {
   /** Includes departed nodes, which take part in GC rounds like members. */
   #membersWhere(matches: (report: GcEpochReport) => boolean): NodeId[] {
     const ring = this.#deps.ring.current();
-    return [...(ring?.members ?? []).map(({ id }) => id), ...departedOf(ring)].flatMap((id) => {
+    return [...survivorsOf(ring).map(({ id }) => id), ...departedOf(ring)].flatMap((id) => {
       const report = this.#reports.get(id);
       return report !== undefined && matches(report) ? [id] : [];
     });
@@ -404,7 +404,7 @@ export interface RefillConfirmation {
 
 /**
  * Asks the other replicas whether they can refill this node's data.db, which requires that they have reached
- * GC round `round`. Never confirmed for a node without a ring, or for the only replica of a partition.
+ * GC round `round`. Never confirmed for a node without a ring, or for the only surviving replica of a partition.
  */
 export async function confirmRefill(
   {
@@ -420,8 +420,11 @@ export async function confirmRefill(
   const replicaSets = partitions
     .map((partition) => ring.preferenceList(partition).owners)
     .filter((owners) => owners.includes(self))
-    .map((owners) => owners.filter((owner) => owner !== self));
-  if (partitions.length === 0 || replicaSets.some((others) => others.length === 0))
+    .map((owners) => ({
+      replicas: owners.length,
+      others: owners.filter((owner) => owner !== self && !isForgotten(ring.current(), owner)),
+    }));
+  if (partitions.length === 0 || replicaSets.some(({ others }) => others.length === 0))
     return { isConfirmed: false, waitingFor: [] };
   const request = { round, ring: ring.hash() };
   const confirmed = new Set<NodeId>();
@@ -431,11 +434,11 @@ export async function confirmRefill(
     });
     if (response?.isConfirmed === true) confirmed.add(peer);
   };
-  await Promise.all([...new Set(replicaSets.flat())].map(requestConfirmation));
-  const missing = replicaSets.flatMap((others) => {
+  await Promise.all([...new Set(replicaSets.flatMap(({ others }) => others))].map(requestConfirmation));
+  const missing = replicaSets.flatMap(({ replicas, others }) => {
     const unconfirmed = others.filter((owner) => !confirmed.has(owner));
     // Any N − W + 1 other replicas include a copy of every write that W replicas acknowledged.
-    const needed = Math.min(others.length, Math.max(1, others.length + 2 - writeQuorum));
+    const needed = Math.min(others.length, Math.max(1, replicas + 1 - writeQuorum));
     return others.length - unconfirmed.length < needed ? unconfirmed : [];
   });
   return {
