@@ -37,7 +37,7 @@ interface RestoreOptions extends Scope, ResumeFlags {
   /** Undefined if the files are not encrypted. */
   readonly cipher: BackupCipher | undefined;
   readonly members: number;
-  /** For `onlyLost`: whether the key is in one of the affected partitions. */
+  /** For `onlyLost`: whether the key is in one of the lost partitions. */
   readonly selects?: ((key: KeyLine) => boolean) | undefined;
 }
 

@@ -65,10 +65,11 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         .conflicts("only"),
     )
     .addOption(
-      new Option(
-        "--only-lost",
-        "restore only the partitions that the cluster reports as lost or incomplete",
-      ).conflicts(["only", "prefix", "replace"]),
+      new Option("--only-lost", "restore only the partitions that have lost all their owners").conflicts([
+        "only",
+        "prefix",
+        "replace",
+      ]),
     );
   addModeOptions(restore)
     .option(
@@ -107,9 +108,9 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           const message = `the cluster has the ID ${ring.clusterId}, but --cluster-id is ${flags.clusterId}; nothing was restored`;
           throw new DynamoError(message, { code: "invalid_argument" });
         }
-        if (flags.onlyLost === true && ring.loss === undefined)
-          throw new UsageError("the cluster reports no loss of data, so --only-lost selects nothing");
         const loss = flags.onlyLost === true ? ring.loss : undefined;
+        if (flags.onlyLost === true && (loss?.lostPartitions.length ?? 0) === 0)
+          throw new UsageError("the cluster reports no partition as lost, so --only-lost selects nothing");
         const record =
           flags.once === undefined
             ? undefined
@@ -188,8 +189,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     });
 }
 
-function isIn({ lostPartitions, incompletePartitions }: DataLoss, { parameters }: AdminRing) {
-  const partitions = new Set([...lostPartitions, ...incompletePartitions]);
+function isIn({ lostPartitions }: DataLoss, { parameters }: AdminRing) {
+  const partitions = new Set(lostPartitions);
   return ({ bucket, key }: BucketKey): boolean =>
     partitions.has(partitionOf(positionOf(Buffer.from(bucket), Buffer.from(key)), parameters.partitions));
 }
@@ -218,7 +219,7 @@ without settings get those of the backup, and its quotas once the keys are writt
 --only, --prefix or --only-lost, no settings change.
 
 After \`dynamokv ring forget\`, --only-lost takes the latest backup from before that, and leaves the other partitions
-alone. In the affected ones, it cannot tell a lost key from one that was deleted after the backup, and restores both.
+alone. In the lost ones, it cannot tell a lost key from one that was deleted after the backup, and restores both.
 
 It is safe to interrupt. With --resume, the next run continues with the same backup and skips the files that are
 done; without it, it checks every key.
