@@ -77,7 +77,7 @@ async function forget(
   dryRun: boolean,
 ): Promise<ForgetNodesResult> {
   const deadlineMs = performance.now() + scaled(SETTLE_MS);
-  // The first version stands for "already done" if a departed node is no longer listed after a lost response.
+  // A retry keeps its ring version if it can. A node takes an unlisted ID for already forgotten only in a later ring.
   for (let { ring } = await latestRing(admins); ;) {
     const request = { nodes, generation: ring.generation, epoch: ring.epoch, dryRun };
     try {

@@ -1,5 +1,6 @@
 import { accessSync, constants, existsSync, rmSync, statfsSync, statSync } from "node:fs";
 import { basename, dirname } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import type { Log } from "../../common/log.ts";
 import type { NodeId } from "../core/node-id.ts";
 import { DatabaseError, type QuarantineReason, type VolumePart } from "../core/ports/database.ts";
@@ -146,7 +147,7 @@ export class Volume {
       file = await FileRingStore.open(ring, create);
     }
     const copy = new FileRingStore(ringCopy);
-    if (this.#readRing(ringCopy)?.store !== this.#readRing()?.store) await copy.save(file.load());
+    if (!isDeepStrictEqual(this.#readRing(ringCopy), this.#readRing())) await copy.save(file.load());
     return { load: () => file.load(), save: (bytes) => file.save(bytes).then(() => copy.save(bytes)) };
   }
 

@@ -69,6 +69,8 @@ const AVAILABILITY_UNKNOWN = { [condition("Bootstrapped")]: "1x200", [condition(
 const REQUESTS = 'dynamokv_http_requests_total{cluster="c",status="200"}';
 
 /** Keyed by the alert's `code` label. */
+const LOST_ROW = counterIncrease('dynamokv_anti_entropy_corrupt_rows_total{instance="a",result="lost"}');
+
 export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   no_ring: {
     fires: [{ 'dynamokv_ring_epoch{instance="a"}': "0x200", 'dynamokv_ring_epoch{instance="b"}': "0x200" }],
@@ -116,7 +118,10 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       { [REQUESTS]: "0+998x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" },
     ],
   },
-  data_lost: counterIncrease('dynamokv_anti_entropy_corrupt_rows_total{instance="a",result="lost"}'),
+  data_lost: {
+    fires: [...LOST_ROW.fires, ...persistentIssue("data_lost").fires],
+    quiet: LOST_ROW.quiet,
+  },
   hints_rejected: {
     fires: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x140 7x60" }],
     quiet: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x10 7x190" }],
@@ -138,6 +143,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       },
     ],
   },
+  node_forgotten: persistentIssue("node_forgotten"),
   disk_full: persistentIssue("disk_full"),
   certificate_expiring: {
     fires: [{ dynamokv_certificate_expiry_timestamp_seconds: "1000000x200" }],

@@ -75,6 +75,7 @@ const FILES = [
   "ballast",
   "lock.db",
   "node.json",
+  "ring-copy.json",
   "ring.json",
 ];
 /** These exist only after a crash. */

@@ -147,11 +147,8 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   await post("/admin/v1/ring/plan", 409, leave);
   await post("/admin/v1/ring/changes", 409, { changeId: "c", epoch, ...leave });
   await post("/admin/v1/ring/changes/cancel", 409, { changeId: "c" });
-  await post("/admin/v1/ring/recover", 409, {
-    survivors: members.map((member) => member.id),
-    generation,
-    epoch,
-  });
+  await post("/admin/v1/ring/forget", 409, { nodes: leave.leaving, generation, epoch });
+  await post("/admin/v1/ring/loss/acknowledge", 200, { epoch });
   const buckets = [{ name: "documented", ttlSeconds: 60, quotaKeys: 1_000, changesSeconds: 60 }];
   await api.request(["put", "/admin/v1/buckets"], { status: 200, body: JSON.stringify({ epoch, buckets }) });
   await get("/admin/v1/buckets");

@@ -77,10 +77,11 @@ groups:
           increase(dynamokv_anti_entropy_corrupt_rows_total{result="lost"}[1h]) > 0
           or (dynamokv_anti_entropy_corrupt_rows_total{result="lost"}
             unless dynamokv_anti_entropy_corrupt_rows_total{result="lost"} offset 1h) > 0
+          or max by (namespace, cluster) (dynamokv_health_issue{code="data_lost"})
         labels: { code: data_lost, severity: critical }
         annotations:
           runbook: docs/how-to/troubleshooting.md#data_lost
-          summary: "{{ or $labels.pod $labels.instance }} has corrupt rows for which no other node has a valid replica."
+          summary: "{{ or $labels.pod $labels.instance $labels.cluster }} has lost data that no other node has."
       - alert: DynamoKVHintsRejected
         expr: increase(dynamokv_handoff_hints_rejected_total[15m]) > 0
         labels: { code: hints_rejected, severity: critical }
@@ -100,6 +101,13 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#node_down
           summary: "{{ $labels.node }} is down."
+      - alert: DynamoKVNodeForgotten
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="node_forgotten"})
+        for: 1h
+        labels: { code: node_forgotten, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#node_forgotten
+          summary: "{{ $labels.node }} was given up, but has not been replaced or removed."
       - alert: DynamoKVDiskFull
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="disk_full"})
         for: 1m

@@ -121,7 +121,9 @@ export class Forgetting {
     const found = forgetsMember ? this.#assessLoss(next) : NO_LOSS;
     const effect = toEffect(found, next.change === null ? (ring.change?.changeId ?? null) : null);
     if (request.dryRun === true) return { ...unchanged, effect };
-    const loss = mergeLosses(ring.loss, found, Math.floor(clusterTimeMs()));
+    // With the time of an interrupted attempt, this one proposes the same ring again.
+    const declaredMs = active.acceptor.recovery?.ring.loss?.declaredMs ?? clusterTimeMs();
+    const loss = mergeLosses(ring.loss, found, declaredMs);
     const result = hasMajority
       ? toChangeResult(await proposer.propose({ kind: "forget", nodes, loss }), "the request to forget nodes")
       : await this.#startGeneration(active, { ...next, ...(loss && { loss }) }, survivors);
@@ -266,12 +268,12 @@ function toEffect(loss: Omit<DataLoss, "declaredMs">, canceledChange: string | n
 function mergeLosses(
   earlier: DataLoss | undefined,
   found: Omit<DataLoss, "declaredMs">,
-  nowMs: number,
+  declaredMs: number,
 ): DataLoss | undefined {
   const union = (list: keyof typeof found): number[] =>
     [...new Set([...(earlier?.[list] ?? []), ...found[list]])].sort((a, b) => a - b);
   const lostPartitions = union("lostPartitions");
   const incompletePartitions = union("incompletePartitions").filter((each) => !lostPartitions.includes(each));
   if (lostPartitions.length + incompletePartitions.length === 0) return undefined;
-  return { lostPartitions, incompletePartitions, declaredMs: earlier?.declaredMs ?? nowMs };
+  return { lostPartitions, incompletePartitions, declaredMs: earlier?.declaredMs ?? declaredMs };
 }

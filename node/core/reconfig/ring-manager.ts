@@ -183,6 +183,11 @@ export class RingManager implements PlanningRing {
     return this.#exchange.catchUp(peer, ring);
   }
 
+  /** Resolves once this node has any later ring of the peers that are connected now. Takes at most 6 s. */
+  async synced(): Promise<void> {
+    await this.#exchange.settled();
+  }
+
   /** The ring state as it is on disk. */
   ringState(): RingState {
     return this.#stored.ringState;
@@ -352,6 +357,10 @@ class RingExchange {
     const exchange = this.#fetchRing(peer).finally(() => this.#inFlight.delete(peer));
     this.#inFlight.set(peer, exchange);
     return exchange;
+  }
+
+  settled(): Promise<unknown> {
+    return Promise.all(this.#inFlight.values());
   }
 
   syncWithAll(): void {

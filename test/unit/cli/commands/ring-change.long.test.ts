@@ -85,8 +85,14 @@ class FakeRingApi {
         this.changeId = "";
         this.epoch++;
         return json({ changeId: "c", generation: 0, epoch: this.epoch, hash: "ef" });
-      case "/admin/v1/ring/recover":
-        return json({ generation: 1, epoch: this.epoch + 1, hash: "ff" });
+      case "/admin/v1/ring/forget":
+        return json({
+          generation: 1,
+          epoch: 5,
+          lostPartitions: 3,
+          incompletePartitions: 2,
+          canceledChange: null,
+        });
     }
     return errorResponse(404, { code: "not_found" });
   }
@@ -171,7 +177,7 @@ class FakeRingApi {
   }
 }
 
-describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
+describe("dynamokv ring plan, join, leave, replace, cancel and forget", () => {
   let fake = new FakeRingApi();
   let server: ScriptedServer;
   let scratch = "";
@@ -195,7 +201,7 @@ describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
       .map(({ body }) => JSON.parse(body.toString()) as unknown);
 
   it("each command's help has an example and the global options", async () => {
-    for (const command of ["plan", "join", "leave", "replace", "cancel", "recover"]) {
+    for (const command of ["plan", "join", "leave", "replace", "cancel", "forget"]) {
       const { code, out } = await cli(["ring", command, "--help"]);
       expect(code, command).to.equal(0);
       expect(out, command).to.include("Example").and.include("--admin <url,...>").and.include("--output");
@@ -333,20 +339,15 @@ describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
     expect([run.code, posted("/admin/v1/ring/changes/cancel").length]).to.deep.equal([2, 0]);
   });
 
-  it("recover requires --yes, and otherwise lists the members that would be removed", async () => {
-    const unconfirmed = await ring("recover", "--survivors", "demo-0");
+  it("forget names the loss first, and changes nothing without --yes", async () => {
+    const request = { nodes: [IDS[1], IDS[2]], generation: 0, epoch: 4 };
+    const unconfirmed = await ring("forget", "demo-1", "demo-2");
     expect(unconfirmed.code).to.equal(2);
-    expect(unconfirmed.err)
-      .to.include("generation 1")
-      .and.include("demo-1")
-      .and.include("demo-2")
-      .and.not.include("demo-0");
-    expect(posted("/admin/v1/ring/recover")).to.deep.equal([]);
-    const done = await ring("recover", "--survivors", "demo-0", "--yes");
-    expect([done.code, done.out]).to.deep.equal([0, "recovered: generation 1, epoch 5, 1 members\n"]);
-    expect(posted("/admin/v1/ring/recover")).to.deep.equal([
-      { survivors: [IDS[0]], generation: 0, epoch: 4 },
-    ]);
+    expect(unconfirmed.out).to.include("3 of 8 partitions have no surviving owner").and.include("2 more");
+    expect(posted("/admin/v1/ring/forget")).to.deep.equal([{ ...request, dryRun: true }]);
+    const done = await ring("forget", "demo-1", "demo-2", "--yes", "--output", "json");
+    expect(JSON.parse(done.out)).to.deep.include({ nodes: request.nodes, lostPartitions: 3 });
+    expect(posted("/admin/v1/ring/forget").at(-1)).to.deep.equal({ ...request, dryRun: false });
   });
 
   it("show reports the progress of a change", async () => {

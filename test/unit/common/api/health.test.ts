@@ -64,6 +64,29 @@ describe("cluster health", () => {
     expect(health.issues[0]!.action).to.include("Restart node-3");
   });
 
+  it("advises one command that forgets all missing nodes, including departed ones", () => {
+    const snapshot = makeSnapshot({ 2: { ...down, forgotten: true }, 3: down });
+    const departed = makeNode(5, { ...down, membership: "none", departed: true });
+    const { issues } = evaluateHealth({ ...snapshot, nodes: [...snapshot.nodes, departed] });
+    expect(issues[0]!.action).to.include("`dynamokv ring forget node-3 node-5`");
+    const onlyDeparted = makeSnapshot({}, { nodes: [...makeSnapshot({}).nodes, departed] });
+    expect(evaluateHealth(onlyDeparted).status).to.equal("degraded");
+  });
+
+  it("advises a running spare as the replacement of a forgotten member", () => {
+    const snapshot = makeSnapshot({ 2: { ...down, forgotten: true } });
+    const nodes = [...snapshot.nodes, makeNode(5, { membership: "none", state: "no_ring" })];
+    const [issue] = evaluateHealth({ ...snapshot, nodes }).issues;
+    expect(issue!.action).to.include("`dynamokv ring replace node-2 node-5`");
+  });
+
+  it("is degraded for as long as the ring records a loss", () => {
+    const loss = { lostPartitions: [1], incompletePartitions: [0, 2], declaredMs: NOW_MS };
+    const { status, issues } = evaluateHealth(makeSnapshot({}, { ring: { ...ring, loss } }));
+    expect([status, issues[0]!.code]).to.deep.equal(["degraded", "data_lost"]);
+    expect(issues[0]!.action).to.include("--only-lost");
+  });
+
   it("names at most three nodes and counts the rest", () => {
     const nodes = [1, 2, 3, 4, 5, 6, 7].map((n) => makeNode(n, n > 2 ? down : {}));
     const owners = [[0, 1, 2]];
@@ -142,10 +165,14 @@ describe("cluster health", () => {
   });
 
   it("distinguishes a cluster without a ring from a reporting node outside the ring", () => {
-    const ringless = { ...report, ringHash: "", ringEpoch: 0 };
+    const ringless = { ...report, ringHash: "", ringEpoch: 0, keys: 0 };
     const none = { report: ringless, state: "no_ring" } as const;
     const all = makeSnapshot({ 1: none, 2: none, 3: none, 4: none }, { ring: null, owners: [] });
     expect(evaluateHealth(all).summary).to.include("has not been bootstrapped yet");
+    const withKeys = all.nodes.map((node) => ({ ...node, report: { ...ringless, keys: 5 } }));
+    expect(evaluateHealth({ ...all, nodes: withKeys }).issues[0]!.action).to.not.include(
+      "`dynamokv ring bootstrap`",
+    );
     const one = evaluateHealth(makeSnapshot({ 1: none }, { ring: null, owners: [] }));
     expect(one.summary).to.include("node-1 is not in the ring");
     expect(one.issues[0]!.action).to.include("Query node-2");
@@ -232,7 +259,7 @@ describe("cluster health", () => {
     const { issues } = evaluateHealth(makeSnapshot({ 1: down, 2: { state: "recovering" } }));
     const { message, action } = issues.find(({ code }) => code === "data_recovering")!;
     expect(message).to.include("cannot finish while node-1 is down");
-    expect(action).to.include("you must decide").and.include("kubectl delete pvc/data-node-1 pod/node-1");
+    expect(action).to.include("`dynamokv ring forget node-1`");
   });
 
   it("shows how far a refill is", () => {

@@ -18,7 +18,7 @@ import { SCHEMA_VERSION } from "../../../../node/adapters/sqlite/schema.ts";
 import type { Storage } from "../../../../node/adapters/sqlite/threads.ts";
 import { Volume } from "../../../../node/adapters/volume.ts";
 import { serving } from "../../../../node/core/reconfig/ring-state.ts";
-import { encodeRingState } from "../../../../node/core/reconfig/ring-store.ts";
+import { decodeRingState, encodeRingState } from "../../../../node/core/reconfig/ring-store.ts";
 import { withDigest } from "../../../../node/core/ring/document.ts";
 import { until } from "../../until.ts";
 import { makeMembers, makeRing, nodeId, ringStoreId } from "../core/reconfig/ring-fixtures.ts";
@@ -151,6 +151,21 @@ describe("Volume with corrupt files", () => {
         expect(await openError()).to.match(/data\.db .*no other replica/);
       expect(quarantined()).to.deep.equal([]);
     });
+
+  it("takes the ring, but no vote, from the copy of a lost ring.json, unless the data is gone too", async () => {
+    const stored = () => decodeRingState(new FileRingStore(file("ring.json")).load(), md5Digester);
+    const reopenWithout = async (...names: string[]): Promise<void> => {
+      for (const name of names) rmSync(file(name));
+      await open();
+      await close();
+    };
+    await reopenWithout();
+    await reopenWithout("ring.json");
+    expect(stored().state).to.equal("serving");
+    expect(stored().store).to.not.equal(ringStoreId(SELF));
+    await reopenWithout("ring.json", "data.db");
+    expect(stored().state).to.equal("none");
+  });
 
   it("keeps a corrupt data.db if there is no ring to show that other replicas exist", async () => {
     rmSync(file("ring.json"));

@@ -3,7 +3,6 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import * as acceptor from "../../../../../node/core/reconfig/paxos.ts";
 import { type AcceptorState, type PaxosMessage, Proposal } from "../../../../../node/core/reconfig/paxos.ts";
 import { planChange } from "../../../../../node/core/reconfig/plan.ts";
-import { createRecoveredRing } from "../../../../../node/core/reconfig/ring-state.ts";
 import { type Step, applyStep } from "../../../../../node/core/reconfig/transitions.ts";
 import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import {
@@ -12,6 +11,9 @@ import {
   type RingWithDigest,
   type Ring,
   votersOf,
+  hasVotingMajority,
+  survivorsOf,
+  type RingMember,
 } from "../../../../../node/core/ring/ring.ts";
 import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
 
@@ -158,19 +160,23 @@ export class PaxosCluster {
       this.#send([{ from: from.id, to: to.id, message: { kind: "decided", ring: saved.active } }]);
   }
 
-  /** Runs `ring recover` on all survivors atomically. They must be up. Returns false if it is rejected. */
+  /** Starts a new generation on all survivors atomically. They must be up. Returns false if it is rejected. */
   recover(survivors: readonly PaxosNode[]): boolean {
     const newest = survivors
       .map(({ saved }) => saved?.active)
       .filter((active) => active !== undefined)
       .sort((a, b) => compareRings(b.ring, a.ring))[0];
     if (newest === undefined) return false;
-    const result = createRecoveredRing(
-      newest.ring,
-      survivors.map(({ id, store }) => ({ id, ringStore: store })),
-    );
-    if (result.kind === "failed") return false;
-    const ring = withDigest(result.ring);
+    const stores = new Map(survivors.map(({ id, store }) => [id, store]));
+    const epoch = newest.ring.epoch + 1;
+    const members = newest.ring.members.map((member): RingMember => {
+      const ringStore = stores.get(member.id);
+      return ringStore === undefined ? { ...member, forgotten: true } : { ...member, ringStore };
+    });
+    const remaining = survivorsOf({ members });
+    if (remaining.length < survivors.length || hasVotingMajority(newest.ring, remaining)) return false;
+    const generation = newest.ring.generation + 1;
+    const ring = withDigest({ ...newest.ring, generation, epoch, minAcceptedEpoch: epoch, members });
     // Recovering the same generation twice would be an administrator's error, which is outside the fault
     // model.
     if (this.#decided.has(keyOf(ring.ring))) return false;

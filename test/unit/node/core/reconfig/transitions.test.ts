@@ -220,7 +220,13 @@ function makeJoinStep(joining: readonly ReturnType<typeof member>[]): Step {
 }
 
 const [a, b, c, d] = [nodeId(0), nodeId(1), nodeId(2), nodeId(3)];
-const move: PartitionMove = { partition: 7, before: [a, b, c], after: [b, c, d], gaining: [d] };
+const move: PartitionMove = {
+  partition: 7,
+  before: [a, b, c],
+  sources: [a, b, c],
+  after: [b, c, d],
+  gaining: [d],
+};
 const among =
   (...nodes: readonly string[]) =>
   (node: string): boolean =>

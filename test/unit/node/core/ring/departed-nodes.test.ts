@@ -1,11 +1,10 @@
 import { expect } from "chai";
-import { createRecoveredRing } from "../../../../../node/core/reconfig/ring-state.ts";
 import { stepBetween, applyStep } from "../../../../../node/core/reconfig/transitions.ts";
 import { checkRing, parseRing, encodeRing, RingInvalid } from "../../../../../node/core/ring/document.ts";
 import { departedOf, fence, isEvicted, type Ring } from "../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "../reconfig/ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 
 const stable = makeRing({ members: makeMembers(4), partitions: 8 });
 const afterLeave = applyChange(stable, leave(member(3))).ended;
@@ -13,14 +12,12 @@ const released = mustApplyStep(afterLeave, { kind: "release", node: nodeId(3) })
 const evictionFlags = (ring: Ring): boolean[] => [0, 3, 4].map((n) => isEvicted(ring, nodeId(n)));
 
 describe("departed nodes", () => {
-  it("result from a leave, a canceled join, or a forced recovery", () => {
+  it("result from a leave or a canceled join", () => {
     expect(departedOf(afterLeave)).to.deep.equal([nodeId(3)]);
     const { ended, canceled, transfer, cutover } = applyChange(stable, replace([member(1)], [member(4)]));
     expect(departedOf(ended)).to.deep.equal([nodeId(1)]);
     expect(departedOf(canceled)).to.deep.equal([nodeId(4)]);
     for (const ring of [stable, transfer, cutover]) expect(departedOf(ring)).to.deep.equal([]);
-    const recovered = createRecoveredRing(afterLeave, [{ id: nodeId(2), ringStore: ringStoreId(nodeId(2)) }]);
-    expect(recovered.kind === "recovered" && departedOf(recovered.ring)).to.deep.equal([0, 1, 3].map(nodeId));
   });
 
   it("stay departed through other changes, until they are released or rejoin", () => {

@@ -6,12 +6,11 @@ import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import {
   type ChangeResult,
   consensusTimeout,
-  type RecoveryAttempt,
   type SubmissionErrorCode,
   type SubmittedChange,
-  type SubmittedRecovery,
   type SubmittedSettings,
 } from "../../../../../node/core/reconfig/changes.ts";
+import type { ForgetRequest, ForgetResult } from "../../../../../node/core/reconfig/forget.ts";
 import type { Blocker } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import type { AdminError } from "../../../../../node/http/admin/bodies.ts";
@@ -36,7 +35,7 @@ const PARTITIONS = 16;
 /** Node 0 of a three-node ring, which also knows nodes 3 and 4. Every partition has `keys` keys. */
 function createAdmin(
   ring: Ring | undefined,
-  { keys = 10, blockers = [] as readonly Blocker[], diskWorks = true } = {},
+  { keys = 10, blockers = [] as readonly Blocker[], diskWorks = true, down = [] as readonly string[] } = {},
 ): RingAdmin {
   const peers = [1, 2, 3, 4].map((n) => ({ id: nodeId(n), address: `10.0.0.${n}:7080`, zone: "" }));
   const summaries = Array.from({ length: PARTITIONS }, () => ({ root: new Uint8Array(16), keys }));
@@ -46,10 +45,12 @@ function createAdmin(
     directory: { peers: () => peers },
     membership: {
       known: () => [],
+      isHealthy: (id: string) => !down.includes(id),
       isMember: (id: string) => ring?.members.some((known) => known.id === id),
     },
     ring: { current: () => ring, hash: () => "ab" },
     blockers: () => blockers,
+    awaitedOffers: () => [],
     store: {
       partitionRoots: () =>
         Promise.resolve(diskWorks ? { kind: "read", partitions: summaries } : readError("disk")),
@@ -88,6 +89,13 @@ describe("RingAdmin.plan", () => {
     expect((await planned(createAdmin(stableRing, { keys: 0 }))).bytesMoved).to.equal(0);
   });
 
+  it("fails at once without a majority, and names the way out", async () => {
+    const result = await createAdmin(stableRing, { down: [nodeId(1), nodeId(2)] }).plan(join);
+    expect(result)
+      .to.have.property("message")
+      .that.includes(`ring forget ${nodeId(1)} ${nodeId(2)}`);
+  });
+
   it("fails without a ring, for an unknown node, and for a change that the planner rejects", async () => {
     expect(await createAdmin(undefined).plan(join)).to.include({ kind: "failed", code: "no_ring" });
     const unknownNode = await createAdmin(stableRing).plan({ ...join, joining: [nodeId(9)] });
@@ -116,6 +124,8 @@ describe("RingAdmin.progress", () => {
     expect(progress.joining).to.deep.equal([nodeId(3), nodeId(4)]);
     expect(progress.total - progress.moved).to.equal(1);
     expect(progress.waitingFor).to.include("partition 2").and.include("1 of 2");
+    const stuck = createAdmin(transfer, { blockers, down: [nodeId(1)] }).progress()!;
+    expect(stuck.waitingFor).to.include(`ring forget ${nodeId(1)}`);
     expect(createAdmin(transfer).progress()!.waitingFor).to.equal("");
     const cutoverProgress = createAdmin(cutover, {
       blockers: [{ partition: 0, node: undefined, actual: 1, required: 2 }],
@@ -129,6 +139,7 @@ const A = "11111111-1111-4111-8111-111111111111";
 const B = "22222222-2222-4222-8222-222222222222";
 const SECRET = new Uint8Array(32).fill(9);
 
+const EFFECT = { lostPartitions: 1, incompletePartitions: 2, canceledChange: null };
 const PLAN: RingPlan = {
   generation: 0,
   epoch: 4,
@@ -165,7 +176,11 @@ class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
   readonly calls: unknown[] = [];
   change: ChangeResult = { kind: "decided", decided: { generation: 0, epoch: 5, hash: "ef" } };
   planned: RingPlan | AdminError = PLAN;
-  recovered: RecoveryAttempt = { kind: "recovered", decided: { generation: 1, epoch: 6, hash: "ff" } };
+  forgotten: ForgetResult = {
+    kind: "decided",
+    decided: { generation: 1, epoch: 6, hash: "ff" },
+    effect: EFFECT,
+  };
   current: RingChangeProgress | undefined;
 
   plan(change: PlannedChange): Promise<RingPlan | AdminError> {
@@ -180,9 +195,13 @@ class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
     this.calls.push(changeId);
     return Promise.resolve(this.change);
   }
-  recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
-    this.calls.push(recovery);
-    return Promise.resolve(this.recovered);
+  forget(forget: ForgetRequest): Promise<ForgetResult> {
+    this.calls.push(forget);
+    return Promise.resolve(this.forgotten);
+  }
+  acknowledgeLoss(epoch: number): Promise<ChangeResult> {
+    this.calls.push(epoch);
+    return Promise.resolve(this.change);
   }
   configure(settings: SubmittedSettings): Promise<ChangeResult> {
     this.calls.push(settings);
@@ -204,7 +223,8 @@ describe("ring change routes", () => {
       plan: (change) => changes.plan(change),
       submit: (change) => changes.submit(change),
       cancel: (id) => changes.cancel(id),
-      recover: (recovery) => changes.recover(recovery),
+      forget: (forget) => changes.forget(forget),
+      acknowledgeLoss: (epoch) => changes.acknowledgeLoss(epoch),
       configure: (settings) => changes.configure(settings),
       progress: () => changes.progress(),
     };
@@ -236,18 +256,18 @@ describe("ring change routes", () => {
     const response = await post("plan", { type: "replace", joining: [A], leaving: [B] });
     expect([response.status, json(response)]).to.deep.equal([200, PLAN]);
     expect((await post("changes/cancel", { changeId: "c-1" })).status).to.equal(200);
-    const recovered = await post("recover", { survivors: [A], generation: 0, epoch: 4 });
-    expect(json(recovered)).to.deep.equal({ generation: 1, epoch: 6, hash: "ff" });
+    const forgotten = await post("forget", { nodes: [A], generation: 0, epoch: 4 });
+    expect(json(forgotten)).to.deep.equal({ generation: 1, epoch: 6, hash: "ff", ...EFFECT });
     expect(changes.calls).to.deep.equal([
       { changeId: "c-1", epoch: 4, type: "join", joining: [A, B], leaving: [] },
       { type: "replace", joining: [A], leaving: [B] },
       "c-1",
-      { survivors: [A], generation: 0, epoch: 4 },
+      { nodes: [A], generation: 0, epoch: 4 },
     ]);
   });
 
   it("requires the token to plan or change the ring, but not to read progress", async () => {
-    for (const path of ["plan", "changes", "changes/cancel", "recover"])
+    for (const path of ["plan", "changes", "changes/cancel", "forget", "loss/acknowledge"])
       expect((await post(path, {}, false)).status, path).to.equal(401);
     const progress = await sendRequest(target, request("GET", "/admin/v1/ring/changes/current"));
     expect([progress.status, json(progress)]).to.deep.equal([200, {}]);
@@ -308,8 +328,8 @@ describe("ring change routes", () => {
     expect(json(timedOut)).to.have.nested.property("error.maybeApplied", true);
     changes.change = coreError("no_ring", "no ring");
     expect((await post("changes", body)).status).to.equal(503);
-    changes.recovered = coreError("members_unreachable", "one member is unresponsive");
-    const unreachable = await post("recover", { survivors: [A], generation: 0, epoch: 4 });
+    changes.forgotten = coreError("members_unreachable", "one member is unresponsive");
+    const unreachable = await post("forget", { nodes: [A], generation: 0, epoch: 4 });
     expect([unreachable.status, errorCode(unreachable)]).to.deep.equal([503, "members_unreachable"]);
     expect(json(unreachable)).to.have.nested.property("error.maybeApplied", false);
   });
@@ -378,9 +398,9 @@ describe("ring change routes", () => {
       ["plan", { type: "join", joining: Array.from({ length: 501 }, (_, i) => idOf(i)) }],
       ["changes/cancel", {}],
       ["changes/cancel", { changeId: "c-1", epoch: 4 }],
-      ["recover", { survivors: [], generation: 0, epoch: 4 }],
-      ["recover", { survivors: [A], generation: -1, epoch: 4 }],
-      ["recover", { survivors: [A], epoch: 4 }],
+      ["forget", { nodes: [], generation: 0, epoch: 4 }],
+      ["forget", { nodes: [A], generation: -1, epoch: 4 }],
+      ["forget", { nodes: [A], epoch: 4 }],
     ];
     for (const [path, body] of bad) {
       const response = await post(path, body);

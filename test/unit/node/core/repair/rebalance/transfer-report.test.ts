@@ -8,7 +8,7 @@ const reports = fc
   .array(fc.record({ before: owners, bits: fc.nat({ max: 127 }) }), { maxLength: 20 })
   .map((list) =>
     list.map(({ before, bits }, partition) => ({
-      move: { partition, before, after: [], gaining: [] },
+      move: { partition, before, sources: before, after: [], gaining: [] },
       synced: before.filter((_, i) => (bits & (1 << i)) !== 0),
     })),
   );
@@ -28,7 +28,7 @@ describe("a gaining node's transfer report", () => {
   });
 
   it("is ignored if it is for a different ring or has the wrong length", () => {
-    const moves = [{ partition: 3, before: [nodeId(0)], after: [], gaining: [] }];
+    const moves = [{ partition: 3, before: [nodeId(0)], sources: [nodeId(0)], after: [], gaining: [] }];
     const report = buildReport({ digest: "ring", ringStore: "ab", moves, syncedWith: () => new Set() });
     expect(parseReport(report, "ring", moves)?.synced.size).to.equal(1);
     expect(parseReport(report, "other", moves)).to.equal(undefined);

@@ -216,7 +216,13 @@ describe("data transfer to a joining node", () => {
 });
 
 const [A, B, C, D, G] = [0, 1, 2, 3, 9].map(nodeId) as [NodeId, NodeId, NodeId, NodeId, NodeId];
-const move = (partition: number, ...before: NodeId[]) => ({ partition, before, after: [G], gaining: [G] });
+const move = (partition: number, ...before: NodeId[]) => ({
+  partition,
+  before,
+  sources: before,
+  after: [G],
+  gaining: [G],
+});
 
 function view(overrides: Partial<TransferView>): TransferView {
   return {
