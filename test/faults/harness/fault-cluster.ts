@@ -52,6 +52,7 @@ export class FaultCluster {
   readonly #issuerFile = path.join(this.directory, "issuer.pem");
   readonly #byId = new Map<string, FaultNode>();
   readonly #disks: Disks;
+  readonly #seeds: readonly string[];
   #volatile: VolatileDisks | undefined;
   #nodes: readonly FaultNode[];
   #members: readonly FaultNode[];
@@ -61,24 +62,29 @@ export class FaultCluster {
     this.size = size;
     this.#disks = disks;
     const count = size.members + size.unjoined;
-    const hosts = Array.from({ length: count }, (_, i) => `127.0.${size.subnet ?? 1}.${i + 1}`);
+    const hosts = Array.from({ length: count }, (_, i) => this.#hostOf(i + 1));
     this.network = new PacketFilter(hosts);
-    const peers = hosts.map((host) => `${host}:7080`);
-    this.#nodes = hosts.map((host, i) => {
-      const directory = path.join(this.directory, `node-${i + 1}`);
-      mkdirSync(directory);
-      const mayBeNonMember = this.canChange;
-      return new FaultNode({
-        index: i + 1,
-        host,
-        directory,
-        peers,
-        mayBeNonMember,
-        secretFile: this.secretFile,
-        issuerFile: size.tls ? this.#issuerFile : undefined,
-      });
-    });
+    this.#seeds = hosts.map((host) => `${host}:7080`);
+    this.#nodes = hosts.map((_, i) => this.#createNode(i + 1, this.canChange));
     this.#members = this.#nodes.slice(0, size.members);
+  }
+
+  #hostOf(index: number): string {
+    return `127.0.${this.size.subnet ?? 1}.${index}`;
+  }
+
+  #createNode(index: number, mayBeNonMember: boolean): FaultNode {
+    const directory = path.join(this.directory, `node-${index}`);
+    mkdirSync(directory);
+    return new FaultNode({
+      index,
+      host: this.#hostOf(index),
+      directory,
+      peers: this.#seeds,
+      mayBeNonMember,
+      secretFile: this.secretFile,
+      issuerFile: this.size.tls ? this.#issuerFile : undefined,
+    });
   }
 
   /** All nodes, in the order in which faults pick their victims. */
@@ -135,7 +141,7 @@ export class FaultCluster {
     });
     for (const node of this.nodes) {
       await node.waitUntilReady();
-      this.#byId.set((await this.status(node)).node.id, node);
+      await this.identify(node);
     }
   }
 
@@ -172,6 +178,21 @@ export class FaultCluster {
    */
   async startAll(): Promise<void> {
     await Promise.all(this.nodes.filter((node) => !node.isRunning).map((node) => node.start()));
+  }
+
+  /** Starts one more node, with an empty, ordinary disk and the variables in `env`. It waits to be joined. */
+  async addNode(env: FaultNode["env"]): Promise<FaultNode> {
+    const node = this.#createNode(this.nodes.length + 1, true);
+    this.#nodes = [...this.nodes, node];
+    node.env = env;
+    await node.start();
+    await this.identify(node);
+    return node;
+  }
+
+  /** Records the ID of a running node for `byId`. A node that starts with an empty disk has a new one. */
+  async identify(node: FaultNode): Promise<void> {
+    this.#byId.set((await this.status(node)).node.id, node);
   }
 
   byId(id: string): FaultNode {
@@ -230,15 +251,16 @@ export class FaultCluster {
     return JSON.parse(text) as T;
   }
 
-  /**
-   * Runs the CLI with all nodes as endpoints, including those that are down or not members. Returns its output,
-   * and throws unless it exits with 0.
-   */
-  async command(args: readonly string[]): Promise<string> {
+  /** The flags that give the CLI all nodes as endpoints, including those that are down or not members. */
+  get connectionFlags(): string[] {
     const urls = (port: "client" | "admin"): string =>
       this.nodes.map((node) => `http://${node[port]}`).join();
-    const flags = ["--endpoint", urls("client"), "--admin", urls("admin"), "--secret-file", this.secretFile];
-    const { code, out, err } = await cli([...args, ...flags]);
+    return ["--endpoint", urls("client"), "--admin", urls("admin"), "--secret-file", this.secretFile];
+  }
+
+  /** Runs the CLI with `connectionFlags`. Returns its output, and throws unless it exits with 0. */
+  async command(args: readonly string[]): Promise<string> {
+    const { code, out, err } = await cli([...args, ...this.connectionFlags]);
     if (code !== 0)
       throw new Error(
         `dynamokv ${args.slice(0, 2).join(" ")} exited with ${code}: ${err.trim()}\n${out.trim()}`,
