@@ -61,7 +61,7 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
   it("lost quorum: exit code 6 until the nodes are back", async () => {
     await terminateNodes([second, third], "SIGKILL");
     expect((await untilIssue("quorum_lost")).nodes).to.have.members(["node-2", "node-3"]);
-    expect((await untilIssue("write_quorum_lost")).action).to.include("Bring nodes back");
+    expect((await untilIssue("write_quorum_lost")).action).to.include("Restart them");
     expect((await harness.command(3, ["status"])).code).to.equal(6);
     await assertFiring(
       [first],

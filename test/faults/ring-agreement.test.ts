@@ -1,4 +1,3 @@
-import { rmSync } from "node:fs";
 import { expect } from "chai";
 import { DynamoError } from "../../client/errors.ts";
 import { type ChangeSpec, ChangingCluster } from "./changing-cluster.ts";
@@ -10,8 +9,7 @@ import { eventually } from "../unit/until.ts";
 
 /**
  * All members must always agree on one ring. These tests cover a network partition during a change, two
- * concurrent changes, changes on both sides of a partition, a lost ring store, and the permanent loss of a
- * majority.
+ * concurrent changes, changes on both sides of a partition, and a lost ring store.
  */
 const PARTITION_MS = 6_000;
 
@@ -137,30 +135,5 @@ describe("cluster: ring agreement under network partitions, concurrent changes a
 
   it("so far no acknowledged write is lost, and replicas are in sync and only on their owners", async () => {
     await changing.expectConverged();
-  });
-
-  it("after the permanent loss of a majority, the survivor recovers and grows, and a returning node stays out", async () => {
-    const members = await changing.members();
-    expect(members).to.have.length(3);
-    const [survivor, returning, destroyed] = members as [FaultNode, FaultNode, FaultNode];
-    const unjoined = changing.nodes.filter((node) => !members.includes(node));
-    const { generation, epoch } = await changing.ring();
-    for (const node of unjoined) await changing.untilEmpty(node);
-    await Promise.all([returning.terminate("SIGKILL"), destroyed.terminate("SIGKILL")]);
-    rmSync(destroyed.dataDir, { recursive: true });
-    const error = await catchError(changing.submit(survivor, { type: "join", joining: unjoined }));
-    expect([error?.status, error?.code]).to.deep.equal([503, "consensus_timeout"]);
-    const survivors = changing.idsOf([survivor]);
-    const recovered = await changing.admin(survivor).recoverRing({ survivors, generation, epoch });
-    expect(recovered.generation).to.equal(generation + 1);
-    await changing.submit(survivor, { type: "join", joining: unjoined });
-    await expectOneRing([survivor, ...unjoined]);
-    await returning.start();
-    await eventually(
-      "it reports that it is not a member",
-      async () => (await cluster.status(returning)).state === "left",
-    );
-    expect((await changing.ring()).generation).to.equal(generation + 1);
-    expect(await changing.load.verify([survivor, ...unjoined])).to.deep.equal([]);
   });
 });

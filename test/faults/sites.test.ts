@@ -148,6 +148,7 @@ describe("cluster: six nodes in three distant sites", function () {
         expect(nodes.filter(({ responded }) => responded)).to.have.length(6);
       });
       const startMs = performance.now();
+      await cluster.command(["ring", "forget", ...c.map(({ name }) => name), "--yes"]);
       for (const [i, old] of c.entries())
         await cluster.command(["ring", "replace", old.name, spares[i]!.name, "--yes"]);
       await untilHealthy();

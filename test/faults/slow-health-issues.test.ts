@@ -4,10 +4,10 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
-import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
 import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
 import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
@@ -122,7 +122,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     await restoreHealth();
   });
 
-  it("a ring change that waits for a dead node: fixed by `ring cancel`", async () => {
+  it("a ring change that waits for a dead node: fixed by `ring cancel` and `ring forget`", async () => {
     const fourth = harness.nodes(4)[3]!;
     // With two of three nodes down there would be no majority, so kill the new node during its transfer
     // instead.
@@ -143,42 +143,36 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     );
     expectCode(await harness.command(3, ["ring", "cancel"]), 0);
     expectCode(await join, 1);
+    await untilCluster(({ health }) => health.summary.includes("Tombstone GC waits for node-4"));
+    expectCode(await harness.command(3, ["ring", "forget", "node-4", "--yes"]), 0);
     await untilCluster((cluster) => cluster.health.status === "ok" && cluster.change === null);
     await assertFiring(nodes, [], STUCK_MINUTES);
   });
 
-  it("a ring that was recovered with one node is under-replicated", async () => {
+  it("split brain after two sides have forgotten each other: fixed by emptying the disks of one side", async () => {
     await terminateNodes([second, third], "SIGKILL");
-    await untilIssue("quorum_lost");
-    expectCode(await harness.command(1, ["ring", "recover", "--survivors", "node-1", "--yes"]), 0);
-    assertRecommends(await untilIssue("under_replicated"), /`dynamokv ring join`/);
-  });
-
-  it("split brain after a second recovery: fixed by rejoining the other nodes with empty disks", async () => {
+    expectCode(await harness.command(1, ["ring", "forget", "node-2", "node-3", "--yes"]), 0);
+    const { members } = await fetchAdmin<AdminRing>(first, "ring");
+    const forgottenIds = members.flatMap(({ id, forgotten }) => (forgotten ? id : []));
     await terminateNodes([first], "SIGKILL");
     harness.startOne(second, nodes, ENV);
-    const secret = ["--secret-file", path.join(harness.directory, "cluster-secret")];
-    const recover = [
-      "ring",
-      "recover",
-      "--survivors",
-      "node-2",
-      "--yes",
-      "--admin",
-      `http://${second.admin}`,
-    ];
     await untilUp(second);
-    expectCode(await dynamokv([...recover, ...secret]), 0);
+    const secondId = (await fetchAdmin<AdminStatus>(second, "status")).node.id;
+    const others = members.map(({ id }) => id).filter((id) => id !== secondId);
+    expectCode(await harness.command(2, ["ring", "forget", ...others, "--yes"]), 0);
     harness.startOne(first, nodes, ENV);
     await untilUp(first);
     assertRecommends(await untilIssue("split_brain"), /direct client writes to one side only/);
     await terminateNodes([second], "SIGKILL");
+    expectCode(await harness.command(1, ["ring", "leave", ...forgottenIds, "--yes"]), 0);
     for (const node of [second, third]) {
       rmSync(node.dataDir, { recursive: true });
       harness.startOne(node, nodes, ENV);
     }
     await untilCluster((cluster) => cluster.nodes.filter(({ state }) => state === "no_ring").length === 2);
-    expectCode(await harness.command(1, ["ring", "join", "node-2", "node-3", "--yes"]), 0);
+    const [, join] = /`dynamokv (ring join .+)`/.exec((await untilIssue("under_replicated")).action)!;
+    expectCode(await harness.command(1, [...join!.split(" "), "--yes"]), 0);
+    expectCode(await harness.command(1, ["acknowledge-loss", "--yes"]), 0);
     await untilCluster(({ health }) => health.status === "ok");
   });
 
