@@ -169,6 +169,8 @@ const MAX_VISIBLE_ISSUES = 12;
 function HealthBanner({ health }: { readonly health: ClusterHealth }) {
   const { status, summary, issues } = health;
   const [worst] = issues;
+  // A loss stays in view beside any other issue.
+  const loss = issues.slice(1).find(({ code }) => code === "data_lost");
   const hiddenCount = issues.length - MAX_VISIBLE_ISSUES;
   return (
     <section class={`health ${status}`} aria-label="Cluster health">
@@ -178,6 +180,7 @@ function HealthBanner({ health }: { readonly health: ClusterHealth }) {
       {status !== "ok" && worst !== undefined && worst.action !== "" && (
         <p class="issue-action">{renderInlineCode(worst.action)}</p>
       )}
+      {loss !== undefined && <p>{loss.message}</p>}
       {issues.length > 0 && (
         <details>
           <summary>{issues.length === 1 ? "1 issue" : `${issues.length} issues`}</summary>

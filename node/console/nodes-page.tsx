@@ -76,8 +76,10 @@ function NodeCard({ node, color }: { readonly node: ClusterNode; readonly color:
         <span class={isHealthy(node) ? "state" : "state warning"}>{formatState(node)}</span>
       </header>
       {isDown(node) && node.downSince !== null && (
-        <p class="note">since {new Date(node.downSince).toLocaleString()}</p>
+        <p class="note">down since {new Date(node.downSince).toLocaleString()}</p>
       )}
+      {node.forgotten && <p class="note">It owns its partitions until it is replaced or removed.</p>}
+      {node.departed && <p class="note">It has left the ring, but may still hold data.</p>}
       {node.stateReason !== "" && <p class="note">{node.stateReason}</p>}
       <dl>
         {NODE_FIELDS.map(({ title, format }) => {

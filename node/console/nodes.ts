@@ -6,15 +6,17 @@ import { formatWord } from "../../common/format.ts";
 
 /** A short label for the node's state. */
 export function formatState(node: ClusterNode): string {
+  if (node.forgotten) return "Forgotten";
   if (!isDown(node) && node.membership === "none" && node.state === "no_ring") return "Not a member";
   const suffix = node.slowness === undefined ? "" : ", slow";
   const state = isDown(node) ? formatWord("down") : formatWord(node.state) + suffix;
   if (node.membership === "active") return state;
-  return `${state}, ${node.membership === "none" ? "not a member" : formatWord(node.membership)}`;
+  if (node.membership !== "none") return `${state}, ${formatWord(node.membership)}`;
+  return `${state}, ${node.departed ? "departed" : "not a member"}`;
 }
 
 export function isHealthy(node: ClusterNode): boolean {
-  return !isDown(node) && node.state === "serving" && node.slowness === undefined;
+  return !isDown(node) && !node.forgotten && node.state === "serving" && node.slowness === undefined;
 }
 
 /** Sorts unhealthy nodes first, so that they are easy to find in a large cluster. */

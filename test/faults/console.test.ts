@@ -114,6 +114,17 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     expect(await page.getByText("All keys are available").count()).to.equal(0);
   });
 
+  it("shows forgotten nodes, and the loss until it is acknowledged", async () => {
+    expectCode(await harness.command(3, ["ring", "forget", "node-1", "node-3", "--yes"]), 0);
+    const page = await browser.newPage();
+    await page.goto(`http://${second.admin}/console/`);
+    await page.getByRole("row", { name: /^node-3 Forgotten/ }).waitFor();
+    const loss = page.getByText(/256 of 256 partitions may lack their latest writes/).first();
+    await loss.waitFor();
+    expectCode(await harness.command(3, ["acknowledge-loss", "--yes"]), 0);
+    await loss.waitFor({ state: "detached" });
+  });
+
   function createToken(): Promise<string> {
     return consoleTokenFrom(localSecretFile(harness.directory), "editor");
   }

@@ -57,6 +57,14 @@ describe("the console with many nodes", () => {
   });
 });
 
+describe("the label of a node", () => {
+  it("tells forgotten and departed nodes from members that are down", () => {
+    const down = makeNodes(1, [1])[0]!;
+    expect(formatState({ ...down, forgotten: true })).to.equal("Forgotten");
+    expect(formatState({ ...down, membership: "none", departed: true })).to.equal("Down, departed");
+  });
+});
+
 describe("node colors", () => {
   const nodesIn = (count: number): { zone: string }[] =>
     Array.from({ length: count }, (_, i) => ({ zone: `zone-${i % 3}` }));
