@@ -3,7 +3,8 @@ import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode, HealthIssue } from "../../common/api/cluster.ts";
-import { isDown, withSeverity } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/availability.ts";
+import { withSeverity } from "../../common/api/health.ts";
 import {
   formatBytes,
   formatWord,

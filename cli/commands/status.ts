@@ -2,7 +2,7 @@ import type { Command } from "commander";
 import { type AdminClient, callAnyMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
-import { isDown } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/availability.ts";
 import { formatWord, formatBytes, formatDuration, HEALTH_LABELS, sortByName } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, openAdmins, unresponsiveNodeName } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";

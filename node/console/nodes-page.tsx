@@ -1,5 +1,5 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import { isDown } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/availability.ts";
 import { formatBytes, formatDuration, formatWord } from "../../common/format.ts";
 import { NodeChip } from "./node-chip.tsx";
 import {

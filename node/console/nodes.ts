@@ -1,5 +1,5 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import { isDown } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/availability.ts";
 import { formatWord } from "../../common/format.ts";
 
 /** Helpers for presenting nodes in the console: state labels, connectivity and colors. */

@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { isDown } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/availability.ts";
 import { formatDuration, formatWord } from "../../common/format.ts";
 import { callAdmin, isSignedIn } from "./api.tsx";
 import { NodeChip } from "./node-chip.tsx";

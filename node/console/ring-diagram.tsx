@@ -1,6 +1,6 @@
 import { useMemo } from "preact/hooks";
 import type { ClusterNode, ClusterRing } from "../../common/api/cluster.ts";
-import { flagUnavailablePartitions, canRead, isDown } from "../../common/api/health.ts";
+import { flagUnavailablePartitions, canRead, isDown } from "../../common/api/availability.ts";
 import { nodeColors } from "./nodes.ts";
 import {
   bandPaths,

@@ -1,5 +1,5 @@
 import type { ClusterNode } from "../../common/api/cluster.ts";
-import { isDown } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/availability.ts";
 import { MAX_DISTINCT_NODES } from "./nodes.ts";
 
 /**

@@ -1,5 +1,5 @@
 import type { AdminRing } from "../../common/api/admin.ts";
-import { countUnavailablePartitions, requiredWriters } from "../../common/api/health.ts";
+import { countUnavailablePartitions, requiredWriters } from "../../common/api/availability.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   bootstrapTime,
@@ -149,7 +149,7 @@ export function isServing({ report }: NodeView): boolean {
 }
 
 /**
- * Evaluated the same way as on the nodes (common/api/health.ts). Owners with full disks still serve reads,
+ * Evaluated the same way as on the nodes (common/api/availability.ts). Owners with full disks still serve reads,
  * and recovering owners still accept writes. Only the largest group of connected nodes counts.
  */
 export interface QuorumState {

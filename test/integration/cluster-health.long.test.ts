@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { flagUnavailablePartitions, canRead } from "../../common/api/health.ts";
+import { flagUnavailablePartitions, canRead } from "../../common/api/availability.ts";
 import { terminateNodes, signalNodes } from "../faults/harness/node-signals.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { flagUnavailablePartitions } from "../../common/api/health.ts";
+import { flagUnavailablePartitions } from "../../common/api/availability.ts";
 import { partitionOf, positionOf } from "../../node/core/ring/ring.ts";
 import { ScaleCluster } from "./scale-cluster.ts";
 import { BUCKET } from "./workload/bucket.ts";

@@ -8,7 +8,8 @@ import type {
   NodeTrends,
 } from "../../../common/api/cluster.ts";
 import { clusterViewCacheMs } from "../../../common/api/deployment.ts";
-import { acceptsWrites, evaluateHealth } from "../../../common/api/health.ts";
+import { acceptsWrites } from "../../../common/api/availability.ts";
+import { evaluateHealth } from "../../../common/api/health.ts";
 import type { AdminHistory, Sample } from "../../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../../common/api/ring.ts";
 import { ADMIN_PREFIX, findRoute, type ForwardableRoute } from "../../../common/api/routes.ts";

@@ -1,7 +1,7 @@
 import path from "node:path";
 import type { AdminRing } from "../../../../common/api/admin.ts";
 import type { AdminCluster } from "../../../../common/api/cluster.ts";
-import { isDown } from "../../../../common/api/health.ts";
+import { isDown } from "../../../../common/api/availability.ts";
 import { eventually } from "../../../unit/until.ts";
 import { FaultCluster } from "../fault-cluster.ts";
 import type { FaultNode } from "../fault-node.ts";
