@@ -369,13 +369,6 @@ export class Cluster {
     return isAdmitted && this.hosts.every((host) => host.node?.recovery.countsForQuorum(node) ?? true);
   }
 
-  /** Called when the survivors of a lost majority have recovered the ring. */
-  onRingRecovered(): void {
-    this.marks.hit("ring recovered");
-    this.ringChanges.disable();
-    this.exemptions.onRingRecovery();
-  }
-
   /** Called just before a running host crashes, to mark its role in any membership change. */
   beforeCrash(host: SimulatedHost): void {
     if (this.changesRing)

@@ -191,7 +191,6 @@ export const RARE_MARKS = [
   "proposer killed while starting a change",
   "proposer killed during cutover or cancellation",
   "proposer killed while completing a change",
-  "ring recovered",
   "scan finished under a different ring",
   "range finished under a different ring",
   "reverse range finished under a different ring",

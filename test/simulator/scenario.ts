@@ -85,15 +85,12 @@ export const ROUND_FAULT_KINDS = ["round_delay", "proposer_cut_off", "voter_cras
 /**
  * These kinds occur only in certain seeds:
  * - ring_change, with unjoined nodes: nodes join, leave or replace others, or a change is canceled.
- * - lost_majority, with unjoined nodes: at least half of the voters go down once, and the survivors recover
- *   the ring. The others restart when the faults are healed.
  * - pre_gc_restore, with an idle period: a disk is restored from a snapshot taken before the last GC round.
  * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgments.
  * - The round faults, with conditional writes.
  */
 export const RARE_FAULT_KINDS = [
   "ring_change",
-  "lost_majority",
   "pre_gc_restore",
   "corrupt_metadata",
   ...ROUND_FAULT_KINDS,
@@ -293,10 +290,7 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
   const roundFaults = ROUND_FAULT_KINDS.filter(
     (kind) => conditional && !overrides?.tombstoneGc && random.fork("round faults", kind).chance(0.5),
   );
-  // A recovered ring may have fewer than W owners. A write is then stored only on those, so none of them may
-  // lose data.
-  const losesMajority = changes?.faults.includes("lost_majority") === true;
-  const dataLossCount = losesMajority ? 0 : Math.min(writeQuorum - 1, nodes.length);
+  const dataLossCount = Math.min(writeQuorum - 1, nodes.length);
   const ownPhases = PHASE_NAMES.filter((name) => {
     const [workload, odds] = PHASE_ODDS[name];
     return (
@@ -449,13 +443,9 @@ function generateUnjoinedNodes(random: SeededRandom, nodes: Scenario["nodes"]): 
   });
 }
 
-/**
- * Generates the additional faults and settings of a seed with ring changes. A few of these seeds lose a
- * majority.
- */
+/** Generates the additional faults and settings of a seed with ring changes. */
 function generateRingChanges(random: SeededRandom) {
-  const losesMajority = random.chance(0.12);
-  const faults: readonly FaultKind[] = losesMajority ? ["ring_change", "lost_majority"] : ["ring_change"];
+  const faults: readonly FaultKind[] = ["ring_change"];
   // Delays handoff so that hints outlive the ownership that they were written for.
   const settings = random.chance(0.15) ? { handoffIntervalMs: 60_000 } : {};
   return { faults, settings };

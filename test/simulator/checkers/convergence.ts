@@ -1,5 +1,5 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
-import { departedOf, type Ring, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
+import { departedOf, type RingMember } from "../../../node/core/ring/ring.ts";
 import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/core/storage/merkle/leaves.ts";
 import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
@@ -61,26 +61,13 @@ function findUnsettledRing(cluster: Cluster): string | undefined {
 }
 
 /**
- * A node that lost its ring store must be listed in the ring with its new one. The check is skipped if half
- * of the voters lost theirs, because only an administrator can recover the ring then.
+ * A node that lost its ring store must be listed in the ring with its new one, even if so many did that this takes a
+ * new generation.
  */
 function findUnadmittedRingStore(cluster: Cluster): string | undefined {
   const ring = cluster.hostsByActiveRing()[0]?.node?.ring.current();
-  if (ring === undefined || hasLostMajority(cluster, ring)) return undefined;
-  const unlistedMember = ring.members.find((member) => !isListed(cluster, member));
+  const unlistedMember = ring?.members.find((member) => !isListed(cluster, member));
   return unlistedMember && `the ring store of ${unlistedMember.id.slice(-2)} has not been admitted`;
-}
-
-/**
- * Whether faults have cost half of the voters the ring stores with which the ring lists them, which breaks an assumption
- * in docs/reference/guarantees.md. A store that its node has given up without cause does not count.
- */
-export function hasLostMajority(cluster: Cluster, ring: Ring): boolean {
-  const voters = votersOf(ring);
-  const lost = voters.filter(
-    (voter) => !isListed(cluster, voter) && cluster.rings.hadCauseToLoseStore(voter.id),
-  );
-  return 2 * lost.length >= voters.length;
 }
 
 function isListed(cluster: Cluster, { id, ringStore }: RingMember): boolean {

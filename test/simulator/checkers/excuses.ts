@@ -10,7 +10,6 @@ export const EXCUSES = {
   "clock skew": "the nodes disagreed about the time",
   "shortened context": "a version vector was too long for a context",
   "failed write lost": "a failed write was lost with its only copy",
-  "ring recovery": "an administrator gave up the lost nodes",
   "two lost disks": "an owner lost its data before another had recovered",
   "undetected rollback": "a node served from an old snapshot before a peer told it",
   "damaged row": "a row vanished, or was corrupt while another copy was lost",

@@ -4,7 +4,7 @@ import { rowKeyFor } from "./durable-records.ts";
 import type { Excuse } from "./excuses.ts";
 
 /** The events after which a read can miss a write although their quorums overlap (docs/reference/guarantees.md). */
-type Exemption = Extract<Excuse, "ring recovery" | "two lost disks" | "undetected rollback" | "damaged row">;
+type Exemption = Extract<Excuse, "two lost disks" | "undetected rollback" | "damaged row">;
 
 interface ExemptionsDeps {
   readonly loop: { readonly nowMs: number };
@@ -34,18 +34,9 @@ export class Exemptions {
   readonly #cluster: ExemptionsDeps;
   readonly #losses: Loss[] = [];
   readonly #rowLosses: RowLoss[] = [];
-  #ringRecoveredMs = Infinity;
 
   constructor(cluster: ExemptionsDeps) {
     this.#cluster = cluster;
-  }
-
-  get hasRecoveredRing(): boolean {
-    return this.#ringRecoveredMs < Infinity;
-  }
-
-  onRingRecovery(): void {
-    this.#ringRecoveredMs = Math.min(this.#ringRecoveredMs, this.#cluster.loop.nowMs);
   }
 
   /** The host loses data.db, or has it rolled back. A node must notice an empty database, so that has no `rowKeys`. */
@@ -94,7 +85,6 @@ export class Exemptions {
       return !isCorrupt || hasChangedRing || others.some((other) => other.node !== node);
     });
     const found: { reason: Exemption; sinceMs: number }[] = [
-      { reason: "ring recovery", sinceMs: this.#ringRecoveredMs },
       { reason: "two lost disks", sinceMs: second?.atMs ?? Infinity },
       { reason: "undetected rollback", sinceMs: undetected?.atMs ?? Infinity },
       { reason: "damaged row", sinceMs: damaged?.atMs ?? Infinity },

@@ -2,7 +2,7 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
 
 /** Each of these can expire every cursor. A node may notice it much later, so its time does not matter. */
-type Cause = "turned off" | "corrupt" | "rolled back" | "ring recovered" | "rejoined with data";
+type Cause = "turned off" | "corrupt" | "rolled back" | "new generation" | "rejoined with data";
 
 interface FeedCausesDeps {
   readonly loop: { readonly nowMs: number };
@@ -47,7 +47,7 @@ export class FeedCauses {
     // A node that has lost ring.json can get one from before the feed was turned on.
     if (hasFeed(previous) && !hasFeed(ring)) this.record("turned off");
     const before = this.#ring;
-    if (before !== undefined && ring.generation > before.generation) this.record("ring recovered");
+    if (before !== undefined && ring.generation > before.generation) this.record("new generation");
     if (before !== undefined && ring.epoch <= before.epoch) return;
     this.#ring = ring;
     if (before === undefined) return;

@@ -167,8 +167,7 @@ export class View {
       return owners + readOwners > replicas || isUnconfirmedMiss || !this.allows("stale read");
     });
     if (!isSeen || damage === undefined || damage.sinceMs >= endMs || readOwners === Infinity) return isSeen;
-    const isAffected = damage.reason === "ring recovery" || write.startMs <= lastLossMs;
-    return !(isAffected && this.allows(damage.reason));
+    return !(write.startMs <= lastLossMs && this.allows(damage.reason));
   }
 
   /** Whether `later` was certainly based on a state that included `earlier`. Any of its attempts may be the one that ran. */

@@ -21,12 +21,11 @@ export interface RingChangeCheckerDeps {
  * receives the acknowledgment and again at cutover, when reads switch to the new owners. Handoff of
  * misplaced data and anti-entropy would soon repair an error, so only a read in between could expose it.
  *
- * Nothing is checked if R + W ≤ N, if an owner's disk has lost data, or after a majority was lost.
+ * Nothing is checked if R + W ≤ N or if an owner's disk has lost data.
  */
 export class RingChangeChecker {
   readonly #deps: RingChangeCheckerDeps;
   readonly #ackedDots = new Map<string, Map<string, KnownDot>>();
-  #isDisabled = false;
 
   constructor(deps: RingChangeCheckerDeps) {
     this.#deps = deps;
@@ -38,17 +37,11 @@ export class RingChangeChecker {
    */
   onAcknowledged(key: string, knownDot: KnownDot, owners: readonly NodeId[]): void {
     const { readQuorum, writeQuorum } = this.#deps;
-    if (this.#isDisabled || readQuorum + writeQuorum <= owners.length) return;
+    if (readQuorum + writeQuorum <= owners.length) return;
     const keyDots = this.#ackedDots.get(key) ?? new Map<string, KnownDot>();
     this.#ackedDots.set(key, keyDots);
     keyDots.set(formatDot(knownDot.dot), knownDot);
     this.#checkOverlap("acknowledged_by_too_few_owners", { key, knownDot, before: owners, after: owners });
-  }
-
-  /** Stops checking, because a majority is permanently lost and its data with it. */
-  disable(): void {
-    this.#ackedDots.clear();
-    this.#isDisabled = true;
   }
 
   /**

@@ -66,8 +66,6 @@ export type FaultAction =
       readonly delay?: { readonly from: NodeId; readonly aheadMs: number; readonly durationMs: number };
       readonly choice: number;
     }
-  /** At least half of the voters in this node's ring are lost. This node survives. */
-  | { readonly kind: "lost_majority"; readonly node: NodeId; readonly choice: number }
   | {
       readonly kind: "corrupt_row" | "lost_row";
       readonly node: NodeId;
@@ -174,8 +172,6 @@ export function generateFault(scenario: Scenario, random: SeededRandom): FaultAc
     case "one_way_partition":
     case "isolation":
       return generatePartition(kind, { ids, node }, random);
-    case "lost_majority":
-      return { kind, node, choice: random.u32() };
     case "clog": {
       const durationMs = random.skewed(50, 5_000);
       return { kind, from: ids.filter((id) => id !== node && !random.chance(0.3)), to: node, durationMs };

@@ -19,8 +19,6 @@ import { RingChanger } from "./ring-changer.ts";
 export class FaultExecutor {
   readonly #cluster: Cluster;
   readonly #changer: RingChanger;
-  /** Nodes that stay down until all faults are healed. Nothing else may restart them. */
-  readonly #lostNodes = new Set<NodeId>();
   #stopped = false;
 
   constructor(cluster: Cluster) {
@@ -43,7 +41,6 @@ export class FaultExecutor {
       host.disk.slowUntilMs = 0;
       host.disk.data.failingReads = 0;
       host.disk.hints.failingReads = 0;
-      this.#lostNodes.clear();
       this.#start(host);
     }
   }
@@ -90,8 +87,6 @@ export class FaultExecutor {
         return;
       case "ring_change":
         return this.#changeRing(fault);
-      case "lost_majority":
-        return this.#loseMajority(fault);
       case "corrupt_database":
         return this.#host(fault.node).node?.recovery.corruptDatabases.found(
           fault.database,
@@ -166,7 +161,7 @@ export class FaultExecutor {
   }
 
   #start(host: SimulatedHost): void {
-    if (this.#lostNodes.has(host.id) || host.node !== undefined) return;
+    if (host.node !== undefined) return;
     host.start();
     checkRestarted(this.#cluster, host);
   }
@@ -315,38 +310,6 @@ export class FaultExecutor {
     waitForPurge();
   }
 
-  /**
-   * Takes down half of the voters, then requests ring recovery, as an administrator would, until it succeeds.
-   */
-  #loseMajority({ node, choice }: Extract<FaultAction, { kind: "lost_majority" }>): void {
-    const ring = this.#host(node).node?.ring.current();
-    if (this.#lostNodes.size > 0 || ring === undefined || !ring.members.some(({ id }) => id === node)) return;
-    const voters = votersOf(ring).map(({ id }) => id);
-    const random = SeededRandom.fromSeed(choice);
-    const others = random.shuffled(voters.filter((id) => id !== node));
-    for (const lost of others.slice(0, Math.ceil(voters.length / 2))) {
-      this.#lostNodes.add(lost);
-      this.#takeDown(this.#host(lost), "power");
-    }
-    this.#recover(node);
-  }
-
-  #recover(node: NodeId): void {
-    this.#cluster.loop.after(RECOVERY_RETRY_MS, () => {
-      const { node: core } = this.#host(node);
-      const ring = core?.ring.current();
-      if (this.#stopped) return;
-      if (core === undefined || ring === undefined) return this.#recover(node);
-      const survivors = ring.members.map(({ id }) => id).filter((id) => !this.#lostNodes.has(id));
-      const { generation, epoch } = ring;
-      this.#cluster.exemptions.onRingRecovery();
-      void core.ringChanges.recover({ survivors, generation, epoch }).then(({ kind }) => {
-        if (kind === "recovered") this.#cluster.onRingRecovered();
-        else this.#recover(node);
-      });
-    });
-  }
-
   #loseRing({ node, downMs }: Extract<FaultAction, { kind: "ring_state_lost" }>): void {
     const host = this.#host(node);
     if (this.#cluster.changesRing && !this.#mayLoseRingStore(host)) return;
@@ -358,9 +321,8 @@ export class FaultExecutor {
 
   /**
    * Whether this node may lose its ring store. A majority of the voters must keep their Paxos state, because
-   * otherwise they cannot decide anything, including this node's readmission, and only a manual recovery
-   * would help. During a transfer this also applies to the voters after cutover, which may be decided at any
-   * moment.
+   * otherwise nobody may know of the latest epoch. During a transfer this also applies to the voters after cutover,
+   * which may be decided at any moment.
    */
   #mayLoseRingStore({ id }: SimulatedHost): boolean {
     const ring = this.#cluster.hostsByActiveRing()[0]?.node?.ring.current();
@@ -382,7 +344,6 @@ export class FaultExecutor {
   }
 }
 
-const RECOVERY_RETRY_MS = 1_500;
 const PURGE_POLL_MS = 500;
 const RESTORE_INTERVAL_MS = 5_000;
 const PEER_DOWNTIME_MS = 4_000;

@@ -1,17 +1,11 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { votersOf } from "../../../node/core/ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import { logEndMs, withEmptiedLog } from "../../../node/core/version/decision-log.ts";
 import { finalExpiry } from "../../../node/core/version/kind.ts";
 import { withAttempts } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
-import {
-  findReplicaDifference,
-  findDivergence,
-  findInconsistentLeaf,
-  hasLostMajority,
-} from "../checkers/convergence.ts";
+import { findReplicaDifference, findDivergence, findInconsistentLeaf } from "../checkers/convergence.ts";
 import { readDurableRecords } from "../checkers/durable-records.ts";
 import { findUnindexedRow } from "../checkers/expiry.ts";
 import { findOutdatedEntry } from "../checkers/gossip.ts";
@@ -27,7 +21,6 @@ import { settle } from "./settle.ts";
 
 /** The interval between convergence checks. */
 const POLL_INTERVAL_MS = 50;
-const RECOVERY_EVERY_POLLS = 200;
 /** Enough gossip rounds for an update to reach seven nodes, with a margin. */
 const GOSSIP_ROUNDS = 12;
 const UNLIMITED_HINT_BYTES = 2 ** 30;
@@ -74,12 +67,11 @@ export async function converge(cluster: Cluster): Promise<number> {
   }
   let problem = findDivergence(cluster);
   let expectsHandoffOnly = mustConvergeByHints(cluster);
-  for (let poll = 1; problem !== undefined && loop.nowMs - startedMs < convergenceLimitMs(scenario); poll++) {
+  while (problem !== undefined && loop.nowMs - startedMs < convergenceLimitMs(scenario)) {
     if (expectsHandoffOnly && hosts.every((host) => countPendingHints(host) === 0)) {
       expectsHandoffOnly = false;
       checkHandoffComplete(cluster);
     }
-    if (poll % RECOVERY_EVERY_POLLS === 0 && cluster.changesRing) recoverRingIfStuck(cluster);
     await loop.runUntil(loop.nowMs + POLL_INTERVAL_MS);
     problem = findDivergence(cluster);
   }
@@ -87,17 +79,6 @@ export async function converge(cluster: Cluster): Promise<number> {
   if (problem !== undefined)
     cluster.reportViolation("not_converged", `${problem}, ${elapsedMs.toFixed(0)} ms after the last fault`);
   return elapsedMs;
-}
-
-/** If faults have left the voters without a majority, an administrator recovers the ring (docs/how-to/recovery.md). */
-export function recoverRingIfStuck(cluster: Cluster): void {
-  const [latest] = cluster.hostsByActiveRing();
-  const ring = latest?.node?.ring.current();
-  if (ring === undefined || !hasLostMajority(cluster, ring)) return;
-  const survivors = votersOf(ring).map(({ id }) => id);
-  const { generation, epoch } = ring;
-  cluster.onRingRecovered();
-  void cluster.host(survivors[0]!).node?.ringChanges.recover({ survivors, generation, epoch });
 }
 
 /** Waits until the replicas have converged after the faults of a phase. `when` completes the violation's message. */

@@ -8,7 +8,6 @@ import { decodeContextClock } from "../checkers/contexts.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
-import { recoverRingIfStuck } from "../phases/converge.ts";
 import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -38,7 +37,6 @@ export class FeedConsumers implements Workload {
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
   readonly #consumers: Consumer[] = [];
-  #isChecking = false;
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
@@ -53,7 +51,6 @@ export class FeedConsumers implements Workload {
     const enable = async (node: DynamoNode): Promise<void> => {
       if (cluster.loop.nowMs < notBeforeMs) return;
       notBeforeMs = cluster.loop.nowMs + CONFIGURE_MS;
-      if (this.#isChecking) recoverRingIfStuck(cluster);
       await setFeeds(node, buckets, RETENTION_SECONDS);
       notBeforeMs = cluster.loop.nowMs + CONFIGURE_PAUSE_MS;
     };
@@ -71,7 +68,6 @@ export class FeedConsumers implements Workload {
   }
 
   async check(): Promise<void> {
-    this.#isChecking = true;
     await Promise.all(this.#consumers.map((each) => each.check()));
   }
 
