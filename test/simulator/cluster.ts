@@ -29,6 +29,7 @@ import { FeedCauses } from "./checkers/feed-causes.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
 import type { KeyHistory, Span } from "./checkers/key-history.ts";
 import { HintChecker } from "./checkers/hints.ts";
+import { LostNodeChecker } from "./checkers/lost-nodes.ts";
 import { checkSwap, findRegression, MergeLawChecker } from "./checkers/merge-laws.ts";
 import { checkPromises } from "./checkers/promises.ts";
 import { SiblingLimitChecker } from "./checkers/sibling-limit.ts";
@@ -75,7 +76,9 @@ export class Cluster {
   readonly marks: CoverageMarks;
   readonly loop: EventLoop;
   readonly network: SimulatedNetwork;
-  readonly hosts: readonly SimulatedHost[];
+  /** Without those that a disaster has destroyed, even if they have returned. */
+  hosts: readonly SimulatedHost[];
+  readonly allHosts: readonly SimulatedHost[];
   readonly registry: DotRegistry;
   readonly history = new History();
   readonly combinations = new Combinations();
@@ -107,6 +110,7 @@ export class Cluster {
   });
   readonly expiry: ExpiryChecker = new ExpiryChecker({
     hosts: () => this.hosts,
+    clockHosts: () => this.allHosts,
     nowMs: () => this.loop.nowMs,
     changesRing: () => this.changesRing,
     hasExpiry: () => this.scenario.expiry !== undefined,
@@ -161,6 +165,7 @@ export class Cluster {
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
     onChecked: () => this.marks.hit("recovered data checked"),
   });
+  readonly lostNodes: LostNodeChecker = new LostNodeChecker(this);
   readonly claims = new ClaimChecker((detail) => this.reportViolation("intact_node_excluded", detail));
   readonly #gossip = new GossipChecker();
   readonly #siblingLimit = new SiblingLimitChecker((detail) =>
@@ -180,6 +185,7 @@ export class Cluster {
   readonly #purgeDelayer = new PurgeDelayer(this);
   readonly #ringObserver: RingObserver = new RingObserver(this);
   readonly #ids: readonly NodeId[];
+  readonly #destroyed = new Set<NodeId>();
   readonly #lastDisruptionMs = new Map<NodeId, number>();
   readonly #lastDataLossMs = new Map<NodeId, number>();
   readonly #preferenceLists = new Map<string, PreferenceList>();
@@ -212,7 +218,8 @@ export class Cluster {
       ...scenario,
       host: (node) => this.host(node),
       keys: () => this.history.keys(),
-      hasLostData: (node) => this.#lastDataLossMs.has(node),
+      hasLostData: (node) => this.#lastDataLossMs.has(node) && !this.isDestroyed(node),
+      isDestroyed: (node) => this.isDestroyed(node),
       reportViolation: (kind, detail) => this.reportViolation(kind, detail),
       onChecked: () => this.marks.hit("acknowledged writes checked at cutover"),
     });
@@ -233,7 +240,7 @@ export class Cluster {
         this.rounds.onReceive(from, to, message);
       },
     });
-    this.hosts = scenario.nodes.map((node) => this.#createHost(node));
+    this.hosts = this.allHosts = scenario.nodes.map((node) => this.#createHost(node));
   }
 
   /** The running hosts that are members of their own active ring. */
@@ -248,11 +255,15 @@ export class Cluster {
 
   /** A majority of a key's owners, once all nodes have joined. */
   get majority(): number {
-    return Math.floor(Math.min(this.scenario.replicas, this.hosts.length) / 2) + 1;
+    return Math.floor(Math.min(this.scenario.replicas, this.allHosts.length) / 2) + 1;
   }
 
   get changesRing(): boolean {
     return this.scenario.unjoinedNodes !== undefined;
+  }
+
+  get hasHadDisaster(): boolean {
+    return this.#destroyed.size > 0;
   }
 
   get hasTombstoneGc(): boolean {
@@ -312,6 +323,7 @@ export class Cluster {
   /** Whether all nodes have been up, connected and free of disruptions for this long. */
   isStableFor(durationMs: number): boolean {
     const sinceMs = this.loop.nowMs - durationMs;
+    if (this.lostNodes.latestRing(this.hosts)?.members.some(({ id }) => this.isDestroyed(id))) return false;
     return this.hosts.every(
       ({ id, incarnation }) =>
         (this.#lastDisruptionMs.get(id) ?? -1) < sinceMs &&
@@ -373,6 +385,24 @@ export class Cluster {
   beforeCrash(host: SimulatedHost): void {
     if (this.changesRing)
       for (const mark of this.#changeRoles.crashMarks(host, this.loop.nowMs)) this.marks.hit(mark);
+  }
+
+  /** Takes these hosts away for good. If one is started again, no client uses it and no checker observes it. */
+  destroy(hosts: readonly SimulatedHost[]): void {
+    for (const host of hosts) {
+      host.crash("power");
+      host.disk.data.onSynced = host.disk.hints.onSynced = () => undefined;
+      host.disk.data.onRestored = () => undefined;
+      this.recordDataLoss(host);
+    }
+    this.trace.line(this.loop.nowMs, `disaster destroys ${hosts.map(({ id }) => id.slice(-2)).join(" ")}`);
+    for (const { id } of hosts) this.#destroyed.add(id);
+    this.hosts = this.hosts.filter((host) => !hosts.includes(host));
+    this.lostNodes.onDestroyed(hosts);
+  }
+
+  isDestroyed(node: NodeId): boolean {
+    return this.#destroyed.has(node);
   }
 
   /** Records that this host has lost some of its durable data. */
@@ -443,7 +473,7 @@ export class Cluster {
   }
 
   host(id: NodeId): SimulatedHost {
-    return this.hosts.find((host) => host.id === id)!;
+    return this.allHosts.find((host) => host.id === id)!;
   }
 
   #createHost({ id, zone }: Scenario["nodes"][number]): SimulatedHost {
@@ -475,6 +505,7 @@ export class Cluster {
       createNode: (ports) => this.#createNode(ports),
       hooks: {
         onWrite: (row, replaced) => {
+          if (this.isDestroyed(id)) return;
           // A corrupt hint may be written back for its remaining owners.
           const record = decodeValidRecord(row);
           if (record === undefined && row.hintFor.length === 0)
@@ -499,6 +530,7 @@ export class Cluster {
           if (problem !== undefined) this.reportViolation("wrong_swap", `${id.slice(-2)} ${problem}`);
         },
         onCommitStart: (durationMs, rows) => {
+          if (this.isDestroyed(id)) return;
           for (const row of rows) {
             const record = row && decodeValidRecord(row);
             if (record !== undefined) registry.onStore(record);
@@ -540,6 +572,7 @@ export class Cluster {
 
   /** Observes an update before the store merges its record with the local replica, which it has not read. */
   #createNode(ports: NodePorts): DynamoNode {
+    if (this.isDestroyed(ports.self)) return new DynamoNode(ports);
     const store = ports.store.store.bind(ports.store);
     ports.store.store = (incoming) => {
       this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports.self);
@@ -610,6 +643,7 @@ export class Cluster {
       `${from.slice(-2)} -> ${to.slice(-2)} kind ${message[0]}, ${message.length} bytes`,
     );
     this.trace.bytes(message);
+    if (this.isDestroyed(from)) return;
     if (message[0] !== KIND.response && message[0] !== KIND.error)
       this.#failureDetection.onRequest(this.host(from), to);
     this.registry.onSend(message);
@@ -628,6 +662,7 @@ export class Cluster {
 
   #onEvent(id: NodeId, event: CoreEvent): void {
     this.trace.line(this.loop.nowMs, `${id.slice(-2)} ${event.kind}`);
+    if (this.isDestroyed(id)) return;
     this.expiry.poll();
     this.cachedDigests.get(id)?.onEvent(event);
     markEvent(event, this.marks, this.scenario);
@@ -657,6 +692,9 @@ export class Cluster {
     const { node, disk } = this.host(id);
     if (event.kind === "ring_installed" && node !== undefined)
       this.feedCauses.onRingInstalled(node.ring.current()!, id, disk.data.rows.size > 0);
+    // A ring that a node loads as it starts is seen only with its next event.
+    if (node?.ring.current() !== undefined)
+      this.lostNodes.observeRing(id, node.ring.current()!, node.ring.hash());
     if (event.kind === "ring_installed" && this.rings.isWithoutRing(id))
       this.marks.hit("ring learned from a peer");
     if (event.kind === "ring_installed" && this.changesRing) {

@@ -24,8 +24,8 @@ import {
   describe,
   FEATURE_NAMES,
   generateScenario,
-  PHASE_NAMES,
   type Scenario,
+  SELECTABLE_PHASES,
   TRAIT_NAMES,
   WORKLOAD_NAMES,
 } from "./scenario.ts";
@@ -62,7 +62,7 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
 On SIGINT or SIGTERM, --seeds and --mutants finish the running seeds and report the results so far.
 
 Workloads: ${WORKLOAD_NAMES.join(", ")}
-Phases: ${PHASE_NAMES.join(", ")}, awaits_gc
+Phases: ${SELECTABLE_PHASES.join(", ")}
 Traits: ${TRAIT_NAMES.join(", ")}
 `;
 
@@ -109,7 +109,7 @@ if (workloads?.every((name) => ["scans", "watches", "quotas"].includes(name)) ==
   process.exit(2);
 }
 
-const selection = { workloads, phases: namesOption("only-phases", [...PHASE_NAMES, "awaits_gc"]) };
+const selection = { workloads, phases: namesOption("only-phases", SELECTABLE_PHASES) };
 
 process.exitCode = await main();
 

@@ -52,6 +52,7 @@ const PHASE_ODDS = {
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
 export const PHASE_NAMES = Object.keys(PHASE_ODDS) as readonly PhaseName[];
+export const SELECTABLE_PHASES = [...PHASE_NAMES, "awaits_gc", "disaster"] as const;
 
 export const FAULT_KINDS = [
   "network_partition",
@@ -85,12 +86,14 @@ export const ROUND_FAULT_KINDS = ["round_delay", "proposer_cut_off", "voter_cras
 /**
  * These kinds occur only in certain seeds:
  * - ring_change, with unjoined nodes: nodes join, leave or replace others, or a change is canceled.
+ * - disaster, with unjoined nodes: any of the nodes are destroyed for good (faults/disasters.ts).
  * - pre_gc_restore, with an idle period: a disk is restored from a snapshot taken before the last GC round.
  * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgments.
  * - The round faults, with conditional writes.
  */
 export const RARE_FAULT_KINDS = [
   "ring_change",
+  "disaster",
   "pre_gc_restore",
   "corrupt_metadata",
   ...ROUND_FAULT_KINDS,
@@ -169,6 +172,8 @@ export interface Scenario {
   readonly unjoinedNodes?: readonly NodeId[];
   /** If set, a member crashes during bootstrap. */
   readonly bootstrapCrash?: BootstrapCrash;
+  /** If set, nodes are destroyed for good. No other fault destroys data after that. */
+  readonly disasters?: readonly Disaster[];
   readonly replicas: number;
   readonly partitions: number;
   readonly readQuorum: number;
@@ -236,6 +241,19 @@ export interface ConditionalScenario {
   readonly roundFaultRate: number;
 }
 
+export interface Disaster {
+  /** Since the start of the workloads, or since the previous disaster. */
+  readonly afterMs: number;
+  /** What it then waits for. During a "departure", the ring lists a departed node. */
+  readonly during: "anything" | "transfer" | "cutover" | "departure" | "refill";
+  /** The share of the nodes that it destroys, above 0 and up to 1, which leaves one member. */
+  readonly share: number;
+  /** Whether they stay in the ring as forgotten members until the workloads have ended. The first disaster decides. */
+  readonly lingers: boolean;
+  /** When some of them come back with their disks, after they were forgotten. */
+  readonly returns: "never" | "at once" | "late";
+}
+
 export interface BootstrapCrash {
   readonly node: NodeId;
   /** Relative to the first bootstrap request. */
@@ -245,15 +263,15 @@ export interface BootstrapCrash {
   readonly losesRing: boolean;
 }
 
-/** Replaces the seed's own choices. The wait for tombstone GC counts as the phase "awaits_gc". */
+/** Replaces the seed's own choices. A list of phases also leaves out the wait for tombstone GC and disasters, unless it names them. */
 export interface Selection {
   readonly workloads?: readonly WorkloadName[] | undefined;
-  readonly phases?: readonly (PhaseName | "awaits_gc")[] | undefined;
+  readonly phases?: readonly (typeof SELECTABLE_PHASES)[number][] | undefined;
 }
 
 /** Selects the workloads and phases among these features and nothing else, which makes a seed several times faster. */
 export function selectOnly(features: readonly FeatureName[]): Required<Selection> {
-  const phases = [...PHASE_NAMES, "awaits_gc" as const].filter((name) => features.includes(name));
+  const phases = SELECTABLE_PHASES.filter((name) => features.includes(name));
   const required = [
     ...features,
     ...PHASE_NAMES.flatMap((name) => (phases.includes(name) && PHASE_ODDS[name][0]) || []),
@@ -262,6 +280,43 @@ export function selectOnly(features: readonly FeatureName[]): Required<Selection
 }
 
 export function generateScenario(seed: number, selection: Selection = {}): Scenario {
+  const scenario = generateBaseScenario(seed, selection);
+  return scenario.faults.has("disaster") ? withDisasters(scenario, selection) : scenario;
+}
+
+/**
+ * Adds one or two disasters, and slows the clients down so that they outlast the recovery. It removes the phases, which
+ * assume that all nodes exist, and the faults that lose data unnoticed, because no report of a loss can know of those.
+ */
+function withDisasters(scenario: Scenario, { phases }: Selection): Scenario {
+  const random = SeededRandom.fromSeed(scenario.seed).fork("disasters of the scenario");
+  const disasters = Array.from({ length: random.pick([1, 1, 1, 2]) }, (_, i): Disaster => {
+    const own = random.fork(i);
+    return {
+      afterMs: own.between(500, 8_000),
+      during: own.pick(["anything", "anything", "transfer", "cutover", "departure", "refill"]),
+      share: 1 - own.unit(),
+      returns: own.pick(["never", "at once", "late"]),
+      lingers: own.chance(0.2),
+    };
+  });
+  const isNoticed = (kind: FaultKind): boolean =>
+    ["lost_database", "voter_wipe", "ring_state_lost"].includes(kind) ||
+    !(DESTRUCTIVE_FAULTS.has(kind) || kind === "corrupt_metadata");
+  return {
+    ...scenario,
+    disasters,
+    phases: [],
+    maxThinkMs: random.pick([800, 1_500]),
+    awaitsGc:
+      scenario.settings.tombstoneGcIntervalMs !== undefined &&
+      (phases?.includes("awaits_gc") ?? random.chance(0.5)),
+    faults: new Set([...scenario.faults].filter(isNoticed)),
+    faultEveryMs: Math.max(scenario.faultEveryMs, random.pick([400, 1_000, 4_000])),
+  };
+}
+
+function generateBaseScenario(seed: number, selection: Selection): Scenario {
   const { workloads = generateWorkloads(seed), phases } = selection;
   const random = SeededRandom.fromSeed(seed).fork("scenario");
   const baseCluster = generateCluster(random.fork("cluster"));
@@ -269,7 +324,9 @@ export function generateScenario(seed: number, selection: Selection = {}): Scena
   const idle = generateIdlePeriod(random.fork("idle"), expiry);
   const hasTombstoneGc = idle !== undefined || random.fork("tombstone GC").chance(0.75);
   const extraNodes = generateUnjoinedNodes(random.fork("spares"), baseCluster.nodes);
-  const changes = extraNodes.length === 0 ? undefined : generateRingChanges(random.fork("changes"));
+  const allowsDisaster = baseCluster.nodes.length > 1 && (phases?.includes("disaster") ?? true);
+  const changes =
+    extraNodes.length === 0 ? undefined : generateRingChanges(random.fork("changes"), allowsDisaster);
   const overrides =
     extraNodes.length > 0
       ? targetLongRequests(random.fork("patience"))
@@ -443,9 +500,10 @@ function generateUnjoinedNodes(random: SeededRandom, nodes: Scenario["nodes"]): 
   });
 }
 
-/** Generates the additional faults and settings of a seed with ring changes. */
-function generateRingChanges(random: SeededRandom) {
-  const faults: readonly FaultKind[] = ["ring_change"];
+/** Generates the additional faults and settings of a seed with ring changes. Almost half of these seeds have a disaster. */
+function generateRingChanges(random: SeededRandom, allowsDisaster: boolean) {
+  const hasDisaster = random.chance(0.45) && allowsDisaster;
+  const faults: readonly FaultKind[] = hasDisaster ? ["ring_change", "disaster"] : ["ring_change"];
   // Delays handoff so that hints outlive the ownership that they were written for.
   const settings = random.chance(0.15) ? { handoffIntervalMs: 60_000 } : {};
   return { faults, settings };
@@ -597,6 +655,7 @@ export function describe(scenario: Scenario): string {
     `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
     `operations on ${scenario.keys.length} keys, ` +
     `workloads: ${scenario.workloads.join(" ")}, phases: ${scenario.phases.join(" ") || "none"}, ` +
+    (scenario.disasters ?? []).map(({ during }) => `disaster during ${during}, `).join("") +
     (scenario.age ? "old processes, " : "") +
     `lowered limits: ${
       Object.entries(scenario.recordLimits ?? {})

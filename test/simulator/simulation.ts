@@ -169,14 +169,18 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
   const runs = workloads.map((each, i) =>
     cluster.combinations.during(scenario.workloads[i]!, () => each.run()),
   );
-  await cluster.complete("the workloads", Promise.all(runs));
+  await cluster.complete("the workloads", Promise.all([...runs, nemesis.disasters.run()]));
   nemesis.stop();
+  await nemesis.disasters.awaitRecovery();
+  // The other checks would only wait in vain.
+  if (cluster.violations.some(({ kind }) => kind === "recovery_stuck")) return undefined;
   await settle(cluster);
   const convergedMs = await converge(cluster);
-  const leak = await findLeak(hosts, loop);
+  const leak = await findLeak(cluster.hosts, loop);
   if (leak !== undefined) cluster.reportViolation("slot_or_memory_leaked", leak);
   await reconnect(cluster);
   if (scenario.awaitsGc && cluster.violations.length === 0) await checkGarbageRemoved(cluster);
+  if (cluster.hasHadDisaster) await cluster.complete("the checks of a disaster", nemesis.disasters.check());
   await cluster.complete("the final checks", allOf(workloads).check());
   await checkServes(cluster);
   Object.assign(recordLimits, REAL_LIMITS);

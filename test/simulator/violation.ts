@@ -86,6 +86,16 @@ export type ViolationKind =
   /** I8: two different rings have the same generation and epoch, or a node returned to an older ring. */
   | "ring_forked"
   | "ring_regressed"
+  /** A new generation of the ring began although a majority of the voters had survived with their votes. */
+  | "needless_generation"
+  /** I24: a version that survived a disaster is gone, and nothing has superseded it. */
+  | "surviving_version_lost"
+  /** I24: a partition has no surviving owner, but the ring does not say so. */
+  | "loss_not_reported"
+  /** I25: the administrator's commands after a disaster are refused for good, or a ring change never ends. */
+  | "recovery_stuck"
+  /** I26: a forgotten node that has returned accepts requests, or a survivor has stored one of its rows. */
+  | "forgotten_node_served"
   /** Bucket settings changed during a membership change. */
   | "buckets_changed_during_ring_change"
   /** In a last-write-wins bucket, a coordinated write left more than four siblings. */

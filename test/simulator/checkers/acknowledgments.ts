@@ -34,7 +34,7 @@ export function checkAcknowledgment(
   )
     cluster.ringChanges.onAcknowledged(key, ownDots[0]!, cluster.preferenceList(key).owners);
   let replicaCount = 0;
-  for (const host of cluster.hosts) {
+  for (const host of cluster.allHosts) {
     const { data, hint } = readDurableRecords(host, key);
     const matches = [data, hint].filter((record) => record !== undefined && containsWrite(record));
     // A coordinator whose clock is behind assigns expiry times in the past. Other nodes need not store such a
@@ -62,7 +62,7 @@ export function checkAcknowledgment(
 }
 
 /**
- * The fewest nodes that can hold a write which has W copies in each replica set. After a lost majority, a set may have
+ * The fewest nodes that can hold a write which has W copies in each replica set. After a disaster, a set may have
  * fewer than W owners, and then needs one copy for each. One node can count in both sets, as an owner in one and a
  * fallback node in the other.
  */
@@ -80,7 +80,7 @@ function isStoredOnOwnersOnly(
   ownDots: readonly KnownDot[],
 ): boolean {
   if (ownDots.length !== 1 || cluster.hints.removedSince(rowKeyFor(key), invokedMs)) return false;
-  return cluster.hosts.every((host) => {
+  return cluster.allHosts.every((host) => {
     // A fallback node acknowledges its hint, and loses its disk before the client gets the response.
     if ((cluster.dataLossMs(host.id) ?? -1) >= invokedMs) return false;
     const { hint } = readDurableRecords(host, key);

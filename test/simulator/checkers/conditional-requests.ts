@@ -18,7 +18,13 @@ export interface Rules {
   readonly clocks: { minSince(sinceMs: number): number; readonly maxMs: number };
   /** By how much a node may have lengthened a TTL, because it distrusted the clocks. */
   readonly ttlMarginMs: number;
+  readonly rollbacks?: readonly Rollback[];
   onTooLarge(): void;
+}
+
+/** A disaster may have set the key back to this value, at some point between these times. */
+export interface Rollback extends Pick<Operation, "startMs" | "endMs"> {
+  readonly value: Value | undefined;
 }
 
 export function checkConditionalRequests(requests: readonly Request[], rules: Rules): Finding | undefined {
@@ -33,7 +39,10 @@ export function checkConditionalRequests(requests: readonly Request[], rules: Ru
       return { kind: "etag_reused", detail: `${etag} names ${texts.get(etag)} and ${text}` };
     texts.set(etag, text);
   }
-  const verdict = checkLinearizable(requests.flatMap((request) => toOperations(request, texts, rules)));
+  const verdict = checkLinearizable([
+    ...requests.flatMap((request) => toOperations(request, texts, rules)),
+    ...(rules.rollbacks ?? []).map(toRollbackOperation),
+  ]);
   if (verdict.kind === "too large") rules.onTooLarge();
   return verdict.kind === "not linearizable"
     ? { kind: "not_linearizable", detail: verdict.detail }
@@ -76,6 +85,11 @@ export function checkTokens(
       return { kind: "token_not_rising", detail: `${a.id} got ${a.token}, and then ${b.id} got ${b.token}` };
     }
   return undefined;
+}
+
+function toRollbackOperation({ value, ...times }: Rollback): Operation {
+  const clocks = { minClockMs: -Infinity, maxClockMs: Infinity };
+  return { ...times, ...clocks, label: "rollback", kind: "uncertain", step: () => value };
 }
 
 /** `texts` has the value for each ETag that some response has explained. */

@@ -10,6 +10,7 @@ export const EXCUSES = {
   "clock skew": "the nodes disagreed about the time",
   "shortened context": "a version vector was too long for a context",
   "failed write lost": "a failed write was lost with its only copy",
+  "lost nodes": "a disaster left no owner with the write, and the ring said so or W owners never had it",
   "two lost disks": "an owner lost its data before another had recovered",
   "undetected rollback": "a node served from an old snapshot before a peer told it",
   "damaged row": "a row vanished, or was corrupt while another copy was lost",

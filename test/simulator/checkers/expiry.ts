@@ -20,6 +20,8 @@ import { decodeValidRecord } from "./valid-record.ts";
 
 export interface ExpiryCheckerDeps {
   hosts(): readonly SimulatedHost[];
+  /** Includes destroyed hosts, whose clocks have dated what is on the other disks. */
+  clockHosts(): readonly SimulatedHost[];
   /** Virtual time. */
   nowMs(): number;
   changesRing(): boolean;
@@ -52,12 +54,12 @@ export class ExpiryChecker {
 
   /** The cluster time that the nodes should agree on. */
   get timeMs(): number {
-    return medianTimeMs(this.#deps.hosts(), this.#deps.nowMs());
+    return medianTimeMs(this.#deps.clockHosts(), this.#deps.nowMs());
   }
 
   /** False once half of the wall clocks have jumped, after which expiry guarantees do not apply. */
   get areClocksValid(): boolean {
-    const hosts = this.#deps.hosts();
+    const hosts = this.#deps.clockHosts();
     const skewedHosts = hosts.filter(hasClockJumped);
     this.#areClocksValid &&=
       2 * skewedHosts.length < hosts.length && (skewedHosts.length === 0 || !this.#deps.changesRing());
@@ -74,7 +76,7 @@ export class ExpiryChecker {
     const clocks = running.map(({ node }) => node!.clusterClock);
     if (!hasCorrectMajority || !this.areClocksValid || !clocks.every((clock) => clock.isReliable()))
       return false;
-    return !this.#deps.hosts().some(hasClockJumped) || clocks.every((clock) => clock.hasAllSamples());
+    return !this.#deps.clockHosts().some(hasClockJumped) || clocks.every((clock) => clock.hasAllSamples());
   }
 
   isPurgeable(record: KeyRecord): boolean {
@@ -108,7 +110,7 @@ export class ExpiryChecker {
     const hasExpired =
       expiresAtMs === undefined
         ? invokedMs + ttlMs <= this.#deps.nowMs() + MAX_TIME_ERROR_MS ||
-          this.#deps.hosts().some(hasClockJumped)
+          this.#deps.clockHosts().some(hasClockJumped)
         : expiresAtMs <= this.timeMs + MAX_TIME_ERROR_MS;
     return hasExpired || !this.areClocksValid;
   }

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import type { Ring } from "../../../node/core/ring/ring.ts";
+import { compareRings, type Ring, survivorsOf } from "../../../node/core/ring/ring.ts";
 
 /** Each of these can expire every cursor. A node may notice it much later, so its time does not matter. */
 type Cause = "turned off" | "corrupt" | "rolled back" | "new generation" | "rejoined with data";
@@ -14,7 +14,7 @@ interface FeedCausesDeps {
 /** Records the events for which the cursor of a change feed may expire (docs/concepts/change-feed.md). */
 export class FeedCauses {
   readonly #deps: FeedCausesDeps;
-  /** When a member has lost its disk or has left. */
+  /** When a member has lost its disk, has left or was forgotten. */
   readonly #lossesMs: number[] = [];
   #hasCause: boolean;
   /** The latest ring, and the one that each node had last. */
@@ -41,17 +41,17 @@ export class FeedCauses {
     const previous = this.#ringOf.get(node);
     this.#ringOf.set(node, ring);
     const isIn = (each: Ring | undefined, id: NodeId): boolean =>
-      each?.members.some((member) => member.id === id) === true;
+      survivorsOf(each).some((member) => member.id === id);
     if (previous !== undefined && !isIn(previous, node) && isIn(ring, node) && hasData)
       this.record("rejoined with data");
     // A node that has lost ring.json can get one from before the feed was turned on.
     if (hasFeed(previous) && !hasFeed(ring)) this.record("turned off");
     const before = this.#ring;
     if (before !== undefined && ring.generation > before.generation) this.record("new generation");
-    if (before !== undefined && ring.epoch <= before.epoch) return;
+    if (before !== undefined && compareRings(ring, before) <= 0) return;
     this.#ring = ring;
     if (before === undefined) return;
-    for (const { id } of before.members) if (!isIn(ring, id)) this.onLogLost();
+    for (const { id } of survivorsOf(before)) if (!isIn(ring, id)) this.onLogLost();
     if (ownerCount(ring) !== ownerCount(before)) this.#ownersChangedMs = this.#deps.loop.nowMs;
   }
 

@@ -38,10 +38,18 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
     const { writes: purgedIds, vectorClock: purgedClock } = cluster.purgedWrites(key);
     for (const { id } of history.writesOf(key)) if (expiry.mayHaveExpired(id)) purgedIds.add(id);
     const record = mergeAllReplicas(cluster.hosts, key);
+    const lostWrites = cluster.lostNodes.findLostWrites(key, cluster.histories.get(key)?.writes ?? []);
+    const isGone = ({ id }: { id: string }): boolean => lostWrites.get(id)?.isGone === true;
     const state: FinalState = {
       key,
       record,
-      history,
+      // A write that a disaster has taken is like one that got no response.
+      history: {
+        writesOf: () =>
+          history
+            .writesOf(key)
+            .map((each) => (each.status === "ok" && isGone(each) ? { ...each, status: "unknown" } : each)),
+      },
       registry,
       purgedIds,
       purgedClock,
@@ -53,7 +61,7 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
         ownersRemembering(cluster, key, dot).length > 0,
     };
     const violations = [...findLostWrites(state), ...findResurrectedWrites(state)];
-    if (expiry.areClocksValid) violations.push(...findEarlyExpiries(state));
+    if (expiry.areClocksValid && !isGone({ id: "renewal" })) violations.push(...findEarlyExpiries(state));
     for (const { kind, detail } of violations) cluster.reportViolation(kind, detail);
   }
 }

@@ -21,6 +21,8 @@ export interface Causes {
   readonly replicas: number;
   /** An event after which even quorums that overlap can miss a write (exemptions.ts). */
   damage: { readonly reason: Excuse; readonly sinceMs: number } | undefined;
+  /** By ID, the writes that a disaster has taken from all owners (lost-nodes.ts). */
+  lostWrites?: ReadonlyMap<string, LostWrite>;
   /** When a node last lost data, or -1. */
   lastLossMs: number;
   /** Whether its version vector can have been too long for a context. */
@@ -31,6 +33,12 @@ export interface Causes {
   setBackMs?: number | undefined;
   /** How many requests and removed counters it remembers, and for how long. */
   readonly memory: { readonly requests: number; readonly markers: number; readonly idleMs: number };
+}
+
+export interface LostWrite {
+  readonly sinceMs: number;
+  /** Otherwise a survivor that is not an owner has it, so it is missing only until the cluster has converged. */
+  readonly isGone: boolean;
 }
 
 export interface Request {
@@ -166,8 +174,15 @@ export class View {
       const owners = handoff !== undefined && handoff.doneMs <= startMs ? handoff.owners : writeOwners;
       return owners + readOwners > replicas || isUnconfirmedMiss || !this.allows("stale read");
     });
+    if (isSeen && this.#isLost(write, { endMs, readOwners })) return false;
     if (!isSeen || damage === undefined || damage.sinceMs >= endMs || readOwners === Infinity) return isSeen;
     return !(write.startMs <= lastLossMs && this.allows(damage.reason));
+  }
+
+  #isLost({ id }: Write, { endMs, readOwners }: Pick<Reader, "endMs" | "readOwners">): boolean {
+    const lost = this.causes.lostWrites?.get(id);
+    if (lost === undefined || endMs <= lost.sinceMs) return false;
+    return (lost.isGone || readOwners < Infinity) && this.allows("lost nodes");
   }
 
   /** Whether `later` was certainly based on a state that included `earlier`. Any of its attempts may be the one that ran. */
@@ -277,6 +292,7 @@ export class View {
       (each) =>
         !each.shown.has(token) &&
         this.mustSee(each, write) &&
+        !this.#history.writes.some((other) => other.startMs < each.endMs && this.#isLost(other, this.read)) &&
         !(
           this.causes.lastLossMs >= each.startMs &&
           this.#hasFailedWrite(each) &&

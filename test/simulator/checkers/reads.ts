@@ -36,7 +36,7 @@ export interface ReadGuarantee {
 
 /**
  * Applies the R + W > N argument to the disks: if N-R+1 owners have a write now, any R owners include one of
- * them. After a lost majority, a ring can have fewer than R owners, and one holder is then sufficient.
+ * them. After a disaster, a ring can have fewer than R owners, and one holder is then sufficient.
  */
 export function captureReadGuarantee(cluster: Cluster, key: string, r: number): ReadGuarantee {
   const { owners } = cluster.preferenceList(key);

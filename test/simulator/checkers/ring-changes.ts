@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { covers, type Dot } from "../../../node/core/version/vector-clock.ts";
+import { covers, type Dot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import { type KnownDot, formatDot } from "../workload/dot-registry.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { readDurableRecords } from "./durable-records.ts";
@@ -10,6 +10,7 @@ export interface RingChangeCheckerDeps {
   host(node: NodeId): SimulatedHost;
   keys(): readonly string[];
   hasLostData(node: NodeId): boolean;
+  isDestroyed(node: NodeId): boolean;
   reportViolation(kind: "cutover_too_early" | "acknowledged_by_too_few_owners", detail: string): void;
   /** Called when a write is checked against the owners that serve reads after a cutover. */
   onChecked(): void;
@@ -42,6 +43,12 @@ export class RingChangeChecker {
     this.#ackedDots.set(key, keyDots);
     keyDots.set(formatDot(knownDot.dot), knownDot);
     this.#checkOverlap("acknowledged_by_too_few_owners", { key, knownDot, before: owners, after: owners });
+  }
+
+  /** After a disaster, only the writes that a surviving owner has are still checked. */
+  retainAcknowledged(key: string, survived: VectorClock): void {
+    const keyDots = this.#ackedDots.get(key);
+    for (const [name, { dot }] of keyDots ?? []) if (!covers(survived, dot)) keyDots!.delete(name);
   }
 
   /**
@@ -77,6 +84,8 @@ export class RingChangeChecker {
     const n = Math.max(before.length, after.length);
     if (readQuorum + writeQuorum <= n || [...before, ...after].some(hasLostData)) return;
     const holds = (owner: NodeId): boolean => {
+      // No read can count it.
+      if (this.#deps.isDestroyed(owner)) return true;
       const record = readDurableRecords(host(owner), key).data;
       return record !== undefined && covers(record.vectorClock, knownDot.dot);
     };

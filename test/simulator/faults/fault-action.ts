@@ -137,6 +137,7 @@ export function timedKinds({ faults, dataLossNodes }: Scenario): TimedKind[] {
 
 const UNTIMED_KINDS = [
   "crash_in_commit",
+  "disaster",
   "pre_gc_restore",
   "corrupt_metadata",
   ...ROUND_FAULT_KINDS,

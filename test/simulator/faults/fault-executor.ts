@@ -3,6 +3,7 @@ import type { RingView } from "../../../node/core/ring/preference-list.ts";
 import { type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";
+import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
 import { SeededRandom } from "../world/seeded-random.ts";
 import { emptyFile, type FileImage } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -47,6 +48,7 @@ export class FaultExecutor {
 
   inject(fault: FaultAction): void {
     const { loop, trace } = this.#cluster;
+    if (this.#isRuledOut(fault)) return;
     const location = "node" in fault ? ` on ${fault.node.slice(-2)}` : "";
     trace.line(loop.nowMs, `fault ${fault.kind}${location}`);
     this.#cluster.combinations.record(fault.kind);
@@ -111,6 +113,13 @@ export class FaultExecutor {
     }
   }
 
+  /** No fault strikes a destroyed node. After a disaster, a disk may have the last copy of a write, so it is spared. */
+  #isRuledOut(fault: FaultAction): boolean {
+    const cluster = this.#cluster;
+    if ("node" in fault && cluster.isDestroyed(fault.node)) return true;
+    return cluster.hasHadDisaster && DESTRUCTIVE_FAULTS.has(fault.kind);
+  }
+
   /** Crashes the node during a commit that has just started and will take `durationMs`. */
   injectCommitCrash(fault: CommitCrash, durationMs: number): void {
     this.#cluster.loop.after(durationMs * fault.progress, () => {
@@ -161,14 +170,14 @@ export class FaultExecutor {
   }
 
   #start(host: SimulatedHost): void {
-    if (host.node !== undefined) return;
+    if (host.node !== undefined || this.#cluster.isDestroyed(host.id)) return;
     host.start();
     checkRestarted(this.#cluster, host);
   }
 
   #takeDown(host: SimulatedHost, how: "kill" | "power"): void {
     const { loop, marks, trace } = this.#cluster;
-    if (host.incarnation === undefined) return;
+    if (host.incarnation === undefined || this.#cluster.isDestroyed(host.id)) return;
     this.#cluster.beforeCrash(host);
     this.#cluster.recordDisruption("crash", [host.id]);
     const commitResults = host.crash(how);

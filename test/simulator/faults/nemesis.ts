@@ -4,6 +4,7 @@ import type { Scenario } from "../scenario.ts";
 import type { ScheduledFaults } from "../schedule.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { Disasters } from "./disasters.ts";
 import {
   type CommitCrash,
   generateLongDowntime,
@@ -30,6 +31,8 @@ export class Nemesis {
     commits: [],
     rounds: [],
   };
+  /** These follow from the scenario, so they are neither recorded nor replayed. */
+  readonly disasters: Disasters;
   readonly #cluster: Cluster;
   readonly #scenario: Scenario;
   readonly #random: SeededRandom;
@@ -45,6 +48,7 @@ export class Nemesis {
     this.#random = cluster.random.fork("nemesis");
     this.#schedule = schedule;
     this.#executor = new FaultExecutor(cluster);
+    this.disasters = new Disasters(cluster, this.#executor);
   }
 
   start(): void {

@@ -19,7 +19,7 @@ export class RingChanger {
   request(nodeId: NodeId, choice: number): void {
     const { node } = this.#cluster.host(nodeId);
     const ring = node?.ring.current();
-    if (node === undefined || ring === undefined) return;
+    if (node === undefined || ring === undefined || this.#cluster.isDestroyed(nodeId)) return;
     const random = SeededRandom.fromSeed(choice).fork("change", nodeId);
     const settingsRandom = random.fork("bucket settings");
     if (settingsRandom.chance(CONFIGURE_PROBABILITY)) {

@@ -1,3 +1,9 @@
+import {
+  decodeDocument,
+  EMPTY_ACL,
+  mergeAclDocuments,
+  resolveRules,
+} from "../../../node/core/auth/acl-document.ts";
 import { type AccessRules, type AccessUser, checkAccessRules } from "../../../node/core/auth/acl.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import type { BucketSettings } from "../../../node/core/ring/ring.ts";
@@ -32,6 +38,20 @@ export class AclChanges implements Workload {
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
+    cluster.lostNodes.onStruck = () => this.#withdrawLostChanges();
+  }
+
+  /** A change is acknowledged once one node has stored it, so it survives a disaster only if a survivor has it too. */
+  #withdrawLostChanges(): void {
+    const documents = this.#cluster.hosts.flatMap(({ disk }) =>
+      disk.access ? decodeDocument(disk.access) : [],
+    );
+    const { users } = resolveRules(documents.reduce(mergeAclDocuments, EMPTY_ACL));
+    for (const [name, changes] of this.#users) {
+      const user = users[name];
+      const lost = user === undefined ? ["added"] : mayWrite(user) ? ["removed", "restricted"] : ["removed"];
+      for (const change of changes.keys()) if (lost.includes(change)) changes.set(change, false);
+    }
   }
 
   run(): Promise<void> {

@@ -557,8 +557,10 @@ export class Client {
   #checkErrorCode(code: string, label: string): void {
     if (code === "quorum_unreachable") this.#cluster.marks.hit("quorum unreachable");
     if (code === "too_many_siblings") this.#cluster.marks.hit("limit of siblings reached");
-    const { rings, changesRing } = this.#cluster;
-    const unexpectedCodes = ["invalid_context", "context_mismatch", "key_collision", "invalid_quorum"];
+    const { rings, changesRing, hasHadDisaster } = this.#cluster;
+    const unexpectedCodes = ["invalid_context", "context_mismatch", "key_collision"];
+    // After a disaster, the ring may have fewer than N members.
+    if (!hasHadDisaster) unexpectedCodes.push("invalid_quorum");
     if (!rings.wasAnyStoreLost && !changesRing) unexpectedCodes.push("no_ring");
     if (unexpectedCodes.includes(code))
       this.#cluster.reportViolation("wrongly_rejected", `${label}: ${code}`);

@@ -1,11 +1,15 @@
-import { checkConditionalRequests, checkTokens } from "../checkers/conditional-requests.ts";
+import { decodeRecord } from "../../../node/core/version/codec.ts";
+import { visibleValues } from "../../../node/core/version/kind.ts";
+import { checkConditionalRequests, checkTokens, type Rollback } from "../checkers/conditional-requests.ts";
 import { rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import { MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
 import type { Finding } from "../checkers/key-history.ts";
+import type { KeyLoss } from "../checkers/lost-nodes.ts";
 import type { Forgery } from "../checkers/verdicts.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
 import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import * as commands from "./conditional-commands.ts";
 import type { Answer, Command, Condition, Tagged } from "./conditional-commands.ts";
@@ -96,6 +100,8 @@ const QUIET_KEYS = 8;
 const CLIENTS = 3;
 /** With `CLIENTS`, this keeps the sum of all amounts a safe integer. */
 const REQUESTS_PER_BURST = 5;
+const MAX_QUIET_REQUESTS = 20;
+const RING_POLL_MS = 100;
 const MAX_BACKOFF_MS = 600;
 /** Longer than a run. */
 const LONG_TTL_MS = 3_600_000;
@@ -159,7 +165,31 @@ class ConditionalKey implements Workload {
     this.#readRatio = random.pick([0.15, 0.3, 0.55]);
   }
 
-  run(): Promise<void> {
+  async run(): Promise<void> {
+    let isRunning = true;
+    const bursts = this.#runBursts().then(() => (isRunning = false));
+    if (!this.#isBusy && this.#cluster.scenario.disasters !== undefined)
+      await this.#followRecovery(() => isRunning);
+    await bursts;
+  }
+
+  /**
+   * Gives a quiet key a value, and after a disaster uses it as soon as the ring changes. A new owner that lacks the
+   * value would otherwise get it from anti-entropy before any request could notice.
+   */
+  async #followRecovery(isRunning: () => boolean): Promise<void> {
+    const cluster = this.#cluster;
+    for (let n = 0; n < 3; n++) await this.#request(100);
+    let epoch = 0;
+    while (isRunning() && this.#count < MAX_QUIET_REQUESTS) {
+      await cluster.sleep(RING_POLL_MS);
+      const latest = cluster.lostNodes.latestRing(cluster.hosts)!.epoch;
+      if (cluster.hasHadDisaster && latest !== epoch) await this.#request(RING_POLL_MS);
+      epoch = latest;
+    }
+  }
+
+  #runBursts(): Promise<void> {
     const [clients, count] = this.#isBusy ? [CLIENTS, REQUESTS_PER_BURST] : [1, 1];
     return inBursts(this.#cluster, async (burstMs) => {
       const random = this.#random.fork("burst", this.#count);
@@ -234,13 +264,34 @@ export function judgeLinearizable(
   forgeries?: readonly [Forgery, Answer][],
 ): void {
   const onTooLarge = (): void => marks.hit("conditional history too large to search");
-  history.judge((requests, allows) => {
-    const ttlMarginMs = allows("clock skew") ? clocks.maxTtlMarginMs : 0;
-    return (
-      checkConditionalRequests(requests, { clocks, ttlMarginMs, onTooLarge }) ??
-      checkTokens(requests, collectedMs.get(rowKeyFor(history.key)) ?? [])
-    );
-  }, forgeries);
+  history.judge(
+    (requests, allows, losses) => {
+      const ttlMarginMs = allows("clock skew") ? clocks.maxTtlMarginMs : 0;
+      const rollbacks = losses.flatMap(toRollbacks);
+      const goneMs = [...(collectedMs.get(rowKeyFor(history.key)) ?? []), ...losses.map(({ atMs }) => atMs)];
+      return (
+        checkConditionalRequests(requests, { clocks, ttlMarginMs, rollbacks, onTooLarge }) ??
+        checkTokens(requests, goneMs)
+      );
+    },
+    forgeries,
+    true,
+  );
+}
+
+/** The values that surviving owners had, committed or proposed. */
+function toRollbacks({ atMs, fencedMs, records }: KeyLoss): Rollback[] {
+  const proposals = records.flatMap(({ consensus }) =>
+    consensus?.proposal ? decodeRecord(consensus.proposal) : [],
+  );
+  const values = [...records, ...proposals].map((record) => {
+    const siblings = visibleValues(record, 0, simulatedHash);
+    const { text } = commands.toTagged({ siblings });
+    const expiryMs = siblings[0]?.lifetime.expiresAtMs ?? Infinity;
+    return text === undefined ? undefined : { text, minExpiryMs: expiryMs, maxExpiryMs: expiryMs };
+  });
+  const distinct = new Map(values.map((value) => [`${value?.text} ${value?.minExpiryMs}`, value]));
+  return [...distinct.values()].map((value) => ({ startMs: atMs, endMs: fencedMs, value }));
 }
 
 /** A minute until the record may go, and then two sweeps or a few rounds of tombstone GC. */

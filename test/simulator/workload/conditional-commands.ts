@@ -173,7 +173,7 @@ export function get(mode: "consistent" | { readonly pr: number | undefined }): C
 }
 
 /** Siblings are on separate lines. */
-function toTagged({ siblings }: Exclude<ReadResult, RequestError>): Tagged {
+export function toTagged({ siblings }: Pick<Exclude<ReadResult, RequestError>, "siblings">): Tagged {
   const texts = siblings
     .map(({ value }) => decoder.decode(value))
     .map((text) => (text.startsWith("{") ? toText(toFields(text)) : text));

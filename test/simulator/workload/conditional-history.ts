@@ -4,6 +4,7 @@ import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
 import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
+import type { KeyLoss } from "../checkers/lost-nodes.ts";
 import type { Forgery } from "../checkers/verdicts.ts";
 import type { Cluster } from "../cluster.ts";
 import { hasFeature } from "../scenario.ts";
@@ -38,7 +39,12 @@ export interface Response {
   readonly maxClockMs: number;
 }
 
-type Check = (requests: readonly Request[], allows: Allows) => Finding | undefined;
+/** `losses` are the disasters that may have set the key back. */
+type Check = (
+  requests: readonly Request[],
+  allows: Allows,
+  losses: readonly KeyLoss[],
+) => Finding | undefined;
 
 const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 2_000;
@@ -155,18 +161,28 @@ export class ConditionalHistory {
   /**
    * Reports what `check` finds in the history. An event that the guarantees do not cover excuses only the responses
    * after it. If nothing is found, `check` is measured with each of `forgeries` as the last answer.
+   *
+   * A disaster is such an event if it has taken writes of the key. If all of them are conditional (`isLinearizable`), the
+   * ring must have reported its partition, and `check` gets the losses to judge the later responses too.
    */
-  judge(check: Check, forgeries: readonly (readonly [Forgery, Answer])[] = []): void {
-    const { exemptions, scenario, verdicts } = this.#cluster;
+  judge(check: Check, forgeries: readonly (readonly [Forgery, Answer])[] = [], isLinearizable = false): void {
+    const { exemptions, lostNodes, scenario, verdicts } = this.#cluster;
+    const losses = !isLinearizable || lostNodes.isReported(this.key) ? lostNodes.lossesOf(this.key) : [];
+    const unpredictable = losses.find(({ hasStrays }) => hasStrays || !isLinearizable);
     const times = this.requests
       .flatMap(({ attempts }) => attempts)
       .map(({ startMs, response }) => ({ startMs, endMs: response?.endMs ?? Infinity }));
     const exemption = exemptions.find(this.key, times);
     const checkCovered = (requests: readonly Request[]) => (allows: Allows) => {
-      const untilMs = exemption !== undefined && allows(exemption.reason) ? exemption.sinceMs : Infinity;
+      const excused = losses.length > 0 && allows("lost nodes") ? losses : [];
+      const untilMs = Math.min(
+        exemption !== undefined && allows(exemption.reason) ? exemption.sinceMs : Infinity,
+        excused.length > 0 && unpredictable !== undefined ? unpredictable.atMs : Infinity,
+      );
       return check(
-        requests.map((request) => truncate(request, untilMs)),
+        requests.map((request) => truncate(request, untilMs)).flatMap((request) => splitAt(request, excused)),
         allows,
+        excused,
       );
     };
     if (!verdicts.judge(this.key, checkCovered(this.requests)) || !hasFeature(scenario, "default_quorums"))
@@ -270,6 +286,21 @@ function truncate(request: Request, atMs: number): Request {
     .filter(({ startMs }) => startMs < atMs)
     .map(({ response, ...rest }) => (response && response.endMs < atMs ? { ...rest, response } : rest));
   return { ...request, attempts };
+}
+
+/**
+ * A retry after a disaster may find its first attempt or act as a new request, so its answer says nothing. It counts as
+ * another request that got no response.
+ */
+function splitAt(request: Request, losses: readonly KeyLoss[]): Request[] {
+  const { id, attempts } = request;
+  const { atMs = Infinity } = losses.find((each) => each.atMs >= (attempts[0]?.startMs ?? Infinity)) ?? {};
+  const retries = attempts.filter(({ startMs }) => startMs > atMs);
+  if (retries.length === 0) return [request];
+  return [
+    { ...request, attempts: attempts.filter((each) => !retries.includes(each)) },
+    { ...request, id: `${id} again`, attempts: retries.map(({ number, startMs }) => ({ number, startMs })) },
+  ];
 }
 
 function describe(result: Response["result"]): string {

@@ -322,7 +322,9 @@ class Consumer {
 
   /** Whether the cluster can have lost acknowledged writes of the key, after which a consumer must start again. */
   #isDamaged(key: string, { start }: Session, allows: Allows): boolean {
-    const { exemptions, loop } = this.#cluster;
+    const { exemptions, loop, lostNodes } = this.#cluster;
+    if (lostNodes.lossesOf(key).some(({ fencedMs }) => fencedMs >= start.startMs) && allows("lost nodes"))
+      return true;
     const damage = exemptions.find(key, [{ startMs: start.startMs, endMs: loop.nowMs }]);
     return damage !== undefined && allows(damage.reason);
   }

@@ -41,6 +41,7 @@ export class DocumentHistory {
   #renewal: Sent | undefined;
   /** In chronological order. */
   readonly #dots = new Map<Execution, Dot>();
+  readonly #ranMs = new Map<Execution, number>();
   /** For each acknowledged request, the executions of which one must be durable. */
   readonly #acknowledged: Execution[][] = [];
   /** The records that coordinators have written. */
@@ -115,7 +116,13 @@ export class DocumentHistory {
     const record = mergeAllReplicas(hosts, this.#key);
     const stored = record === undefined ? [] : this.#seenBy(record.vectorClock);
     const swept = this.#seenBy(expiry.vectorClockAt(rowKeyFor(this.#key)));
-    const acknowledged = this.#commonPast(this.#acknowledged);
+    // Which requests a disaster may take is for the clients' checker to judge (documents.ts).
+    const losses = this.#cluster.lostNodes.lossesOf(this.#key);
+    const isLost = (run: Execution): boolean =>
+      losses.some(
+        ({ atMs, survived }) => this.#ranMs.get(run)! <= atMs && !covers(survived, this.#dots.get(run)!),
+      );
+    const acknowledged = this.#commonPast(this.#acknowledged.filter((runs) => !runs.some(isLost)));
     const read = this.#toRead(siblings, sentMs);
     return (shown: Read["shown"], allows: Allows): Finding | undefined => {
       // An expired key forgets its removals. A delete does not expire.
@@ -177,6 +184,8 @@ export class DocumentHistory {
       };
       saw.add(run);
       this.#dots.set(run, dot);
+      this.#ranMs.set(run, loop.nowMs);
+      this.#cluster.lostNodes.onDocumentWrite(this.#key, request.id, dot);
       const names = [run, ...latest].map((each) => `${each.request.id}@${this.executions.indexOf(each)}`);
       trace.line(
         loop.nowMs,

@@ -68,14 +68,14 @@ export class ObservedKey {
   #judged: number | undefined;
 
   constructor(cluster: Cluster, key: string, workload: Workload, parse: Parse = parseValues) {
-    const { scenario, hosts, settings } = cluster;
+    const { scenario, allHosts, settings } = cluster;
     this.key = key;
     this.#cluster = cluster;
     this.#workload = workload;
     this.#parse = parse;
     const requests = workload === "documents" ? settings.maxLoggedRequests : recordLimits.attempts;
     const causes = {
-      replicas: Math.min(scenario.replicas, hosts.length),
+      replicas: Math.min(scenario.replicas, allHosts.length),
       damage: undefined,
       lastLossMs: -1,
       hasLongVector: false,
@@ -303,7 +303,7 @@ export class ObservedKey {
   }
 
   #fallbackHosts(): readonly SimulatedHost[] {
-    const { hosts, hasChangedRing, scenario } = this.#cluster;
+    const { allHosts: hosts, hasChangedRing, scenario } = this.#cluster;
     const others = [...this.#cluster.preferenceList(this.key).owners, ...(scenario.unjoinedNodes ?? [])];
     return hasChangedRing ? hosts : hosts.filter(({ id }) => !others.includes(id));
   }
@@ -311,7 +311,7 @@ export class ObservedKey {
   /** Whether the host has a hint for the key, or can have lost one since this time. */
   #mayHaveHint(host: SimulatedHost, sinceMs: number): boolean {
     return (
-      readDurableRecords(host, this.key).hint !== undefined ||
+      (!this.#cluster.isDestroyed(host.id) && readDurableRecords(host, this.key).hint !== undefined) ||
       (this.#cluster.dataLossMs(host.id) ?? -1) >= sinceMs
     );
   }
@@ -321,13 +321,14 @@ export class ObservedKey {
   }
 
   #recordCauses(causes = this.history.causes, others: readonly Pick<Span, "startMs" | "endMs">[] = []): void {
-    const { exemptions, expiry, hosts, registry, tombstoneGc } = this.#cluster;
+    const { exemptions, expiry, allHosts: hosts, lostNodes, registry, tombstoneGc } = this.#cluster;
     const { reads, writes } = this.history;
     causes.damage = exemptions.find(this.key, [
       ...reads,
       ...others,
       ...writes.flatMap(({ attempts }) => attempts),
     ]);
+    causes.lostWrites = lostNodes.findLostWrites(this.key, writes);
     causes.lastLossMs = Math.max(...hosts.map(({ id }) => this.#cluster.dataLossMs(id) ?? -1));
     const rowKey = rowKeyFor(this.key);
     causes.wasPurged = tombstoneGc.hasDropped(rowKey) || !isEmptyVectorClock(expiry.vectorClockAt(rowKey));
@@ -363,7 +364,7 @@ export async function readFromAllOwners(
 /** Any node can have read the clock for a request that may be forwarded. */
 export function spanOnAll(cluster: Cluster, startMs: number): Span {
   return cluster.spanOn(
-    cluster.hosts.map(({ id }) => id),
+    cluster.allHosts.map(({ id }) => id),
     startMs,
   );
 }
