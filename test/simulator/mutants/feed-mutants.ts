@@ -107,7 +107,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: page,
-        search: "!hasMore && ring.members.every(({ id }) => this.#isIntact(id));",
+        search: "!hasMore && survivorsOf(ring).every(({ id }) => this.#isIntact(id));",
         replace: "!hasMore;",
       },
     ],
@@ -208,7 +208,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     name: "member_down_at_start_not_counted",
     breaks: "a member that is down when a cursor starts does not count as a lost log",
     script,
-    edits: [{ file: page, search: "ring.members.length - this.#logs.size :", replace: "0 :" }],
+    edits: [{ file: page, search: "survivorsOf(ring).length - this.#logs.size :", replace: "0 :" }],
   },
   {
     name: "missing_logs_outlast_ring",

@@ -47,9 +47,8 @@ export const RING_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "node/core/repair/rebalance/cleanup.ts",
-        search: "return writeOwnersOf(this.#deps.ring, partition).includes(this.#deps.self);",
-        replace:
-          "return this.#deps.ring.routes(partition).writeSets.at(-1)!.owners.includes(this.#deps.self);",
+        search: "return writeOwnersOf(ring, partition).includes(self) &&",
+        replace: "return ring.routes(partition).writeSets.at(-1)!.owners.includes(self) &&",
       },
     ],
   },
@@ -139,7 +138,7 @@ export const RING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/hinted-handoff.ts",
-        search: "return owners.includes(owner) ? [owner,",
+        search: "return isOwner ? [owner,",
         replace: "return owners.length > 0 ? [owner,",
       },
     ],
