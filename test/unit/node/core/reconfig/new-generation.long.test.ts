@@ -134,6 +134,8 @@ describe("a new generation", () => {
       await cluster.restartAll();
       for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
       expect(await recover(cluster, 0), `step ${crashPoint}`).to.have.property("kind", "decided");
+      // A survivor that has missed the commit learns the ring through gossip.
+      await cluster.syncAllRings();
       expect(cluster.ringManager(0).hash()).to.equal(cluster.ringManager(1).hash());
       expect(versionAndSize(cluster, 0)).to.deep.equal([1, 2, 2]);
       expect(cluster.conflicts).to.deep.equal([]);
