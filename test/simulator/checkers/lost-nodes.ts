@@ -12,13 +12,32 @@ import {
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { emptyRecord, type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { covers, type Dot, join, type VectorClock } from "../../../node/core/version/vector-clock.ts";
-import type { Cluster } from "../cluster.ts";
+import type { CoverageMarks } from "../coverage-marks.ts";
+import type { Scenario } from "../scenario.ts";
+import type { Violation } from "../violation.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
-import { formatDot } from "../workload/dot-registry.ts";
+import { type DotRegistry, formatDot } from "../workload/dot-registry.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { readDurableRecords } from "./durable-records.ts";
 import type { LostWrite, Write } from "./key-history.ts";
+import type { RingChangeChecker } from "./ring-changes.ts";
+import type { RingChecker } from "./rings.ts";
+
+interface LostNodeCheckerDeps {
+  readonly scenario: Scenario;
+  readonly loop: { readonly nowMs: number };
+  readonly marks: CoverageMarks;
+  /** The survivors. */
+  readonly hosts: readonly SimulatedHost[];
+  readonly keys: ReadonlySet<string>;
+  readonly registry: DotRegistry;
+  readonly rings: RingChecker;
+  readonly ringChanges: RingChangeChecker;
+  isDestroyed(node: NodeId): boolean;
+  purgedWrites(key: string): { readonly vectorClock: VectorClock };
+  reportViolation(kind: Violation["kind"], detail: string): void;
+}
 
 /** What one disaster has left of a key that it has cost something. It is read from the disks when the nodes are destroyed. */
 export interface KeyLoss {
@@ -40,7 +59,7 @@ export interface KeyLoss {
  * may excuse. It checks that everything else is kept.
  */
 export class LostNodeChecker {
-  readonly #cluster: Cluster;
+  readonly #cluster: LostNodeCheckerDeps;
   /** Every ring that a node has activated, and the latest of each node. */
   readonly #rings = new Map<string, Ring>();
   readonly #ringOf = new Map<NodeId, Ring>();
@@ -54,7 +73,7 @@ export class LostNodeChecker {
   /** For a workload whose data are not keys. Called after the nodes are destroyed. */
   onStruck: () => void = () => undefined;
 
-  constructor(cluster: Cluster) {
+  constructor(cluster: LostNodeCheckerDeps) {
     this.#cluster = cluster;
   }
 
