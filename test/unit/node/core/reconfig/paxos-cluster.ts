@@ -169,9 +169,9 @@ export class PaxosCluster {
     if (newest === undefined) return false;
     const stores = new Map(survivors.map(({ id, store }) => [id, store]));
     const epoch = newest.ring.epoch + 1;
-    const members = newest.ring.members.map((member): RingMember => {
-      const ringStore = stores.get(member.id);
-      return ringStore === undefined ? { ...member, forgotten: true } : { ...member, ringStore };
+    const members = newest.ring.members.map((each): RingMember => {
+      const ringStore = stores.get(each.id);
+      return ringStore === undefined ? { ...each, forgotten: true } : { ...each, ringStore };
     });
     const remaining = survivorsOf({ members });
     if (remaining.length < survivors.length || hasVotingMajority(newest.ring, remaining)) return false;
