@@ -97,8 +97,10 @@ function formatPreview(names: string, preview: ForgetNodesResult, partitions: nu
     `Forgetting ${names}:`,
     `- ${lostPartitions} of ${partitions} partitions have no surviving owner` +
       (lostPartitions === 0 ? "." : ". Only a backup has their keys."),
-    `- ${incompletePartitions} more may lack their latest writes.`,
-    "- Any write that reached only these nodes is lost, such as one with w=1, or one that they held as a hint.",
+    `- ${incompletePartitions} more may lack their latest writes` +
+      (incompletePartitions === 0 ? "." : ": deleted keys may return, and counters and locks may go back."),
+    "- In any partition, a write or renewal that reached only these nodes is lost, as with w=1 or in a hint.",
+    "- So is a change to users that no other node has received yet. Check recent ones with `dynamokv user list`.",
     ...(canceledChange === null ? [] : [`- Ring change ${canceledChange} cannot complete, and is canceled.`]),
     "",
   ].join("\n");
