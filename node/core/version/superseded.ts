@@ -9,6 +9,7 @@ import {
   siblingVisibleUntil,
   withAttempts,
 } from "./record.ts";
+import { sameDot } from "./vector-clock.ts";
 
 /**
  * Remembers the first attempts of puts and deletes after they have been replaced, so that their retries do not bring
@@ -59,11 +60,13 @@ export function findReplacedAttempts(
     .filter((each) => each.requestHash === requestHash);
 }
 
-/** Adds attempts to the record's log. Returns `record` itself if there are none. */
+/**
+ * Adds attempts to the record's log, and returns `record` itself if none is new. A retry that is already logged keeps the
+ * time at which it was sent, which `withoutDuplicates` needs.
+ */
 export function addAttempts(record: KeyRecord, attempts: readonly Attempt[]): KeyRecord {
-  return attempts.length === 0
-    ? record
-    : built(withAttempts(record, joinAttempts(record.attempts, attempts)));
+  const added = attempts.filter(({ dot }) => !record.attempts?.some((each) => sameDot(each.dot, dot)));
+  return added.length === 0 ? record : built(withAttempts(record, joinAttempts(record.attempts, added)));
 }
 
 /** Attaches the latest of these replaced writes to a hint, or to the result of a retry's read. */

@@ -2,6 +2,8 @@ import type { Mutant } from "./mutant.ts";
 
 const RECORD = "node/core/version/record.ts";
 const PREPARE = "node/core/coordinator/prepare-write.ts";
+const LWW = "node/core/version/last-write-wins.ts";
+const RANDOM_REQUESTS = "test/unit/node/core/version/data-model/random-requests.test.ts";
 
 /** Mutants of the rules by which a put or delete of values takes effect once. */
 export const RETRY_MUTANTS: readonly Mutant[] = [
@@ -21,7 +23,66 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     name: "duplicate_hidden_by_earlier_write",
     breaks: "an execution is hidden although it has replaced something later than the other siblings have",
     scenario: "retries.txt",
-    edits: [{ file: RECORD, search: "each.replacedMs === latestMs || ", replace: "" }],
+    edits: [{ file: RECORD, search: "replacedMsOf(each) === latestMs || ", replace: "" }],
+  },
+  {
+    name: "first_attempt_outlives_retry",
+    breaks: "a first attempt that has replaced another hides the writes that have followed both retries",
+    scenario: "reordered-retries.txt",
+    edits: [{ file: RECORD, search: "return isRetry ? replacedMs :", replace: "return true ? replacedMs :" }],
+  },
+  {
+    name: "retry_taken_for_first_attempt",
+    breaks:
+      "a retry is hidden like a first attempt, so the write that it has replaced loses to an earlier one",
+    scenario: "retries.txt",
+    edits: [
+      { file: RECORD, search: "return isRetry ? replacedMs :", replace: "return false ? replacedMs :" },
+    ],
+  },
+  {
+    name: "retry_logged_in_the_future",
+    breaks: "a stamp that is ahead lets a delayed first attempt hide the write that has replaced its retry",
+    scenario: "reordered-retries.txt",
+    edits: [{ file: PREPARE, search: "Math.min(firstSentMs, nowMs)", replace: "firstSentMs" }],
+  },
+  {
+    name: "replaced_retry_logged_again",
+    breaks: "a hint raises the time of a logged retry, so that its first attempt counts again",
+    scenario: "reordered-retries.txt",
+    edits: [
+      {
+        file: "node/core/version/superseded.ts",
+        search: "joinAttempts(record.attempts, added)",
+        replace: "joinAttempts(record.attempts, attempts)",
+      },
+      {
+        file: "node/core/version/superseded.ts",
+        search: "added.length === 0",
+        replace: "attempts.length === 0",
+      },
+    ],
+  },
+  {
+    name: "seen_duplicate_passes_on_delete",
+    breaks:
+      "a node that has returned hides a put behind the delete of a first attempt that the put's read has ignored",
+    script: RANDOM_REQUESTS,
+    edits: [{ file: LWW, search: "originOf(each) > originOf(write)", replace: "false" }],
+  },
+  {
+    name: "unseen_duplicate_passes_on_delete",
+    breaks: "a node that has returned hides a put behind the delete of a first attempt that stays beside it",
+    script: RANDOM_REQUESTS,
+    edits: [
+      { file: LWW, search: "concurrent.includes(each) ? 0 : each.deletedMs", replace: "each.deletedMs" },
+    ],
+  },
+  {
+    name: "first_attempt_undoes_renewal",
+    breaks: "a value expires with its first attempt, although its retry was renewed",
+    scenario: "reordered-retries.txt",
+    edits: [{ file: RECORD, search: "(outlives(each, longest) ? each : longest)", replace: "longest" }],
   },
   {
     name: "retry_does_not_read",

@@ -1,4 +1,5 @@
-import { describeFaultyCluster, describeRaces } from "./faulty-cluster.ts";
+import { describeFaultyCluster, describeRaces, describeReorderedRetries } from "./faulty-cluster.ts";
 
 describeRaces(Array.from({ length: 10 }, (_, i) => i + 1));
+describeReorderedRetries(Array.from({ length: 10 }, (_, i) => i + 1));
 describeFaultyCluster([1, 2]);
