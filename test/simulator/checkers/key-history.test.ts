@@ -99,6 +99,25 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkValues, history(2), read(900, ["a"]))).to.equal("acknowledged_write_lost");
   });
 
+  it("lets an earlier put win only if a first attempt that its retry had overtaken can have removed the later one", () => {
+    const history = (firstMs: number, readOwners: number) => [
+      write("a", 50, {}, [
+        { ...span(100), number: 2 },
+        { ...span(firstMs), number: 1, readOwners: 0 },
+      ]),
+      write("y", 200),
+      write("x", 300, {}, [{ readOwners }]),
+    ];
+    for (const rules of [checkValues, checkLww]) {
+      expect(verdict(rules, history(400, 0), read(900, ["y"]))).to.equal("repeated retry, stale read");
+      expect(verdict(rules, history(400, 2), read(900, ["y"]))).to.equal("later_write_hidden");
+      expect(verdict(rules, history(250, 0), read(900, ["y"]))).to.be.oneOf([
+        "later_write_hidden",
+        "acknowledged_write_lost",
+      ]);
+    }
+  });
+
   it("lets a value with a TTL be missing only after it, and be shown only before", () => {
     const writes = [write("a", 100, { ttlMs: 1_000 })];
     for (const rules of [checkValues, checkLww]) {

@@ -335,6 +335,30 @@ export function mayHaveBeenPurged(view: View, write: Write, winner: Write): bool
   return expired.length > 0 && view.allows(write.kind === "delete" ? "forgotten removal" : "local expiry");
 }
 
+/**
+ * Exception 1: whether one of `others` had a first attempt that was delayed beyond its retry, and can have replaced `write`
+ * before that met `winner`. Such an attempt is a duplicate, so `winner` is shown in its place.
+ */
+export function mayLoseToDelayedAttempt(
+  view: View,
+  write: Write,
+  winner: Write,
+  others: readonly Write[] = view.writes,
+): boolean {
+  if (view.hasSeen(write, winner) && !view.mayActTwice(winner)) return false;
+  return others.some((other) => {
+    const untilMs = other.attempts.find(({ number }) => number === 1)?.endMs ?? -Infinity;
+    const retries = other.attempts.filter(({ number, startMs }) => number > 1 && startMs < untilMs);
+    return (
+      other !== write &&
+      other !== winner &&
+      write.startMs < untilMs &&
+      retries.length > 0 &&
+      view.mayActTwice(other)
+    );
+  });
+}
+
 /** By how much two nodes' cluster time may differ before that counts as clock skew for retries and misses. */
 export const MAX_SKEW_MS = 1_000;
 

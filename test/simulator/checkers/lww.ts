@@ -4,6 +4,7 @@ import {
   type Finding,
   MAX_SKEW_MS,
   mayHaveBeenPurged,
+  mayLoseToDelayedAttempt,
   MIN_RETENTION_MS,
   type View,
   type Write,
@@ -23,7 +24,8 @@ export function checkLww(view: View): Finding | undefined {
 function checkMissing(view: View): Finding | undefined {
   const puts = view.due.filter((each) => each.kind === "put" && !mayLoseToDelete(view, each));
   const isLast = (end: Write): boolean =>
-    (end.kind === "delete" || view.mayHaveExpired(end)) && !puts.some((put) => view.follows(put, end));
+    (end.kind === "delete" || view.mayHaveExpired(end)) &&
+    !puts.some((put) => view.follows(put, end) && !mayLoseToDelayedAttempt(view, put, end));
   if (puts.length === 0 || view.writes.some(isLast)) return undefined;
   return {
     kind: "acknowledged_write_lost",
@@ -39,7 +41,7 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
     // Even a put that loses to a delete has replaced what it had seen.
     const hasReplaced = write !== winner && view.hasSeen(write, winner) && !view.mayActTwice(winner);
     const hides =
-      view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayHaveBeenPurged(view, write, winner);
+      view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayNeverMeet(view, write, winner);
     if (hasReplaced || hides)
       return { kind: "later_write_hidden", detail: `${id} hides the later ${write.kind} ${write.id}` };
     if (write.kind === "delete" && endsHistory(view, write, winner))
@@ -51,12 +53,17 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
     each !== winner &&
     each.startMs < earlier.endMs &&
     !view.follows(winner, each) &&
-    (mayLoseToDelete(view, each) || mayHaveBeenPurged(view, each, winner));
+    (mayLoseToDelete(view, each) || mayNeverMeet(view, each, winner));
   if (view.writes.some(mayStopHiding)) return undefined;
   return {
     kind: "superseded_value_resurrected",
     detail: `${id} is back, after it was gone at ${earlier.endMs}`,
   };
+}
+
+/** Whether `write` can have been gone before it was merged with `winner`. */
+function mayNeverMeet(view: View, write: Write, winner: Write): boolean {
+  return mayHaveBeenPurged(view, write, winner) || mayLoseToDelayedAttempt(view, write, winner);
 }
 
 /** A put with a context loses to a delete since that read, or since the history began if the read has missed it. */
@@ -81,7 +88,7 @@ function endsHistory(view: View, end: Write, put: Write): boolean {
   const isLate = view.latestClockMs(view.actsUntilMs(put)) >= earliestClockMs(end) + MIN_RETENTION_MS;
   // The tombstone of a value with a TTL stops counting when it could be swept, even in a record that stays.
   const isGone = view.causes.wasPurged || view.writes.some((each) => view.mayHaveExpired(each));
-  return !(isLate && isGone && view.allows("forgotten removal")) && !mayHaveBeenPurged(view, end, put);
+  return !(isLate && isGone && view.allows("forgotten removal")) && !mayNeverMeet(view, end, put);
 }
 
 function earliestOriginMs(view: View, put: Write): number {

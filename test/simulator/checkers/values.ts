@@ -1,4 +1,11 @@
-import { earliestClockMs, type Finding, mayHaveBeenPurged, type View, type Write } from "./key-history.ts";
+import {
+  earliestClockMs,
+  type Finding,
+  mayHaveBeenPurged,
+  mayLoseToDelayedAttempt,
+  type View,
+  type Write,
+} from "./key-history.ts";
 
 /** The rules for a read of values that keep siblings, as a client would apply them (key-history.ts). */
 export function checkValues(view: View): Finding | undefined {
@@ -54,10 +61,12 @@ function mayReplace(view: View, winner: Write, loser: Write): boolean {
   return winner !== loser && isPlain(winner) && isPlain(loser) && !mustReplace(view, loser, winner);
 }
 
-/** The winner can leave the disks before the loser arrives, or be an execution that turns out to be a duplicate. */
+/** The winner can be purged or replaced before the loser arrives, or be an execution that turns out to be a duplicate. */
 function mayStopHiding(view: View, winner: Write, loser: Write): boolean {
   return (
-    mayHaveBeenPurged(view, winner, loser) || (!mustReplace(view, winner, loser) && view.mayActTwice(winner))
+    mayHaveBeenPurged(view, winner, loser) ||
+    mayLoseToDelayedAttempt(view, winner, loser, view.writes.filter(isPlain)) ||
+    (!mustReplace(view, winner, loser) && view.mayActTwice(winner))
   );
 }
 
