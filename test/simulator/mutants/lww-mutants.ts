@@ -85,6 +85,19 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "lww_conditional_write_dated_by_arrival",
+    breaks:
+      "a conditional write gets a new timestamp, and beats a plain put that has replaced the same value",
+    needs: ["conditional_writes"],
+    edits: [
+      {
+        file: "node/core/coordinator/conditional/conditional-request.ts",
+        search: "modifiedMs: policy === lastWriteWins ? timestampMs :",
+        replace: "modifiedMs: policy === lastWriteWins ? this.#modifiedMs :",
+      },
+    ],
+  },
+  {
     name: "miss_has_no_origin",
     breaks: "a put after a read that found nothing loses to deletes from before that read",
     edits: [

@@ -1,4 +1,5 @@
 import { checkTokens, findDisagreement } from "../checkers/conditional-requests.ts";
+import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -20,7 +21,21 @@ interface Addition {
   readonly kind: "conditional" | "majority" | "sloppy";
   /** The value that a put replaces. */
   readonly base: { readonly etag: string; readonly siblings: readonly number[][] };
+  /** When the get of that value began, unless it could miss a write of a majority. */
+  readonly readMs: number | undefined;
 }
+
+interface Outcome {
+  readonly startMs: number;
+  /** Infinity if it was not acknowledged. */
+  readonly ackedMs: number;
+  readonly isRejected: boolean;
+  /** Bounds on the cluster time at which it ran. */
+  readonly minClockMs: number;
+  readonly maxClockMs: number;
+}
+
+type Write = Addition & Outcome;
 
 const CLIENTS = 3;
 const REQUESTS_PER_BURST = 4;
@@ -33,7 +48,7 @@ export class SharedKey implements Workload {
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
   readonly #history: ConditionalHistory;
-  /** Of concurrent puts in a last-write-wins bucket, all but one are lost by design. */
+  /** Of concurrent puts in a last-write-wins bucket, all but one are lost by design (`mayLoseTo`). */
   readonly #keepsAll: boolean;
   readonly #additions = new Map<Command, Addition>();
   #count = 0;
@@ -65,7 +80,7 @@ export class SharedKey implements Workload {
 
   async check(): Promise<void> {
     const final = await this.#history.readFinal();
-    this.#history.judge((requests) => this.#findAnomaly(requests, final));
+    this.#history.judge((requests, allows) => this.#findAnomaly(requests, final, allows));
   }
 
   async #add(element: number, maxThinkMs: number): Promise<void> {
@@ -74,6 +89,7 @@ export class SharedKey implements Workload {
     await this.#cluster.sleep(random.between(0, maxThinkMs));
     const kind = random.pick(["conditional", "conditional", "conditional", "majority", "sloppy"] as const);
     const read = get(random.pick(["consistent", { pr: majority }, { pr: undefined }] as const));
+    const readMs = read.kind === "sloppy get" ? undefined : this.#cluster.loop.nowMs;
     const seen = await this.#history.send(read);
     if (seen === undefined) return;
     const { text, etag } = seen.tagged!;
@@ -83,7 +99,7 @@ export class SharedKey implements Workload {
     const pw = kind === "majority" ? majority : undefined;
     const command =
       kind === "conditional" ? put(condition, list, Infinity) : plainPut(list, seen.context!, { pw });
-    this.#additions.set(command, { element, kind, base: { etag, siblings } });
+    this.#additions.set(command, { element, kind, base: { etag, siblings }, readMs });
     if (kind === "conditional") await this.#history.send(command);
     else await this.#history.sendTo(random.pick(hosts), command, scenario.requestTimeoutMs);
   }
@@ -93,7 +109,7 @@ export class SharedKey implements Workload {
     return (tagged!.text?.split("\n") ?? []).map((text) => JSON.parse(text) as number[]);
   }
 
-  #findAnomaly(requests: readonly Request[], final: Answer | undefined): Finding | undefined {
+  #findAnomaly(requests: readonly Request[], final: Answer | undefined, allows: Allows): Finding | undefined {
     const writes = requests.flatMap((request) => {
       const addition = this.#additions.get(request.command);
       return addition === undefined ? [] : { ...addition, ...toOutcome(request), id: request.id };
@@ -108,24 +124,21 @@ export class SharedKey implements Workload {
     const report = (kind: Finding["kind"], detail: string): void => void findings.push({ kind, detail });
     for (const read of reads) {
       const elements = read.siblings.flat();
+      const hasLost = (element: number): boolean =>
+        !elements.includes(element) && (this.#keepsAll || !mayLoseTo(elements, element, writes, allows));
       for (const { id, element, kind, base, ackedMs, isRejected } of writes) {
         if (isRejected && elements.includes(element))
           report("rejected_write_applied", `${read.id} shows ${id}`);
         const mustSee = read.kind !== "sloppy get" && (kind !== "sloppy" || read.isFinal);
         if (!mustSee || ackedMs >= read.startMs) continue;
-        if (this.#keepsAll ? !elements.includes(element) : elements.length === 0)
-          report("acknowledged_write_lost", `${read.id} misses ${id}`);
+        if (hasLost(element)) report("acknowledged_write_lost", `${read.id} misses ${id}`);
         // The last element of a list is that of its writer.
         if (base.siblings.some((old) => read.siblings.some((each) => each.at(-1) === old.at(-1))))
           report("superseded_value_resurrected", `${read.id} shows a value that ${id} replaced`);
       }
-      if (read.kind !== "consistent get" || !this.#keepsAll) continue;
+      if (read.kind !== "consistent get") continue;
       for (const { id, kind, endMs, siblings } of reads)
-        if (
-          kind === read.kind &&
-          endMs < read.startMs &&
-          siblings.flat().some((each) => !elements.includes(each))
-        )
+        if (kind === read.kind && endMs < read.startMs && siblings.flat().some(hasLost))
           report("not_linearizable", `${read.id} shows less than ${id}`);
     }
     const swaps = writes.filter(({ kind, ackedMs }) => kind === "conditional" && ackedMs < Infinity);
@@ -135,14 +148,42 @@ export class SharedKey implements Workload {
   }
 }
 
-function toOutcome(request: Request): { ackedMs: number; isRejected: boolean } {
+/**
+ * Whether the last write can win with `list`, which lacks `element`. A list has the timestamp of its last plain put, or
+ * of its creation, because conditional puts keep that. It must not win if that write is certainly the earlier one.
+ */
+function mayLoseTo(
+  list: readonly number[],
+  element: number,
+  writes: readonly Write[],
+  allows: Allows,
+): boolean {
+  const writerOf = (added: number): Write => writes.find((each) => each.element === added)!;
+  const datedBy = (elements: readonly number[]): Write =>
+    elements.map(writerOf).findLast(({ kind }, i) => kind !== "conditional" || i === 0)!;
+  if (list.length === 0) return false;
+  const lost = writerOf(element);
+  const lostList = [...lost.base.siblings.flat(), element];
+  const [winner, loser] = [datedBy(list), datedBy(lostList)];
+  const readMs = lost.kind === "conditional" ? lost.startMs : (lost.readMs ?? -Infinity);
+  if (lostList.includes(winner.element) || (winner.kind !== "sloppy" && winner.ackedMs < readMs))
+    return false;
+  if (winner.ackedMs >= loser.startMs) return true;
+  // Each write is dated at least 1 ms after what it has read.
+  return winner.maxClockMs + writes.length >= loser.minClockMs && allows("clock skew");
+}
+
+function toOutcome(request: Request): Outcome {
   const responses = request.attempts
     .filter((each) => isBinding(each, request))
     .map(({ response }) => response!);
   const changes = responses.filter(({ result }) => toAnswer(result)!.isChange);
   return {
+    startMs: request.attempts[0]?.startMs ?? Infinity,
     ackedMs: Math.min(...changes.map(({ endMs }) => endMs)),
     isRejected:
       changes.length === 0 && (responses.length > 0 || uncertainUntil(request.attempts) === undefined),
+    minClockMs: changes[0]?.minClockMs ?? -Infinity,
+    maxClockMs: changes[0]?.maxClockMs ?? Infinity,
   };
 }
