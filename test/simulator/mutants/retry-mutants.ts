@@ -3,7 +3,7 @@ import type { Mutant } from "./mutant.ts";
 const RECORD = "node/core/version/record.ts";
 const PREPARE = "node/core/coordinator/prepare-write.ts";
 const LWW = "node/core/version/last-write-wins.ts";
-const RANDOM_REQUESTS = "test/unit/node/core/version/data-model/random-requests.test.ts";
+const RETRIED_WRITES = "test/unit/node/core/version/retried-writes.test.ts";
 
 /** Mutants of the rules by which a put or delete of values takes effect once. */
 export const RETRY_MUTANTS: readonly Mutant[] = [
@@ -35,7 +35,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     name: "retry_taken_for_first_attempt",
     breaks:
       "a retry is hidden like a first attempt, so the write that it has replaced loses to an earlier one",
-    scenario: "retries.txt",
+    script: RETRIED_WRITES,
     edits: [
       { file: RECORD, search: "return isRetry ? replacedMs :", replace: "return false ? replacedMs :" },
     ],
@@ -67,13 +67,13 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     name: "seen_duplicate_passes_on_delete",
     breaks:
       "a node that has returned hides a put behind the delete of a first attempt that the put's read has ignored",
-    script: RANDOM_REQUESTS,
+    script: RETRIED_WRITES,
     edits: [{ file: LWW, search: "originOf(each) > originOf(write)", replace: "false" }],
   },
   {
     name: "unseen_duplicate_passes_on_delete",
     breaks: "a node that has returned hides a put behind the delete of a first attempt that stays beside it",
-    script: RANDOM_REQUESTS,
+    script: RETRIED_WRITES,
     edits: [
       { file: LWW, search: "concurrent.includes(each) ? 0 : each.deletedMs", replace: "each.deletedMs" },
     ],

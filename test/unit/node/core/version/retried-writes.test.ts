@@ -111,6 +111,21 @@ describe("a delete that two nodes have executed, in a last-write-wins bucket", (
   });
 });
 
+describe("a node of a last-write-wins bucket that has returned with first attempts, and is not yet repaired", () => {
+  const empty = emptyIn("carts.lww");
+  const returned = write(write(write(empty, "a#1", 10), "delete#1", 11), "b#1", 12);
+  const others = write(write(write(empty, "b#2", 4), "delete#2", 5), "a#2", 9);
+
+  for (const [name, read] of Object.entries({ missed: others, included: merge(others, returned) }))
+    it(`does not hide a put behind their delete if the put's read has ${name} them`, () => {
+      const policy = policyOf(empty);
+      const { newestMs: replacedMs, originMs, deletedMs } = policy.timestamps(read);
+      const value = writeOf("alice", "saved", { modifiedMs: 30, replacedMs, originMs, deletedMs });
+      const saved = put(returned, { seen: read.vectorClock, dot: dotAt(30), value, policy });
+      expect(visibleValues(merge(saved, others))).to.deep.equal(["saved"]);
+    });
+});
+
 const empty = emptyIn("carts");
 const [a, b] = [write(empty, "x", 10), write(empty, "x", 20)];
 
