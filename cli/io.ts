@@ -110,6 +110,8 @@ function hintForError(error: DynamoError): string {
     return "The change may still take effect; check `dynamokv ring show` before retrying.";
   if (error.maybeApplied)
     return "The write may have been applied; read the key before writing again (with --consistent if it had a condition).";
+  if (error.status === undefined && /did not resolve|getaddrinfo/.test(error.message))
+    return "The name does not resolve. Check DNS, and the spelling of --endpoint and --admin.";
   switch (error.code) {
     case "unreachable":
       return (

@@ -1,3 +1,4 @@
+import dns from "node:dns";
 import { setMaxListeners } from "node:events";
 import type { Dispatcher } from "undici";
 import Pool from "undici/lib/dispatcher/pool.js";
@@ -75,6 +76,8 @@ export class HttpConnections {
   readonly #maxPerEndpoint: number;
   readonly #tls: TlsOptions;
   readonly #pools = new Map<string, PacedPool>();
+  /** The endpoints that are waiting for a DNS answer. */
+  readonly #resolving = new Set<string>();
   readonly #lifetime = new AbortController();
 
   /**
@@ -113,6 +116,9 @@ export class HttpConnections {
         throw new TransportError("aborted", error.sent, "the client was closed", error);
       // An endpoint that has answered other requests is only slow, and new connections would slow it further.
       if (error.reason === "timeout" && pool.responses === responsesBefore) this.#discard(endpoint, pool);
+      // A resolver waits longer for a DNS server that is down than a request does.
+      if (error.reason === "timeout" && !error.sent && this.#resolving.has(endpoint))
+        throw new TransportError("timeout", false, `${error.message}: its name did not resolve`);
       throw error;
     } finally {
       pool.withdraw(attempt);
@@ -136,6 +142,13 @@ export class HttpConnections {
       // Unlike closing the pool, the signal also aborts connections that are still being established.
       connect: resettingConnector({
         signal: this.#lifetime.signal,
+        lookup: (host, options, callback) => {
+          this.#resolving.add(endpoint);
+          dns.lookup(host, options, (...answer) => {
+            this.#resolving.delete(endpoint);
+            callback(...answer);
+          });
+        },
         ...(ca === undefined ? {} : { ca }),
         ...(servername === undefined ? {} : { servername }),
       }),

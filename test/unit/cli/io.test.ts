@@ -1,3 +1,4 @@
+import dns from "node:dns";
 import { expect } from "chai";
 import {
   oneValue,
@@ -87,5 +88,25 @@ describe("errors when no node responds", () => {
     expect(err).to.include(
       `no response from any of ${deadEndpoints.join(", ")}: cannot connect to ${deadEndpoints[0]}: `,
     );
+  });
+});
+
+describe("dynamokv without DNS", () => {
+  const { lookup } = dns;
+  afterEach(() => Object.assign(dns, { lookup }));
+
+  it("says that the names do not resolve, instead of advising a longer timeout", async () => {
+    Object.assign(dns, { lookup: () => undefined });
+    const { err } = await cli([
+      "doctor",
+      "--admin",
+      "http://a.invalid:1,http://b.invalid:1",
+      "--timeout-ms",
+      "10",
+    ]);
+    expect(err)
+      .to.include("its name did not resolve")
+      .and.include("Check DNS")
+      .and.not.include("--timeout-ms");
   });
 });
