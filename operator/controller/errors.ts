@@ -50,6 +50,8 @@ const TRANSIENT_CODES: ReadonlySet<string> = new Set([
   "stale_epoch",
   "concurrent_change",
   "not_joinable",
+  "node_running",
+  "members_unreachable",
   "consensus_timeout",
   "no_ring",
 ]);

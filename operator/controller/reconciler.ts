@@ -122,10 +122,7 @@ export class Reconciler {
     this.#steps = new StepExecutor(deps.client, deps.nodes, deps.events);
     this.#secrets = new ClusterSecrets({
       cache: deps.polled,
-      onRestored: (cluster, name) => {
-        const note = `Secret ${name} was deleted; the operator recreated it with the same data`;
-        deps.events.record(cluster, { type: "Warning", reason: "SecretRestored", note });
-      },
+      warn: (cluster, reason, note) => deps.events.record(cluster, { type: "Warning", reason, note }),
     });
     this.#objects = new ClusterObjects(deps, this.#backups, this.#secrets);
   }

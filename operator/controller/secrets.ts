@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import type { V1Pod, V1Secret } from "@kubernetes/client-node";
+import type { V1Secret } from "@kubernetes/client-node";
 import { adminToken, parseSecretKeys, formatSecretFile } from "../../common/api/credentials.ts";
 import {
   ISSUER_FIELD,
@@ -11,7 +11,7 @@ import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
-import { isBeingDeleted, isPodReady, type ObservedState } from "../observe/state.ts";
+import { findRunningPod, isBeingDeleted, type ObservedState } from "../observe/state.ts";
 import { caSecretName, inheritedPatch, ownerReference, secretName } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import { managedSecret } from "../resources/resources.ts";
@@ -42,7 +42,7 @@ interface SecretKind {
   readonly findProblem: (secret: V1Secret) => string | undefined;
   /**
    * Explains the consequences of replacing the Secret while volumes exist, and how to do it. Undefined if the
-   * volumes do not depend on the Secret.
+   * volumes do not depend on the Secret, in which case it is replaced as soon as no node runs.
    */
   readonly replacementAdvice?: (create: string) => string;
 }
@@ -60,8 +60,11 @@ const SECRET: SecretKind = {
       ? `it must contain a ${SECRET_FIELD} key with a line such as "1 BASE64": a key ID followed by at least 32 bytes in base64`
       : undefined,
   replacementAdvice: (create) =>
-    "If there is no backup, create a new key, which invalidates the contexts that clients hold: " +
-    `\`${create} --from-literal=${SECRET_FIELD}="1 $(head -c 32 /dev/urandom | base64)"\``,
+    "If there is none, create a new key: " +
+    `\`${create} --from-literal=${SECRET_FIELD}="1 $(head -c 32 /dev/urandom | base64)"\`. ` +
+    "The data stays intact, but the contexts that clients hold become invalid, and restoring an earlier backup " +
+    "then needs signedBy. If the CA's Secret is missing too, the operator then creates a new CA, which applications " +
+    `must load from ${CA_FIELD} of their Secrets`,
 };
 
 function readToken(secret: V1Secret): string | undefined {
@@ -80,7 +83,7 @@ const CA: SecretKind = {
 
 export interface ClusterSecretsOptions {
   readonly cache: PolledCache;
-  readonly onRestored: (cluster: DynamoCluster, name: string) => void;
+  readonly warn: (cluster: DynamoCluster, reason: "SecretRestored" | "CAReplaced", note: string) => void;
 }
 
 /** Provides the credentials for a cluster's admin API from its two Secrets. */
@@ -180,13 +183,25 @@ class ManagedSecret {
   /** If another process creates the Secret first, this rejects with a conflict and the next reconcile reads it. */
   async #create(observed: ObservedState): Promise<V1Secret> {
     const { cluster } = observed;
-    const { cache, onRestored } = this.#options;
+    const { cache, warn } = this.#options;
     const name = this.#kind.nameOf(cluster);
     const previous = this.lastValid(cluster)?.data;
     if (previous === undefined) this.#assertNotInUse(observed);
     const data = previous ?? encodeSecretData(await this.#kind.generate(cluster, cache));
     const created = await cache.create(cluster, managedSecret(cluster, name, data));
-    if (previous !== undefined) onRestored(cluster, name);
+    if (previous !== undefined)
+      warn(
+        cluster,
+        "SecretRestored",
+        `Secret ${name} was deleted; the operator recreated it with the same data`,
+      );
+    // Only the CA is ever generated for a cluster that has volumes.
+    else if (observed.claims.length > 0) {
+      const note =
+        `Secret ${name} was missing and no node was running, so the operator created a new CA. ` +
+        `Applications must load ${CA_FIELD} of their Secrets again`;
+      warn(cluster, "CAReplaced", note);
+    }
     return created;
   }
 
@@ -204,7 +219,7 @@ class ManagedSecret {
           `once ${dependents[0]!.metadata?.name} is gone`,
       );
     }
-    const pod: V1Pod | undefined = pods.find(isPodReady) ?? pods[0];
+    const pod = findRunningPod(pods);
     const createCommand = `kubectl -n ${namespace} create secret generic ${name}`;
     if (pod !== undefined) {
       const copyCommands = fields.map(
@@ -219,11 +234,11 @@ class ManagedSecret {
           `\`${[...copyCommands, [createCommand, ...files].join(" ")].join(" && ")}\``,
       );
     }
+    if (replacementAdvice === undefined) return;
     throw new ReconcileError(
       "SecretMissing",
-      `Secret ${name} is missing, but ${liveDependent.metadata?.name} of this cluster still exists. Restore ` +
-        "the Secret from a backup. " +
-        replacementAdvice!(createCommand),
+      `Secret ${name} is missing, so no node can start, and none is running that still has it. Restore the ` +
+        `cluster's Secrets from a backup. ${replacementAdvice(createCommand)}`,
     );
   }
 }

@@ -61,6 +61,10 @@ export class StepExecutor {
         });
       case "adopt_identity":
         return adminClient(step.pod).adoptIdentity({ id: step.id });
+      case "forget_nodes": {
+        const { nodes, generation, epoch } = step;
+        return adminClient(step.via).forgetNodes({ nodes, generation, epoch });
+      }
       case "begin_change": {
         const { type, changeId, epoch, joining, leaving } = step;
         return adminClient(step.via).beginRingChange({ type, changeId, epoch, joining, leaving });

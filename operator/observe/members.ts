@@ -8,9 +8,9 @@ import { type SuccessfulReport, isUnbound, type NodeView, type ObservedState } f
 /**
  * A node's relation to the ring.
  *
- * - `member`: the ring lists it.
+ * - `member`: the ring lists it, and it is not forgotten.
  * - `unjoined`: it responds, has no ring and is waiting to join.
- * - `left`: it has left the ring, or its join was canceled.
+ * - `left`: it has left the ring or was forgotten, or its join was canceled.
  * - `unknown`: it does not respond, and no member is known to have its address.
  */
 export type MembershipState = "member" | "unjoined" | "left" | "unknown";
@@ -44,10 +44,11 @@ export function resolveMemberships(nodes: readonly NodeView[], ring: AdminRing):
 
 function membershipFromReport(
   { status, ring: ownRing }: SuccessfulReport,
-  { members }: AdminRing,
+  ring: AdminRing,
 ): Pick<NodeMembership, "id" | "membership" | "mayHoldData"> {
   const { id } = status.node;
-  if (members.some((member) => member.id === id)) return { id, membership: "member", mayHoldData: true };
+  if (survivors(ring).some((member) => member.id === id))
+    return { id, membership: "member", mayHoldData: true };
   return { id, membership: ownRing === undefined ? "unjoined" : "left", mayHoldData: ownRing !== undefined };
 }
 
@@ -61,21 +62,14 @@ interface UnresponsiveNodes {
   readonly mayBeAt: (pod: string) => boolean;
 }
 
-function locateUnresponsiveNodes(
-  nodes: readonly NodeView[],
-  { members, departed }: AdminRing,
-): UnresponsiveNodes {
+function locateUnresponsiveNodes(nodes: readonly NodeView[], ring: AdminRing): UnresponsiveNodes {
+  const members = survivors(ring);
   const responding = respondingIds(nodes);
-  // If a different member now responds at a pod, the node that was last seen there must be elsewhere.
-  const occupied = nodes.filter(({ report }) =>
-    members.some((member) => member.id === report?.status.node.id),
-  );
-  const knownPods = (id: string): string[] =>
-    lastKnownPods(nodes, id).filter((pod) => !occupied.some((node) => node.pod === pod));
+  const podsOf = (id: string): string[] => knownPods(nodes, ring, id);
   const unresponsive = members.map(({ id }) => id).filter((id) => !responding.has(id));
-  const memberAt = new Map(unresponsive.flatMap((id) => knownPods(id).map((pod) => [pod, id] as const)));
-  const unlocated = unresponsive.filter((id) => knownPods(id).length === 0);
-  const departedPods = departed.filter((id) => !responding.has(id)).map(knownPods);
+  const memberAt = new Map(unresponsive.flatMap((id) => podsOf(id).map((pod) => [pod, id] as const)));
+  const unlocated = unresponsive.filter((id) => podsOf(id).length === 0);
+  const departedPods = ring.departed.filter((id) => !responding.has(id)).map(podsOf);
   const mayBeDeparted = (pod: string): boolean =>
     departedPods.some((pods) => pods.length === 0 || pods.includes(pod));
   // A pod without a volume has never stored data.
@@ -98,23 +92,25 @@ function locateUnresponsiveNodes(
   };
 }
 
-/**
- * The departed nodes that may still hold data. This excludes one whose volume was destroyed, as before `dynamokv ring
- * replace`: nobody reaches it, a member now runs in the pod where it was last seen, and no unidentified pod could have
- * its volume.
- */
-export function survivingDeparted(nodes: readonly NodeView[], ring: AdminRing): readonly string[] {
-  const memberships = resolveMemberships(nodes, ring);
-  if (memberships.some(({ membership }) => membership === "unknown")) return ring.departed;
-  const hasMember = (pod: string): boolean =>
-    memberships.some(({ node, membership }) => node.pod === pod && membership === "member");
-  return ring.departed.filter((id) => {
-    const pods = lastKnownPods(nodes, id);
-    const isReached = nodes.some(({ report }) =>
-      report?.members.some((peer) => peer.id === id && peer.reachable),
-    );
-    return isReached || respondingIds(nodes).has(id) || pods.length === 0 || !pods.every(hasMember);
-  });
+/** The members that are not forgotten. */
+export function survivors({ members }: AdminRing): AdminRing["members"] {
+  return members.filter(({ forgotten }) => forgotten !== true);
+}
+
+export function forgottenIds({ members }: AdminRing): readonly string[] {
+  return members.flatMap(({ id, forgotten }) => (forgotten === true ? id : []));
+}
+
+/** Counts the members that respond and have exactly this ring. */
+export function countConfirmingMembers(nodes: readonly NodeView[], ring: AdminRing): number {
+  return survivors(ring).filter(({ id }) =>
+    nodes.some(({ report }) => report?.status.node.id === id && report.ring?.hash === ring.hash),
+  ).length;
+}
+
+/** Whether a majority of the members has this ring, so that there is no later one. */
+export function hasConfirmedRing(nodes: readonly NodeView[], ring: AdminRing): boolean {
+  return 2 * countConfirmingMembers(nodes, ring) > survivors(ring).length;
 }
 
 /** IDs of all responding nodes, whether or not they are members. */
@@ -127,6 +123,14 @@ export function lastKnownPods(nodes: readonly NodeView[], id: string): string[] 
   const peers = nodes.flatMap(({ report }) => report?.members ?? []);
   // A node reports an empty address for a member that it has not had contact with.
   return [...new Set(peers.filter((member) => member.id === id && member.address !== "").map(podNameOf))];
+}
+
+/** Like `lastKnownPods`, but if a different member now responds at a pod, the node must be elsewhere. */
+export function knownPods(nodes: readonly NodeView[], ring: AdminRing, id: string): string[] {
+  const occupied = nodes.filter(({ report }) =>
+    ring.members.some((each) => each.id === report?.status.node.id),
+  );
+  return lastKnownPods(nodes, id).filter((pod) => !occupied.some((node) => node.pod === pod));
 }
 
 /** Nodes advertise their DNS name in the headless Service, whose first label is the pod name. */

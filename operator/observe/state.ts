@@ -12,7 +12,12 @@ import type {
   NodeState,
 } from "../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../common/api/ring.ts";
-import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS, TEMPLATE_HASH } from "../api/v1beta1/annotations.ts";
+import {
+  DECOMMISSIONED_ANNOTATION,
+  HIBERNATED_PODS,
+  LAYOUT_ANNOTATION,
+  TEMPLATE_HASH,
+} from "../api/v1beta1/annotations.ts";
 import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
 import type { DynamoRestore } from "../api/v1beta1/restore.ts";
@@ -266,11 +271,26 @@ export function unreadySince({ status }: V1Pod): string {
   return (ready?.lastTransitionTime as string | undefined) ?? "";
 }
 
+/** Whether the pod has been not ready for longer than a start takes. */
+export function isLongDown({ object, isReady }: NodeView, { recentCutoff }: ObservedState): boolean {
+  if (object === undefined || isReady) return false;
+  // Timestamps are strings at runtime, despite the declared type.
+  const created = (object.metadata?.creationTimestamp as string | undefined) ?? "";
+  return created <= recentCutoff && unreadySince(object) <= recentCutoff;
+}
+
 /** Start time of the node container as a timestamp string. Undefined if it is not running. */
 export function runningSince(pod: V1Pod | undefined): string | undefined {
   const container = pod?.status?.containerStatuses?.find(({ name }) => name === NODE_CONTAINER);
   const running = container?.state?.running;
   return running === undefined ? undefined : ((running.startedAt as string | undefined) ?? "");
+}
+
+/** A pod in which the node container runs, preferably a ready one. That on a dead host only appears to. */
+export function findRunningPod(pods: readonly V1Pod[]): V1Pod | undefined {
+  return (
+    pods.find(isPodReady) ?? pods.find((pod) => runningSince(pod) !== undefined && adviseOnHost(pod) === "")
+  );
 }
 
 /** Whether the node's process is running, even if it is not responding right now. */
@@ -510,6 +530,13 @@ export function isBeingDeleted({ metadata }: KubernetesObject, cluster: DynamoCl
 /** Whether the PVC has no volume yet, in which case no node has ever stored data in it. */
 export function isUnbound({ spec }: V1PersistentVolumeClaim): boolean {
   return spec?.volumeName === undefined || spec.volumeName === "";
+}
+
+/** A PVC that is restored from a snapshot, or by a backup tool, may stay unbound until a pod uses it. */
+export function mayHoldData(claim: V1PersistentVolumeClaim): boolean {
+  const { metadata, spec } = claim;
+  const origin = spec?.dataSourceRef ?? spec?.dataSource ?? metadata?.annotations?.[LAYOUT_ANNOTATION];
+  return !isUnbound(claim) || origin !== undefined;
 }
 
 /**

@@ -3,7 +3,7 @@ import type { AdminRing } from "../../common/api/admin.ts";
 import { LAYOUT_ANNOTATION, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
-import { decommissionedNodeId, isBeingDeleted, isUnbound, type ObservedState } from "../observe/state.ts";
+import { decommissionedNodeId, isBeingDeleted, mayHoldData, type ObservedState } from "../observe/state.ts";
 import { claimName, zoneInName } from "../resources/metadata.ts";
 import { desiredStorage } from "../resources/statefulset.ts";
 import { discardVolumesCommand } from "./data-safety.ts";
@@ -77,13 +77,6 @@ export function findClaimMismatch(
     "values of the volumes, or give it another name. To discard the data, run " +
     `\`kubectl -n ${cluster.metadata.namespace} delete pvc ${names.join(" ")}\``
   );
-}
-
-/** A PVC that is restored from a snapshot, or by a backup tool, may stay unbound until a pod uses it. */
-function mayHoldData(claim: V1PersistentVolumeClaim): boolean {
-  const { metadata, spec } = claim;
-  const origin = spec?.dataSourceRef ?? spec?.dataSource ?? metadata?.annotations?.[LAYOUT_ANNOTATION];
-  return !isUnbound(claim) || origin !== undefined;
 }
 
 /** Why the cluster must not go on with the ring that its nodes have found on their volumes. */

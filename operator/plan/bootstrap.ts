@@ -2,12 +2,12 @@ import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { latestRing, wasBootstrapped } from "../observe/members.ts";
 import {
+  isLongDown,
   isUnbound,
   nodesInService,
   type NodeView,
   decommissionedNodeId,
   type ObservedState,
-  unreadySince,
 } from "../observe/state.ts";
 import { findChangedBuckets, specBuckets } from "../resources/buckets.ts";
 import { allShares, claimName, zoneShares } from "../resources/metadata.ts";
@@ -36,9 +36,7 @@ export function bootstrapStep(observed: ObservedState, nodes: readonly NodeView[
 /** Waits as long as any node may still come back by itself, as after a restart, then requests a decision. */
 function awaitMembers(observed: ObservedState, nodes: readonly NodeView[]): Step {
   const unresponsive = nodes.filter(({ report }) => report === undefined);
-  const expected = unresponsive.find(
-    (node) => !isLost(observed, node) && !isLongDown(node, observed.recentCutoff),
-  );
+  const expected = unresponsive.find((node) => !isLost(observed, node) && !isLongDown(node, observed));
   if (expected !== undefined) {
     const message = `no ring member is responding. ${expected.pod}: ${expected.noReportReason}`;
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
@@ -60,13 +58,6 @@ function awaitMembers(observed: ObservedState, nodes: readonly NodeView[]): Step
       `cluster with its data, or discard all data with \`${startOverCommand}\` and recreate the DynamoCluster, ` +
       "with spec.restoreFrom if you have a backup",
   );
-}
-
-function isLongDown({ object, isReady }: NodeView, recently: string): boolean {
-  if (object === undefined || isReady) return false;
-  // Timestamps are strings at runtime, despite the declared type.
-  const created = (object.metadata?.creationTimestamp as string | undefined) ?? "";
-  return created <= recently && unreadySince(object) <= recently;
 }
 
 /** Requests a decision about volumes that may hold data and that waiting cannot prove to be empty. */

@@ -1,6 +1,7 @@
 import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { respondingIds, resolveMemberships, survivingDeparted } from "../observe/members.ts";
+import { LOST_ANNOTATION } from "../api/v1beta1/annotations.ts";
+import { respondingIds, resolveMemberships, survivors } from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
@@ -21,13 +22,6 @@ export function hasSingleReplica({ parameters, members }: AdminRing): boolean {
   return Math.min(parameters.replicas, members.filter(({ state }) => state !== "joining").length) < 2;
 }
 
-/** Counts the members that respond and have exactly this ring. */
-export function countConfirmingMembers(nodes: readonly NodeView[], { members, hash }: AdminRing): number {
-  return members.filter(({ id }) =>
-    nodes.some(({ report }) => report?.status.node.id === id && report.ring?.hash === hash),
-  ).length;
-}
-
 /**
  * Explains, as a clause, why some data may exist only on the volume of `node`. Returns undefined if every
  * other node that the ring lists responds, including departed nodes, which may still hold hints. The caller
@@ -41,13 +35,14 @@ export function explainReplicationRisk(
   const ownId = resolveMemberships(nodes, ring).find((each) => each.node === node)!.id;
   const responding = respondingIds(nodes);
   const isMissing = (id: string): boolean => id !== ownId && !responding.has(id);
-  if (ring.members.some(({ id }) => isMissing(id)))
-    return `all ${ring.members.length} members must have a pod`;
+  // No member may lose its volume before the forgotten ones are replaced, but the node that would replace one may.
+  const members = ownId === undefined ? survivors(ring) : ring.members;
+  if (members.some(({ id }) => isMissing(id))) return `all ${members.length} members must have a pod`;
   // An unidentified node may itself be the departed one.
-  if (survivingDeparted(nodes, ring).filter(isMissing).length > (ownId === undefined ? 1 : 0))
+  if (ring.departed.filter(isMissing).length > (ownId === undefined ? 1 : 0))
     return (
-      "the nodes that have left the ring must respond, because they may still hold writes. `dynamokv ring show` lists " +
-      'them. If they are gone for good, see "Replace a lost volume" in docs/how-to/recovery.md'
+      "the nodes that have left the ring must respond, because they may still hold writes. If the volume of one is " +
+      `lost, annotate its PVC with ${LOST_ANNOTATION}=true`
     );
   return undefined;
 }
@@ -79,4 +74,14 @@ export function discardVolumesCommand(
 ): string {
   const objects = pods.map((pod) => `pvc/${claimName(pod)} pod/${pod}`).join(" ");
   return `\`kubectl -n ${cluster.metadata.namespace} delete ${objects} --force --wait=false --ignore-not-found\``;
+}
+
+/** The command with which an administrator declares this pod's volume lost. */
+export function markLostCommand({ cluster }: Pick<ObservedState, "cluster">, pod: string): string {
+  return `\`kubectl -n ${cluster.metadata.namespace} annotate pvc ${claimName(pod)} ${LOST_ANNOTATION}=true\``;
+}
+
+/** A `dynamokv` command in a node's pod, where the cluster secret authorizes it. */
+export function execCommand({ cluster }: Pick<ObservedState, "cluster">, pod: string, args: string): string {
+  return `\`kubectl -n ${cluster.metadata.namespace} exec ${pod} -- dynamokv ${args}\``;
 }

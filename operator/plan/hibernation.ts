@@ -1,5 +1,5 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
-import { latestRing, survivingDeparted } from "../observe/members.ts";
+import { latestRing } from "../observe/members.ts";
 import { hibernatedPods, type NodeView, type ObservedState } from "../observe/state.ts";
 import type { Step } from "./step.ts";
 import { isVolumeTerminating } from "./volumes.ts";
@@ -43,7 +43,7 @@ export function findHibernationBlocker(
   if (observed.isRestoring) return "the running restore must finish";
   // A node that has left discards its data if it stays down for long, even if it has not handed all of it off.
   const ring = latestRing(nodes);
-  if (ring !== undefined && (ring.change !== null || survivingDeparted(nodes, ring).length > 0))
+  if (ring !== undefined && (ring.change !== null || ring.departed.length > 0))
     return "the ring change must finish, and the nodes that have left must hand off their data";
   return undefined;
 }

@@ -1,6 +1,6 @@
 import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { latestRing, survivingDeparted } from "../observe/members.ts";
+import { latestRing } from "../observe/members.ts";
 import { describeUnhealthy, type NodeView, type ObservedState } from "../observe/state.ts";
 import { desiredStorage, storageOf } from "../resources/statefulset.ts";
 import { findTemplateBlocker, findTrial } from "./canary.ts";
@@ -119,8 +119,7 @@ function findBlocker(
     )
   )
     return "Its StatefulSet must be recreated first";
-  if (ring.change !== null || survivingDeparted(nodes, ring).length > 0)
-    return "The ring change must finish first";
+  if (ring.change !== null || ring.departed.length > 0) return "The ring change must finish first";
   for (const node of nodes) {
     const { pod, report, isTerminating, claim } = node;
     // A full disk is a reason to move, and such a node can still be compared with its peers.

@@ -1,5 +1,5 @@
 import { PAUSED_ANNOTATION } from "../api/v1beta1/annotations.ts";
-import { latestRing } from "../observe/members.ts";
+import { countConfirmingMembers, latestRing } from "../observe/members.ts";
 import { type NodeView, buildNodeViews, type ObservedState, describeUnhealthy } from "../observe/state.ts";
 import { backupJobName, claimsOf, computeDigest } from "../resources/metadata.ts";
 import { findRingMismatch } from "./adoption.ts";
@@ -11,13 +11,14 @@ import {
   preBootstrapScaleStep,
 } from "./bootstrap.ts";
 import type { Trial } from "./canary.ts";
-import { countConfirmingMembers, decisionRequired } from "./data-safety.ts";
+import { decisionRequired } from "./data-safety.ts";
 import { hibernationStep } from "./hibernation.ts";
 import { identityStep } from "./identity.ts";
+import { forgetDepartedStep, forgottenVolumeStep, lossDecisionStep } from "./loss.ts";
 import { migrationStep, placementRefusalStep, strandedPodStep } from "./migration.ts";
 import { expectedPods, missingStatefulSets } from "./pods.ts";
 import { brokenPodStep, remountStep, rolloutStep } from "./rollout.ts";
-import { retireZoneStep, unblockStep, scaleStep } from "./scale.ts";
+import { cancelChangeStep, restorePodsStep, retireZoneStep, scaleStep, waitForClaimStep } from "./scale.ts";
 import type { Step } from "./step.ts";
 import { lostVolumeStep, volumeStep } from "./volumes.ts";
 
@@ -66,7 +67,12 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
   if (conflict !== undefined)
     return { kind: "wait", reason: "RingConflict", message: conflict, afterMs: 10_000 };
   const restore = unlessFailed(initialRestoreStep(observed, nodes));
-  const step: Step = unblockStep(observed, nodes) ??
+  const step: Step = forgottenVolumeStep(observed, nodes) ??
+    unlessFailed(forgetDepartedStep(observed, nodes)) ??
+    restorePodsStep(observed, nodes) ??
+    // A cancellation needs a majority, which may be among the losses.
+    lossDecisionStep(observed, nodes) ??
+    cancelChangeStep(observed, nodes) ??
     preBootstrapScaleStep(observed, nodes) ??
     identityStep(observed, nodes) ??
     lostVolumeStep(observed, nodes) ??
@@ -77,6 +83,7 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
     scaleOrRolloutStep(observed, nodes) ??
     migrationStep(observed, nodes) ??
     healthStep(nodes) ??
+    waitForClaimStep(observed, nodes) ??
     unlessFailed(retireZoneStep(observed)) ??
     unlessFailed(backupRetryStep(observed)) ??
     restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" };
@@ -109,6 +116,7 @@ export const INDEPENDENT_STEPS: readonly Step["kind"][] = [
   "expand_claim",
   "replace_stateful_set",
   "delete_stateful_set",
+  "forget_nodes",
   "set_buckets",
   "begin_restore",
   "drop_restore",

@@ -1,7 +1,7 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { RESTARTED_AT, TEMPLATE_HASH } from "../api/v1beta1/annotations.ts";
-import { respondingIds, lastKnownPods } from "../observe/members.ts";
+import { respondingIds, lastKnownPods, survivors } from "../observe/members.ts";
 import {
   isDecommissioned,
   isUnbound,
@@ -90,12 +90,9 @@ export function unresponsiveRingPods(ring: AdminRing, nodes: readonly NodeView[]
 }
 
 /** IDs of unresponsive members and of unresponsive departed nodes, which may still hold data. */
-function unresponsiveRingIds(
-  { members, departed }: AdminRing,
-  nodes: readonly NodeView[],
-): readonly string[] {
+function unresponsiveRingIds(ring: AdminRing, nodes: readonly NodeView[]): readonly string[] {
   const responding = respondingIds(nodes);
-  return [...members.map(({ id }) => id), ...departed].filter((id) => !responding.has(id));
+  return [...survivors(ring).map(({ id }) => id), ...ring.departed].filter((id) => !responding.has(id));
 }
 
 /** Returns -1 if the StatefulSet has none of these pods. */

@@ -1,12 +1,6 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
 import { RESTARTED_AT } from "../api/v1beta1/annotations.ts";
-import {
-  latestRing,
-  peerReplicas,
-  readOwners,
-  resolveMemberships,
-  survivingDeparted,
-} from "../observe/members.ts";
+import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
   describeFault,
   isIsolated,
@@ -85,7 +79,7 @@ function restartableNodes(observed: ObservedState, nodes: readonly NodeView[]): 
 function findZoneGroups(observed: ObservedState, nodes: readonly NodeView[], ring: AdminRing): NodeView[][] {
   const { members, change, parameters } = ring;
   // While data moves, a partition also depends on nodes other than its owners.
-  if (change !== null || survivingDeparted(nodes, ring).length > 0) return [];
+  if (change !== null || ring.departed.length > 0) return [];
   // A backup reports itself incomplete if several members are down, whichever partitions they own.
   if (observed.activeBackup !== undefined) return [];
   if (parameters.replicas < 3 || explainNoSpareReplica(observed, nodes, ring) !== undefined) return [];

@@ -2,9 +2,17 @@ import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-
 import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
 import type { DynamoCluster, DynamoClusterSpec } from "../api/v1beta1/cluster.ts";
-import { latestRing, type NodeMembership, resolveMemberships } from "../observe/members.ts";
+import {
+  forgottenIds,
+  hasConfirmedRing,
+  latestRing,
+  type NodeMembership,
+  resolveMemberships,
+  survivors,
+} from "../observe/members.ts";
 import {
   isDecommissioned,
+  isLongDown,
   isUnbound,
   type LeavePreview,
   type NodeView,
@@ -14,7 +22,7 @@ import {
 } from "../observe/state.ts";
 import { allShares, claimName, claimsOf, impliedReplicas, zoneShares } from "../resources/metadata.ts";
 import { findTrial } from "./canary.ts";
-import { countConfirmingMembers, explainShortage, usedBytes } from "./data-safety.ts";
+import { explainShortage, usedBytes } from "./data-safety.ts";
 import {
   findDecommissionedClaim,
   expectedPods,
@@ -34,7 +42,7 @@ import { isChangeStuck, isNodeClaim, isOversized, explainLoss } from "./volumes.
  *     up:    create the pods, wait for their nodes, join the ring
  *     down:  leave the ring, hand off all data, annotate the PVC, remove the pods, apply the PVC policy
  *
- * A move to other zones is both, in this order (`allShares`).
+ * A move to other zones is both, in this order (`allShares`). Forgotten members are removed before either.
  *
  * A leave is never partially undone. A ring change that is still transferring data is canceled, but a node
  * that has already left is removed completely and a new node takes over its name.
@@ -50,8 +58,8 @@ export function scaleStep(observed: ObservedState, nodes: readonly NodeView[]): 
     waitForChangeStep(scalingNodes, ring) ??
     // New nodes may need these PVC names.
     deleteUnusedClaimStep(observed, { ring, nodes }) ??
-    // Departed nodes cannot hand off to full disks, so add nodes first.
-    (hasFullDisk(scalingNodes) ? scaleUp() : undefined) ??
+    // Departed nodes cannot hand off to full disks or to forgotten members, so add nodes first.
+    (hasFullDisk(scalingNodes) || forgottenIds(ring).length > 0 ? scaleUp() : undefined) ??
     decommissionStep(scalingNodes, ring) ??
     scaleDownStep(observed, scalingNodes, ring) ??
     scaleUp()
@@ -64,18 +72,21 @@ function hasFullDisk(scalingNodes: readonly ScalingNode[]): boolean {
   );
 }
 
-/**
- * Steps that a ring change, a handoff or a volume replacement may depend on, and which therefore wait for
- * none of them: canceling a ring change that is no longer desired and restoring pods that were scaled away
- * manually.
- */
-export function unblockStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+/** Restores pods that were scaled away manually. A ring change, a handoff or a volume replacement may need them. */
+export function restorePodsStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
-  if (ring === undefined) return undefined;
-  return (
-    cancelChangeStep(observed, toScalingNodes(observed, nodes, ring), ring) ??
-    scaleUpStep(observed, { ring, nodes }, { toSize: false })
-  );
+  return ring && scaleUpStep(observed, { ring, nodes }, { toSize: false });
+}
+
+/** Explains why no pod is added while the PVC that it would get still exists. */
+export function waitForClaimStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  const ring = latestRing(nodes);
+  const name = ring && findBlockingClaim(observed, ring);
+  if (name === undefined || observed.cluster.spec.storage.whenScaled !== "Delete") return undefined;
+  const message =
+    `waiting for PVC ${name} of a decommissioned node to be deleted, because a new node needs its name. If this ` +
+    `persists, run \`kubectl -n ${observed.cluster.metadata.namespace} describe pvc ${name}\``;
+  return { kind: "wait", afterMs: 2_000, reason: "Decommissioning", message };
 }
 
 /** A reason why scaling cannot proceed until an administrator acts. */
@@ -92,13 +103,13 @@ export function findScaleBlocker(
   if (ring === undefined || ring.change !== null) return undefined;
   const scalingNodes = toScalingNodes(observed, nodes, ring);
   return (
-    findOrdinalGap(scalingNodes) ??
+    findOrdinalGap(observed, scalingNodes) ??
     findRetainedClaim(observed, ring) ??
     findCapacityBlocker(observed, scalingNodes, ring)
   );
 }
 
-/** The join or leave that the desired size requires, if the nodes are healthy enough to start it. */
+/** The ring change that the desired size requires, if the nodes are healthy enough to start it. */
 function pendingChange(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined || ring.change !== null) return undefined;
@@ -127,11 +138,11 @@ function toScalingNodes(
   });
 }
 
-function cancelChangeStep(
-  observed: ObservedState,
-  scalingNodes: readonly ScalingNode[],
-  ring: AdminRing,
-): Step | undefined {
+/** Cancels a ring change that is no longer desired or cannot finish. It waits for no other step. */
+export function cancelChangeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  const ring = latestRing(nodes);
+  if (ring === undefined) return undefined;
+  const scalingNodes = toScalingNodes(observed, nodes, ring);
   const { change, hash } = ring;
   if (change?.phase !== "transfer" || !change.changeId.startsWith(OPERATOR_CHANGE_PREFIX)) return undefined;
   const { changeId } = change;
@@ -182,8 +193,8 @@ function waitForChangeStep(
     progress === undefined ? "" : `: ${progress.moved} of ${progress.total} replicas transferred`;
   const waitingText = progress === undefined || progress.waitingFor === "" ? "" : `; ${progress.waitingFor}`;
   const message = `ring change ${changeId} is in phase ${phase}${progressText}${waitingText}`;
-  const changing = members.find(({ state }) => state !== "active")?.id;
-  const pod = scalingNodes.find(({ id }) => id === changing)?.node.pod;
+  const changing = members.find(({ state, forgotten }) => state !== "active" && !forgotten)?.id;
+  const pod = scalingNodes.find(({ id }) => id !== undefined && id === changing)?.node.pod;
   return {
     kind: "wait",
     afterMs: 1_000,
@@ -198,7 +209,6 @@ function waitForChangeStep(
   };
 }
 
-/** The operation type for a ring change. A replace is only ever started by an administrator. */
 function operationType(change: string): string {
   return change === "join" ? "ScaleUp" : change === "leave" ? "ScaleDown" : "Replace";
 }
@@ -330,7 +340,7 @@ function deleteUnusedClaimStep(
   if (cluster.spec.storage.whenScaled !== "Delete") return undefined;
   // A node leaves, its PVC is annotated, and it joins again. If only nodes that have missed the join respond, their
   // ring omits it, and a member's volume would be deleted. So a majority must confirm the ring.
-  if (2 * countConfirmingMembers(nodes, ring) <= ring.members.length) return undefined;
+  if (!hasConfirmedRing(nodes, ring)) return undefined;
   const ringPods = unresponsiveRingPods(ring, nodes);
   for (const claim of claims) {
     const reason = explainUnused(claim, ring);
@@ -369,19 +379,26 @@ function beginChangeStep(
       observed,
       scalingNodes.map(({ node }) => node),
     )?.canaries ?? [];
-  if (change.type === "join" && canaries.some(({ pod }) => change.pods.includes(pod))) return undefined;
+  if (change.type !== "leave" && canaries.some(({ pod }) => change.pods.includes(pod))) return undefined;
   if (change.type === "leave" && observed.preview === undefined) return undefined;
   if (findCapacityBlocker(observed, scalingNodes, ring) !== undefined) return undefined;
   const { type, pods } = change;
   const changeId = deriveChangeId(change);
+  const isRecovery = forgottenIds(ring).length > 0;
+  const successors = type === "replace" ? `, in favor of ${pods.join(", ")}` : "";
+  const action = isRecovery
+    ? `removing the forgotten members ${change.leaving.join(", ")}${successors}`
+    : `${type === "join" ? "joining" : "leaving"} the ring: ${pods.join(", ")}`;
   return {
     kind: "begin_change",
     changeId,
     ...change,
     reason: "ScalingInProgress",
-    message: `${type === "join" ? "joining" : "leaving"} the ring: ${pods.join(", ")} (${changeId})`,
-    operation: { type: operationType(type), node: pods[0]!, phase: "begin" },
-    event: { type: "Normal", reason: "ScalingStarted" },
+    message: `${action} (${changeId})`,
+    operation: { type: operationType(type), ...(pods[0] && { node: pods[0] }), phase: "begin" },
+    event: isRecovery
+      ? { type: "Warning", reason: "MembersReplacing" }
+      : { type: "Normal", reason: "ScalingStarted" },
   };
 }
 
@@ -390,7 +407,10 @@ function beginChangeStep(
  * an administrator removed it, or the size was increased again before its handoff finished. It is reported
  * only once its volume holds no unique data; until then the operator waits for the handoff.
  */
-function findOrdinalGap(scalingNodes: readonly ScalingNode[]): ScaleBlocker | undefined {
+function findOrdinalGap(
+  { cluster }: ObservedState,
+  scalingNodes: readonly ScalingNode[],
+): ScaleBlocker | undefined {
   const left = scalingNodes.find(
     (each) =>
       each.membership === "left" &&
@@ -406,26 +426,30 @@ function findOrdinalGap(scalingNodes: readonly ScalingNode[]): ScaleBlocker | un
   const { pod } = left.node;
   const message =
     `${pod} has left the ring but is required by size. To replace it with a new node, run \`kubectl ` +
-    `delete pvc/data-${pod} pod/${pod} --wait=false\``;
+    `-n ${cluster.metadata.namespace} delete pvc/data-${pod} pod/${pod} --wait=false\``;
   return { reason: "NodeLeft", message };
 }
 
-function findRetainedClaim(
+function findRetainedClaim(observed: ObservedState, ring: AdminRing): ScaleBlocker | undefined {
+  const name = findBlockingClaim(observed, ring);
+  if (name === undefined || observed.cluster.spec.storage.whenScaled === "Delete") return undefined;
+  const message =
+    `a new node needs the name of PVC ${name}, which was retained from a decommissioned node. All ` +
+    `its data has been handed off. Run \`kubectl -n ${observed.cluster.metadata.namespace} delete pvc/${name}\`, or set ` +
+    "storage.whenScaled: Delete";
+  return { reason: "ClaimRetained", message };
+}
+
+/** The PVC of a decommissioned node whose name a desired pod needs. */
+function findBlockingClaim(
   { claims, statefulSets, cluster }: ObservedState,
   ring: AdminRing,
-): ScaleBlocker | undefined {
-  if (cluster.spec.storage.whenScaled === "Delete") return undefined;
+): string | undefined {
   for (const share of zoneShares(cluster)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
     for (let ordinal = set?.spec?.replicas ?? share.nodes; ordinal < share.nodes; ordinal++) {
       const claim = findDecommissionedClaim(share, ordinal, { claims, ring });
-      if (claim === undefined) continue;
-      const name = claim.metadata!.name!;
-      const message =
-        `a new node needs the name of PVC ${name}, which was retained from a decommissioned node. All ` +
-        `its data has been handed off. Run \`kubectl delete pvc/${name}\`, or set storage.whenScaled: ` +
-        "Delete";
-      return { reason: "ClaimRetained", message };
+      if (claim !== undefined) return claim.metadata!.name!;
     }
   }
   return undefined;
@@ -441,7 +465,7 @@ function findCapacityBlocker(
   const message =
     type === "join"
       ? checkMoveCapacity(scalingNodes, cluster)
-      : type && preview && checkCapacity(scalingNodes, preview);
+      : type && preview && checkCapacity(scalingNodes, preview, ring);
   return message === undefined ? undefined : { reason: "InsufficientCapacity", message };
 }
 
@@ -473,10 +497,12 @@ export interface ScalingNode extends NodeMembership {
  * request.
  */
 function planSizeChange(
-  { cluster }: ObservedState,
+  observed: ObservedState,
   scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
 ): SizeChange | undefined {
+  if (forgottenIds(ring).length > 0) return planRemoval(observed, scalingNodes, ring);
+  const { cluster } = observed;
   const joining = scalingNodes.filter(({ membership, isDesired }) => membership === "unjoined" && isDesired);
   const leaving = scalingNodes.filter(({ membership, isDesired }) => membership === "member" && !isDesired);
   const type = joining.length > 0 ? "join" : "leave";
@@ -500,6 +526,43 @@ function planSizeChange(
   };
 }
 
+/**
+ * Replaces forgotten members with new nodes of their zones, which moves no other replica. Once no such node is to be
+ * expected, the remaining ones leave. They do so together, or replicas would move from one of them to another.
+ */
+function planRemoval(
+  observed: ObservedState,
+  scalingNodes: readonly ScalingNode[],
+  ring: AdminRing,
+): SizeChange | undefined {
+  const via = pickBestConnected(scalingNodes, ring.hash);
+  if (via === undefined) return undefined;
+  const request = { via: via.node.pod, generation: ring.generation, epoch: ring.epoch };
+  const forgotten = ring.members.filter((member) => member.forgotten);
+  const zones = zoneShares(observed.cluster)
+    .map(({ zone, statefulSet, nodes: size }) => {
+      const desired = scalingNodes.filter((each) => each.statefulSet === statefulSet && each.isDesired);
+      const lost = forgotten.filter((member) => member.zone === zone);
+      const spares = desired.filter(({ membership }) => membership === "unjoined").slice(0, lost.length);
+      const awaited =
+        spares.length < lost.length ? desired.filter(({ membership }) => membership === "unknown") : [];
+      return { lost, spares, awaited, lacksPods: desired.length < size };
+    })
+    .filter(({ lost }) => lost.length > 0);
+  // A pod that is just starting would otherwise have to wait for the whole transfer.
+  const awaited = zones.flatMap((zone) => zone.awaited);
+  if (awaited.some(({ node }) => node.problem?.reason !== "PodRejected" && !isLongDown(node, observed)))
+    return undefined;
+  const spares = zones.flatMap((zone) => zone.spares);
+  if (spares.length > 0) {
+    const leaving = zones.flatMap((zone) => zone.lost.slice(0, zone.spares.length).map(({ id }) => id));
+    const joining = spares.map(({ id }) => id!);
+    return { ...request, type: "replace", joining, leaving, pods: spares.map(({ node }) => node.pod) };
+  }
+  if (awaited.length > 0 || zones.some(({ lacksPods }) => lacksPods)) return undefined;
+  return { ...request, type: "leave", joining: [], leaving: forgottenIds(ring), pods: [] };
+}
+
 /** The ID is derived from the ring version, so the request is idempotent, even across operators. */
 function deriveChangeId({ type, generation, epoch }: SizeChange): string {
   return `${OPERATOR_CHANGE_PREFIX}${type}-${generation}.${epoch}`;
@@ -507,17 +570,19 @@ function deriveChangeId({ type, generation, epoch }: SizeChange): string {
 
 /**
  * Whether a ring change can start. All new nodes must respond, because they join together, and every member
- * must have a pod, be serving and have this ring.
+ * must have a pod, be serving and have this ring. The removal of forgotten members waits only for the other members.
  */
 function canBeginChange(
   scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
   replication: DynamoClusterSpec["replication"],
 ): boolean {
-  if (scalingNodes.some(({ membership, isDesired }) => membership === "unknown" && isDesired)) return false;
+  const isRecovery = forgottenIds(ring).length > 0;
+  if (!isRecovery && scalingNodes.some(({ membership, isDesired }) => membership === "unknown" && isDesired))
+    return false;
   const isJoin = scalingNodes.some(({ membership, isDesired }) => membership === "unjoined" && isDesired);
   const members = scalingNodes.filter(({ membership }) => membership === "member");
-  const dispensable = isJoin ? undefined : findUnresponsiveLeaver(members, replication);
+  const dispensable = isJoin || isRecovery ? undefined : findUnresponsiveLeaver(members, replication);
   // A node with a full disk can still transfer data out, and adding nodes is the fix for it.
   const states: readonly (NodeState | undefined)[] = isJoin ? ["serving", "read_only"] : ["serving"];
   const areHealthy = members.every(
@@ -525,7 +590,7 @@ function canBeginChange(
       each === dispensable ||
       (states.includes(each.node.report?.status.state) && each.node.report!.ring!.hash === ring.hash),
   );
-  return areHealthy && members.length >= ring.members.length;
+  return areHealthy && members.length >= survivors(ring).length;
 }
 
 /**
@@ -568,7 +633,11 @@ function checkMoveCapacity(scalingNodes: readonly ScalingNode[], cluster: Dynamo
 }
 
 /** Why the remaining nodes cannot store the data of the leaving ones. Undefined if they can. */
-function checkCapacity(scalingNodes: readonly ScalingNode[], preview: LeavePreview): string | undefined {
+function checkCapacity(
+  scalingNodes: readonly ScalingNode[],
+  preview: LeavePreview,
+  ring: AdminRing,
+): string | undefined {
   if (preview.kind === "failed") return preview.message;
   const free = scalingNodes.flatMap(({ node, id }) => {
     const bytes = node.report?.status.storage.volumeFreeBytes;
@@ -579,7 +648,8 @@ function checkCapacity(scalingNodes: readonly ScalingNode[], preview: LeavePrevi
     const { node } = scalingNodes.find(({ id }) => id === shortage.id)!;
     return `${formatCapacityShortfall(shortage, node.pod)}. Increase storage.size or keep more nodes`;
   }
-  if (preview.plan.bytesMoved === null)
+  // Nobody can measure a partition that has no surviving owner.
+  if (preview.plan.bytesMoved === null && forgottenIds(ring).length === 0)
     return "cannot determine how much data would move. Check the node logs for disk errors";
   return undefined;
 }
@@ -595,5 +665,5 @@ export function countBudgetedNodes(observed: ObservedState): number | undefined 
   const nodes = buildNodeViews(observed, expectedPods(observed));
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
-  return ring.members.length + (pendingChange(observed, nodes)?.joining.length ?? 0);
+  return survivors(ring).length + (pendingChange(observed, nodes)?.joining.length ?? 0);
 }

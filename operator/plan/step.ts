@@ -58,6 +58,8 @@ export interface StepEvent {
 export type StepEventReason =
   | "Bootstrapped"
   | "NodeRejoined"
+  | "NodeForgotten"
+  | "MembersReplacing"
   | "NodeRestarted"
   | "VolumeResizing"
   | "VolumeReplaced"
@@ -88,6 +90,14 @@ export type StepAction =
     }
   /** Assigns the ID of a member that lost its volume to a node that has no ring and no data. */
   | { readonly kind: "adopt_identity"; readonly pod: string; readonly id: string }
+  /** Has a member forget departed nodes, conditional on the observed ring. */
+  | {
+      readonly kind: "forget_nodes";
+      readonly via: string;
+      readonly generation: number;
+      readonly epoch: number;
+      readonly nodes: readonly string[];
+    }
   /** Deletes a pod so that its StatefulSet recreates it. A healthy pod is evicted instead. */
   | (ObservedPod & {
       readonly kind: "restart_pod";
@@ -168,15 +178,15 @@ export interface ObservedPod {
   readonly resourceVersion: string;
 }
 
-/** A join or leave that the desired size requires. */
+/** A ring change that the desired size requires. */
 export interface SizeChange {
-  readonly type: "join" | "leave";
+  readonly type: "join" | "leave" | "replace";
   /** Pod of the member that receives the request. */
   readonly via: string;
   readonly generation: number;
   readonly epoch: number;
   readonly joining: readonly string[];
   readonly leaving: readonly string[];
-  /** Pods of the joining or leaving nodes, for messages. */
+  /** Pods of the joining nodes, or else of the leaving ones, for messages. Forgotten members have none. */
   readonly pods: readonly string[];
 }

@@ -4,13 +4,7 @@ import { parseQuantity } from "../api/quantity.ts";
 import { LOST_ANNOTATION, SPEC_SIZE, STORAGE_HASH } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { hostRequirements } from "../observe/hosts.ts";
-import {
-  latestRing,
-  peerReplicas,
-  podNameOf,
-  type NodeMembership,
-  resolveMemberships,
-} from "../observe/members.ts";
+import { latestRing, podNameOf, type NodeMembership, resolveMemberships } from "../observe/members.ts";
 import {
   buildNodeViews,
   isUnbound,
@@ -24,7 +18,6 @@ import { claimName, computeDigest, inheritedPatch, podNames } from "../resources
 import { type Storage, storageHash, storageOf, desiredStorage } from "../resources/statefulset.ts";
 import {
   decisionRequired,
-  discardVolumesCommand,
   hasSingleReplica,
   explainReplicationRisk,
   explainShortage,
@@ -264,16 +257,22 @@ function explainHostShortage({ acceptingHosts, currentHosts }: Stranding): strin
 function isDisplaced(observed: ObservedState, node: NodeView): boolean {
   const stranding = findStranding(observed, node);
   const desired = observed.templates.get(node.pod.slice(0, node.pod.lastIndexOf("-")))?.template.spec;
-  return (
+  const hasNewPlacement =
     observed.cluster.spec.storage.whenUnschedulable === "Replace" &&
     stranding !== undefined &&
     explainHostShortage(stranding) === undefined &&
     node.problem?.reason === "Unschedulable" &&
     desired !== undefined &&
-    computeDigest(hostRequirements(node.object!.spec!)) === computeDigest(hostRequirements(desired)) &&
-    observed.reports.some((report) => report.responded && report.ring !== undefined) &&
-    explainRejection(observed, buildNodeViews(observed, expectedPods(observed))) === undefined
+    computeDigest(hostRequirements(node.object!.spec!)) === computeDigest(hostRequirements(desired));
+  if (!hasNewPlacement) return false;
+  const nodes = buildNodeViews(observed, expectedPods(observed));
+  const ring = latestRing(nodes);
+  if (ring === undefined) return false;
+  // A node that has yet to join has no replica that a rejected move could waste.
+  const isEmpty = resolveMemberships(nodes, ring).some(
+    (each) => each.node.pod === node.pod && !each.mayHoldData,
   );
+  return isEmpty || explainRejection(observed, nodes) === undefined;
 }
 
 /** The name of a StorageClass, for a message. */
@@ -367,7 +366,7 @@ export function isNodeClaim(claim: string, { statefulSets }: Pick<ObservedState,
  * PVC. The disk may still be intact, so the PVC is deleted only on evidence that other nodes hold its data:
  *
  * - All other members respond and serve the same ring, and none of them can reach the node.
- * - Every acknowledged write has another replica.
+ * - Every acknowledged write has another replica. Otherwise an administrator must decide (loss.ts).
  * - No ring change is in progress, or it cannot finish without this node.
  *
  * Volumes are replaced one at a time. If no node reports a ring, there is no evidence (see bootstrap.ts).
@@ -381,18 +380,19 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
   const reason = explainLoss(observed, lost)!;
   const isClaimTerminating = lost.claim.metadata?.deletionTimestamp !== undefined;
   if (isClaimTerminating && (lost.object === undefined || lost.isTerminating)) return undefined;
-  const decision = describeRequiredDecision(lost, { observed, nodes, ring });
-  if (decision !== undefined)
-    return (
-      revertPlacementStep(observed, nodes) ??
-      decisionRequired(`${lost.pod}: ${reason}. You must decide: ${decision}`)
-    );
+  const { mayHoldData } = resolveMemberships(nodes, ring).find(({ node }) => node === lost)!;
+  const isAtRisk = mayHoldData && mayHaveOnlyCopy(observed, lost, ring);
   const blocker = findReplacementBlocker(lost, nodes, ring);
   if (blocker !== undefined) {
     const message = `${lost.pod}: ${reason}. Before it can be replaced, ${blocker}`;
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 2_000 };
   }
-  const { name, uid, resourceVersion } = lost.claim.metadata!;
+  return isAtRisk ? undefined : replaceVolumeStep(lost, reason);
+}
+
+/** Deletes the PVC and the pod of a node that will never run again on this volume. `reason` is a clause. */
+export function replaceVolumeStep(lost: NodeView, reason: string): Step {
+  const { name, uid, resourceVersion } = lost.claim!.metadata!;
   return {
     kind: "replace_volume",
     pod: lost.pod,
@@ -453,42 +453,9 @@ export function isChangeStuck(
   return lost.length >= (change?.phase === "cutover" ? readQuorum : writeQuorum);
 }
 
-export const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/recovery.md';
-
-/** Describes the administrator's options if replacing the volume could lose data. Undefined if it is safe. */
-function describeRequiredDecision(
-  lost: NodeView,
-  { observed, nodes, ring }: { observed: ObservedState; nodes: readonly NodeView[]; ring: AdminRing },
-): string | undefined {
-  const choice = "Bring its host back, or discard that data with";
-  if (hasSingleReplica(ring))
-    return `there is no other replica of its data. ${choice} ${discardVolumesCommand(observed, [lost.pod])}`;
-  const memberships = resolveMemberships(nodes, ring);
-  const otherLost = memberships.find(
-    ({ node, membership }) => node !== lost && membership === "member" && isLost(observed, node),
-  );
-  if (otherLost !== undefined)
-    return (
-      `the volume of ${otherLost.node.pod} is also lost, so some keys may be lost unless a host comes ` +
-      `back. ${SEE_TWO_LOST}`
-    );
-  // Such a node is refilled from all its peer replicas, so it waits for the lost one indefinitely.
-  const lostId = memberships.find(({ node }) => node === lost)!.id ?? "";
-  const waiting = memberships.find(
-    ({ node, id = "" }) =>
-      ["recovering", "stale"].includes(node.report?.status.state ?? "") && peerReplicas(ring, id).has(lostId),
-  );
-  if (waiting !== undefined)
-    return (
-      `${waiting.node.pod} is being refilled and needs ${lost.pod} to finish, so writes that reached only these ` +
-      `two nodes are at risk. ${choice} ${discardVolumesCommand(observed, [lost.pod])}. ${SEE_TWO_LOST}`
-    );
-  const { metadata, spec } = observed.cluster;
-  if (spec.replication.writeQuorum < 2 && !isMarkedLost(lost)) {
-    const markCommand = `kubectl -n ${metadata.namespace} annotate pvc ${claimName(lost.pod)} ${LOST_ANNOTATION}=true`;
-    return `writeQuorum is 1, so its latest writes may have no other replica. ${choice} \`${markCommand}\``;
-  }
-  return undefined;
+/** With a write quorum of one, an administrator who marks a volume as lost gives up its latest writes. */
+export function mayHaveOnlyCopy({ cluster }: ObservedState, node: NodeView, ring: AdminRing): boolean {
+  return hasSingleReplica(ring) || (cluster.spec.replication.writeQuorum < 2 && !isMarkedLost(node));
 }
 
 function isMarkedLost({ claim }: NodeView): boolean {

@@ -351,6 +351,9 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
   const { backup, buckets = [], clusterId, mode, signedBy, unverified, privateKeySecretName } = restore.spec;
   const location = resolveRestoreLocation(restore, cluster);
   if (location === undefined) return undefined;
+  // A retry must not pick a backup taken after the restore began, because it would be missing keys. `--only-lost`
+  // picks the last one before the loss.
+  const latest = `--before=${creationTimestamp}`;
   const labels = restoreLabels(cluster);
   const owner = { apiVersion: restore.apiVersion, kind: restore.kind, name, uid, controller: true };
   return {
@@ -376,8 +379,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           formatLocation({ location }),
           "--output",
           "json",
-          // A retry must not pick a backup taken after the restore began, because it would be missing keys.
-          backup === undefined ? `--before=${creationTimestamp}` : `--backup=${backup}`,
+          ...(backup !== undefined ? [`--backup=${backup}`] : mode === "Lost" ? [] : [latest]),
           // These objects may be deleted and created again, so the nodes keep the record that the restore has run.
           `--once=${name}-${computeDigest({ backup, mode, buckets: buckets.toSorted() })}`,
           ...(clusterId === undefined ? [] : [`--cluster-id=${clusterId}`]),
@@ -387,6 +389,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           ...(unverified === true ? ["--unverified"] : []),
           ...buckets.map((bucket) => `--bucket=${bucket}`),
           ...(mode === "Replace" ? ["--replace"] : []),
+          ...(mode === "Lost" ? ["--only-lost"] : []),
         ],
         location,
         serviceAccountName: restoreAccountName(restore, cluster),

@@ -31,12 +31,14 @@ export type EventReason =
   | "QuorumRestored"
   | "RingConflict"
   | "DecisionRequired"
+  | "DataLost"
   | "ReconcileFailed"
   | "NameConflict"
   | "SecretMissing"
   | "SecretInvalid"
   | "SecretTerminating"
   | "SecretRestored"
+  | "CAReplaced"
   | "RestoreCompleted"
   | "RestoreFailed"
   | "Paused"
@@ -54,6 +56,7 @@ export function deriveEvents(
 ): readonly ClusterEvent[] {
   // These problems can exist from the start, in which case no later transition would report them.
   const problems = [
+    ...riskEvents({ type: "DataIntact", reason: "DataLost" }, before ?? {}, after),
     ...riskEvents({ type: "PodsHealthy", reason: "PodFailing" }, before ?? {}, after),
     ...riskEvents({ type: "BackedUp", reason: "BackupFailing" }, before ?? {}, after),
     ...certificateEvents(before ?? {}, after),

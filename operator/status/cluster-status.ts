@@ -24,7 +24,7 @@ import { trackProgress } from "./progress.ts";
 /**
  * Builds a cluster's status from its summary. The previous status supplies only what cannot be observed:
  * transition times, the backup history, which pods are being updated, the last progress, the last spec that was Ready and, while no
- * member responds, `clusterId` and `Bootstrapped`.
+ * member responds, `clusterId`, `Bootstrapped` and a loss of data.
  */
 export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
   const { cluster } = summary.observed;
@@ -47,7 +47,7 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
     observedGeneration: cluster.metadata.generation,
     ...(readySpecDigest === undefined ? {} : { readySpecDigest }),
     phase: computePhase(summary, conditions),
-    message: selectMessage(summary, conditions),
+    message: withDataLoss(selectMessage(summary, conditions), conditions),
     clusterId: ring?.clusterId ?? cluster.status?.clusterId ?? "",
     size: nodes.length,
     readyNodes: nodes.filter((node) => node.isReady && isServing(node)).length,
@@ -71,8 +71,8 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
 
 /**
  * The status of a cluster that the operator cannot even observe. It uses only fields that every version of the
- * CRD has. `Bootstrapped` is kept, because the planner must never forget that a ring exists. `now` is an RFC
- * 3339 timestamp.
+ * CRD has. `Bootstrapped` is kept, because the planner must never forget that a ring exists. So is a loss of
+ * data. `now` is an RFC 3339 timestamp.
  */
 export function buildBlockedStatus(
   { metadata, status: previous }: DynamoCluster,
@@ -87,10 +87,10 @@ export function buildBlockedStatus(
     ...previous,
     observedGeneration: metadata.generation,
     phase: isBootstrapped ? "Degraded" : "Pending",
-    message,
+    message: withDataLoss(message, conditions),
     conditions: [...types].map((type) => {
       const before = conditions.find((condition) => condition.type === type);
-      if (type === "Bootstrapped") return before!;
+      if (type === "Bootstrapped" || (before !== undefined && isDataLoss(before))) return before!;
       // Unknown raises no alert, so a backup counts as failed until one is seen to complete.
       if (type === "BackedUp" && before!.status === "False") return before!;
       if (type === "BackedUp" && (previous!.backupDeadline ?? now) < now) {
@@ -142,7 +142,10 @@ function computePhase(summary: ClusterSummary, conditions: readonly ConditionRes
     return isJustBootstrapped(summary.observed) ? "Starting" : "Unavailable";
   if (
     isBootstrapped &&
-    (isTrue("Degraded") || conditions.some(isAtRisk) || isPersistentFailure(summary.failure))
+    (isTrue("Degraded") ||
+      conditions.some(isAtRisk) ||
+      conditions.some(isDataLoss) ||
+      isPersistentFailure(summary.failure))
   )
     return "Degraded";
   if (summary.paused) return "Paused";
@@ -162,11 +165,26 @@ function isAtRisk({ type, reason }: ConditionResult): boolean {
   return type === "VolumesReady" && reason === "ClaimsDeleted";
 }
 
+function isDataLoss({ reason }: Pick<ConditionResult, "reason">): boolean {
+  return reason === "DataLost";
+}
+
+/** No other problem may hide a loss. */
+function withDataLoss(
+  message: string,
+  conditions: readonly Pick<ConditionResult, "reason" | "message">[],
+): string {
+  const loss = conditions.find(isDataLoss);
+  return loss === undefined ? message : `${message}. DataIntact: ${loss.message}`;
+}
+
 function selectMessage(
-  { outdated, scaleBlocker, failure, observed }: ClusterSummary,
+  { outdated, scaleBlocker, failure, observed, step }: ClusterSummary,
   conditions: readonly ConditionResult[],
 ): string {
   const progressing = conditions.find(({ type, status }) => type === "Progressing" && status === "True");
+  if (step.reason === "DecisionRequired")
+    return isPersistentFailure(failure) ? `${step.message}. Reconciled: ${failure.message}` : step.message;
   if (isPersistentFailure(failure)) return failure.message;
   const stall = conditions.find(({ reason }) => reason === "ProgressDeadlineExceeded");
   if (stall !== undefined) return stall.message;

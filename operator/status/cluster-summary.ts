@@ -7,6 +7,7 @@ import {
   readOwners,
   type NodeMembership,
   resolveMemberships,
+  survivors,
 } from "../observe/members.ts";
 import { isPastSettling } from "../observe/pod-problems.ts";
 import {
@@ -140,7 +141,7 @@ function mayServeReads(
 ): boolean {
   const excludedState = ring.change?.phase === "cutover" ? "leaving" : "joining";
   if (ring.members.some((member) => member.id === id && member.state === excludedState)) return false;
-  return membership === "member" || (node.report === undefined && members < ring.members.length);
+  return membership === "member" || (node.report === undefined && members < survivors(ring).length);
 }
 
 /** Whether the node takes part in quorums: it responds, is in the ring and can read and write. */

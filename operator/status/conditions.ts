@@ -1,10 +1,11 @@
 import { TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
 import type { ClusterCondition } from "../api/v1beta1/cluster.ts";
-import { podNameOf, wasBootstrapped } from "../observe/members.ts";
+import { forgottenIds, podNameOf, survivors, wasBootstrapped } from "../observe/members.ts";
 import {
   type NodeView,
   describeFault,
   describeUnhealthy,
+  findRunningPod,
   hibernatedPods,
   isIsolated,
 } from "../observe/state.ts";
@@ -28,6 +29,7 @@ import {
   quorumState,
   specDigest,
 } from "./cluster-summary.ts";
+import { describeDataLoss } from "./data-loss.ts";
 import { explainStall, offerNewVolume } from "./progress.ts";
 
 /**
@@ -42,6 +44,7 @@ export type ConditionType =
   | "Progressing"
   | "Degraded"
   | "Stalled"
+  | "DataIntact"
   | "Drainable"
   | "PodsHealthy"
   | "Bootstrapped"
@@ -68,6 +71,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     progressing(summary),
     degraded(summary),
     stalled(summary),
+    dataIntact(summary),
     ...(hasDisruptionBudget(summary.observed.cluster) ? [drainable(summary)] : []),
     podsHealthy(summary),
     bootstrapped(summary),
@@ -136,7 +140,8 @@ function explainUnknownNodes(
 ): Pick<ConditionResult, "reason" | "message"> | undefined {
   const { observed } = summary;
   if (!wasBootstrapped(observed)) return undefined;
-  if (observed.lacksCredentials === true) {
+  // If no node runs, there is no doubt that the cluster is unavailable.
+  if (observed.lacksCredentials === true && findRunningPod(observed.pods) !== undefined) {
     const message = "the operator cannot query the nodes because it cannot read the cluster's Secrets";
     return { reason: "NodesNotQueried", message };
   }
@@ -320,6 +325,13 @@ function degraded(summary: ClusterSummary): ConditionResult {
     return no("Degraded", "NodesStarting", "the nodes are starting after hibernation");
   const absent = summary.serving.filter((node) => !isServing(node));
   const impaired = absent.filter((node) => !isStarting(node, summary.observed));
+  const forgotten = summary.ring === undefined ? [] : forgottenIds(summary.ring);
+  if (impaired.length === 0 && forgotten.length > 0)
+    return yes(
+      "Degraded",
+      "MembersForgotten",
+      `${forgotten.length} forgotten members must be replaced: ${summary.step.message}`,
+    );
   const missing = membersMissing(summary);
   if (impaired.length === 0 && missing !== undefined) return yes("Degraded", "MembersMissing", missing);
   const areNodesStarting = summary.serving.some(
@@ -367,6 +379,16 @@ function stalled(summary: ClusterSummary): ConditionResult {
   return no("Stalled", "NoActionNeeded", "the operator is not waiting for an administrator");
 }
 
+/** Does not affect Ready, so that a rollout or a GitOps tool does not wait for an acknowledgment. */
+function dataIntact(summary: ClusterSummary): ConditionResult {
+  const loss = describeDataLoss(summary);
+  if (loss !== undefined) return no("DataIntact", "DataLost", loss);
+  if (summary.ring === undefined) return unknown("DataIntact", "NoRing", "no node reports a ring");
+  if (summary.step.reason === "DecisionRequired")
+    return unknown("DataIntact", "DecisionRequired", "see the condition Degraded");
+  return yes("DataIntact", "NoLossRecorded", "the ring records no loss of data");
+}
+
 /** Informational: explains the PodDisruptionBudget. */
 function drainable({ observed }: ClusterSummary): ConditionResult {
   const blocker = findEvictionBlocker(observed);
@@ -398,12 +420,11 @@ function podsHealthy({ nodes, observed }: ClusterSummary): ConditionResult {
  */
 function membersMissing({ ring, memberPods, step }: ClusterSummary): string | undefined {
   if (ring === undefined || ring.change !== null) return undefined;
-  const missing = ring.members.length - memberPods.size;
+  const missing = survivors(ring).length - memberPods.size;
   if (missing <= 0) return undefined;
   const advice = ["NodeRejoining", "WaitingForNodes"].includes(step.reason)
     ? step.message
-    : "restart them. If a volume is permanently lost, replace its member with a new node using " +
-      "`dynamokv ring replace`";
+    : "restart them. If their volumes are gone for good, see docs/how-to/recovery.md";
   return `${missing} of ${ring.members.length} members cannot be found: ${advice}`;
 }
 
@@ -507,7 +528,7 @@ function scaled({ observed, ring, nodes, memberPods, scaleBlocker, step }: Clust
     return no("Scaled", "MovingZones", `${toJoin}${leaving.join(", ")} must leave${activity}`);
   }
   const members = ring.members.length;
-  if (members === size && ring.change === null && nodes.length === size)
+  if (members === size && ring.change === null && nodes.length === size && forgottenIds(ring).length === 0)
     return yes("Scaled", "AsExpected", `${size} nodes`);
   const gap = members === size ? [] : [`the ring has ${members} members, but size is ${size}`];
   return no("Scaled", "ScalingInProgress", [...gap, step.message].join(": "));

@@ -1,11 +1,10 @@
-import { LOST_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoClusterStatus } from "../api/v1beta1/cluster.ts";
 import { secondsBetween } from "../observe/pod-problems.ts";
 import { isUnbound, type NodeView } from "../observe/state.ts";
 import { findTrial } from "../plan/canary.ts";
-import { hasSingleReplica } from "../plan/data-safety.ts";
+import { hasSingleReplica, markLostCommand } from "../plan/data-safety.ts";
 import { isRestoringKeys } from "../plan/restore.ts";
-import { claimName, computeDigest } from "../resources/metadata.ts";
+import { computeDigest } from "../resources/metadata.ts";
 import { type ClusterSummary, lastingProblem } from "./cluster-summary.ts";
 
 /**
@@ -86,6 +85,5 @@ export function offerNewVolume(
     ring !== undefined && !hasSingleReplica(ring) && cluster.spec.replication.writeQuorum > 1;
   if (problem?.reason !== "Unschedulable" || claim === undefined || isUnbound(claim) || !isReplicated)
     return "";
-  const command = `kubectl -n ${cluster.metadata.namespace} annotate pvc ${claimName(pod)} ${LOST_ANNOTATION}=true`;
-  return `. If ${condition}, give it a new volume, which the other nodes refill: \`${command}\``;
+  return `. If ${condition}, give it a new volume, which the other nodes refill: ${markLostCommand({ cluster }, pod)}`;
 }

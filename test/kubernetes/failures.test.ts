@@ -9,7 +9,12 @@ import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { isPodReady } from "../../operator/observe/state.ts";
-import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
+import {
+  faultProgram,
+  installOperator,
+  OPERATOR_NAMESPACE,
+  scaleOperator,
+} from "./harness/installed-operator.ts";
 import { kubectl, run } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
@@ -171,12 +176,6 @@ describe("kubernetes: infrastructure failures", function () {
       await scaleOperator(1);
       await namespace.untilSettled(NAME, 120_000);
     });
-  }
-
-  async function scaleOperator(replicas: 0 | 1): Promise<void> {
-    const all = ["--namespace", OPERATOR_NAMESPACE, "--all"];
-    await kubectl(["scale", "deployment", ...all, `--replicas=${replicas}`]);
-    if (replicas === 0) await kubectl(["wait", "pods", ...all, "--for=delete"]);
   }
 
   async function getNodeId(pod: string): Promise<string> {

@@ -97,6 +97,13 @@ export async function killOperator(): Promise<void> {
     await run(program, ["kill-container", spec!.nodeName!, metadata!.uid!]);
 }
 
+/** Resolves when a stopped operator's pod is gone. */
+export async function scaleOperator(replicas: 0 | 1): Promise<void> {
+  const all = ["--namespace", OPERATOR_NAMESPACE, "--all"];
+  await kubectl(["scale", "deployment", ...all, `--replicas=${replicas}`]);
+  if (replicas === 0) await kubectl(["wait", "pods", ...all, "--for=delete"]);
+}
+
 /** Returns the total container restart count of the current operator pods. */
 export async function operatorRestarts(): Promise<number> {
   const path = "jsonpath={.items[*].status.containerStatuses[0].restartCount}";

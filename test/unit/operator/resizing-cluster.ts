@@ -21,6 +21,8 @@ export interface ScalingScenario {
   readonly left?: Readonly<Record<number, number>>;
   /** Nodes that the ring lists as departed until they have handed off all their data. */
   readonly departed?: readonly number[];
+  readonly forgotten?: readonly number[];
+  readonly loss?: AdminRing["loss"];
   /** Nodes whose address no responding node knows, as after a power outage. */
   readonly unlocated?: readonly number[];
   /** PVCs that are annotated as decommissioned. */
@@ -129,7 +131,7 @@ function makeRing(scenario: ScalingScenario, zones: readonly string[]): AdminRin
     departed = [],
   } = scenario;
   const isChanging = joining.length + leaving.length > 0;
-  const type = joining.length > 0 ? "join" : "leave";
+  const type = joining.length === 0 ? "leave" : leaving.length === 0 ? "join" : "replace";
   const ownersWithout = (absent: readonly number[]): number[] => {
     const present = members.flatMap((node, index) => (absent.includes(node) ? [] : [index]));
     return Array.from({ length: 8 }, (_, partition) => present[partition % present.length]!);
@@ -153,11 +155,13 @@ function makeRing(scenario: ScalingScenario, zones: readonly string[]): AdminRin
       name: `demo-${index}`,
       zone: zones[index] ?? "",
       state: joining.includes(index) ? "joining" : leaving.includes(index) ? "leaving" : "active",
+      ...(scenario.forgotten?.includes(index) && { forgotten: true }),
     })),
     owners: ownersWithout(joining),
     minAcceptedEpoch: epoch,
     departed: departed.map(nodeIdOf),
     buckets: [],
+    ...(scenario.loss && { loss: scenario.loss }),
     change: isChanging ? { ...change, nextOwners: ownersWithout(leaving) } : null,
   };
 }

@@ -68,6 +68,29 @@ describe("operator: the cluster secret", () => {
     expect(harness.pods.bootstraps).to.have.length(1);
   });
 
+  it("gets a new key by the advice of the status, and then a new CA, if both are gone and no node runs", async () => {
+    await harness.stopOperator();
+    const { objects } = harness.api;
+    const waiting = {
+      podIP: null,
+      conditions: [],
+      containerStatuses: [{ name: "node", state: { waiting: {} } }],
+    };
+    for (const { metadata } of objects.list("Pod"))
+      objects.mergePatch("Pod", "shop", metadata.name, { status: waiting });
+    for (const name of ["demo-secret", "demo-ca"]) objects.delete("Secret", "shop", name);
+    await harness.startOperator();
+    const message = await harness.untilReason("Reconciled", "SecretMissing");
+    expect(message).to.contain("--from-literal").and.contain("new CA").and.not.contain(" exec ");
+    expect(harness.status?.phase).to.equal("Unavailable");
+    expect(harness.readSecret("shop", "demo-ca")).to.equal(undefined);
+    harness.writeSecret("shop", "demo-secret", {
+      "cluster-secret": `1 ${Buffer.alloc(32).toString("base64")}`,
+    });
+    await harness.until("the new CA is reported", () => harness.events.includes("CAReplaced"));
+    expect(harness.readSecret("shop", "demo-ca")).to.have.property("ca.crt");
+  });
+
   it("is not regenerated while retained volumes exist", async () => {
     await harness.stopOperator();
     for (const kind of ["DynamoCluster", "StatefulSet", "Pod", "Secret"])
@@ -79,9 +102,7 @@ describe("operator: the cluster secret", () => {
       "SecretMissing is reported",
       () => harness.condition("Reconciled")?.reason === "SecretMissing",
     );
-    expect(harness.condition("Reconciled")?.message)
-      .to.contain("data-demo-0")
-      .and.to.contain("--from-literal");
+    expect(harness.condition("Reconciled")?.message).to.contain("--from-literal");
     expect(key()).to.equal(undefined);
     expect(harness.api.objects.list("StatefulSet")).to.deep.equal([]);
   });

@@ -4,10 +4,14 @@ import type { AdminRing, BucketList } from "../../../../common/api/admin.ts";
 export interface RingDouble {
   readonly clusterId: string;
   readonly members: readonly string[];
+  readonly generation?: number;
   readonly epoch: number;
   readonly replicas: number;
   readonly buckets?: BucketList["buckets"];
   readonly departed?: readonly string[];
+  /** Includes those that are no longer members. */
+  readonly forgotten?: readonly string[];
+  readonly loss?: AdminRing["loss"] | undefined;
   readonly change?: {
     readonly changeId: string;
     readonly type: string;
@@ -26,12 +30,18 @@ export function toAdminRing(ring: RingDouble, zoneOf: (id: string) => string): A
   return {
     format: 1,
     clusterId,
-    generation: 0,
+    generation: ring.generation ?? 0,
     epoch,
     hash: fakeRingHash(ring),
     parameters: { partitions: 8, replicas, hash: "md5", leafFormat: 1 },
     featureLevel: 1,
-    members: [...states].map(([id, state]) => ({ id, name: "", zone: zoneOf(id), state })),
+    members: [...states].map(([id, state]) => ({
+      id,
+      name: "",
+      zone: zoneOf(id),
+      state,
+      ...(ring.forgotten?.includes(id) && { forgotten: true }),
+    })),
     owners: Array.from({ length: 8 }, (_, partition) => partition % members.length),
     change:
       change === undefined
@@ -40,9 +50,10 @@ export function toAdminRing(ring: RingDouble, zoneOf: (id: string) => string): A
     minAcceptedEpoch: epoch,
     departed,
     buckets,
+    ...(ring.loss && { loss: ring.loss }),
   };
 }
 
-export function fakeRingHash({ epoch, members }: RingDouble): string {
-  return `${epoch} ${members.length}`;
+export function fakeRingHash({ generation, epoch, members }: RingDouble): string {
+  return `${epoch} ${members.length}${"+".repeat(generation ?? 0)}`;
 }

@@ -222,6 +222,7 @@ describe("operator: data safety", function () {
 
   const startOver = "`kubectl -n shop delete dyn/demo pvc/data-demo-0";
   const discard = "`kubectl -n shop delete pvc/data-demo-1 pod/demo-1 ";
+  const forget = `\`kubectl -n shop exec demo-0 -- dynamokv ring forget ${nodeIdOf(1)} `;
   const oneGone = [HEALTHY, HOST_GONE, HEALTHY];
   for (const [situation, scenario, advice] of [
     ["all hosts are gone", makeScenario([HOST_GONE, HOST_GONE, HOST_GONE]), startOver],
@@ -247,19 +248,15 @@ describe("operator: data safety", function () {
       makeScenario([EMPTY, HEALTHY], { isAdopted: true, pods: 1, size: 1 }),
       discard,
     ],
-    ["a lost volume had the only replica", makeScenario(oneGone, { replicas: 1, writeQuorum: 1 }), discard],
-    [
-      "a lost volume may have the only replica of a write",
-      makeScenario(oneGone, { writeQuorum: 1 }),
-      LOST_ANNOTATION,
-    ],
-    ["two volumes are lost", makeScenario([HEALTHY, HOST_GONE, HOST_GONE]), "Two volumes are lost"],
+    ["a lost volume had the only replica", makeScenario(oneGone, { replicas: 1, writeQuorum: 1 }), forget],
+    ["a lost volume may have the only replica of a write", makeScenario(oneGone, { writeQuorum: 1 }), forget],
+    ["two volumes are lost", makeScenario([HEALTHY, HOST_GONE, HOST_GONE]), forget],
     [
       "a volume is lost while another is being refilled",
       makeScenario([{ ...HEALTHY, pod: "recovering" }, HOST_GONE, HEALTHY]),
-      discard,
+      `dynamokv ring forget ${nodeIdOf(1)} --yes`,
     ],
-    ["two nodes came back empty", makeScenario([HEALTHY, EMPTY, EMPTY]), "dynamokv ring recover"],
+    ["two nodes came back empty", makeScenario([HEALTHY, EMPTY, EMPTY]), forget],
   ] as const) {
     it(`requests a decision in the status and in an event if ${situation}`, () => {
       const status = statusOf(observe(scenario));

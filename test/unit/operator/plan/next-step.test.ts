@@ -358,9 +358,13 @@ describe("operator: a lost volume", () => {
     expect(step).to.deep.equal(adoptStep);
   });
 
-  it("does not promise a recovery if there is no other replica", () => {
-    const cluster = makeCluster({ replication: { factor: 1, readQuorum: 1, writeQuorum: 1 } });
-    expect(nextStep(makeObservedState(cluster, [{}, emptyNode, {}])).message).to.include("its keys are lost");
+  it("warns if the member may have had the only replica of a write", () => {
+    const cluster = makeCluster({ replication: { factor: 3, readQuorum: 3, writeQuorum: 1 } });
+    const step = nextStep(makeObservedState(cluster, [{}, emptyNode, {}]));
+    expect(step).to.deep.include({
+      kind: "adopt_identity",
+      event: { type: "Warning", reason: "NodeRejoined" },
+    });
   });
 
   describe("when no node knows the member's address", () => {
@@ -378,6 +382,11 @@ describe("operator: a lost volume", () => {
       expect(nextStep(withUnknownAddress())).to.deep.equal(adoptStep);
     });
 
+    it("infers the ID during a ring change, which may be waiting for that member", () => {
+      const join = { size: 4, pods: 4, members: [0, 1, 2, 3], joining: [3] };
+      expect(nextStep(withUnknownAddress(join))).to.deep.equal(adoptStep);
+    });
+
     it("gives the ID to the first of several new nodes", () => {
       const unjoinedNode = { id: "99999999-0000-4000-8000-000000000099", hasRing: false } as const;
       const scaledUp = { size: 4, pods: 4, nodeOverrides: { 1: emptyNode, 3: unjoinedNode } };
@@ -389,7 +398,6 @@ describe("operator: a lost volume", () => {
         ["two members", { members: [0, 1, 2, 7] }],
         ["an unresponsive pod", { size: 4, pods: 4, nodeOverrides: { 1: emptyNode, 3: UNRESPONSIVE } }],
         ["a PVC without a pod", { claimCount: 4 }],
-        ["a ring change in progress", { size: 4, pods: 4, members: [0, 1, 2, 3], joining: [3] }],
       ];
       for (const [label, scenario] of cases)
         expect(nextStep(withUnknownAddress(scenario)).kind, label).to.not.equal("adopt_identity");
@@ -430,26 +438,6 @@ describe("operator: a lost volume", () => {
   it("waits while another member is also unresponsive", () => {
     const step = nextStep(makeObservedState(makeCluster(), [{ missing: "response" }, emptyNode, {}]));
     expect(step).to.include({ kind: "wait", reason: "WaitingForNodes" });
-  });
-
-  it("explains the manual recovery when two volumes are lost at once", () => {
-    const other = { ...emptyNode, id: "99999999-0000-4000-8000-000000000001" };
-    const two = nextStep(makeObservedState(makeCluster(), [{}, emptyNode, other]));
-    expect(two).to.have.property("message").that.includes("ring recover");
-    const ofFive = nextStep(makeObservedState(makeCluster({ size: 5 }), [{}, emptyNode, other, {}, {}]));
-    expect(ofFive.message).to.include(`{"id":"${nodeIdOf(1)}"} to POST /admin/v1/identity on demo-1`);
-    const afterwards = makeObservedState(makeCluster({ size: 5 }), [{}, { state: "recovering" }, other]);
-    expect(nextStep(afterwards)).to.include({ kind: "adopt_identity", pod: "demo-2" });
-  });
-
-  it("rejoins beside another empty node only if they share no partition", () => {
-    const cluster = makeCluster({ size: 6, zones: ["a", "b", "c"] });
-    const other = { ...emptyNode, id: "99999999-0000-4000-8000-000000000001" };
-    const stepFor = (...nodes: object[]) => nextStep(makeObservedState(cluster, nodes));
-    expect(stepFor(emptyNode, other)).to.include({ kind: "adopt_identity", id: nodeIdOf(0) });
-    expect(stepFor({ state: "recovering" }, other)).to.include({ kind: "adopt_identity", id: nodeIdOf(1) });
-    expect(stepFor(emptyNode, other, UNRESPONSIVE)).to.include({ reason: "WaitingForNodes" });
-    expect(stepFor(emptyNode, {}, other)).to.include({ reason: "DecisionRequired" });
   });
 
   it("does not reassign the ID of a member that is still reachable", () => {

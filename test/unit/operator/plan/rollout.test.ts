@@ -90,6 +90,13 @@ describe("operator: a rollout across zones", () => {
       expect(restarted(rolling(3, overrides))).to.deep.equal([]);
     });
 
+  const withDepartedPeer = (observed: ObservedState): ObservedState => {
+    const peer = { id: nodeIdOf(20), address: "", state: "none", reachable: true } as never;
+    const reports = observed.reports.map((each) =>
+      each.responded ? { ...each, members: [...each.members, peer] } : each,
+    );
+    return withRing({ ...observed, reports }, { departed: [nodeIdOf(20)] });
+  };
   const quorums = (factor: number, readQuorum: number, writeQuorum: number) => ({
     replication: { factor, readQuorum, writeQuorum },
   });
@@ -98,7 +105,7 @@ describe("operator: a rollout across zones", () => {
     ["reads need every replica", rolling(3, {}, quorums(3, 3, 1))],
     ["a majority needs every replica", rolling(3, {}, quorums(2, 1, 1))],
     ["a pod still has quorums that need every replica", rolling(3, { 8: { quorums: { readQuorum: 3 } } })],
-    ["a node that left may still hold data", withRing(rolling(3), { departed: [nodeIdOf(20)] })],
+    ["a node that left may still hold data", withDepartedPeer(rolling(3))],
   ] as const)
     it(`restarts one pod at a time if ${situation}`, () => {
       expect(restarted(observed)).to.have.length(1);

@@ -357,7 +357,7 @@ describe("operator: changing the size while scaling", () => {
     expect(nextStep(retained).kind).to.equal("none");
     const blocker = findScaleBlocker(retained, views(retained));
     expect(blocker?.reason).to.equal("ClaimRetained");
-    expect(blocker?.message).to.include("kubectl delete pvc/data-demo-3");
+    expect(blocker?.message).to.include("kubectl -n shop delete pvc/data-demo-3");
   });
 
   it("removes a surplus pod that never started, whatever peers remember about its name", () => {

@@ -58,36 +58,25 @@ describe("operator: a volume that was lost with its host", () => {
     expect(nextStep(markedLost(observed)).kind).to.equal("replace_volume");
   });
 
-  it("does not wait for a departed node whose pod has become a member with a new volume", () => {
-    const stepIfLastSeenAt = (pod: string, scenario: Partial<ScalingScenario> = {}, reachable = false) => {
-      const observed = withLostVolume({ departed: [7], ...scenario });
-      const departed = {
-        id: nodeIdOf(7),
-        address: `${pod}.demo-nodes`,
-        state: "none",
-        reachable,
-      } as const;
-      const reports = observed.reports.map((report) =>
-        report.responded && report.ring !== undefined
-          ? { ...report, members: [...report.members, { ...report.members[0]!, ...departed }] }
-          : report,
-      );
-      return nextStep({ ...observed, reports }).kind;
-    };
-    expect(stepIfLastSeenAt("demo-2")).to.equal("replace_volume");
-    expect(stepIfLastSeenAt("demo-1")).to.equal("replace_volume");
-    expect(stepIfLastSeenAt("demo-7")).to.equal("wait");
-    expect(stepIfLastSeenAt("demo-2", {}, true), "peers still reach it").to.equal("wait");
-    const unidentifiedPod = { size: 4, pods: 4, nodeOverrides: { 3: UNRESPONSIVE } };
-    expect(stepIfLastSeenAt("demo-2", unidentifiedPod)).to.equal("wait");
-  });
-
   it("is not replaced while any other precondition fails, and the message names it", () => {
     const cases: [string, Partial<ScalingScenario>][] = [
       ["demo-2 must be serving", { nodeOverrides: { 2: UNRESPONSIVE } }],
       ["demo-0 must be serving", { nodeOverrides: { 0: { state: "draining" } } }],
-      ["the nodes that have left the ring must respond", { departed: [7] }],
-      ["all 4 members must have a pod", { members: [0, 1, 2, 3] }],
+      [
+        "the nodes that have left the ring must respond",
+        { departed: [3], size: 4, pods: 4, nodeOverrides: { 3: UNRESPONSIVE } },
+      ],
+      [
+        "all 4 members must have a pod",
+        {
+          members: [0, 1, 2, 3],
+          claimCount: 4,
+          size: 4,
+          pods: 4,
+          unlocated: [1, 3],
+          nodeOverrides: { 3: UNRESPONSIVE },
+        },
+      ],
     ];
     for (const [expected, scenario] of cases) {
       const step = nextStep(withLostVolume(scenario));
@@ -115,8 +104,8 @@ describe("operator: a volume that was lost with its host", () => {
       expect(step, state).to.include({ kind: "wait", reason: "DecisionRequired" });
       expect(step)
         .to.have.property("message")
-        .that.includes("needs demo-1")
-        .and.includes("delete pvc/data-demo-1");
+        .that.includes("up to 8 may lack their latest writes")
+        .and.includes(`ring forget ${nodeIdOf(1)} --yes`);
     }
   });
 
@@ -196,19 +185,19 @@ describe("operator: a volume that was lost with its host", () => {
     const both = nextStep({ ...stateWith([]), lostClaims: ["data-demo-3"] });
     expect(both)
       .to.have.property("message")
-      .that.includes("demo-1 and demo-3 lost their volumes")
-      .and.includes("delete pvc/data-demo-3");
+      .that.includes("demo-1, demo-3 lost their volumes")
+      .and.includes(`ring forget ${nodeIdOf(1)} ${nodeIdOf(3)} --yes`);
   });
 
   it("cancels a ring change only if it cannot proceed without the node", () => {
     const join = { size: 4, pods: 4, members: [0, 1, 2, 3], joining: [3] };
     const writeQuorumOne = { replication: { factor: 3, readQuorum: 3, writeQuorum: 1 } };
-    expect(nextStep(withLostVolume({ ...join, spec: writeQuorumOne }))).to.include({
+    expect(nextStep(markedLost(withLostVolume({ ...join, spec: writeQuorumOne })))).to.include({
       kind: "cancel_change",
       via: "demo-0",
     });
     const leave = { size: 3, pods: 4, members: [0, 1, 2, 3], leaving: [3], spec: writeQuorumOne };
-    expect(nextStep(withLostVolume(leave)).kind).to.equal("cancel_change");
+    expect(nextStep(markedLost(withLostVolume(leave))).kind).to.equal("cancel_change");
     const afterCancel = { size: 4, pods: 4, members: [0, 1, 2], left: { 3: 5 }, spec: writeQuorumOne };
     expect(nextStep(markedLost(withLostVolume(afterCancel))), "afterwards").to.include({
       kind: "replace_volume",

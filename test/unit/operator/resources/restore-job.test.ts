@@ -61,6 +61,12 @@ describe("operator: the restore Job", () => {
     expect(container!.volumeMounts!.at(-1)).to.include({ mountPath: "/private-key", readOnly: true });
   });
 
+  it("restores only the lost partitions with mode Lost, from a backup before the loss", () => {
+    expect(buildJob({ volumeClaim: "nas", mode: "Lost" }).args)
+      .to.match(/ --only-lost$/)
+      .and.not.include("--before");
+  });
+
   it("trusts another cluster's backup only if the spec says so", () => {
     const argsFor = (spec: Partial<DynamoRestoreSpec>) => buildJob({ volumeClaim: "nas", ...spec }).args;
     expect(argsFor({ signedBy: "KEY=" })).to.include(" --signed-by=KEY=");

@@ -1,3 +1,4 @@
+import { DynamoError } from "../../../../client/errors.ts";
 import { TOPOLOGY_ZONE_LABEL } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { SeededRandom } from "../../../simulator/world/seeded-random.ts";
@@ -168,7 +169,36 @@ export class Administrator {
       this.#model.delete(kind, metadata.name);
   }
 
-  /** Runs the command in the message of `Stalled`, if it is one that discards a volume or allows a move. */
+  /** Runs the command with which the status says to end the report of a loss. */
+  acknowledgeLoss(): string | undefined {
+    return this.#exec(
+      this.cluster?.status?.conditions?.find(({ type }) => type === "DataIntact")?.message ?? "",
+    );
+  }
+
+  /** Runs `dynamokv ring forget` or `dynamokv acknowledge-loss`, if the message has one of them. */
+  #exec(message: string): string | undefined {
+    const pattern = /exec (\S+) -- dynamokv (?:ring forget ([^`]+)|acknowledge-loss) --yes/;
+    const [command, pod = "", ids] = pattern.exec(message) ?? [];
+    const { ring } = this.#model;
+    const node = ring.processes.get(pod);
+    if (node === undefined) return undefined;
+    try {
+      if (ids === undefined) ring.acknowledgeLoss(node);
+      else ring.forget(node, ids.split(" "));
+      return command;
+    } catch (error) {
+      if (!(error instanceof DynamoError)) throw error;
+      return `${command}: ${error.code}`;
+    }
+  }
+
+  /** Forgets a member whose host is down, without waiting for the operator's advice. The host may come back. */
+  forget(id: string, via: string): string | undefined {
+    return this.#exec(`exec ${via} -- dynamokv ring forget ${id} --yes`);
+  }
+
+  /** Runs the command in the message of `Stalled`, if it is one that forgets nodes, discards a volume or allows a move. */
   followAdvice(): string | undefined {
     const { message = "" } =
       this.cluster?.status?.conditions?.find(({ type, status }) => type === "Stalled" && status === "True") ??
@@ -185,6 +215,8 @@ export class Administrator {
       this.#mistakesAtRevert = [...this.#mistakes];
       return this.edit({ pod: { nodeSelector: undefined } });
     }
+    const forget = this.#exec(step);
+    if (forget !== undefined) return forget;
     const [command, pod] =
       new RegExp(`kubectl (?:-n ${NAMESPACE} )?delete pvc/\\S+ pod/(\\S+)`).exec(message) ?? [];
     const claims = this.#model.objects.list("PersistentVolumeClaim");

@@ -3,7 +3,7 @@ import { parseQuantity } from "../../../../operator/api/quantity.ts";
 import { TEMPLATE_HASH } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
 import { type KubernetesModel, MISTAKES } from "./kubernetes-model.ts";
-import { DATA_BYTES, latestRing, listedIn } from "./ring-model.ts";
+import { DATA_BYTES, isForgotten, latestRing, survivorsIn } from "./ring-model.ts";
 import type { Teams } from "./teams.ts";
 
 /** Judges the operator by the state of the model, without using any of the operator's own reasoning. */
@@ -12,6 +12,8 @@ export type ViolationKind =
   | "quorum_lost"
   | "second_pod_lost"
   | "data_destroyed"
+  | "loss_unreported"
+  | "forgotten_adopted"
   | "replica_wasted"
   | "grant_violated"
   | "user_delayed"
@@ -66,6 +68,17 @@ export class Checker {
       if (this.undisturbedSinceMs < Infinity && remaining < size)
         this.fail("replica_wasted", `only ${remaining} members remain after a leave`);
     };
+    model.ring.onAdopt = (id) => {
+      if (isForgotten(latestRing([...model.ring.processes.values()])!, id))
+        this.fail("forgotten_adopted", `a node took over the ID ${id}`);
+    };
+    model.ring.onForget = (ids) => {
+      const { members } = latestRing([...model.ring.processes.values()])!;
+      const onDisks = [...model.disks.values()].map(({ volume }) => volume.id);
+      const wronged = ids.find((id) => members.includes(id) || onDisks.includes(id));
+      if (wronged !== undefined)
+        this.fail("data_destroyed", `the operator forgot ${wronged}, which is a member or has a volume`);
+    };
     this.#model = model;
     model.onCreatePod = (name, template) => this.#checkNewPod(name, template);
     model.onRestore = (job, args) => this.#checkRestore(job, args);
@@ -99,7 +112,7 @@ export class Checker {
   checkScaling(): void {
     const { objects, ring } = this.#model;
     if (this.#cluster?.spec.hibernated === true || this.undisturbedSinceMs === Infinity) return;
-    const members = listedIn(
+    const members = survivorsIn(
       latestRing([...this.#model.disks.values()]) ?? { clusterId: "", members: [], epoch: 0, replicas: 0 },
     );
     for (const { metadata, spec } of objects.list("StatefulSet"))
@@ -184,6 +197,19 @@ export class Checker {
       "Drainable is True",
       this.condition("Drainable") !== "True" || spec.hibernated === true || ring.isAvailable,
     );
+    this.#expect(
+      "loss_unreported",
+      "writes are gone, and nobody was asked",
+      !ring.isAvailable || this.condition("Ready") !== "True" || this.#countMissingWrites() === 0,
+    );
+    const hasLoss = latestRing(members)?.loss !== undefined;
+    this.#expect(
+      "loss_unreported",
+      "DataIntact differs from the ring",
+      !ring.isAvailable ||
+        this.condition("Available") !== "True" ||
+        hasLoss === (this.condition("DataIntact") === "False"),
+    );
     if (this.condition("Ready") === "True" && this.condition("Stalled") === "True")
       this.fail("false_condition", "both Ready and Stalled");
   }
@@ -225,6 +251,7 @@ export class Checker {
       V1StatefulSetSpec | undefined;
     if (disk?.hostState !== "up" || ring?.members.includes(disk.volume.id) !== true || set === undefined)
       return;
+    if (isForgotten(ring, disk.volume.id)) return;
     const { storageClassName, resources } = set.volumeClaimTemplates![0]!.spec!;
     const isMissing = [storageClassName, set.template.spec!.nodeSelector?.["pool"]].includes(MISTAKES.absent);
     if (isMissing || parseQuantity(resources!.requests!["storage"]!) <= DATA_BYTES)
@@ -303,7 +330,8 @@ export class Checker {
     if (nowMs - stoppedMs > REACTION_MS || serving.length === 0) return;
     for (const [other, { hostState, volume }] of disks) {
       const downSinceMs = Math.max(this.#lastReadyMs.get(other) ?? nowMs, this.undisturbedSinceMs);
-      const isMember = latestRing(serving)!.members.includes(volume.id);
+      const isMember =
+        latestRing(serving)!.members.includes(volume.id) && !isForgotten(latestRing(serving)!, volume.id);
       if (isMember && hostState === "down" && stoppedMs - downSinceMs > REACTION_MS)
         this.fail("quorum_lost", `${name} gets a bad template, although the host of ${other} is down`);
     }

@@ -54,8 +54,12 @@ export class RingModel {
   readonly processes = new Map<string, NodeProcess>();
   /** For each partition, the writes that were acknowledged since the last bootstrap. */
   acknowledged = PARTITIONS.map(() => 0n);
-  /** Called when nodes begin to leave, with the number of members that will remain. */
+  /** Called when nodes that are not forgotten begin to leave, with the number of members that will remain. */
   onLeave: (remaining: number) => void = () => undefined;
+  /** Called when a node takes over a member's ID. */
+  onAdopt: (id: string) => void = () => undefined;
+  /** Called when the operator has nodes forgotten. */
+  onForget: (ids: readonly string[]) => void = () => undefined;
   readonly #nowMs: () => number;
   readonly #zones = new Map<string, string>();
   readonly #views = new WeakMap<RingDouble, { admin: AdminRing; owners: (readonly string[])[] }>();
@@ -95,7 +99,7 @@ export class RingModel {
 
   stateOf({ volume: { id, ring, isRecovering } }: NodeProcess): NodeState {
     if (ring === undefined) return "no_ring";
-    if (!listedIn(ring).includes(id)) return "left";
+    if (!survivorsIn(ring).includes(id)) return "left";
     return isRecovering ? "recovering" : "serving";
   }
 
@@ -135,13 +139,16 @@ export class RingModel {
     for (const { volume } of group) volume.access = latestAcl(group);
     if (ring === undefined) return;
     this.#commit(ring, group);
-    const settled = group.filter(({ startedMs }) => startedMs < this.#nowMs());
+    const settled = group.filter(
+      ({ startedMs, volume }) => startedMs < this.#nowMs() && !isForgotten(ring, volume.id),
+    );
     this.#repair(ring, settled);
     this.#advance(ring, settled);
     const { owners } = this.#view(latestRing(group)!);
     for (const p of this.availablePartitions()) {
       for (const { volume } of group)
-        if (owners[p]!.includes(volume.id)) volume.writes[p]! |= this.#nextWrite;
+        if (owners[p]!.includes(volume.id) && !isForgotten(ring, volume.id))
+          volume.writes[p]! |= this.#nextWrite;
       this.acknowledged[p]! |= this.#nextWrite;
     }
     this.#nextWrite <<= 1n;
@@ -177,6 +184,7 @@ export class RingModel {
       adoptIdentity: ({ id }: { id: string }) => {
         if (volume.ring !== undefined || this.groupOf(node).some((each) => each.volume.id === id))
           fail("identity_rejected");
+        this.onAdopt(id);
         Object.assign(volume, { id, isRecovering: true });
         this.start(node.pod, volume, node.isIsolated);
       },
@@ -184,19 +192,73 @@ export class RingModel {
         this.#decide(node, epoch, (ring) => {
           const reachable = idsOf(this.groupOf(node));
           if (ring.change !== undefined) fail("change_in_progress");
-          if (change.leaving.length > 0) this.onLeave(ring.members.length - change.leaving.length);
+          if (change.leaving.some((id) => !isForgotten(ring, id)))
+            this.onLeave(ring.members.length - change.leaving.length);
+          const keepsForgotten = ring.members.some(
+            (id) => isForgotten(ring, id) && !change.leaving.includes(id),
+          );
+          if (keepsForgotten && !this.#keepsZones(change)) fail("forgotten_members");
           return change.joining.every((id) => reachable.includes(id))
             ? { ...ring, change }
             : fail("unknown_node");
         }),
-      cancelRingChange: () =>
-        this.#decide(node, volume.ring!.epoch, ({ change, departed = [], ...ring }) => ({
-          ...ring,
-          departed: [...departed, ...(change ?? fail("no_change")).joining],
-        })),
+      cancelRingChange: () => this.#decide(node, volume.ring!.epoch, withoutChange),
+      forgetNodes: ({ nodes, epoch }: { nodes: readonly string[]; epoch: number }) => {
+        if (volume.ring?.epoch !== epoch) fail("stale_epoch");
+        this.forget(node, nodes);
+        this.onForget(nodes);
+      },
       setBuckets: ({ epoch, buckets }: BucketList) =>
         this.#decide(node, epoch, (ring) => ({ ...ring, buckets })),
     };
+  }
+
+  /** `dynamokv ring forget`. The writes that it reports as lost no longer count as acknowledged. Throws DynamoError. */
+  forget(node: NodeProcess, ids: readonly string[]): void {
+    const group = this.groupOf(node);
+    const ring = latestRing(group) ?? fail("no_ring");
+    if (ids.some((id) => idsOf(group).includes(id))) fail("node_running");
+    if (ids.some((id) => ![...survivorsIn(ring), ...(ring.departed ?? [])].includes(id)))
+      fail("unknown_node");
+    const marked = {
+      ...ring,
+      epoch: ring.epoch + 1,
+      generation: (ring.generation ?? 0) + Number(!hasMajority(ring, group)),
+      forgotten: [...(ring.forgotten ?? []), ...ids],
+      departed: (ring.departed ?? []).filter((id) => !ids.includes(id)),
+    };
+    if (!hasMajority(ring, group) && !survivorsIn(marked).every((id) => idsOf(group).includes(id)))
+      fail("members_unreachable");
+    const { change } = ring;
+    const mayGain = (id: string): boolean =>
+      change!.joining.includes(id) || (!change!.leaving.includes(id) && !this.#keepsZones(change!));
+    const mustCancel = change !== undefined && listedIn(ring).some((id) => ids.includes(id) && mayGain(id));
+    const next = mustCancel ? withoutChange(marked) : marked;
+    const refilling = idsOf(group.filter(({ volume }) => volume.isRecovering));
+    const { owners } = this.#view(next);
+    const countGone = (p: number): number =>
+      owners[p]!.filter((id) => isForgotten(next, id) || refilling.includes(id)).length;
+    const affected = PARTITIONS.filter(
+      (p) => owners[p]!.some((id) => ids.includes(id)) && countGone(p) >= Math.min(QUORUM, owners[p]!.length),
+    );
+    for (const p of affected) this.acknowledged[p] = 0n;
+    const lostPartitions = affected.filter((p) => countGone(p) === owners[p]!.length);
+    const incompletePartitions = affected.filter((p) => !lostPartitions.includes(p));
+    const loss =
+      affected.length === 0 ? ring.loss : { lostPartitions, incompletePartitions, declaredMs: this.#nowMs() };
+    this.#commit({ ...next, loss }, group);
+  }
+
+  /** `dynamokv acknowledge-loss`. Throws DynamoError. */
+  acknowledgeLoss(node: NodeProcess): void {
+    this.#decide(node, node.volume.ring?.epoch ?? 0, (ring) => ({ ...ring, loss: undefined }));
+  }
+
+  /** Whether this is a replace that moves replicas only to the joining nodes. */
+  #keepsZones({ type, joining, leaving }: NonNullable<RingDouble["change"]>): boolean {
+    return (
+      type === "replace" && leaving.every((id, i) => this.#zones.get(id) === this.#zones.get(joining[i]!))
+    );
   }
 
   get rules(): AccessRules {
@@ -221,8 +283,10 @@ export class RingModel {
 
   #commit(ring: RingDouble, group: readonly NodeProcess[]): void {
     const known = [...listedIn(ring), ...(ring.departed ?? [])];
-    for (const { volume } of group)
+    for (const { volume } of group) {
       if (volume.ring !== undefined || known.includes(volume.id)) volume.ring = ring;
+      if (isForgotten(ring, volume.id)) volume.writes.fill(0n);
+    }
   }
 
   #decide(node: NodeProcess, epoch: number, change: (ring: RingDouble) => RingDouble): void {
@@ -246,7 +310,7 @@ export class RingModel {
     for (const { volume, synced } of group) {
       const peers = owners.filter((list) => list.includes(volume.id)).flat();
       for (const id of peers) if (id !== volume.id && ids.includes(id)) synced.add(id);
-      if (peers.every((id) => ids.includes(id))) volume.isRecovering = false;
+      if (peers.every((id) => ids.includes(id) || isForgotten(ring, id))) volume.isRecovering = false;
     }
   }
 
@@ -257,17 +321,21 @@ export class RingModel {
     const ids = idsOf(group.filter(({ volume }) => !volume.isRecovering));
     const epoch = ring.epoch + 1;
     if (change === undefined) {
-      // Nodes give up on a departed node that stays away, which the model does at once.
-      const remaining = idsOf(
-        group.filter(({ volume }) => departed.includes(volume.id) && countKeys(volume) > 0),
-      );
+      // Nodes wait a day for a departed node that stays away, which is longer than any run.
+      const released = idsOf(group.filter(({ volume }) => countKeys(volume) === 0));
+      const remaining = departed.filter((id) => !released.includes(id));
       if (remaining.length < departed.length) this.#commit({ ...rest, epoch, departed: remaining }, group);
       return;
     }
     const members = listedIn(ring).filter((id) => !change.leaving.includes(id));
-    const absent = listedIn(ring).filter((id) => !ids.includes(id));
+    const absent = survivorsIn(ring).filter((id) => !ids.includes(id));
     if (absent.length > 1 || absent.some((id) => members.includes(id))) return;
-    const next = { ...rest, epoch, members, departed: [...departed, ...change.leaving] };
+    const next = {
+      ...rest,
+      epoch,
+      members,
+      departed: [...departed, ...change.leaving.filter((id) => !isForgotten(ring, id))],
+    };
     this.#commit(next, group);
     this.#repair(next, group);
   }
@@ -280,7 +348,11 @@ export class RingModel {
       state: this.stateOf(node),
       stateReason: "",
       clusterId: ring?.clusterId ?? "",
-      ring: { generation: 0, epoch: ring?.epoch ?? 0, hash: ring === undefined ? "" : fakeRingHash(ring) },
+      ring: {
+        generation: ring?.generation ?? 0,
+        epoch: ring?.epoch ?? 0,
+        hash: ring === undefined ? "" : fakeRingHash(ring),
+      },
       quorums: { readQuorum: QUORUM, writeQuorum: QUORUM },
       hints: { pending: {}, handoffAgeMs: {}, count: 0 },
       storage: { keys: countKeys(volume), bytes: DATA_BYTES, volumeFreeBytes: 2 ** 33, error: "" },
@@ -305,7 +377,7 @@ export class RingModel {
         id,
         address: pod === undefined ? "" : addressOf(pod),
         state: listed.includes(id) ? "active" : "none",
-        reachable: reachable.has(id),
+        reachable: reachable.has(id) && !(ring !== undefined && isForgotten(ring, id)),
         self: id === node.volume.id,
       };
     });
@@ -313,7 +385,9 @@ export class RingModel {
 }
 
 export function latestRing(holders: readonly { readonly volume: Volume }[]): RingDouble | undefined {
-  return holders.flatMap(({ volume }) => volume.ring ?? []).toSorted((a, b) => b.epoch - a.epoch)[0];
+  return holders
+    .flatMap(({ volume }) => volume.ring ?? [])
+    .toSorted((a, b) => (b.generation ?? 0) - (a.generation ?? 0) || b.epoch - a.epoch)[0];
 }
 
 function latestAcl(nodes: readonly NodeProcess[]): Acl {
@@ -324,7 +398,22 @@ export function listedIn({ members, change }: RingDouble): string[] {
   return [...members, ...(change?.joining ?? [])];
 }
 
-function hasMajority({ members }: RingDouble, group: readonly NodeProcess[]): boolean {
+export function isForgotten({ forgotten = [] }: RingDouble, id: string): boolean {
+  return forgotten.includes(id);
+}
+
+/** The members, including joining ones, that are not forgotten. */
+export function survivorsIn(ring: RingDouble): string[] {
+  return listedIn(ring).filter((id) => !isForgotten(ring, id));
+}
+
+function withoutChange({ change, departed = [], ...ring }: RingDouble): RingDouble {
+  const { joining } = change ?? fail("no_change");
+  return { ...ring, departed: [...departed, ...joining.filter((id) => !isForgotten(ring, id))] };
+}
+
+function hasMajority(ring: RingDouble, group: readonly NodeProcess[]): boolean {
+  const members = ring.members.filter((id) => !isForgotten(ring, id));
   const voters = idsOf(group.filter(({ volume }) => !volume.isRecovering));
   return 2 * members.filter((id) => voters.includes(id)).length > members.length;
 }

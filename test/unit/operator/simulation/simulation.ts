@@ -1,4 +1,5 @@
 import { makeCluster } from "../observed-cluster.ts";
+import { LOST_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
 import { encodeSecretData } from "../../../../operator/kube/secret-data.ts";
 import { certificateNames, objectLabels } from "../../../../operator/resources/metadata.ts";
@@ -7,17 +8,18 @@ import { StatusError } from "../double/object-store.ts";
 import { Administrator } from "./administrator.ts";
 import { Checker, REACTION_MS, type Violation } from "./checker.ts";
 import { type Disk, KubernetesModel } from "./kubernetes-model.ts";
-import { latestRing, listedIn } from "./ring-model.ts";
+import { latestRing, listedIn, survivorsIn } from "./ring-model.ts";
 import { SimulatedOperator } from "./simulated-operator.ts";
 import { Teams } from "./teams.ts";
 
 /**
- * Runs the real operator through one seed's mix of edits, moves, mistakes, faults and hostile teams, in virtual time:
+ * Runs the real operator through one seed's mix of edits, moves, mistakes, faults, disasters and hostile teams, in
+ * virtual time:
  *
  * 1. A cluster becomes Ready, and then random actions happen at random intervals.
  * 2. The faults end. Whatever does not depend on a remaining mistake must be repaired, and the cluster must become
  *    Ready or Stalled.
- * 3. The mistakes are reverted, and the cluster must become Ready.
+ * 3. The mistakes are reverted, and the cluster must become Ready. A loss of data is then acknowledged.
  */
 
 export interface SimulationResult {
@@ -92,6 +94,9 @@ class Simulation {
     if (this.#administrator.hasMistake) await this.#expectContained();
     this.#log(this.#administrator.revert());
     await this.#expectReady();
+    const acknowledged = this.#administrator.acknowledgeLoss();
+    this.#log(acknowledged);
+    if (acknowledged !== undefined) await this.#runFor(3 * REACTION_MS);
     await this.#operator?.stop();
     return { violation: this.#checker.violation, trace: this.#trace };
   }
@@ -140,6 +145,11 @@ class Simulation {
         2,
         onPod("delete the PVC and pod", (pod) => this.#isReplicated(pod) && this.#deleteVolume(pod)),
       ),
+      ...repeat(4, () => this.#strikeDisaster()),
+      () => this.#forgetDownHost(),
+      ...repeat(2, () => this.#loseLeavingNode()),
+      ...repeat(2, () => administrator.followAdvice()),
+      () => administrator.acknowledgeLoss(),
       () => this.#breakImage(),
       () => this.#healHosts(),
       () => this.#killOperator(),
@@ -204,6 +214,89 @@ class Simulation {
     const ring = latestRing(intact);
     const ids = new Set([this.#model.disks.get(pod)!.volume.id, ...intact.map(({ volume }) => volume.id)]);
     return ring !== undefined && listedIn(ring).every((id) => ids.has(id));
+  }
+
+  /** The pods of the members that would remain, whose intact volumes have the latest ring. */
+  #findSurvivors(): string[] {
+    const { disks } = this.#model;
+    const ring = latestRing([...disks.values()]);
+    const staying =
+      ring === undefined
+        ? []
+        : survivorsIn(ring).filter((id) => ring.members.includes(id) && !ring.change?.leaving.includes(id));
+    return [...disks]
+      .filter(
+        ([pod, { volume, hostState }]) =>
+          volume.ring === ring &&
+          staying.includes(volume.id) &&
+          hostState !== "gone" &&
+          !this.#model.isTerminating("PersistentVolumeClaim", `data-${pod}`),
+      )
+      .map(([pod]) => pod);
+  }
+
+  /** Destroys any number of volumes, in any of the ways in which the operator can learn of it. One member survives. */
+  async #strikeDisaster(): Promise<string> {
+    const [model, random] = [this.#model, this.#random];
+    if (random.chance(0.4)) {
+      this.#log(this.#administrator.edit({ size: 3 + random.below(4) }));
+      await this.#runFor(random.between(5_000, 30_000));
+    }
+    const [survivor] = random.shuffled(this.#findSurvivors());
+    const others = [...model.pods.values()].filter(
+      ({ name, disk }) => name !== survivor && disk?.hostState === "up",
+    );
+    if (survivor === undefined || others.length === 0) return "no disaster is possible";
+    const victims = random.shuffled(others).slice(random.below(others.length));
+    const losses = victims.map(({ name, disk }) => {
+      const way = random.pick(["host", "PVC", "disk"]);
+      if (way === "PVC") this.#deleteVolume(name);
+      else if (way === "host") this.#removeHost(disk!);
+      else {
+        disk!.hostState = "gone";
+        model.patch("PersistentVolumeClaim", `data-${name}`, {
+          metadata: { annotations: { [LOST_ANNOTATION]: "true" } },
+        });
+      }
+      return `the ${way} of ${name}`;
+    });
+    this.#lastFaultMs = model.nowMs;
+    // The survivors then no longer know where the others ran.
+    const isOutage = random.chance(0.25);
+    if (isOutage) for (const pod of model.ring.processes.keys()) model.crash(model.pods.get(pod)!);
+    return `lose ${losses.join(", ")}${isOutage ? " in a power outage" : ""}`;
+  }
+
+  /** Shrinks the cluster, and destroys the volume of a node once it is leaving. */
+  async #loseLeavingNode(): Promise<string> {
+    const { disks, pods } = this.#model;
+    const findLeaving = (): string | undefined => {
+      const leaving = latestRing([...disks.values()])?.change?.leaving;
+      return [...pods.values()].find(
+        ({ disk }) => disk?.hostState === "up" && leaving?.includes(disk.volume.id),
+      )?.name;
+    };
+    this.#log(this.#administrator.edit({ size: 3 }));
+    await this.#runFor(60_000, () => findLeaving() !== undefined);
+    const pod = findLeaving();
+    if (pod === undefined || !this.#isReplicated(pod)) return "no node is leaving";
+    this.#deleteVolume(pod);
+    this.#lastFaultMs = this.#model.nowMs;
+    return `delete the PVC and pod ${pod}`;
+  }
+
+  /** The operator may be too slow to replace the volume before the host is back. */
+  async #forgetDownHost(): Promise<string> {
+    const [victim, via] = this.#random.shuffled(this.#findSurvivors());
+    if (via === undefined) return "no member can be forgotten";
+    const disk = this.#model.disks.get(victim!)!;
+    disk.hostState = "down";
+    this.#log(`power off the host of ${victim}`);
+    await this.#runFor(20_000);
+    if (this.#operator !== undefined && this.#random.chance(0.5)) this.#operator.writesLeft = 0;
+    if (this.#findSurvivors().includes(via)) this.#log(this.#administrator.forget(disk.volume.id, via));
+    this.#lastFaultMs = this.#model.nowMs;
+    return this.#healHosts();
   }
 
   #removeHost(disk: Disk): void {

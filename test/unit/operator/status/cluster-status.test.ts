@@ -175,7 +175,9 @@ describe("operator: status", () => {
     expect(statusOf(missing).phase).to.equal("Degraded");
     expect(condition(missing, "Ready").status).to.equal("False");
     expect(condition(missing, "Degraded")).to.include({ status: "True", reason: "MembersMissing" });
-    expect(condition(missing, "Degraded").message).to.include("1 of 3").and.include("dynamokv ring replace");
+    expect(condition(missing, "Degraded").message)
+      .to.include("1 of 3")
+      .and.include("docs/how-to/recovery.md");
     const rejoining = makeScalingState({
       size: 3,
       pods: 3,
@@ -246,7 +248,7 @@ describe("operator: status", () => {
       left: { 1: 0 },
       marked: [1],
     });
-    expect(statusOf(removedManually).message).to.include("kubectl delete pvc/data-demo-1");
+    expect(statusOf(removedManually).message).to.include("kubectl -n shop delete pvc/data-demo-1");
   });
 
   it("lists all advice, without affecting Ready", () => {
