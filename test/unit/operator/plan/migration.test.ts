@@ -201,6 +201,25 @@ describe("operator: moving to other hosts", () => {
       expect(nextStep(observed).message).to.include(cause);
     });
 
+  it("gives a new volume to a displaced node that has yet to join, even if the move is refused", () => {
+    const storage = { ...makeCluster().spec.storage, whenUnschedulable: "Replace" } as const;
+    const growing = { size: 4, pods: 4, members: [0, 1, 2], unlocated: [3], spec: { storage } };
+    const base = makeScalingState({ ...growing, nodeOverrides: { 3: UNRESPONSIVE } });
+    const unschedulable = {
+      type: "PodScheduled",
+      status: "False",
+      reason: "Unschedulable",
+      lastTransitionTime: "2000-01-01T00:00:00Z",
+    };
+    base.pods[3]!.spec = base.templates.get("demo")!.template.spec!;
+    base.pods[3]!.status = { phase: "Pending", conditions: [unschedulable as never] };
+    const strandedClaims = new Map([["data-demo-3", { host: "old", acceptingHosts: 4, currentHosts: 4 }]]);
+    expect(nextStep({ ...base, strandedClaims, isClassMissing: true })).to.include({
+      kind: "replace_volume",
+      pod: "demo-3",
+    });
+  });
+
   it("keeps the volume of an evicted pod that got the new template, if the move is refused", () => {
     const cluster = makeCluster({ storage: { ...makeCluster().spec.storage, whenUnschedulable: "Replace" } });
     const base = makeObservedState(cluster, [UNRESPONSIVE, { upToDate: false }, { upToDate: false }]);
