@@ -37,7 +37,12 @@ function createAdmin(
   ring: Ring | undefined,
   { keys = 10, blockers = [] as readonly Blocker[], diskWorks = true, down = [] as readonly string[] } = {},
 ): RingAdmin {
-  const peers = [1, 2, 3, 4].map((n) => ({ id: nodeId(n), address: `10.0.0.${n}:7080`, zone: "" }));
+  const peers = [1, 2, 3, 4].map((n) => ({
+    id: nodeId(n),
+    name: `node-${n}`,
+    address: `10.0.0.${n}:7080`,
+    zone: "",
+  }));
   const summaries = Array.from({ length: PARTITIONS }, () => ({ root: new Uint8Array(16), keys }));
   return new RingAdmin({
     timeoutScale: 1,
@@ -91,9 +96,7 @@ describe("RingAdmin.plan", () => {
 
   it("fails at once without a majority, and names the way out", async () => {
     const result = await createAdmin(stableRing, { down: [nodeId(1), nodeId(2)] }).plan(join);
-    expect(result)
-      .to.have.property("message")
-      .that.includes(`ring forget ${nodeId(1)} ${nodeId(2)}`);
+    expect(result).to.have.property("message").that.includes("ring forget node-1 node-2");
   });
 
   it("fails without a ring, for an unknown node, and for a change that the planner rejects", async () => {
@@ -125,7 +128,7 @@ describe("RingAdmin.progress", () => {
     expect(progress.total - progress.moved).to.equal(1);
     expect(progress.waitingFor).to.include("partition 2").and.include("1 of 2");
     const stuck = createAdmin(transfer, { blockers, down: [nodeId(1)] }).progress()!;
-    expect(stuck.waitingFor).to.include(`ring forget ${nodeId(1)}`);
+    expect(stuck.waitingFor).to.include("ring forget node-1");
     expect(createAdmin(transfer).progress()!.waitingFor).to.equal("");
     const cutoverProgress = createAdmin(cutover, {
       blockers: [{ partition: 0, node: undefined, actual: 1, required: 2 }],
