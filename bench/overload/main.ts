@@ -154,7 +154,7 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     ({ rates: rates.join(" "), seconds: 1, connections: OPEN_LOOP_CONNECTIONS, deadline }) as const;
 
   const run = async (scenario: Scenario): Promise<Result> => {
-    const { title, load, capacity, isHalfLoad, bystander, stranger, isCold, recovers } = scenario;
+    const { title, load, capacity, isHalfLoad, isStep, bystander, stranger, isCold, recovers } = scenario;
     const target = scenario.target?.(cluster) ?? cluster;
     const firstNode = { ...target, endpoints: target.endpoints.slice(0, 1) };
     const hasOwnKeys = load.prefix !== undefined;
@@ -169,9 +169,10 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     if (full === 0) throw new Error(`cannot measure the capacity for "${title}": no request succeeded`);
     if (isCold) pinNodes(await cluster.restartWithTls(interrupted));
     const ramp = isHalfLoad ? RAMP : [];
+    const firstSeconds = isStep ? 0 : seconds;
     const percents = [
       ...ramp,
-      ...repeat(isHalfLoad ? 50 : options.load),
+      ...repeat(isHalfLoad ? 50 : options.load, firstSeconds),
       ...repeat(options.loadAfter, recovers ? RECOVERY.observedSeconds : 0),
     ];
     const pace = full
@@ -191,13 +192,16 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
       stranger &&
         send({ mode: "get", ...openLoop(repeat(STRANGER_RATE, percents.length)), ...stranger }, firstNode),
     ]);
+    const measuredSeconds = isStep ? percents.length : seconds;
     const isMeasured = ({ dueUs }: SentRequest): boolean =>
-      dueUs >= ramp.length * 1e6 && dueUs < (ramp.length + seconds) * 1e6;
+      dueUs >= ramp.length * 1e6 && dueUs < (ramp.length + measuredSeconds) * 1e6;
     const requests = all.filter(isMeasured);
     // The open connections could carry the load even if the node never accepted another.
-    const latecomers = beside?.filter(({ dueUs }) => dueUs >= (seconds + RECOVERY.maxSeconds) * 1e6) ?? [];
+    const latecomers =
+      beside?.filter(({ dueUs }) => dueUs >= (firstSeconds + RECOVERY.maxSeconds) * 1e6) ?? [];
     const isOpen = latecomers.filter(isGood).length >= RECOVERY.share * latecomers.length;
-    const elapsedSeconds = load.requests === undefined ? seconds : percentileMs(requests, 100) / 1_000;
+    const elapsedSeconds =
+      load.requests === undefined ? measuredSeconds : percentileMs(requests, 100) / 1_000;
     const goodput = requests.filter(isGood).length / elapsedSeconds;
     const timeline = full ? bySecond(all, percents.length, full) : [];
     return {
@@ -206,7 +210,7 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
       goodput,
       share: full && goodput / full,
       bystander: beside && summarize(beside.filter(isMeasured)),
-      recoverySeconds: recovers && (isOpen ? secondsToRecover(timeline.slice(seconds)) : null),
+      recoverySeconds: recovers && (isOpen ? secondsToRecover(timeline.slice(firstSeconds)) : null),
       timeline,
       failedLivenessProbes: probesMs.filter((ms) => ms === Infinity).length,
     };

@@ -10,8 +10,10 @@ export interface Scenario {
   readonly load: Load;
   /** The load is offered in an open loop, at `--load` percent of the capacity for this. Otherwise it is a closed loop. */
   readonly capacity?: "get" | "put";
-  /** The load rises to half of the capacity instead, in steps, because opening all pools at once is a storm in itself. */
+  /** The load rises gradually to half of the capacity instead, so that the storm of a step does not hide the result. */
   readonly isHalfLoad?: true;
+  /** There is no overload. The load at which the cluster must recover arrives at once, from clients without connections. */
+  readonly isStep?: true;
   /** Who sends a few requests meanwhile. New clients open a connection to the first node for each. */
   readonly bystander?: "another user" | "the same user" | "new clients";
   /** How somebody else ends the 300 connections per second that they open to the first node meanwhile. */
@@ -67,6 +69,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   "redis-puts": storm("Puts over Redis", "put", redis),
   "redis-tls": storm("Gets over Redis with TLS", "get", raw("rediss", "redisEndpoints")),
   resets: { ...storm("Gets over TLS, ended by resets", "get", tls), load: { mode: "get", resets: true } },
+  step: { ...storm("A step from no load, over TLS", "get", tls), isStep: true },
   "no-keep-alive": halfLoad("a TLS connection for each get", {
     load: { mode: "get", "close-after": "response" },
   }),
