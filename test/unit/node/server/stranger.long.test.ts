@@ -1,0 +1,60 @@
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import { CLUSTER_USER, clusterPassword } from "../../../../common/api/credentials.ts";
+import { Access } from "../../../../node/core/auth/acl.ts";
+import { ACCEPTS_PER_ITERATION, copyListeners } from "../../../../node/server/listener.ts";
+import { certificate } from "../../../certificates.ts";
+import { CLUSTER_KEY } from "../http/http-harness.ts";
+import { RawConnection, request } from "../http/raw-http.ts";
+import { RedisHarness } from "../redis/redis-harness.ts";
+import { until } from "../../until.ts";
+import type { Attack } from "./stranger.ts";
+
+const password = clusterPassword(CLUSTER_KEY);
+const GETS = {
+  HTTP: {
+    text: request("GET", "/v1/kv/b/k", [`Authorization: Basic ${btoa(`${CLUSTER_USER}:${password}`)}`]),
+    answer: "key_not_found",
+  },
+  Redis: { text: `AUTH ${CLUSTER_USER} ${password}\r\nGET k\r\n`, answer: "$-1" },
+};
+
+describe("beside a stranger who saturates a node and abandons 800 connections per second", () => {
+  for (const [protocol, isTls, abandoned] of [
+    ["HTTP", false, "G"],
+    ["HTTP", true, "handshake"],
+    ["Redis", false, "*"],
+  ] as const)
+    it(`new ${protocol} clients${isTls ? " with TLS" : ""} are served, and no storm begins`, async () => {
+      const node = new RedisHarness({ maxConnections: 8_192 });
+      const { http } = node;
+      http.access = new Access({ anonymous: "none", users: {} });
+      http.certificate = isTls ? certificate("first") : undefined;
+      await node.start();
+      await copyListeners([http.server.listener, node.server.listener], ACCEPTS_PER_ITERATION);
+      const target = protocol === "HTTP" ? http : { host: http.host, port: node.port };
+      const attack: Attack = { httpPort: http.port, isTls, port: target.port, abandoned };
+      const stranger = fork(new URL("stranger.ts", import.meta.url), [JSON.stringify(attack)]);
+      const get = async (): Promise<boolean> => {
+        const connection = new RawConnection(target);
+        const isServed = (): boolean => connection.unread.includes(GETS[protocol].answer);
+        connection.write(GETS[protocol].text);
+        await until(() => isServed() || connection.socket.destroyed);
+        connection.destroy();
+        return isServed();
+      };
+      try {
+        await until(() => http.observed.includes("denied unauthenticated"));
+        const gets = Array.from({ length: 80 }, (_, i) => sleep(100 * i).then(get));
+        const failures = (await Promise.all(gets)).filter((isServed) => !isServed).length;
+        const hasStormed = [...http.observed, ...node.observed].includes("rejected storm");
+        expect({ failures, hasStormed }).to.deep.equal({ failures: 0, hasStormed: false });
+      } finally {
+        stranger.kill();
+        await once(stranger, "exit");
+        await node.stop();
+      }
+    });
+});
