@@ -16,6 +16,8 @@ export interface HttpLimits extends ConnectionLimits {
   /** The time allowed to receive a request, from its first byte to its last. */
   readonly requestTimeoutMs: number;
   readonly keepAliveTimeoutMs: number;
+  /** The client port closes a connection after the first response past this age, give or take a quarter. */
+  readonly maxConnectionAgeMs: number;
   readonly maxHeaderBytes: number;
 }
 
@@ -34,6 +36,7 @@ export const defaultHttpLimits: HttpLimits = {
   headersTimeoutMs: 10_000,
   requestTimeoutMs: 30_000,
   keepAliveTimeoutMs: 60_000,
+  maxConnectionAgeMs: 120_000,
   maxHeaderBytes: 24 * 1024,
 };
 

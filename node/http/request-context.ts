@@ -38,8 +38,8 @@ export interface RequestContextDeps {
   readonly admission: Admission;
   readonly limits: HttpLimits;
   readonly observer: HttpObserver;
-  /** Whether responses must close their connection, so that clients move to another node. */
-  readonly mustCloseConnection: () => boolean;
+  /** Whether the response to this request must close its connection, so that the client may move to another node. */
+  readonly mustCloseConnection: (request: KvRequest) => boolean;
 }
 
 const MAX_SINGLE_WRITE_BYTES = 16 * 1024;
@@ -291,7 +291,11 @@ export class RequestContext {
   }
 
   /** Draining can begin while a request is in flight, so `mustCloseConnection` is evaluated only now. */
-  #writeHead(status: number, headers: string[], shouldClose = this.#deps.mustCloseConnection()): void {
+  #writeHead(
+    status: number,
+    headers: string[],
+    shouldClose = this.#deps.mustCloseConnection(this.request),
+  ): void {
     if (shouldClose) {
       headers.push("Connection", "close");
       this.#connection.isClosing = true;

@@ -38,6 +38,7 @@ export const GENEROUS_LIMITS = {
   pressureIdleTimeoutMs: 602_000,
   pressureTimeoutMs: 600_000,
   keepAliveTimeoutMs: 60_000,
+  maxConnectionAgeMs: Infinity,
 } as const;
 
 export type HarnessLimits = Partial<HttpLimits & { maxValueBytes: number; maxRequests: number }>;
