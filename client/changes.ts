@@ -48,7 +48,20 @@ export function followChanges(
     [after, start] = [next, undefined];
     return { records: items, next, more, caughtUp };
   };
-  return watcher.follow(nextCall, parse, options);
+  const feed = watcher.follow(nextCall, parse, options);
+  return start === "now" ? prefetchFirst(feed) : feed;
+}
+
+/**
+ * A generator does nothing until it is iterated. But the first request defines "now", so a feed that waited for its loop
+ * would miss the changes until then.
+ */
+function prefetchFirst<T>(feed: Watch<T>): Watch<T> {
+  const next = feed.next.bind(feed);
+  const prefetched = [next()];
+  // The loop gets the error. Without one, an unhandled rejection would end the process.
+  prefetched[0]!.catch(() => {});
+  return Object.assign(feed, { next: () => prefetched.pop() ?? next() });
 }
 
 function parseChangedKey(record: unknown): ChangedKey | undefined {

@@ -539,6 +539,9 @@ export class DynamoClient extends ForeignNames {
    * Iterates over the pages of a bucket's change feed, including empty ones. The first comes without a wait, and
    * later ones wait up to 10 seconds for a change. It fails, retries and ends like `watch`.
    *
+   * With `start: "now"`, this call sends the first request, and every change after the arrival of the first page is
+   * reported. So await `next()` once before you load the data that the feed is to keep current.
+   *
    * Throws DynamoError cursor_expired if changes may have been missed. Then start again without `after`, and at the
    * first page with `more: false` discard the keys that were not reported.
    */

@@ -1,14 +1,17 @@
-import { spawn, spawnSync } from "node:child_process";
+import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { mock } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { expect } from "chai";
 import { setChangeRetention } from "../integration/change-retention.ts";
 import { describeClientCases, describeClientFailover } from "../integration/clients/client-suite.ts";
 import { reservePorts } from "../integration/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { HttpHarness } from "../unit/node/http/http-harness.ts";
 import { until } from "../unit/until.ts";
 import { PYTHON, PythonRunner } from "./python-runner.ts";
 
@@ -121,6 +124,34 @@ except DynamoError as error:
     } finally {
       follower.kill();
     }
+  });
+
+  it("calls a function for the headers of each attempt in its caller's context, and follows Connection: close", async () => {
+    const program = `import asyncio, contextvars, sys
+from dynamokv import AsyncDynamoClient, DynamoClient
+span = contextvars.ContextVar("span")
+options = {"headers": lambda: {"traceparent": span.get()}, "timeout": 20, "retries": 0}
+client = DynamoClient(sys.argv[1], **options)
+for name in "ab":
+    span.set(name)
+    client.put("traced", "key", name)
+async def main():
+    async with AsyncDynamoClient(sys.argv[1], **options) as client:
+        for name in "cdefgh":
+            span.set(name)
+            await client.put("traced", "key", name)
+asyncio.run(main())`;
+    const node = new HttpHarness({ maxConnectionAgeMs: 0 });
+    await node.start();
+    const check = mock.method(node.executor, "check");
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    try {
+      await promisify(execFile)(PYTHON, ["-B", "-c", program, `http://127.0.0.1:${node.port}`], { env });
+    } finally {
+      await node.stop();
+    }
+    const traces = check.mock.calls.map(({ arguments: [, caller] }) => caller.headers?.["traceparent"]);
+    expect([...new Set(traces)].join("")).to.equal("abcdefgh");
   });
 
   it("opens four connections at a time with asyncio, and all that its calls need in the end", () => {

@@ -50,8 +50,10 @@ async def follow():
     assert {name: entry.value for name, entry in entries.items()} == names and not page.more, entries
 
     recent = client.bucket(bucket).changes(start="now", values=False)
-    await next_page(recent)
-    threading.Timer(0.2, writer.put, ["new", "v"], {"ttl": 600}).start()
+    if kind == "asyncio":
+        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
+    # The feed has started, although its loop has not.
+    writer.put("new", "v", ttl=600, w=3)
     entries, _ = await read_until(recent, lambda entries, _: entries)
     [entry] = entries.values()
     assert entry.key == "new" and entry.current.expires and "new" in repr(entry), entry

@@ -67,6 +67,13 @@ class AsyncioRuntime:
         task.add_done_callback(self._tasks.discard)
         return task
 
+    def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return coroutine  # Nothing can run before the event loop does.
+        return self.spawn(coroutine)
+
     async def shield(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return await asyncio.shield(self.spawn(coroutine))
 

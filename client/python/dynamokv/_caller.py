@@ -83,12 +83,13 @@ class Caller:
         self.runtime = create_runtime(CaFile(options["ca_file"]) if "ca_file" in options else None)
         self.timeout: float = options.get("timeout", 5)
         self.retries: int = options.get("retries", 4)
-        self._headers = dict(options.get("headers", {}))
+        headers = options.get("headers", {})
+        self._headers: Callable[[], Mapping[str, str]] = headers if callable(headers) else dict(headers).copy
         self._user, self._password = options.get("user"), options.get("password", "")
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
         urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
-        self._pool = EndpointPool(urls, self.runtime, lambda: self._auth_headers()[0] | self._headers)
+        self._pool = EndpointPool(urls, self.runtime, lambda: {**self._auth_headers()[0], **self._headers()})
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
         # By request ID, the stamps of writes that failed before any node had told the time.
@@ -137,7 +138,7 @@ class Caller:
         deadline = time.monotonic() + timeout
         # An attempt with less time would only replace the last real error with a timeout.
         last_start = deadline - min(MIN_ATTEMPT_S, timeout / 10)
-        headers = {**self._headers, **call.headers, "X-Dynamo-Request-Id": request_id}
+        headers = {**call.headers, "X-Dynamo-Request-Id": request_id}
         is_write = call.method in ("PUT", "DELETE", "POST")
         tried: list[Endpoint] = []
         response_error: DynamoError | None = None
@@ -206,7 +207,7 @@ class Caller:
         try:
             for _ in range(_MAX_TIME_REQUESTS):
                 if self._clock.needs_sample():
-                    await self._attempt(Call("GET", "/v1/time", {}, {}, self._headers), endpoint, tried, deadline, stop)
+                    await self._attempt(Call("GET", "/v1/time", {}, {}), endpoint, tried, deadline, stop)
         except DynamoError as error:
             if error.retriable or error.status is None:
                 raise
@@ -225,12 +226,13 @@ class Caller:
         parameters = {**call.query, "timeout_ms": max(1, int(950 * timeout))}
         query = "&".join(f"{name}={'true' if value is True else value}" for name, value in parameters.items()
                          if value is not None and value is not False)
+        headers = {**self._headers(), **call.headers}
         sent_at = time.monotonic()
         end = sent_at + timeout + call.wait
         try:
             for credentials in self._auth_headers():
                 response = await self.runtime.send(Request(
-                    endpoint.url, call.method, f"{endpoint.url.path}{call.path}?{query}", credentials | {**call.headers},
+                    endpoint.url, call.method, f"{endpoint.url.path}{call.path}?{query}", credentials | headers,
                     call.body, max(0.001, end - time.monotonic()), stop, watchdog, is_paced=call.is_paced))
                 if response.status != 401:
                     break

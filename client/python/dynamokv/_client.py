@@ -81,6 +81,10 @@ class AsyncDynamoClient(ForeignNames):
         has up to `limit` records, at most 1,000. With `values=False`, reading a value raises `invalid_argument`.
         It fails, retries and ends like `watch`. Raises `changes_not_enabled` if the bucket has no feed at first, and
         `cursor_expired` if changes may have been missed: then start again without `after`.
+
+        With `start="now"`, this call sends the first request, and every change after its response is reported.
+        DynamoClient waits for that response here. With asyncio, await the first page before you load the data that the
+        feed is to keep current.
         """
         checked = check_options("changes", ChangesOptions, options)
         if "start" in checked and (checked["start"] != "now" or "after" in checked):

@@ -17,7 +17,7 @@ class CallOptions(TypedDict, total=False):
 
 class ClientOptions(CallOptions, total=False):
     retries: int
-    headers: Mapping[str, str] | None
+    headers: Mapping[str, str] | Callable[[], Mapping[str, str]] | None
     ca_file: str | None
     user: str | None
     password: str | Callable[[], str]

@@ -157,6 +157,9 @@ class Runtime(Protocol):
 
     def spawn(self, coroutine: Coroutine[Any, Any, object]) -> object: ...
 
+    def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        """Runs it at once, and to its end if the runtime blocks. Pass the result to `resolve`."""
+
     def shield(self, coroutine: Coroutine[Any, Any, object]) -> Awaitable[object]:
         """It runs to its end even if the task that awaits it is canceled."""
 

@@ -67,6 +67,9 @@ class BlockingRuntime:
     def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
         threading.Thread(target=run, args=[coroutine], name="dynamokv", daemon=True).start()
 
+    def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        return run(coroutine)
+
     async def shield(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return await coroutine
 

@@ -106,10 +106,22 @@ class ChangeFeed(AsyncWatch[ChangePage]):
 
     def __init__(self, caller: Caller, read: Call) -> None:
         super().__init__(caller, read, self._parse_page)
+        # The first request defines "now", so a feed that waited for its loop would miss the changes until then.
+        self._prefetched = caller.runtime.start(self._read_first()) if read.query["start"] else None
+
+    async def _read_first(self) -> Result | DynamoError:
+        try:
+            return await self._caller.call(self._read, self._stop)
+        except DynamoError as error:
+            return error  # The loop raises it.
 
     async def _next_result(self, last: Result | None) -> Result:
         if last is None:
-            return await self._caller.call(self._read, self._stop)
+            prefetched, self._prefetched = self._prefetched, None
+            first: Result | DynamoError = await self._caller.runtime.resolve(prefetched) or await self._read_first()
+            if isinstance(first, DynamoError):
+                raise first
+            return first
         return await self._poll(replace(_waiting(self._read), preferred=last.endpoint))
 
     def _parse_page(self, result: Result) -> ChangePage:

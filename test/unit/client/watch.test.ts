@@ -81,6 +81,14 @@ describe("DynamoClient: watch", () => {
     expect(queries).to.deep.equal(["start=now", "after=a,wait_ms", "after=a,wait_ms", "after=b,wait_ms"]);
   });
 
+  it("a change feed that starts now sends its first request before its loop begins, which gets any error", async () => {
+    await start([errorResponse(409, { code: "changes_not_enabled" }), oneValue("1")]);
+    const feed = client.changes("carts", { start: "now" });
+    await until(() => servers[0]!.requests.length === 1);
+    await client.get("config", "flags");
+    expect(await codeOf(feed[Symbol.asyncIterator]().next())).to.equal("changes_not_enabled");
+  });
+
   it("does not block other calls, and ends on an abort, on return, or when the client is closed", async () => {
     const first = tagged("a", oneValue("1"));
     await start([first, first, first, "no_response", "no_response", "no_response", oneValue("2")]);
