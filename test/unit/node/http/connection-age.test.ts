@@ -1,3 +1,5 @@
+import { once } from "node:events";
+import type { Socket } from "node:net";
 import { mock } from "node:test";
 import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
@@ -62,10 +64,7 @@ describe("the maximum age of a connection", () => {
       let respond!: () => void;
       node.service.gate = new Promise((resolve) => (respond = resolve));
       const connection = new RawConnection(node);
-      const accepted = new Promise<{ bytesRead: number }>((resolve) =>
-        node.server.listener.server.once("connection", resolve),
-      );
-      const socket = await accepted;
+      const [socket] = (await once(node.server.listener.server, "connection")) as [Socket];
       for (const packet of packets) {
         const expected = socket.bytesRead + packet.length;
         connection.write(packet);
