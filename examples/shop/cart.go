@@ -1,5 +1,5 @@
 // Adds a product to a cart of the shop: go run cart.go USER PRODUCT
-// There is no Go client library, so this example uses the HTTP API.
+// There is no Go client library, so this example uses the HTTP API. For a service, copy the file in docs/how-to/go.md.
 package main
 
 import (
@@ -51,7 +51,8 @@ func post(address string, body []byte, requestID string, firstSent time.Time, at
 	request.Header.Set("X-Dynamo-Request-Id", requestID)
 	request.Header.Set("X-Dynamo-First-Sent-Ms", strconv.FormatInt(firstSent.UnixMilli(), 10))
 	request.Header.Set("X-Dynamo-Attempt", strconv.Itoa(attempt))
-	client := http.Client{Timeout: 5 * time.Second}
+	// A node gives up after two seconds, so one that is silent for longer is frozen or gone.
+	client := http.Client{Timeout: 2500 * time.Millisecond}
 	response, err := client.Do(request)
 	if err != nil {
 		return err
