@@ -121,7 +121,10 @@ function hintForError(error: DynamoError): string {
     case "timeout":
       return "Try again, or increase --timeout-ms.";
     case "no_ring":
-      return "If the cluster is new, bootstrap it: `dynamokv ring bootstrap --cluster-id NAME`.";
+      // A node that has left knows a ring, and its message names the remedy.
+      return error.message.includes("dynamokv status")
+        ? ""
+        : "If the cluster is new, bootstrap it: `dynamokv ring bootstrap --cluster-id NAME`.";
     case "too_many_siblings":
       return "Replace the siblings first: `dynamokv get BUCKET KEY` shows them, and a put without --context overwrites them.";
     case "change_in_progress":

@@ -130,13 +130,17 @@ export function resolveNode(members: readonly AdminMember[], reference: string):
   const candidates = sortByName(found.length > 1 ? found : members, ({ id }) => names.of(id));
   const known = candidates.map((member) => `  ${describe(member, names)}`);
   const problem = found.length > 1 ? `${reference} matches several nodes` : `unknown node ${reference}`;
-  throw new DynamoError(`${problem}; use one of these names or IDs:\n${known.join("\n")}`, {
+  const note = candidates.some(({ name }) => name === "")
+    ? "\nA node that has been down since the others restarted is known only by its ID."
+    : "";
+  throw new DynamoError(`${problem}; use one of these names or IDs:\n${known.join("\n")}${note}`, {
     code: "invalid_argument",
   });
 }
 
-function describe({ id, state }: AdminMember, names: NodeNames): string {
-  return [names.of(id), id, state === "none" ? "not a member" : state].join("  ");
+function describe({ id, state, forgotten, departed, status }: AdminMember, names: NodeNames): string {
+  const listing = forgotten ? "forgotten" : departed ? "departed" : state === "none" ? "not a member" : state;
+  return [names.of(id), id, status === "down" ? `${listing}, down` : listing].join("  ");
 }
 
 export function generateChangeId(type: RingChangeRequest["type"]): string {

@@ -213,8 +213,8 @@ export function findLatentIssues(
       message: `R + W is ${ring.readQuorum + ring.writeQuorum}, not more than N = ${ring.replicas}, so a get can miss the latest put.`,
       action: "Raise the quorums, unless latency matters more than consistency.",
     });
-  for (const { name, status, suspectedBy } of nodes)
-    if (status !== "down" && suspectedBy.length > 0)
+  for (const { name, status, suspectedBy, forgotten } of nodes)
+    if (status !== "down" && suspectedBy.length > 0 && !forgotten)
       issues.push({
         code: "network_partition",
         nodes: [name, ...suspectedBy],

@@ -110,7 +110,12 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         }
         const loss = flags.onlyLost === true ? ring.loss : undefined;
         if (flags.onlyLost === true && (loss?.lostPartitions.length ?? 0) === 0)
-          throw new UsageError("the cluster reports no partition as lost, so --only-lost selects nothing");
+          throw new UsageError(
+            "the cluster reports no partition as lost, so --only-lost selects nothing. Without it, a restore writes " +
+              "every key that the cluster lacks, including those that were deleted after the backup.",
+          );
+        if (loss !== undefined && ring.members.some(({ forgotten }) => forgotten))
+          throw new UsageError("replace or remove the forgotten members first, as `dynamokv doctor` says");
         const record =
           flags.once === undefined
             ? undefined

@@ -160,6 +160,11 @@ async function runChange(
     const hint = "nothing was changed: give these nodes larger volumes, or pass --force to start anyway\n";
     if (!force) return abort("insufficient_capacity", hint);
   }
+  const [before, after] = [replicasPerKey(plan, "before"), replicasPerKey(plan, "after")];
+  if (after < before)
+    io.err(
+      `Until nodes join, each key will have only ${after} of its ${before} replicas, and no write will wait for more.\n`,
+    );
   if (!(await confirm(io, { question: "Continue?", yes }))) return abort("declined", "nothing was changed\n");
   const changeId = generateChangeId(type);
   const result = await startPlannedChange(admins, plan, changeId);
@@ -176,6 +181,12 @@ async function runChange(
       : `${JSON.stringify({ changeId, status: kind, epoch, plan })}\n`,
   );
   return kind === "done" ? EXIT.ok : EXIT.failed;
+}
+
+function replicasPerKey({ nodes }: RingPlan, when: "before" | "after"): number {
+  const sum = (field: "replicas" | "owned"): number =>
+    nodes.reduce((total, node) => total + node[field][when], 0);
+  return sum("replicas") / sum("owned");
 }
 
 async function watch(

@@ -131,7 +131,9 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
       await runAndClose(admins, async () => {
         const { loss, epoch, parameters } = (await latestRing(admins)).ring;
         if (loss !== undefined) {
-          (isText ? io.out : io.err)(`${describeLoss(loss, parameters.partitions)}\n`);
+          (isText ? io.out : io.err)(
+            `${describeLoss(loss, parameters.partitions)}\n${loss.lostPartitions.length > 0 ? RESTORE_FIRST : ""}`,
+          );
           if (!(await confirm(io, { question: "Have you restored what you can?", yes }))) {
             io.err("nothing was changed\n");
             return exit(EXIT.failed);
@@ -144,6 +146,9 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
       });
     });
 }
+
+const RESTORE_FIRST =
+  "Once this is acknowledged, a restore with --only-lost no longer knows which partitions they were.\n";
 
 async function connect(command: Command): Promise<{ admins: readonly AdminClient[]; isText: boolean }> {
   const options = globalOptions(command);

@@ -432,9 +432,10 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
   data_abandoned: {
     log: ({ keys }) => ({
       level: "error",
-      message: `this node left the ring and was down for too long; quarantining its ${pluralize(keys, "key")}`,
+      message: `this node was forgotten, or left the ring and was down for too long; quarantining its ${pluralize(keys, "key")}`,
       action:
-        "no action needed: the data may include deleted keys, so the node restarts empty and can then rejoin",
+        "the data may include deleted keys, so the node restarts empty, and can join once it is no longer a member. " +
+        "Writes that it accepted while it reached no member are only in the quarantined files",
     }),
   },
 };
