@@ -79,6 +79,14 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "outranked_by_own_retry",
+    breaks: "a plain write drops one execution of a put, and thereby hides the other, which outranks both",
+    script: RETRIED_WRITES,
+    edits: [
+      { file: RECORD, search: "other === each || isSameRequest(other, each)", replace: "other === each" },
+    ],
+  },
+  {
     name: "first_attempt_undoes_renewal",
     breaks: "a value expires with its first attempt, although its retry was renewed",
     scenario: "reordered-retries.txt",

@@ -129,6 +129,24 @@ describe("a node of a last-write-wins bucket that has returned with first attemp
 const empty = emptyIn("carts");
 const [a, b] = [write(empty, "x", 10), write(empty, "x", 20)];
 
+describe("a put whose two retries have different ranks", () => {
+  const plain = (record: KeyRecord, name: string, ms: number, firstSentMs?: number): KeyRecord => {
+    const rank = { era: 0, ms, tieBreak: 0, step: 0 };
+    const value = writeOf("alice", name, {
+      requestHash: requestHashOf(name),
+      modifiedMs: ms,
+      rank,
+      firstSentMs,
+    });
+    return put(record, { seen: empty.vectorClock, dot: dotAt(ms), value, policy: policyOf(record) });
+  };
+
+  it("outlasts a plain put of a lower rank that has missed both", () => {
+    const retries = merge(plain(empty, "a", 20, 1), plain(empty, "a", 30, 1));
+    expect(visibleValues(plain(retries, "b", 10))).to.deep.equal(["a"]);
+  });
+});
+
 describe("the log of attempts", () => {
   it("remembers a retry after it has been replaced, and a first attempt only until then", () => {
     const records = ["a#1", "a#2"].map((request) => write(empty, request, 10));
