@@ -290,7 +290,12 @@ export class PaxosCluster {
         ? "leave"
         : (["join", "leave", "replace"] as const)[Math.floor(roll * 1_000) % 3]!;
     const joiners = type === "leave" ? [] : [{ ...member(0), id: joining!.id, ringStore: joining!.store }];
-    const request = { type, joining: joiners, leaving: type === "join" ? [] : [leaving] };
+    // Most other changes are refused until the forgotten members have left.
+    const forgotten = ring.members.flatMap((each) => (each.forgotten ? each.id : []));
+    const request =
+      forgotten.length > 0 && type === "leave"
+        ? { type, joining: [], leaving: forgotten }
+        : { type, joining: joiners, leaving: type === "join" ? [] : [leaving] };
     const plan = planChange(ring, request);
     if (plan.kind === "failed") return undefined;
     const { nextOwners } = plan;
