@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import { type AdminClient, callAnyProposer } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { clusterViewCacheMs } from "../../common/api/deployment.ts";
-import { describeLoss } from "../../common/api/health.ts";
+import { describeLoss, hasLostKeys } from "../../common/api/health.ts";
 import type { ForgetNodesResult } from "../../common/api/ring.ts";
 import { NodeNames } from "../../common/format.ts";
 import { globalOptions, openAdmins, readAdminToken } from "../global-options.ts";
@@ -123,8 +123,8 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
     .option("-y, --yes", "skip the confirmation prompt; required without a terminal")
     .addHelpText(
       "after",
-      "\nAfter `dynamokv ring forget`, the cluster reports `data_lost` until you run this. It changes no data. Restore\n" +
-        "first, because `dynamokv restore --only-lost` takes the partitions from that report.",
+      "\nAfter a loss of nodes or files, the cluster reports `data_lost` until you run this. From then on, the keys\n" +
+        "that had no intact copy count as absent. Restore first, because `dynamokv restore --only-lost` needs the report.",
     )
     .action(async ({ yes = false }: { yes?: boolean }, command: Command) => {
       const { admins, isText } = await connect(command);
@@ -132,7 +132,7 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
         const { loss, epoch, parameters } = (await latestRing(admins)).ring;
         if (loss !== undefined) {
           (isText ? io.out : io.err)(
-            `${describeLoss(loss, parameters.partitions)}\n${loss.lostPartitions.length > 0 ? RESTORE_FIRST : ""}`,
+            `${describeLoss(loss, parameters.partitions)}\n${hasLostKeys(loss) ? RESTORE_FIRST : ""}`,
           );
           if (!(await confirm(io, { question: "Have you restored what you can?", yes }))) {
             io.err("nothing was changed\n");
@@ -148,7 +148,7 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
 }
 
 const RESTORE_FIRST =
-  "Once this is acknowledged, a restore with --only-lost no longer knows which partitions they were.\n";
+  "Once this is acknowledged, the lost keys count as absent, and a restore with --only-lost no longer finds them.\n";
 
 async function connect(command: Command): Promise<{ admins: readonly AdminClient[]; isText: boolean }> {
   const options = globalOptions(command);

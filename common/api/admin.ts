@@ -145,19 +145,23 @@ export type AdminTombstoneGcRound = Infer<typeof AdminTombstoneGcRound>;
 export const DataLoss = Type.Object(
   {
     lostPartitions: Type.Array(Type.Integer(), {
-      description: "The partitions of which no owner has survived.",
+      description: "The partitions of which no owner has kept its data.",
     }),
     incompletePartitions: Type.Array(Type.Integer(), {
       description:
-        "The other partitions that have lost at least W owners, and so may lack their latest writes.",
+        "The other partitions in which at least W owners have lost data, and which may therefore lack writes.",
+    }),
+    damagedPartitions: Type.Array(Type.Integer(), {
+      description:
+        "The partitions in which single keys have no intact copy. Reading such a key fails with `key_lost`.",
     }),
     declaredMs: Type.Integer({
-      description: "When the first of these owners were forgotten, in Unix milliseconds.",
+      description: "When the first of these losses was recorded, in Unix milliseconds.",
     }),
   },
   {
     title: "DataLoss",
-    description: "What was lost with forgotten members. Absent once it has been acknowledged.",
+    description: "What was lost with nodes or files. Absent once it has been acknowledged.",
   },
 );
 export type DataLoss = Infer<typeof DataLoss>;

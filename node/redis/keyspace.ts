@@ -348,6 +348,7 @@ const REDIS_ERROR_CODES: ReadonlyMap<RequestErrorCode, ErrorCode> = new Map([
   ["wrong_type", "WRONGTYPE"],
   ["record_too_large", "TOOLARGE"],
   ["key_collision", "UNSUPPORTED"],
+  ["key_lost", "LOST"],
   ["invalid_ttl", "UNSUPPORTED"],
 ]);
 

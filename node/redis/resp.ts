@@ -226,6 +226,8 @@ export type ErrorCode =
   /** The command may have been applied, and a retry could apply it twice. */
   | "UNCERTAIN"
   | "UNSUPPORTED"
+  /** The key has no intact copy. */
+  | "LOST"
   | "OOM"
   | "TOOLARGE"
   | "NOAUTH"

@@ -1,4 +1,4 @@
-import { describeLoss } from "../../common/api/health.ts";
+import { describeLoss, hasLostKeys } from "../../common/api/health.ts";
 import { API_GROUP, API_VERSION } from "../api/v1beta1/cluster.ts";
 import { RESTORE_KIND } from "../api/v1beta1/restore.ts";
 import { execCommand } from "../plan/data-safety.ts";
@@ -6,7 +6,7 @@ import { pickMember } from "../plan/loss.ts";
 import type { ClusterSummary } from "./cluster-summary.ts";
 
 /**
- * What the ring records as lost with forgotten members, and what to do about it. Undefined once an administrator has
+ * What the ring records as lost, and what to do about it. Undefined once an administrator has
  * acknowledged that. While no member responds, the last report stands.
  */
 export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): string | undefined {
@@ -23,13 +23,11 @@ export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): str
     spec: { cluster: { name: metadata.name }, mode: "Lost" },
   };
   const command = `\`echo '${JSON.stringify(restore)}' | kubectl -n ${metadata.namespace} apply -f -\``;
-  const remedy =
-    ring.loss.lostPartitions.length === 0
-      ? "If a survivor was out of date, restoring a backup brings back the keys that it lacks, but also those that " +
-        "were deleted since"
-      : spec.backup === undefined
-        ? "If you have a backup, a DynamoRestore with mode Lost restores only what is missing"
-        : `To restore only what is missing, run ${command} and wait until it has succeeded`;
+  const remedy = !hasLostKeys(ring.loss)
+    ? "Restoring a backup brings back the keys that are missing, but also those that " + "were deleted since"
+    : spec.backup === undefined
+      ? "If you have a backup, a DynamoRestore with mode Lost restores only what is missing"
+      : `To restore only what is missing, run ${command} and wait until it has succeeded`;
   return (
     `${describeLoss(ring.loss, ring.parameters.partitions)} ` +
     `${remedy}. Then end this report with ${execCommand(observed, via.pod, "acknowledge-loss --yes")}`

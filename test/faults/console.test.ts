@@ -119,7 +119,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     const page = await browser.newPage();
     await page.goto(`http://${second.admin}/console/`);
     await page.getByRole("row", { name: /^node-3 Forgotten/ }).waitFor();
-    const loss = page.getByText(/256 of 256 partitions may lack their latest writes/).first();
+    const loss = page.getByText(/256 of 256 partitions may lack writes/).first();
     await loss.waitFor();
     expectCode(await harness.command(3, ["acknowledge-loss", "--yes"]), 0);
     await loss.waitFor({ state: "detached" });

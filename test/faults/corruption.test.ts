@@ -61,6 +61,7 @@ const STRUCTURES = [
   "record",
   "record_hint_for",
   "record_item",
+  "record_lost",
   "record_position",
   "row_count",
   "sqlite_autoindex_superseded_1",

@@ -91,7 +91,7 @@ describe("kubernetes: disasters", function () {
     await namespace.patchCluster(NAME, { paused: false });
     await untilReplaced();
     expect(await countKeys()).to.be.within(1, KEYS - 1);
-    await follow(/no surviving owner/, "DynamoRestore");
+    await follow(/no surviving copy/, "DynamoRestore");
     await namespace.kubectl(
       ["wait", "dynamorestore", "--all", "--for=condition=Succeeded", "--timeout=200s"],
       {
@@ -113,7 +113,7 @@ describe("kubernetes: disasters", function () {
     expect(status)
       .to.include({ phase: "Degraded" })
       .and.to.have.property("message")
-      .that.includes("were forgotten");
+      .that.includes("loss of data was recorded");
     expect(await listEvents("CAReplaced")).to.include("Warning");
     expect(await countKeys()).to.equal(KEYS);
   });
@@ -127,7 +127,7 @@ describe("kubernetes: disasters", function () {
     });
     await setSchedulable(true);
     await namespace.untilSettled(NAME, TIMEOUT_MS);
-    await follow(/were forgotten/, "acknowledge-loss");
+    await follow(/loss of data was recorded/, "acknowledge-loss");
     const { status } = await namespace.untilCondition(NAME, "DataIntact", "True", TIMEOUT_MS);
     expect(status?.phase).to.equal("Ready");
   });

@@ -77,6 +77,8 @@ export const REQUIRED_MARKS = [
   "ring lost",
   "ring learned from a peer",
   "row corrupted",
+  "lost key acknowledged",
+  "key repaired from its last copies",
   "corrupt row detected",
   "row lost",
   "database lost",

@@ -46,6 +46,7 @@ const PHASE_ODDS = {
   gc_races: ["registers", 0.15],
   missed_writes: [undefined, 0.1],
   wrong_clocks: [undefined, 0.1],
+  damaged_keys: [undefined, 0.1],
   storage_bounds: [undefined, 0.15],
   unconfirmed_quarantine: [undefined, 0.1],
   clocks_set_back: [undefined, 0.1],

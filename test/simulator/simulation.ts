@@ -14,6 +14,7 @@ import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.ts";
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
+import { checkDamagedKeys } from "./phases/damaged-keys.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkClocksSetBack, checkExpiry, checkWrongClocks } from "./phases/expire.ts";
 import { checkGarbageRemoved } from "./phases/garbage.ts";
@@ -75,6 +76,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   gc_races: checkGcRaces,
   missed_writes: checkMissedWrites,
   wrong_clocks: checkWrongClocks,
+  damaged_keys: checkDamagedKeys,
   storage_bounds: checkStorageBounds,
   unconfirmed_quarantine: checkCorruptDatabase,
   clocks_set_back: checkClocksSetBack,

@@ -151,6 +151,8 @@ export type ViolationKind =
   | "recovering_replica_counted"
   /** I13: a node counts a partition or row as recovered but lacks a lost write that a peer replica had throughout. */
   | "recovered_too_early"
+  /** A key with an intact copy was given up, or one without was taken for absent or held up a refill. */
+  | "damaged_key_mishandled"
   /**
    * I4: an anti-entropy exchange reported no remaining differences, but the initiator lacks data that the
    * peer had.

@@ -253,6 +253,8 @@ export const VALUE: Content = {
  */
 const SIBLINGS: Content = { "application/*+json": { schema: Siblings } };
 
+const KEY_LOST = "`key_lost`: the key has no intact copy. A put or delete without a condition replaces it.";
+
 const get: Operation = {
   operationId: "get",
   summary: "Read a value",
@@ -289,6 +291,7 @@ const get: Operation = {
       content: json(ClientError),
     },
   },
+  errors: { 409: KEY_LOST },
 };
 
 const QUOTA_EXCEEDED =
@@ -344,7 +347,7 @@ const put: Operation = {
     400: WRONG_KIND,
     403: QUOTA_EXCEEDED,
     409: {
-      description: `\`too_many_siblings\`: the key has too many values. ${STAMP_ERRORS}`,
+      description: `\`too_many_siblings\`: the key has too many values. ${STAMP_ERRORS} ${KEY_LOST}`,
       headers: TIME,
     },
     412: PRECONDITION_FAILED,
@@ -399,7 +402,7 @@ const update: Operation = {
     409: {
       description:
         "`wrong_type`: a path holds another type. `out_of_range`: a counter would exceed " +
-        `64 bits. ${STAMP_ERRORS}`,
+        `64 bits. ${STAMP_ERRORS} ${KEY_LOST}`,
       headers: TIME,
     },
     413: "`record_too_large`: the document would grow beyond its limits.",
@@ -418,7 +421,7 @@ const renew: Operation = {
   responses: {
     204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
   },
-  errors: { 409: "`not_renewable`: the value has reached its maximum age, or has none." },
+  errors: { 409: `\`not_renewable\`: the value has reached its maximum age, or has none. ${KEY_LOST}` },
 };
 
 const remove: Operation = {
@@ -436,7 +439,11 @@ const remove: Operation = {
       headers: { ...NEW_CONTEXT, ...NEW_ETAG, ...TIME },
     },
   },
-  errors: { 400: WRONG_KIND, 409: { description: STAMP_ERRORS, headers: TIME }, 412: PRECONDITION_FAILED },
+  errors: {
+    400: WRONG_KIND,
+    409: { description: `${STAMP_ERRORS} ${KEY_LOST}`, headers: TIME },
+    412: PRECONDITION_FAILED,
+  },
 };
 
 const AFTER = stringQuery("after", "The `next` cursor from the previous page.");

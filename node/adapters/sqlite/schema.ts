@@ -11,7 +11,7 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  */
 
 /** Increment this with any change to the SQL below or to records, because a file that differs counts as corrupt. */
-export const SCHEMA_VERSION = 5;
+export const SCHEMA_VERSION = 6;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
 export const APPLICATION_ID = 0x444b5631;
@@ -19,11 +19,13 @@ export const APPLICATION_ID = 0x444b5631;
 /**
  * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs
  * data.db nothing. record_item orders the items that are not deleted. The scrub verifies it against the records.
+ * record_lost lists the loss markers, which have a 2 in the tombstone column. It is normally empty.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);
   CREATE INDEX record_hint_for ON record (hint_for, position) WHERE hint_for <> '';
   CREATE INDEX record_item ON record (item) WHERE item IS NOT NULL;
+  CREATE INDEX record_lost ON record (position) WHERE tombstone = 2;
 `;
 
 /**
@@ -39,7 +41,7 @@ export type Disposal = "drop" | "abandon";
  */
 export function removeIndexes(connection: Sqlite.Database, disposal: Disposal): void {
   if (disposal === "drop") {
-    for (const name of ["position", "hint_for", "item"]) connection.exec(`DROP INDEX record_${name}`);
+    for (const name of ["position", "hint_for", "item", "lost"]) connection.exec(`DROP INDEX record_${name}`);
     return;
   }
   connection.unsafeMode(true).pragma("writable_schema = ON");
@@ -66,7 +68,7 @@ export const REBUILD_INDEXES = `
 
 /**
  * The kind under which row_count counts a row: the owners of a hint, "tombstone", or null for any other row. The
- * tombstone column exists only for this count, so it needs no checksum.
+ * tombstone column exists only for this count and for record_lost, so it needs no checksum.
  */
 export const ROW_KIND = "CASE WHEN hint_for <> '' THEN hint_for WHEN tombstone = 1 THEN 'tombstone' END";
 /** Reads every row. */

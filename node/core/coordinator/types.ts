@@ -320,6 +320,7 @@ export type RequestErrorCode =
   | "too_many_siblings"
   | "record_too_large"
   | "key_collision"
+  | "key_lost"
   | "wrong_bucket_kind"
   | "forbidden"
   | "quota_exceeded"

@@ -9,6 +9,7 @@ import {
   hasVotingMajority,
   isEvicted,
   isForgotten,
+  mergeLosses,
   type Ring,
   ringAt,
   type RingMember,
@@ -77,6 +78,7 @@ interface ForgettingDeps extends Runtime {
   readonly clusterTimeMs: () => number;
 }
 
+type LossOfOwners = Pick<DataLoss, "lostPartitions" | "incompletePartitions">;
 type Survivor = Pick<RingMember, "id" | "ringStore">;
 
 const NO_LOSS = { lostPartitions: [], incompletePartitions: [] } as const;
@@ -164,7 +166,7 @@ export class Forgetting {
   }
 
   /** A write is lost if all W owners that acknowledged it are gone. An owner that is being refilled is as good as gone. */
-  #assessLoss(ring: Ring): Omit<DataLoss, "declaredMs"> {
+  #assessLoss(ring: Ring): LossOfOwners {
     const { writeQuorum, hasPartition } = this.#deps;
     const loss = { lostPartitions: [] as number[], incompletePartitions: [] as number[] };
     const serving = ringAt(ring, ring.change?.phase === "cutover" ? "after" : "before");
@@ -255,25 +257,11 @@ function survivorsMissing(
   );
 }
 
-function toEffect(loss: Omit<DataLoss, "declaredMs">, canceledChange: string | null): ForgetEffect {
+function toEffect(loss: LossOfOwners, canceledChange: string | null): ForgetEffect {
   const { lostPartitions, incompletePartitions } = loss;
   return {
     lostPartitions: lostPartitions.length,
     incompletePartitions: incompletePartitions.length,
     canceledChange,
   };
-}
-
-/** Keeps the time of the earlier loss, because only a backup from before it has everything. */
-function mergeLosses(
-  earlier: DataLoss | undefined,
-  found: Omit<DataLoss, "declaredMs">,
-  declaredMs: number,
-): DataLoss | undefined {
-  const union = (list: keyof typeof found): number[] =>
-    [...new Set([...(earlier?.[list] ?? []), ...found[list]])].sort((a, b) => a - b);
-  const lostPartitions = union("lostPartitions");
-  const incompletePartitions = union("incompletePartitions").filter((each) => !lostPartitions.includes(each));
-  if (lostPartitions.length + incompletePartitions.length === 0) return undefined;
-  return { lostPartitions, incompletePartitions, declaredMs: earlier?.declaredMs ?? declaredMs };
 }

@@ -1,5 +1,6 @@
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
+import { type AffectedPartitions, mergeLosses } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import {
   type ChangeResult,
@@ -43,9 +44,11 @@ export class RingChanges {
   readonly #proposer: EpochProposer;
   readonly #submissions: ChangeSubmissions;
   readonly #forgetting: Forgetting;
+  readonly #clusterTimeMs: () => number;
 
   constructor(deps: RingChangesDeps) {
     const { ring, membership } = deps;
+    this.#clusterTimeMs = deps.clusterTimeMs;
     const serving = (): ServingRing | undefined => {
       const ringState = ring.ringState();
       return ringState.state === "serving" ? ringState : undefined;
@@ -102,6 +105,11 @@ export class RingChanges {
   /** Gives up nodes that are permanently lost, with or without a surviving majority (forget.ts). */
   forget(request: ForgetRequest): Promise<ForgetResult> {
     return this.#forgetting.forget(request);
+  }
+
+  /** Tries once to add these partitions to the report of lost data. The ring shows whether that has succeeded. */
+  async reportLoss(found: Partial<AffectedPartitions>): Promise<void> {
+    await this.propose({ kind: "report", loss: mergeLosses(undefined, found, this.#clusterTimeMs()) });
   }
 
   /** Removes the report of lost data that the ring had at this epoch. */

@@ -8,12 +8,13 @@ import {
   departedOf,
   isEvicted,
   isForgotten,
-  survivorsOf,
-  withDeparted,
+  mergeLosses,
   type Ring,
   ringAt,
   type RingChange,
   type RingMember,
+  survivorsOf,
+  withDeparted,
 } from "../ring/ring.ts";
 import { validateChange } from "./plan.ts";
 
@@ -41,6 +42,8 @@ export type Step =
   | { readonly kind: "release"; readonly node: NodeId }
   /** Gives up members and departed nodes (forget.ts). `loss` replaces the ring's. */
   | { readonly kind: "forget"; readonly nodes: readonly NodeId[]; readonly loss: DataLoss | undefined }
+  /** Adds to the ring's `loss`. */
+  | { readonly kind: "report"; readonly loss: DataLoss | undefined }
   /** Removes the ring's `loss`. */
   | { readonly kind: "acknowledge" }
   /** Replaces all bucket settings. Not allowed during a change, so that a cancel never has to undo both. */
@@ -83,6 +86,8 @@ export function applyStep(ring: Ring, step: Step): StepResult {
       return release(ring, step.node);
     case "forget":
       return forget(ring, step);
+    case "report":
+      return reportLoss(ring, step.loss);
     case "acknowledge":
       return acknowledge(ring);
     case "configure":
@@ -101,6 +106,7 @@ export function stepBetween(ring: Ring, next: Ring): Step | undefined {
   const candidates: Step[] = [
     inferStep(ring, next),
     { kind: "forget", nodes, loss: next.loss },
+    { kind: "report", loss: next.loss },
     { kind: "acknowledge" },
   ];
   return candidates.find((step) => {
@@ -229,6 +235,13 @@ function mustCancel(ring: Ring): boolean {
   if (ring.change === null || states.every((state) => state === "joining")) return false;
   if (states.every((state) => state === "leaving")) return true;
   return ring.change.phase === "transfer" && movesToForgotten(ring);
+}
+
+function reportLoss(ring: Ring, found: DataLoss | undefined): StepResult {
+  const loss = found && mergeLosses(ring.loss, found, found.declaredMs);
+  if (loss === undefined || sameBytes(encodeRing({ ...ring, loss }), encodeRing(ring)))
+    return coreError("nothing_to_change", "the ring already records this loss of data");
+  return validateStep({ ...ring, loss, epoch: ring.epoch + 1 });
 }
 
 function acknowledge({ loss, ...ring }: Ring): StepResult {

@@ -68,6 +68,7 @@ const CHANGE = ["changeId", "type", "phase", "nextOwners"] as const satisfies re
 const LOSS = [
   "lostPartitions",
   "incompletePartitions",
+  "damagedPartitions",
   "declaredMs",
 ] as const satisfies readonly (keyof DataLoss)[];
 
@@ -201,6 +202,7 @@ const partitionsSchema = Type.Array(integer(0, MAX_PARTITIONS - 1), { maxItems: 
 const lossSchema = Type.Object({
   lostPartitions: partitionsSchema,
   incompletePartitions: partitionsSchema,
+  damagedPartitions: partitionsSchema,
   declaredMs: integer(0),
 });
 

@@ -37,18 +37,44 @@ export interface Ring {
   readonly departed?: readonly NodeId[];
   /** Names are unique and stay in the order in which they were submitted. Omitted if empty. */
   readonly buckets?: readonly BucketSettings[];
-  /** What was lost with forgotten members. Omitted if nothing was, and once an administrator has acknowledged it. */
+  /** What was lost with nodes or files. Omitted if nothing was, and once an administrator has acknowledged it. */
   readonly loss?: DataLoss;
 }
 
-/** The lists are sorted and disjoint, and at least one of them is not empty. */
-export interface DataLoss {
-  /** No owner of these has survived. */
+/** The lists are sorted, and the first two are disjoint. */
+export interface AffectedPartitions {
+  /** No owner of these has kept its data. */
   readonly lostPartitions: readonly number[];
-  /** At least W owners of these were lost, so they may lack their latest writes. */
+  /** At least W owners of these have lost data, so they may lack writes. */
   readonly incompletePartitions: readonly number[];
-  /** The cluster time at which the first of these members were forgotten. */
+  /** In these, single keys have no intact copy (repair/corrupt-rows.ts). */
+  readonly damagedPartitions: readonly number[];
+}
+
+/** At least one list is not empty. */
+export interface DataLoss extends AffectedPartitions {
+  /** The cluster time at which the first of these losses was recorded. */
   readonly declaredMs: number;
+}
+
+/** Keeps the time of the earlier loss, because only a backup from before it has everything. */
+export function mergeLosses(
+  earlier: DataLoss | undefined,
+  found: Partial<AffectedPartitions>,
+  declaredMs: number,
+): DataLoss | undefined {
+  const union = (list: keyof AffectedPartitions): number[] =>
+    [...new Set([...(earlier?.[list] ?? []), ...(found[list] ?? [])])].sort((a, b) => a - b);
+  const lostPartitions = union("lostPartitions");
+  const incompletePartitions = union("incompletePartitions").filter((each) => !lostPartitions.includes(each));
+  const affected = { lostPartitions, incompletePartitions, damagedPartitions: union("damagedPartitions") };
+  if (Object.values(affected).every(({ length }) => length === 0)) return undefined;
+  return { ...affected, declaredMs: earlier?.declaredMs ?? declaredMs };
+}
+
+/** Whether the ring reports lost keys in the partition of this position. */
+export function isReportedDamaged(ring: Ring | undefined, position: Uint8Array): boolean {
+  return ring?.loss?.damagedPartitions.includes(partitionOf(position, ring.parameters.partitions)) === true;
 }
 
 /** Fixed for the lifetime of a cluster. Nodes with different parameters reject each other. */

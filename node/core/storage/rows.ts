@@ -22,6 +22,8 @@ export type CheckedRow =
   | { readonly state: "absent" }
   /** `owners` are the owners of the hint, as far as they are readable. */
   | { readonly state: "corrupt"; readonly owners: readonly string[] }
+  /** See `isLossMarker`. */
+  | { readonly state: "lost" }
   /** A hint without a record. See `isMarker`. */
   | { readonly state: "marker"; readonly row: StoredRow }
   /** A "partial" row is intact, but may lack writes that this node has acknowledged. See `isPartial`. */
@@ -31,6 +33,7 @@ export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow
   if (row === undefined) return { state: "absent" };
   if (matchingDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
   if (isMarker(row)) return { state: "marker", row };
+  if (isLossMarker(row)) return { state: "lost" };
   try {
     return { state: isPartial(row) ? "partial" : "valid", row, record: decodeFully(row.record) };
   } catch (error) {
@@ -49,12 +52,12 @@ export function decodeFully(bytes: Uint8Array): KeyRecord {
   return record;
 }
 
-/** False for a corrupt row, and for a partial one. */
+/** False for a corrupt row, a partial one and a loss marker. */
 export function isIntact(row: StoredRow, hash: Digester): boolean {
-  return checkRow(row, hash).state !== "corrupt" && !isPartial(row);
+  return checkRow(row, hash).state !== "corrupt" && !isPartial(row) && !isLossMarker(row);
 }
 
-/** The MD5 of the record of a valid or partial row. Undefined for a corrupt one. */
+/** The MD5 of the record of a valid or partial row. Undefined for a corrupt one and for a loss marker. */
 export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   const digest = matchingDigest(row, hash);
   return digest && (isMarker(row) || tryDecode(() => decodeFully(row.record))) && digest;
@@ -71,7 +74,7 @@ export function matchingDigest(row: StoredRow, hash: Digester): Uint8Array | und
 
 /**
  * Whether the row has replaced a corrupt row of data.db, and has not yet been merged with the copy of every other
- * owner (`CorruptRows` in repair/scrub.ts). It accepts writes, and gets merge its record.
+ * owner (`CorruptRows` in repair/corrupt-rows.ts). It accepts writes, and gets merge its record.
  *
  * Invariant: a partial row counts toward no read quorum, majority or transfer, and is never collected. Its digest
  * marks it, so that it differs from every valid replica, and code that does not know the mark takes it for corrupt.
@@ -86,6 +89,31 @@ export function toPartialDigest(digest: Uint8Array): Uint8Array {
 }
 
 const PARTIAL_MARK = encodeUtf8("partial:");
+
+/**
+ * Whether this is a loss marker: a row of data.db that stands for a key of which no owner has an intact copy, so that
+ * the key is not taken for absent (repair/corrupt-rows.ts). It has no name, because that was lost with the record.
+ *
+ * A marker is replicated like a record. It is stored only where there is no row, and any record replaces it. It does
+ * not decode, so code that does not know it takes it for corrupt.
+ */
+export function isLossMarker({ position, record }: Pick<StoredRow, "position" | "record">): boolean {
+  return (
+    record.length === LOSS_MARK.length + position.length && compareBytes(record, lossRecord(position)) === 0
+  );
+}
+
+export function lossMarker(position: Uint8Array, hash: Digester): StoredRow {
+  const record = lossRecord(position);
+  return { position, record, digest: hash.md5(record), localActor: EMPTY, hintFor: [] };
+}
+
+/** Includes the position, because two equal digests would cancel out in the Merkle tree. */
+function lossRecord(position: Uint8Array): Uint8Array {
+  return Uint8Array.of(...LOSS_MARK, ...position);
+}
+
+const LOSS_MARK = encodeUtf8("lost:");
 
 /** `isTombstone` for an encoded record. False for a hint marker and for undecodable bytes. */
 export function isTombstoneRecord(record: Uint8Array): boolean {
@@ -203,7 +231,7 @@ export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: D
   if (!isIntact(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
   const ownDigest = own === undefined || isMisplaced(own, hash) ? undefined : verifiedDigest(own, hash);
   if (isMarker(hint)) {
-    if (own === undefined) return { state: "lost", digest: hint.digest };
+    if (own === undefined || isLossMarker(own)) return { state: "lost", digest: hint.digest };
     if (ownDigest === undefined) return { state: "corrupt", database: "data" };
     return { state: "record", record: own.record, digest: ownDigest };
   }

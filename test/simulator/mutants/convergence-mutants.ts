@@ -114,7 +114,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     needs: ["registers", "corrupt_row", "three_replicas"],
     edits: [
       {
-        file: "node/core/repair/scrub.ts",
+        file: "node/core/repair/corrupt-rows.ts",
         search: "!reachable.includes(id) && !isLeaving(id)",
         replace: "false",
       },

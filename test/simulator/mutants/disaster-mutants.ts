@@ -261,7 +261,7 @@ export const DISASTER_MUTANTS: readonly Mutant[] = [
     script: MEMBER_TESTS,
     edits: [
       {
-        file: "node/core/repair/scrub.ts",
+        file: "node/core/repair/corrupt-rows.ts",
         search: "= survivingOwnersOf(ring, partition);",
         replace: "= ring.preferenceList(partition).owners;",
       },

@@ -1,7 +1,7 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
-import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
+import { mergeAllReplicas } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { KeyLoss } from "../checkers/lost-nodes.ts";
@@ -147,15 +147,14 @@ export class ConditionalHistory {
     return undefined;
   }
 
-  /** Whether faults have corrupted the row on most owners, and nobody has a valid copy (data_lost in troubleshooting.md). */
+  /** Whether no node has an intact copy, and the ring reports that (data_lost in troubleshooting.md). */
   #isLost(): boolean {
-    const cluster = this.#cluster;
-    const { owners } = cluster.preferenceList(this.key);
-    const holders = owners.filter(
-      (id) =>
-        cluster.dataLossMs(id) !== undefined && cluster.host(id).disk.data.rows.has(rowKeyFor(this.key)),
+    const { hosts, members } = this.#cluster;
+    const { partition } = this.#cluster.preferenceList(this.key);
+    const isReported = members.every(({ node }) =>
+      node?.ring.current()?.loss?.damagedPartitions.includes(partition),
     );
-    return 2 * holders.length > owners.length && mergeAllReplicas(cluster.hosts, this.key) === undefined;
+    return isReported && mergeAllReplicas(hosts, this.key) === undefined;
   }
 
   /**

@@ -18,6 +18,7 @@ import { compareRings, partitionOf } from "../../ring/ring.ts";
 import { empty, type Endpoint, endpoint } from "../../rpc/endpoint.ts";
 import { type FencedRequest, withRing } from "../../rpc/replica-endpoints.ts";
 import { sleep } from "../../scheduling.ts";
+import { isLossMarker } from "../../storage/rows.ts";
 import { MAX_RECORD_BYTES } from "../../version/codec.ts";
 import { beforeDeadline, type CoordinatorDeps, remainingMs, type RequestPlan } from "../quorum/plan.ts";
 
@@ -192,8 +193,14 @@ export class FeedMember {
     if (bytes > maxBytes && !mustAdvance) return [];
     reservation?.grow(bytes);
     if (reservation?.isExceeded === true) return undefined;
-    const records = new Map(read.rows.map(({ position, record }) => [toLatin1(position), record]));
-    const damaged = new Set(read.corrupt.map(toLatin1));
+    const records = new Map(
+      read.rows
+        .filter((row) => !isLossMarker(row))
+        .map(({ position, record }) => [toLatin1(position), record]),
+    );
+    const damaged = new Set(
+      [...read.corrupt, ...read.rows.filter(isLossMarker).map(({ position }) => position)].map(toLatin1),
+    );
     return positions.slice(0, read.positionsRead).map((position, i) => ({
       record: records.get(toLatin1(position)),
       isComplete: counted[i]! && counts(position) && !damaged.has(toLatin1(position)),

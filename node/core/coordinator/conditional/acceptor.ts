@@ -77,8 +77,9 @@ const voteCodec = oneOf(
       at: commitPointCodec,
       // For a prepare: what the owner has. A "hint" holds some of it, and a "corrupt" row has lost some or all.
       // A "complete" row is a replica that tells of every earlier round in which this owner took part (open-rounds.ts).
+      // A "lost" row is a loss marker (storage/rows.ts).
       record: optional(byteString(MAX_RECORD_BYTES)),
-      source: text<"replica" | "complete" | "hint" | "corrupt">(8),
+      source: text<"replica" | "complete" | "hint" | "corrupt" | "lost">(8),
     }),
     // The owner has a later ring, or has promised a higher ballot. A new round must exceed all three fields.
     outbid: struct({ status: literal("outbid"), generation: varint, epoch: varint, counter: varint }),
@@ -175,6 +176,8 @@ export class Acceptor {
     reservation?.grow(record?.length ?? 0);
     if (reservation?.isExceeded === true) return ABSTAINED;
     const at = this.#deps.identity.commitPoint();
+    if (read.kind === "corrupt" && read.isLost)
+      return this.#checkRing(ballot) ?? { status: "granted", at, record, source: "lost" };
     const isLost = read.kind === "corrupt" || read.recovering === true;
     const source = isLost ? "corrupt" : hintFor.length > 0 ? "hint" : replica;
     return this.#checkRing(ballot) ?? { status: "granted", at, record, source };

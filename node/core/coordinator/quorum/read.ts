@@ -35,6 +35,8 @@ export type MergedRead =
       readonly found: EncodedRecord | undefined;
       /** Can take the place of `found` if the query omits values. */
       readonly metadata: Uint8Array | undefined;
+      /** Whether nothing was found because the key has no intact copy. Only a query with `acceptsLost` sees this. */
+      readonly isLost: boolean;
       /** The nodes that returned exactly this record. The others lack part of it. */
       readonly holders: readonly Holder[];
       readonly ownersResponded: number;
@@ -45,7 +47,10 @@ export type MergedRead =
     }
   | RequestError;
 
-/** Performs a quorum read with read repair. Used by gets, renewals and writes that must read first. */
+/**
+ * Performs a quorum read with read repair. Used by gets, renewals and writes that must read first. Fails with
+ * `key_lost` if the key has no intact copy, unless the query `acceptsLost`.
+ */
 export async function readMerged(
   request: KeyQuery,
   initialPlan: RequestPlan,
@@ -70,8 +75,11 @@ export async function readMerged(
   }
   deps.readRepair.repairStale(round, plan);
   const { merged, metadata, ownersResponded } = round;
+  const isLost = round.hasLossMarker && (merged ?? metadata) === undefined;
+  if (isLost && !request.acceptsLost) return keyLost;
   return {
     kind: "merged",
+    isLost,
     found: merged?.record,
     metadata,
     holders: findHolders(round),
@@ -105,6 +113,12 @@ function hasOverwriteOrDelete(record: KeyRecord): boolean {
       return record.siblings.some(({ head }) => head !== undefined && head.ended.ms > 0);
   }
 }
+
+export const keyLost = requestError(
+  "key_lost",
+  "the key's value is lost, because none of its owners has an intact copy. Overwrite or delete the key without a " +
+    "condition, or run `dynamokv doctor`, which shows how to restore it from a backup.",
+);
 
 export const noOwnerResponded = requestError(
   "quorum_unreachable",

@@ -2,7 +2,8 @@ import type { NodeId } from "../../node-id.ts";
 import type { StoreResult } from "../../ports/replica-store.ts";
 import { type RoutingRing, writeOwnersOf } from "../../ring/preference-list.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
-import { CorruptRows, Scrub } from "../scrub.ts";
+import { CorruptRows, type CorruptRowsDeps } from "../corrupt-rows.ts";
+import { Scrub } from "../scrub.ts";
 import { type ExchangeReport, zeroCounters } from "./client.ts";
 import { peerReplicas } from "./diff.ts";
 import { Exchange, type ExchangeLimits, type ExchangeDeps } from "./exchange.ts";
@@ -18,10 +19,8 @@ import { ExchangeServer } from "./server.ts";
  * exchange is exempt, so that back-to-back exchanges cannot starve it.
  */
 
-export interface AntiEntropyDeps extends Omit<
-  ExchangeDeps,
-  "ring" | "prefill" | "onRoots" | "onCorrupt" | "onRootsWrong"
-> {
+export interface AntiEntropyDeps
+  extends Omit<ExchangeDeps, "ring" | "prefill" | "onRoots" | "onCorrupt" | "onRootsWrong">, CorruptRowsDeps {
   readonly ring: RoutingRing;
   /** The number of rows in data.db. */
   readonly rowCount: () => number;
@@ -124,6 +123,7 @@ export class AntiEntropy {
   start(): void {
     this.#scheduleNext();
     this.#scrub.start();
+    this.#corruptRows.ringChanged();
   }
 
   /**
@@ -141,6 +141,7 @@ export class AntiEntropy {
     this.#exchangeDeps.prefill.retain(
       (partition) => partition < count && writeOwnersOf(ring, partition).includes(self),
     );
+    this.#corruptRows.ringChanged();
     this.compareWithAll();
   }
 

@@ -40,6 +40,8 @@ const reportSchema = Type.Object({
   gc: Type.Optional(Type.Unknown()),
   // The highest that the node has promised.
   ballot: Type.Object({ generation: integer(0), epoch: integer(0), counter: integer(0), member: integer(0) }),
+  // See `PersistedIdentity`.
+  lostRows: Type.Optional(Type.Enum(["some", "all"])),
 });
 type Report = Infer<typeof reportSchema>;
 
@@ -72,6 +74,7 @@ export class Recovery {
   /** The peers whose record of this node's acks this process has already checked. */
   readonly #checkedPeers = new Set<NodeId>();
   readonly #reportedPeers = new Set<NodeId>();
+  readonly #peersLostRows = new Map<NodeId, Report["lostRows"]>();
   #log = new AckLog();
   #savedChanges = 0;
   #saving: Promise<void> = Promise.resolve();
@@ -85,7 +88,11 @@ export class Recovery {
     this.#peers = new PeerStores({
       ...deps,
       ackLog: () => this.#log,
-      reportTo: (peer) => ({ gc: this.staleData.reportTo(peer), ballot: deps.promises.highest() }),
+      reportTo: (peer) => ({
+        gc: this.staleData.reportTo(peer),
+        ballot: deps.promises.highest(),
+        ...this.#ownLostRows(),
+      }),
       onReport: (peer, report) => this.#onReport(peer, report),
     });
     deps.rpc.handle(CHECK_ACKS, (request, from) => this.#handleCheckAcks(request, from));
@@ -132,7 +139,11 @@ export class Recovery {
 
   /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
-    this.#local.compared(peer, partitions);
+    this.#local.compared(peer, partitions, (partition) =>
+      this.#peers.hasRecovered(peer, partition, this.#deps.ring.hash())
+        ? undefined
+        : this.#peersLostRows.get(peer),
+    );
   }
 
   ringChanged(): void {
@@ -206,6 +217,7 @@ export class Recovery {
       now: this.#deps.store.commitPoint(),
       gc,
       ballot: this.#deps.promises.highest(),
+      ...this.#ownLostRows(),
     };
     if (!recovering || mayBeStale) return response;
     const ring = this.#deps.ring.hash();
@@ -217,11 +229,17 @@ export class Recovery {
     };
   }
 
+  #ownLostRows(): Pick<Report, "lostRows"> {
+    const { lostRows } = this.#local;
+    return lostRows === undefined ? {} : { lostRows };
+  }
+
   #allPartitions(): number[] {
     return [...Array(this.#deps.ring.current()?.parameters.partitions ?? 0).keys()];
   }
 
-  #onReport(peer: NodeId, { gc, ballot }: Report): void {
+  #onReport(peer: NodeId, { gc, ballot, lostRows }: Report): void {
+    this.#peersLostRows.set(peer, lostRows);
     // This node promises B's ballot and loses its disk, after which it would accept a lower one. But B has promised
     // that ballot to itself first, and reports it here. A recovery needs every other owner, so by its end the floor
     // covers every ballot that this node may have forgotten.

@@ -98,7 +98,7 @@ function checkRecords(
       const correctPosition = expectedPosition(row, hash);
       if (!isValid && data.read(correctPosition) === undefined) corrupt.push(correctPosition);
     } else if (isValid) indexCheck.checkRow(row, checked.record);
-    else corrupt.push(position);
+    else if (checked.state !== "lost") corrupt.push(position);
   }
   return { rowsChecked, corrupt, misplaced };
 }

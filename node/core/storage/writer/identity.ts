@@ -73,6 +73,7 @@ export class DataDbIdentity {
       lostStores,
       recovering,
       hasLocalEvidence,
+      ...(this.#identity.lostRows && { lostRows: this.#identity.lostRows }),
       runId: generateId(random),
       isNew: this.#identity.isNew === true,
       hintsLost: this.#hints.loss,
@@ -118,7 +119,8 @@ export class DataDbIdentity {
 
   /** Call this once in each transaction that changes data.db. */
   advance(): void {
-    const { storeId, lostStores, recovering, hasLocalEvidence } = this.#pendingIdentity ?? this.#identity;
+    const { storeId, lostStores, recovering, hasLocalEvidence, lostRows } =
+      this.#pendingIdentity ?? this.#identity;
     const isNew = this.#pendingIdentity === undefined ? this.#identity.isNew : undefined;
     const { tracked: hints } = this.#hints;
     const sequence = this.#identity.sequence + 1;
@@ -128,6 +130,7 @@ export class DataDbIdentity {
       lostStores,
       recovering,
       hasLocalEvidence,
+      ...(lostRows && { lostRows }),
       sequence,
       gcEpoch,
       ballotBound: this.#ballotBound,

@@ -81,7 +81,12 @@ describe("cluster health", () => {
   });
 
   it("is degraded for as long as the ring records a loss", () => {
-    const loss = { lostPartitions: [1], incompletePartitions: [0, 2], declaredMs: NOW_MS };
+    const loss = {
+      lostPartitions: [1],
+      incompletePartitions: [0, 2],
+      damagedPartitions: [],
+      declaredMs: NOW_MS,
+    };
     const { status, issues } = evaluateHealth(makeSnapshot({}, { ring: { ...ring, loss } }));
     expect([status, issues[0]!.code]).to.deep.equal(["degraded", "data_lost"]);
     expect(issues[0]!.action).to.include("--only-lost");

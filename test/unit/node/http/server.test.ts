@@ -263,6 +263,7 @@ describe("client port", () => {
       precondition_failed: 412,
       too_many_siblings: 409,
       key_collision: 409,
+      key_lost: 409,
       wrong_bucket_kind: 400,
       not_renewable: 409,
       outcome_unknown: 409,

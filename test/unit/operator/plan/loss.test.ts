@@ -173,7 +173,12 @@ describe("operator: a departed node", () => {
 });
 
 describe("operator: a loss that the ring records", () => {
-  const loss = { lostPartitions: [1], incompletePartitions: [2, 3], declaredMs: 1_800_000_000_000 };
+  const loss = {
+    lostPartitions: [1],
+    incompletePartitions: [2, 3],
+    damagedPartitions: [],
+    declaredMs: 1_800_000_000_000,
+  };
   const healthy = statusOf(observe("..."));
   const reported = statusOf(observe("...", { loss }));
   const after = (observed: ObservedState) =>

@@ -245,7 +245,9 @@ export class RingModel {
     const lostPartitions = affected.filter((p) => countGone(p) === owners[p]!.length);
     const incompletePartitions = affected.filter((p) => !lostPartitions.includes(p));
     const loss =
-      affected.length === 0 ? ring.loss : { lostPartitions, incompletePartitions, declaredMs: this.#nowMs() };
+      affected.length === 0
+        ? ring.loss
+        : { lostPartitions, incompletePartitions, damagedPartitions: [], declaredMs: this.#nowMs() };
     this.#commit({ ...next, loss }, group);
   }
 

@@ -264,7 +264,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     // The new row lacks what the dropped one had, so it is partial until the repair.
     const query = { ...keyNamed("cart"), want: "digest" } as const;
     expect(await harness.until(harness.store.read(query))).to.include({ recovering: true });
-    expect(await harness.until(harness.store.completeRow(query.position, false))).to.equal("partial");
+    expect(await harness.until(harness.store.completeRow(query.position, "keep"))).to.equal("partial");
     expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).to.deep.include({
       rowsChecked: 1,
       corrupt: [],

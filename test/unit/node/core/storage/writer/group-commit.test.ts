@@ -383,7 +383,13 @@ describe("GroupCommit", () => {
     expect(sequenceAfter(() => writer.put("b", "3"))).to.equal(2);
     expect(writer.data.identity()!.sequence).to.equal(2);
     const { storeId } = writer.data.identity()!;
-    const identity = { storeId, lostStores: ["00000000000000aa"], recovering: true, hasLocalEvidence: false };
+    const identity = {
+      storeId,
+      lostStores: ["00000000000000aa"],
+      recovering: true,
+      hasLocalEvidence: false,
+      lostRows: "all" as const,
+    };
     expect(sequenceAfter(() => writer.send({ kind: "identity", identity }))).to.equal(3);
     expect(writer.data.identity()).to.deep.include({ ...identity, sequence: 3 });
   });

@@ -1,0 +1,221 @@
+import { compareBytes } from "../codec/bytes.ts";
+import type { NodeId } from "../node-id.ts";
+import { type CorruptRowAction, LEAF_COUNT, type LeafRange } from "../ports/replica-store.ts";
+import { type RoutingRing, survivingOwnersOf, writeOwnersOf } from "../ring/preference-list.ts";
+import { type AffectedPartitions, isReportedDamaged, partitionOf, type Ring } from "../ring/ring.ts";
+import { sleep } from "../scheduling.ts";
+import type { NodeSettings } from "../settings.ts";
+import {
+  ExchangeAborted,
+  ExchangeClient,
+  type ExchangeClientDeps,
+  zeroCounters,
+} from "./anti-entropy/client.ts";
+import { pullRecords, type PullResult, type RecordSyncDeps } from "./anti-entropy/sync.ts";
+
+/**
+ * Repairs the rows that failed their checksum from the other owners. Anti-entropy cannot find these rows, because the
+ * Merkle tree is built from the digests that they originally had.
+ *
+ * If no owner has an intact copy, the key is lost. Its partition is then added to the ring's report of lost data, and
+ * the row is replaced with a loss marker (storage/rows.ts), which refills and ring changes carry to new owners. The
+ * marker stays until a write replaces it, or an administrator acknowledges the report.
+ *
+ * Invariants:
+ *
+ * - A row stays partial (storage/rows.ts) until one attempt has merged the copies of all other owners, because a write
+ *   that this node acknowledged may be on only one of them.
+ * - A key is declared lost only after every owner that is not forgotten has responded without a copy.
+ * - A loss marker is written only while the ring reports its partition, so any other marker has been given up.
+ */
+export interface CorruptRowsDeps extends ExchangeClientDeps, RecordSyncDeps {
+  readonly ring: RoutingRing;
+  readonly settings: NodeSettings;
+  /** False while the node has yet to refill this partition. */
+  readonly hasPartition: (node: NodeId, partition: number) => boolean;
+  /** See `RingChanges.reportLoss`. */
+  readonly reportLoss: (found: Partial<AffectedPartitions>) => Promise<void>;
+  /** Whether data.db may have held loss markers when this process opened it. */
+  readonly hadLossMarkers: boolean;
+}
+
+/** Further rows are dropped from the queue. Reads, anti-entropy and the scrubber find them again. */
+const MAX_ROWS = 4_096;
+/** A peer that fails on one row delays only the rows that are fetched with it. */
+const ROWS_PER_FETCH = 32;
+const FIRST_ATTEMPT_MS = 200;
+const RETRY_MS = 5_000;
+const MAX_REPAIR_MS = 60_000;
+
+interface CorruptRow {
+  readonly position: Uint8Array;
+  /** Set while the row waits for an owner that is down: the others, whose copies have been stored. */
+  fetchedFrom?: string;
+}
+
+export class CorruptRows {
+  readonly #deps: CorruptRowsDeps;
+  readonly #rows = new Map<string, CorruptRow>();
+  #cancelTimer: () => void = () => undefined;
+  #isRepairing = false;
+  #hasNewRows = false;
+  /** The partitions in which the current attempt has found lost keys that the ring does not report yet. */
+  readonly #unreported = new Set<number>();
+  #mayHaveMarkers: boolean;
+
+  constructor(deps: CorruptRowsDeps) {
+    this.#deps = deps;
+    this.#mayHaveMarkers = deps.hadLossMarkers;
+  }
+
+  /** Call for each new ring, and once at startup. */
+  ringChanged(): void {
+    const ring = this.#deps.ring.current();
+    if (ring === undefined) return;
+    this.#mayHaveMarkers ||= (ring.loss?.damagedPartitions.length ?? 0) > 0;
+    if (this.#mayHaveMarkers) void this.#dropAcknowledgedMarkers(ring);
+  }
+
+  /** Stops when there is a later ring, which may report these partitions again. */
+  async #dropAcknowledgedMarkers(ring: Ring): Promise<void> {
+    for (const leaves of unreportedLeaves(ring))
+      while (ring === this.#deps.ring.current()) {
+        const hasMore = await this.#deps.merkle.dropLossMarkers(leaves);
+        if (hasMore === false) break;
+        if (hasMore !== true) await sleep(RETRY_MS, this.#deps.timers);
+      }
+  }
+
+  found(position: Uint8Array): void {
+    const name = position.join();
+    if (this.#rows.has(name)) return;
+    if (this.#rows.size >= MAX_ROWS)
+      for (const [other, row] of this.#rows) if (row.fetchedFrom !== undefined) this.#rows.delete(other);
+    if (this.#rows.size >= MAX_ROWS) return;
+    // Copied, because positions are views into messages.
+    this.#rows.set(name, { position: position.slice() });
+    // The first of several rows starts the timer, and those that follow shortly are repaired with it. A row
+    // that is waiting for a retry must not delay new ones.
+    if (this.#hasNewRows) return;
+    this.#hasNewRows = true;
+    if (!this.#isRepairing) this.#schedule(FIRST_ATTEMPT_MS);
+  }
+
+  #schedule(delayMs: number): void {
+    this.#cancelTimer();
+    this.#cancelTimer = this.#deps.timers.after(delayMs, () => void this.#attempt());
+  }
+
+  async #attempt(): Promise<void> {
+    this.#isRepairing = true;
+    this.#hasNewRows = false;
+    const { ring, reportLoss } = this.#deps;
+    const initialRing = ring.current();
+    await this.#repair();
+    const damagedPartitions = [...this.#unreported];
+    this.#unreported.clear();
+    if (damagedPartitions.length > 0) await reportLoss({ damagedPartitions });
+    this.#isRepairing = false;
+    if (this.#hasNewRows || ring.current() !== initialRing) this.#schedule(FIRST_ATTEMPT_MS);
+    else if (this.#rows.size > 0) this.#schedule(RETRY_MS);
+  }
+
+  async #repair(): Promise<void> {
+    if (this.#deps.ring.current() === undefined) return;
+    const byPartition = new Map<number, CorruptRow[]>();
+    for (const row of this.#rows.values()) {
+      const partition = this.#partitionOf(row.position);
+      if (!byPartition.has(partition)) byPartition.set(partition, []);
+      byPartition.get(partition)!.push(row);
+    }
+    for (const [partition, rows] of byPartition)
+      for (let at = 0; at < rows.length; at += ROWS_PER_FETCH)
+        await this.#repairRows(partition, rows.slice(at, at + ROWS_PER_FETCH));
+  }
+
+  /** Stores the copies of the reachable owners, and completes the rows if those are all owners. */
+  async #repairRows(partition: number, queued: readonly CorruptRow[]): Promise<void> {
+    const { self, ring, isReachable, hasPartition, settings, merkle, observer } = this.#deps;
+    const initialRing = ring.current();
+    const owners = survivingOwnersOf(ring, partition);
+    // Otherwise the rows are misplaced, and the owners have their own.
+    const isOwner = writeOwnersOf(ring, partition).includes(self);
+    const peers = isOwner ? owners.filter((id) => id !== self) : [];
+    const reachable = peers.filter(isReachable);
+    const areRefilled = reachable.map((id) => hasPartition(id, partition));
+    // The removal of an owner that is down waits for this repair.
+    const isLeaving = (id: NodeId): boolean =>
+      ring.current()!.members.some((member) => member.id === id && member.state === "leaving");
+    const mustWait = peers.some((id) => !reachable.includes(id) && !isLeaving(id));
+    const rows = queued.filter(({ fetchedFrom }) => !mustWait || fetchedFrom !== reachable.join());
+    if (rows.length === 0) return;
+    const pulls = await Promise.all(reachable.map((peer) => this.#fetchFrom(peer, rows)));
+    if (!pulls.every((pull) => pull !== undefined)) return;
+    if (mustWait) return rows.forEach((row) => (row.fetchedFrom = reachable.join()));
+
+    // Any N − W + 1 owners include one that has each acknowledged write. If so many have no row, the key does not exist.
+    // Example: its value has expired, and the other owners have swept it.
+    const minAbsent = Math.max(1, ring.preferenceList(partition).owners.length - settings.writeQuorum + 1);
+    const hasAskedAll = isOwner && reachable.length === peers.length && ring.current() === initialRing;
+    const complete = async ({ position }: CorruptRow): Promise<boolean> => {
+      const isIn = (positions: readonly Uint8Array[]): boolean => positions.includes(position);
+      const hasNoCopy = hasAskedAll && !pulls.some(({ stored }) => isIn(stored));
+      const absent = pulls.filter(
+        ({ missing, corrupt }, i) => areRefilled[i] && isIn(missing) && !isIn(corrupt),
+      );
+      let action: CorruptRowAction = "keep";
+      if (hasNoCopy && absent.length >= minAbsent) action = "drop";
+      else if (hasNoCopy && isReportedDamaged(initialRing, position)) action = "mark";
+      const state = await merkle.completeRow(position, action);
+      if (typeof state !== "string") return false;
+      if (state === "corrupt" && action === "keep" && isOwner) {
+        if (hasNoCopy) this.#unreported.add(partition);
+        return false;
+      }
+      this.#rows.delete(position.join());
+      if (state === "lost" || state === "absent") return false;
+      const hasCompleteCopy = pulls.some(({ stored, corrupt }) => isIn(stored) && !isIn(corrupt));
+      if (state === "valid" || (state === "partial" && hasCompleteCopy)) return true;
+      observer.event({ kind: "corrupt_row_lost", partition, isOwner: owners.includes(self) });
+      return false;
+    };
+    const repaired = (await Promise.all(rows.map(complete))).filter(Boolean).length;
+    if (repaired > 0) observer.event({ kind: "corrupt_rows_repaired", rows: repaired });
+  }
+
+  /** Returns undefined if it fails. */
+  async #fetchFrom(peer: NodeId, rows: readonly CorruptRow[]): Promise<PullResult | undefined> {
+    const { ring, clock, observer } = this.#deps;
+    const epoch = ring.current()?.epoch ?? 0;
+    const target = {
+      peer,
+      ring: { epoch, digest: ring.hash() },
+      deadlineMs: clock.monotonicMs() + MAX_REPAIR_MS,
+      isWanted: () => true,
+    };
+    const client = new ExchangeClient(target, zeroCounters(), this.#deps);
+    const positions = rows.map(({ position }) => position).sort(compareBytes);
+    try {
+      return await pullRecords(positions, client, this.#deps, { rewrite: true });
+    } catch (error) {
+      if (!(error instanceof ExchangeAborted)) throw error;
+      observer.event({ kind: "corrupt_rows_repair_failed", peerId: peer, reason: error.message });
+      return undefined;
+    }
+  }
+
+  #partitionOf(position: Uint8Array): number {
+    return partitionOf(position, this.#deps.ring.current()?.parameters.partitions ?? 1);
+  }
+}
+
+/** The leaves of the partitions in which the ring reports no lost keys. */
+function unreportedLeaves({ loss, parameters: { partitions } }: Ring): LeafRange[] {
+  const leavesPerPartition = LEAF_COUNT / partitions;
+  return [...(loss?.damagedPartitions ?? []), partitions].flatMap((end, i, ends) => {
+    const first = i === 0 ? 0 : ends[i - 1]! + 1;
+    return first < end
+      ? { first: first * leavesPerPartition, count: (end - first) * leavesPerPartition }
+      : [];
+  });
+}

@@ -1,0 +1,147 @@
+import { expect } from "chai";
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import type { Request } from "../../../../../node/core/requests/operations.ts";
+import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { execute } from "../../../../simulator/world/execute.ts";
+import { emptyFile, toRowKey } from "../../../../simulator/world/simulated-disk.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import { noOptions } from "../coordinator/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+
+const PARTITIONS = 8;
+const GET = { op: "get" };
+const DELETE = { op: "delete" };
+const put = (text: string) => ({ op: "put", value: encodeUtf8(text), contentType: "application/json" });
+const redis = (operation: object) => ({ op: "conditional", operations: [operation] });
+const SET = { kind: "put", value: encodeUtf8("2"), condition: "always", keepsExpiry: false };
+const INCR = redis({ kind: "increment", type: "string", amount: "1" });
+
+describe("a key without an intact copy", () => {
+  let cluster: ClusterHarness;
+  let name: ReturnType<typeof toStoredName>;
+  let owners: TestNode[];
+  let position: Uint8Array;
+  let requests = 0;
+  const ring = () => owners[0]!.core.ring.current()!;
+  const holders = () => cluster.nodes.filter(({ disk }) => disk.data.rows.has(toRowKey(position)));
+
+  async function start(bucket: string, { nodes = 3, sort = "" } = {}): Promise<void> {
+    const first = makeRing({ members: makeMembers(nodes), partitions: PARTITIONS });
+    cluster = await startCluster({ nodes, ring: first, tasks: ["membership", "rebalance", "antiEntropy"] });
+    await cluster.advance(10_000);
+    name = toStoredName({
+      bucket: encodeUtf8(bucket),
+      key: encodeUtf8("k"),
+      ...(sort && { sort: encodeUtf8(sort) }),
+    });
+    const { core, ports } = cluster.nodes[0]!;
+    position = positionOf(name, ports.hash);
+    owners = core.ring.preferenceList(partitionOf(position, PARTITIONS)).owners.map((id) => cluster.node(id));
+    expect(await send(put("1"))).to.deep.equal(["written"]);
+    await cluster.settle();
+  }
+
+  /** Sends the requests at once. Returns the values, the error code or the kind of each result. */
+  async function send(...all: object[]): Promise<string[]> {
+    const pending = all.map((fields) => {
+      const request = { ...name, requestId: `r${++requests}`, attempt: 1, options: noOptions, ...fields };
+      return execute(owners[0]!.core, request as Request<"get" | "put">);
+    });
+    return (await cluster.run(Promise.all(pending))).map((result) => {
+      if (result.kind === "read") return result.siblings.map(({ value }) => decodeUtf8(value)).join();
+      return result.kind === "failed" ? result.code : result.kind;
+    });
+  }
+
+  /** A get makes the nodes notice the damage. */
+  async function corrupt(nodes = owners): Promise<void> {
+    for (const node of nodes) {
+      const row = node.disk.data.rows.get(toRowKey(position))!;
+      await node.restart(() => node.disk.data.putRow({ ...row, record: row.record.with(3, 0) }));
+    }
+    await cluster.advance(2_000);
+    await send(GET);
+    await cluster.advance(10_000);
+  }
+
+  const leave = ({ id }: TestNode) =>
+    cluster.run(
+      owners[0]!.core.ringChanges.submit({
+        changeId: "c",
+        type: "leave",
+        epoch: ring().epoch,
+        leaving: [id],
+        joining: [],
+      }),
+    );
+
+  const CREATE = { ...put("3"), precondition: { kind: "absent" } };
+  const UPDATE = { op: "update", operations: [{ op: "set", path: ["a"], value: "3" }] };
+  for (const { title, bucket, sort, refused, writes = [put("2"), DELETE] } of [
+    { title: "a value", bucket: "carts", refused: [CREATE, { ...GET, isConsistent: true }] },
+    { title: "an item", bucket: "carts", sort: "1", refused: [CREATE] },
+    { title: "a last-write-wins value", bucket: "carts.lww", refused: [CREATE] },
+    { title: "a document", bucket: "carts.doc", refused: [UPDATE, { ...put("3"), ifNew: true }] },
+    {
+      title: "a Redis key",
+      bucket: "carts.lww",
+      refused: [INCR, redis({ ...SET, condition: "ifAbsent" })],
+      writes: [redis(SET), redis({ kind: "delete" })],
+    },
+  ])
+    for (const [i, write] of writes.entries())
+      it(`${title} is not taken for absent, and a plain ${["put", "delete"][i]} replaces it`, async () => {
+        await start(bucket, { sort });
+        await corrupt();
+        expect(ring().loss?.damagedPartitions).to.deep.equal([partitionOf(position, PARTITIONS)]);
+        for (const request of [...refused, GET]) expect(await send(request)).to.deep.equal(["key_lost"]);
+        expect((await send(write))[0]).to.be.oneOf(["written", "applied"]);
+        expect(await send(GET)).to.deep.equal([["2", ""][i]]);
+      });
+
+  it("refuses only the requests that precede the overwrite in a batch", async () => {
+    await start("carts.lww");
+    await corrupt();
+    expect(await send(INCR, redis(SET), INCR)).to.deep.equal(["key_lost", "applied", "applied"]);
+    expect(await send(GET)).to.deep.equal(["3"]);
+  });
+
+  it("moves to a new owner, and becomes absent on the acknowledgment, also on a node that was down", async () => {
+    await start("carts", { nodes: 4 });
+    await corrupt();
+    await leave(owners[2]!);
+    await cluster.until(() => ring().members.length === 3 && ring().departed === undefined, 600_000);
+    expect(holders().map(({ id }) => id)).to.have.members(ring().members.map(({ id }) => id));
+    expect(await send(GET)).to.deep.equal(["key_lost"]);
+
+    owners[1]!.crash();
+    await cluster.run(owners[0]!.core.ringChanges.acknowledgeLoss(ring().epoch));
+    await owners[1]!.restart();
+    await cluster.advance(10_000);
+    expect([holders().length, ring().loss, await send(GET)]).to.deep.equal([0, undefined, [""]]);
+  });
+
+  it("is not declared lost while an owner is down, even if that is leaving", async () => {
+    await start("carts", { nodes: 4 });
+    owners[2]!.crash();
+    await corrupt(owners.slice(0, 2));
+    await leave(owners[2]!);
+    await cluster.advance(30_000);
+    await owners[2]!.restart();
+    await cluster.until(() => ring().members.length === 3, 600_000);
+    expect([ring().loss, await send(GET)]).to.deep.equal([undefined, ["1"]]);
+  });
+
+  for (const emptied of [2, 3])
+    it(`is ${emptied === 3 ? "" : "not "}reported if ${emptied} of 3 owners lose data.db at once`, async () => {
+      await start("carts");
+      const victims = owners.slice(0, emptied);
+      for (const node of victims) node.crash();
+      for (const node of victims) await node.restart(() => node.disk.data.restore(emptyFile));
+      expect(
+        await cluster.until(() => !owners.some(({ core }) => core.recovery.isRecovering), 600_000),
+      ).to.equal(true);
+      expect(ring().loss?.lostPartitions.length).to.equal(emptied === 3 ? PARTITIONS : undefined);
+    });
+});
