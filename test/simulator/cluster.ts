@@ -576,7 +576,8 @@ export class Cluster {
     if (this.isDestroyed(ports.self)) return new DynamoNode(ports);
     const store = ports.store.store.bind(ports.store);
     ports.store.store = (incoming) => {
-      this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports.self);
+      if (!isLossMarker(incoming))
+        this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports.self);
       return store(incoming);
     };
     // A node that is the only owner of a key purges it without sending a request.

@@ -273,9 +273,9 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/recovery/data-loss.ts",
-        search: "this.#identity = { storeId, lostStores, recovering, hasLocalEvidence };",
+        search: "this.#identity = { storeId, lostStores, recovering, hasLocalEvidence, lostRows };",
         replace:
-          'this.#identity = { storeId, lostStores, recovering: recovering && storeId === "", hasLocalEvidence };',
+          'this.#identity = { storeId, lostStores, recovering: recovering && storeId === "", hasLocalEvidence, lostRows };',
       },
     ],
   },
