@@ -4,6 +4,7 @@ import { expect } from "chai";
 import type { DataLoss } from "../../common/api/admin.ts";
 import { eventually } from "../unit/until.ts";
 import { waitForConvergence } from "./harness/convergence.ts";
+import { areIntact, damagePage, damageRow } from "./harness/disasters/damage.ts";
 import { OnCall } from "./harness/disasters/on-call.ts";
 import { type Layout, PARTITIONS, Scene } from "./harness/disasters/scene.ts";
 import { keepCounting, setCounters, Stock } from "./harness/disasters/stock.ts";
@@ -138,12 +139,47 @@ const DISASTERS: readonly Disaster[] = [
     isThrifty: true,
     losesData: true,
   },
+  {
+    title: "data.db on all nodes",
+    members: 3,
+    strike: (scene) => scene.restart([1, 2, 3], deleteDatabases),
+    losesData: true,
+  },
   ...[[2], [1, 2], [1, 2, 3]].map((nodes) => ({
     title: `ring.json on ${nodes.length} of 3 nodes`,
     members: 3,
     strike: (scene: Scene) => scene.restart(nodes, deleteRing),
     losesData: false,
   })),
+];
+
+/** Damage to the files of three nodes. */
+interface Damage {
+  readonly title: string;
+  readonly damage: typeof damageRow;
+  /** For nodes 1, 2 and 3, the partition whose changed key is struck. */
+  readonly at: readonly number[];
+  /** What happens to the remaining nodes. */
+  readonly others?: "lost" | "emptied";
+  readonly losesKeys: boolean;
+}
+
+const DAMAGES: readonly Damage[] = [
+  { title: "a page on one node", damage: damagePage, at: [0], losesKeys: false },
+  { title: "the same page on two nodes", damage: damagePage, at: [0, 0], losesKeys: false },
+  { title: "different pages on three nodes", damage: damagePage, at: [0, 15, 31], losesKeys: false },
+  { title: "the same page on three nodes", damage: damagePage, at: [0, 0, 0], losesKeys: true },
+  { title: "a page on the last survivor", damage: damagePage, at: [0], others: "lost", losesKeys: true },
+  { title: "the same row on two nodes", damage: damageRow, at: [0, 0], losesKeys: false },
+  { title: "the same row on three nodes", damage: damageRow, at: [0, 0, 0], losesKeys: true },
+  { title: "a row on the last survivor", damage: damageRow, at: [0], others: "lost", losesKeys: true },
+  {
+    title: "a row on one node, and data.db on the others",
+    damage: damageRow,
+    at: [0],
+    others: "emptied",
+    losesKeys: true,
+  },
 ];
 
 /** Only catches a wait that cannot end. */
@@ -202,6 +238,57 @@ describe("cluster: following the advice after the loss of", function () {
       expect((await Promise.all(applications)).flat(), "wrong answers").to.deep.equal([]);
     });
 
+  for (const { title, damage, at, others, losesKeys } of DAMAGES)
+    it(title, async () => {
+      scene = new Scene({ members: 3 });
+      [stock, onCall, stop] = [new Stock(scene), new OnCall(scene, {}), new AbortController()];
+      await scene.start();
+      await stock.write();
+      await expectNothingWaits();
+
+      if (others === "lost") await scene.lose(2, 3);
+      const { positions } = stock;
+      const intact: boolean[][] = [];
+      await scene.restart(
+        scene.running.map(({ index }) => index),
+        (node) => {
+          const partition = at[node.index - 1];
+          if (partition !== undefined) damage(node, positions[partition]!);
+          else if (others === "emptied") return deleteDatabases(node);
+          intact.push(areIntact(node, positions));
+        },
+      );
+      stock.orphaned = [...positions.keys()].filter((partition) => !intact.some((rows) => rows[partition]));
+      expect(stock.orphaned.length > 0, "whether the damage has left a key without a copy").to.equal(
+        losesKeys,
+      );
+      const valuesWith = (lost: string) =>
+        positions.map((_, partition) => (stock.orphaned.includes(partition) ? lost : "new"));
+      await scene.untilNoticed();
+      const application = stock.keepReading(stop.signal);
+
+      await onCall.followAdvice(/^(restore|acknowledge-loss)/);
+      let values: string[] = [];
+      const isSettled = async (): Promise<boolean> => {
+        values = await stock.read("changed");
+        return values.includes("missing") || values.every((value) => value === "new" || value === "key_lost");
+      };
+      await eventually("each key to be repaired or reported", isSettled, WAIT);
+      expect(values).to.deep.equal(valuesWith("key_lost"));
+      await expectNothingWaits();
+      expect((await scene.ring()).loss?.damagedPartitions ?? []).to.deep.equal(stock.orphaned);
+      if (losesKeys)
+        await eventually("doctor to report the loss", async () =>
+          Boolean(await onCall.messageOf("data_lost")),
+        );
+
+      await onCall.followAdvice();
+      expect(await stock.read("changed")).to.deep.equal(valuesWith("old"));
+      expect(new Set(await stock.read("deleted"))).to.deep.equal(new Set(["missing"]));
+      stop.abort();
+      expect(await application, "wrong answers").to.deep.equal([]);
+    });
+
   /** The ring settles and can change, and tombstones are collected, all without another command. */
   async function expectNothingWaits(): Promise<void> {
     const isSettled = async (): Promise<void> => {
@@ -236,7 +323,7 @@ describe("cluster: following the advice after the loss of", function () {
   async function expectLossIsNamed({ lostPartitions, incompletePartitions }: DataLoss): Promise<void> {
     const message = (await onCall.messageOf("data_lost"))!;
     for (const { length } of [lostPartitions, incompletePartitions])
-      for (const text of length === 0 ? [] : [onCall.previews[0], message])
+      for (const text of length === 0 ? [] : [...onCall.previews.slice(0, 1), message])
         expect(text).to.match(new RegExp(`\\b${length} (of ${PARTITIONS}|more)`));
     if (lostPartitions.length === 0) return;
     await scene.restart(scene.running.map(({ index }) => index));

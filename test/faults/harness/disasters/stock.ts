@@ -41,7 +41,13 @@ export class Stock {
     const { cluster, backups } = this.#scene;
     const put = (history: History, value: string) =>
       this.#forEach(history, (client, key) => client.put(BUCKET, key, value, ALL_OWNERS));
-    await Promise.all([put("changed", "old"), put("deleted", "old")]);
+    // These are written in order, so that the first and the last are on different pages of every node.
+    let previous: Promise<unknown> = Promise.resolve();
+    await this.#forEach(
+      "changed",
+      (client, key) => (previous = previous.then(() => client.put(BUCKET, key, "old", ALL_OWNERS))),
+    );
+    await put("deleted", "old");
     await cluster.command(["backup", "create", "--to", backups]);
     await Promise.all([put("changed", "new"), put("late", "new")]);
     await this.#forEach("deleted", (client, key) => client.delete(BUCKET, key, ALL_OWNERS));
@@ -62,6 +68,23 @@ export class Stock {
     );
   }
 
+  /** The position of each partition's changed key. */
+  get positions(): Uint8Array[] {
+    return KEYS.changed.map((key) =>
+      positionOf({ bucket: encodeUtf8(BUCKET), key: encodeUtf8(key) }, md5Digester),
+    );
+  }
+
+  /** Reads each partition's key from all of its owners. Resolves with its value, "missing" or the error's code. */
+  read(history: History): Promise<string[]> {
+    return this.#forEach(history, (client, key) =>
+      client.get(BUCKET, key, { pr: 3 }).then(
+        (result) => result.text() ?? "missing",
+        (error: unknown) => (error instanceof DynamoError ? error.code : String(error)),
+      ),
+    );
+  }
+
   async deleteLateKeys(): Promise<void> {
     await this.#forEach("late", async (client, key) => {
       if ((await client.get(BUCKET, key)).exists) await client.delete(BUCKET, key, ALL_OWNERS);
@@ -73,16 +96,11 @@ export class Stock {
    * partitions, every missing key of the backup must be back, because a lost key looks like a deleted one.
    */
   async expectIntact(restored: readonly number[] = []): Promise<void> {
-    const read = (history: History) =>
-      this.#forEach(history, async (client, key) => {
-        const result = await client.get(BUCKET, key, { pr: 3 });
-        return result.exists ? result.text() : "missing";
-      });
     const deleted = EVERY_PARTITION.map((partition) => (restored.includes(partition) ? "old" : "missing"));
     const changed = deleted.map((value, partition) => (this.gone.includes(partition) ? value : "new"));
-    expect(await read("changed"), "changed keys, by partition").to.deep.equal(changed);
-    expect(await read("deleted"), "deleted keys, by partition").to.deep.equal(deleted);
-    expect(new Set(await read("late")), "late keys").to.deep.equal(new Set(["missing"]));
+    expect(await this.read("changed"), "changed keys, by partition").to.deep.equal(changed);
+    expect(await this.read("deleted"), "deleted keys, by partition").to.deep.equal(deleted);
+    expect(new Set(await this.read("late")), "late keys").to.deep.equal(new Set(["missing"]));
   }
 
   /** The HTTP status with which this node answers a get of a late key, in each partition. */
@@ -99,7 +117,7 @@ export class Stock {
   async keepReading(stop: AbortSignal): Promise<string[]> {
     const keys = KEYS.changed.filter((_, partition) => !this.orphaned.includes(partition));
     const wrong: string[] = [];
-    for (let i = 0; !stop.aborted; i++) {
+    for (let i = 0; keys.length > 0 && !stop.aborted; i++) {
       await sleep(THINK_MS);
       const nodes = this.#scene.cluster.nodes;
       const [node, key] = [nodes[Math.floor(Math.random() * nodes.length)]!, keys[i % keys.length]!];
@@ -133,7 +151,8 @@ const KEYS = { changed: keysOf("changed"), deleted: keysOf("deleted"), late: key
 function keysOf(history: History): string[] {
   const keys = new Map<number, string>();
   for (let i = 0; keys.size < PARTITIONS; i++) {
-    const key = `${history}-${i}`;
+    // The padding spreads the rows over several pages.
+    const key = `${history}-${i}`.padEnd(300, "_");
     const position = positionOf({ bucket: encodeUtf8(BUCKET), key: encodeUtf8(key) }, md5Digester);
     keys.set(partitionOf(position, PARTITIONS), key);
   }
