@@ -278,6 +278,7 @@ export class SqliteRowCounts {
   readonly #table: SideTable;
   readonly #add: Sqlite.Statement;
   readonly #list: Sqlite.Statement;
+  readonly #total: Sqlite.Statement;
 
   constructor(connection: Sqlite.Database, table: SideTable) {
     this.#connection = connection;
@@ -287,6 +288,7 @@ export class SqliteRowCounts {
       `INSERT INTO row_count VALUES (?, ?)
        ON CONFLICT (kind) DO UPDATE SET total = coalesce(CAST(total AS INTEGER), 0) + excluded.total`,
     );
+    this.#total = connection.prepare("SELECT total FROM row_count WHERE kind = ?").pluck();
     this.#list = connection
       .prepare("SELECT kind, total FROM row_count WHERE typeof(total) = 'integer' AND total > 0")
       .raw(true);
@@ -299,6 +301,10 @@ export class SqliteRowCounts {
       if (typeof before === "string") this.#add.run(before, -1);
       if (typeof after === "string") this.#add.run(after, 1);
     }, undefined);
+  }
+
+  hasAny(kind: string): boolean {
+    return Number(this.#table.run(() => this.#total.get(kind), 0)) > 0;
   }
 
   /** Omits the kinds that have no rows. */

@@ -63,6 +63,24 @@ describe("SqliteDatabase: running counts", () => {
     );
   });
 
+  it("are corrected before a count of hints that is too low reaches 0", () => {
+    for (const name of ["a", "b", "c"]) write(name, false, [OWNER_A]);
+    execute("UPDATE row_count SET total = 1");
+    const steps = ["a", "b", "c"].map((name) => {
+      database.begin();
+      database.remove(keyNamed(name).position);
+      // This is what makes the writer report new totals to the node.
+      const isRecounted = database.takeRebuilt() !== undefined;
+      database.commit();
+      return [execute("SELECT total FROM row_count"), isRecounted];
+    });
+    expect(steps).to.deep.equal([
+      [2, true],
+      [1, false],
+      [0, false],
+    ]);
+  });
+
   it("give the hints of each owner, and are ignored if they lack an owner", () => {
     write("a", false, [OWNER_A]);
     write("b", true, [OWNER_A]);
