@@ -1,6 +1,6 @@
 import "./harness/default-timeouts.ts";
 import { randomBytes } from "node:crypto";
-import { mkdirSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { ChainableCommander, Redis } from "ioredis";
@@ -20,6 +20,7 @@ describe("cluster: three nodes whose volumes fill up together", function () {
   this.timeout(240_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
+  const added = harness.nodes(4)[3]!;
   let client: DynamoClient;
   let redis: Redis;
 
@@ -39,7 +40,7 @@ describe("cluster: three nodes whose volumes fill up together", function () {
   after(async () => {
     client.close();
     redis.disconnect();
-    await terminateNodes(nodes, "SIGKILL");
+    await terminateNodes([...nodes, added], "SIGKILL");
     for (const node of nodes) removeSmallDisk(node);
     await harness.remove();
   });
@@ -109,5 +110,23 @@ describe("cluster: three nodes whose volumes fill up together", function () {
       expect(await redis.set("again", "1")).to.equal("OK");
       if (round === 2) await fill(round);
     }
+  });
+
+  it("accept writes again once a fourth node has joined, although they differ and cannot repair each other", async () => {
+    // The nodes fill up one after the other, so two of them lack the last keys.
+    for (const [i, { dataDir }] of nodes.entries())
+      writeFileSync(path.join(dataDir, "other"), Buffer.alloc(i * 8 * VALUE.length, 1));
+    const stored: string[] = [];
+    for (let i = 0; (await countReadOnly()) < nodes.length; i++) {
+      const url = `http://${nodes[0]!.client}/v1/kv/values/${i}?w=1`;
+      if ((await fetch(url, { method: "PUT", body: VALUE })).ok) stored.push(`${i}`);
+    }
+
+    mkdirSync(added.dataDir, { recursive: true });
+    harness.startOne(added, nodes, {});
+    await eventually(async () => expectCode(await harness.cli(3, ["ring", "join", added.name, "--yes"]), 0));
+    await until("all nodes are writable", async () => (await countReadOnly()) === 0);
+    await client.put("values", "after", VALUE, { w: 3 });
+    for (const key of stored) expect((await client.get("values", key, { r: 3 })).exists, key).to.equal(true);
   });
 });

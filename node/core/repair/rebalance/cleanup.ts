@@ -245,7 +245,8 @@ export class MisplacedCleanup {
     await this.#deps.throttle.afterStep(startMs, travelMs);
     const rows = droppableRows(page, owners, results);
     if (!(await this.#drop(rows, ring))) return undefined;
-    return { rowsDropped: rows.length, failed: owners.filter((owner) => !results.has(owner)) };
+    const failed = owners.filter((owner) => !results.has(owner) || results.get(owner)!.unsent !== undefined);
+    return { rowsDropped: rows.length, failed };
   }
 
   /** Returns the result for each connected owner, omitting those that failed. */
@@ -386,7 +387,7 @@ export interface SendPageDeps extends RecordSyncDeps {
  * owner's data. A row is skipped if the owner has the same digest or all of its versions. An unreadable local
  * row is reported and not sent.
  *
- * Throws ExchangeAborted if the page cannot be delivered completely right now.
+ * Throws ExchangeAborted if it cannot find out which rows the owner lacks.
  */
 async function sendPage(
   page: readonly RowDigest[],
@@ -403,9 +404,17 @@ async function sendPage(
   const { directions, localUnreadable } = await findDirections(onBoth, client, deps.merkle);
   const lacking = differing.flatMap(({ side, position }) => (side === "ours" ? [position] : []));
   lacking.push(...onBoth.filter((_, index) => directions[index] !== "pull"));
-  const { corrupt, absent, rejected } = await pushRecords(lacking.sort(compareBytes), client, deps);
-  for (const position of [...localUnreadable, ...corrupt]) deps.onCorrupt(position);
-  return { rejected, unreadable: [...localUnreadable, ...corrupt, ...absent] };
+  try {
+    const { corrupt, absent, rejected } = await pushRecords(lacking.sort(compareBytes), client, deps);
+    for (const position of [...localUnreadable, ...corrupt]) deps.onCorrupt(position);
+    return { rejected, unreadable: [...localUnreadable, ...corrupt, ...absent] };
+  } catch (error) {
+    if (!(error instanceof ExchangeAborted)) throw error;
+    deps.observer.event({ kind: "misplaced_handoff_failed", peerId: client.peer, reason: error.message });
+    // The rows that the owner already has must not wait for the others. For example, two nodes with full disks each lack
+    // a row of the other's page, and neither has room for it before it has deleted the rest of its own.
+    return { rejected: [], unreadable: [], unsent: [...lacking, ...localUnreadable] };
+  }
 }
 
 /** The result of sending a page to an owner, which now durably has every row except those listed here. */
@@ -414,6 +423,8 @@ export interface SendPageResult {
   readonly rejected: readonly Uint8Array[];
   /** Rows that were unreadable locally and therefore not sent. */
   readonly unreadable: readonly Uint8Array[];
+  /** If the owner cannot store rows right now, those that it may lack. */
+  readonly unsent?: readonly Uint8Array[];
 }
 
 /**
@@ -429,11 +440,13 @@ export function droppableRows(
   results: ReadonlyMap<NodeId, SendPageResult>,
 ): readonly DroppedRow[] {
   if (owners.length === 0 || !owners.every((owner) => results.has(owner))) return [];
-  const rejected = toKeySet(owners.flatMap((owner) => results.get(owner)!.rejected));
+  const lacking = toKeySet(
+    [...results.values()].flatMap(({ rejected, unsent = [] }) => [...rejected, ...unsent]),
+  );
   const unreadable = toKeySet(owners.flatMap((owner) => results.get(owner)!.unreadable));
-  if (rejected.size + unreadable.size === 0) return page;
+  if (lacking.size + unreadable.size === 0) return page;
   return page
-    .filter(({ position }) => !rejected.has(position.join()))
+    .filter(({ position }) => !lacking.has(position.join()))
     .map((row) => (unreadable.has(row.position.join()) ? { ...row, isUnreadable: true } : row));
 }
 

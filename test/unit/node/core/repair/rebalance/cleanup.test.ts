@@ -97,6 +97,19 @@ describe("misplaced data cleanup", () => {
     expect(missing(departed)).to.deep.equal([]);
   });
 
+  it("deletes the rows that all owners have while one of them cannot store the others", async () => {
+    await departed.put(KEYS, "value");
+    const full = cluster.nodes[2]!;
+    for (const name of KEYS.slice(1)) {
+      const row = { position: keyNamed(name).position, record: departed.record(name)!, hintFor: [] };
+      await cluster.run(full.store.store(row));
+    }
+    full.stallWriter();
+    await cluster.install(rings.ended);
+    await cluster.advance(120_000);
+    expect(missing(departed)).to.deep.equal(KEYS.slice(1));
+  });
+
   it("keeps rows in partitions that this node owns on either side of a change", async () => {
     await departed.put(KEYS, "value");
     for (const ring of [rings.transfer, rings.cutover]) {
