@@ -1,12 +1,12 @@
 import { type Entry, parseBucketKey, parseEntry } from "./entry.ts";
 import { buildQuery, isObject, pathSegment } from "./http.ts";
-import { assertOptions, type BucketKey, type ChangesOptions, type Name } from "./options.ts";
+import { assertOptions, type BucketKey, type ChangesOptions, type Name, type Omissions } from "./options.ts";
 import { invalidResponse, parsePage } from "./responses.ts";
 import type { Call } from "./retry.ts";
 import type { Watch, Watcher, WatchResult } from "./watch.ts";
 
 /** One page of a bucket's change feed. It may be empty. */
-export interface ChangePage<R = Entry> {
+export interface ChangePage<R = Entry> extends Omissions {
   /** The current state of keys and items that have changed. One that is deleted or expired has `exists: false`. */
   readonly records: readonly R[];
   /** The cursor behind this page. Store it together with the effect of the records, and pass it as `after`. */
@@ -41,12 +41,15 @@ export function followChanges(
   const parse = (result: WatchResult): ChangePage<ChangedKey> => {
     const meta = { ...result, writes: false };
     const parseItem = values ? parseEntry : parseChangedKey;
-    const { items, next, page } = parsePage(result.response, meta, { list: "records", parseItem });
+    const { items, next, page, unreadable } = parsePage(result.response, meta, {
+      list: "records",
+      parseItem,
+    });
     const { more, caughtUp } = page;
     if (next === undefined || typeof more !== "boolean" || typeof caughtUp !== "boolean")
       throw invalidResponse("a page without next, more or caughtUp", meta);
     [after, start] = [next, undefined];
-    return { records: items, next, more, caughtUp };
+    return { records: items, next, more, caughtUp, ...(unreadable !== undefined && { unreadable }) };
   };
   const feed = watcher.follow(nextCall, parse, options);
   return start === "now" ? prefetchFirst(feed) : feed;

@@ -500,7 +500,8 @@ export class DynamoClient extends ForeignNames {
 
   /**
    * Iterates over the live keys of a bucket, each exactly once and in no particular order. A full iteration
-   * reads every key in the store from R replicas, regardless of bucket and prefix.
+   * reads every key in the store from R replicas, regardless of bucket and prefix. If a key may be missing because it
+   * has no intact copy, the iteration throws key_lost after the last of the others.
    */
   keys(bucket: Name, options: KeysOptions = {}): AsyncGenerator<Name, void, undefined> {
     return this.#scanner.keys(bucket, options);
@@ -843,7 +844,7 @@ class Items extends View<Name> {
 
   /**
    * Iterates over the items in the order of their sort keys. An item that exists throughout is returned
-   * exactly once, but the result is not a snapshot.
+   * exactly once, but the result is not a snapshot. It can end with key_lost, like `DynamoClient.keys`.
    */
   range(options?: RangeOptions): AsyncGenerator<Entry, void, undefined> {
     return this.#ranges.entries(withDefaults("range", this.#options, options));

@@ -152,8 +152,16 @@ export interface ApplyOptions extends DocumentOptions, Pick<WriteOptions, RetryO
 
 export type PutDocumentOptions = Omit<ApplyOptions, "ifExists">;
 
+export interface Omissions {
+  /**
+   * How many keys or items may have been left out because no owner has an intact copy. They are not deleted. Their names are
+   * unknown, so they may lie outside the request, and several pages can count the same one. Absent if 0.
+   */
+  readonly unreadable?: number;
+}
+
 /** One page of a scan. */
-export interface Page<T> {
+export interface Page<T> extends Omissions {
   readonly items: readonly T[];
   /** The cursor for the next page, or undefined after the last one. Earlier pages may be short or empty. */
   readonly next: string | undefined;

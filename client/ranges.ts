@@ -6,12 +6,13 @@ import type {
   CallOptions,
   DeleteRangeOptions,
   Name,
+  Omissions,
   Page,
   RangeOptions,
   WatchOptions,
   WatchRangeOptions,
 } from "./options.ts";
-import { invalidResponse, parsePage } from "./responses.ts";
+import { invalidResponse, keysLost, parsePage } from "./responses.ts";
 import type { CallResult } from "./retry.ts";
 import type { Watch, WatchResult } from "./watch.ts";
 
@@ -30,7 +31,7 @@ export type WatchRange = (
 ) => Watch<WatchedRange>;
 
 /** The items of a range, or the first `limit` of them. */
-export interface WatchedRange {
+export interface WatchedRange extends Omissions {
   readonly items: readonly Entry[];
   /**
    * Whether the items end at a limit that the caller has not chosen: 1,000 items, 1 MiB of values, or half of the
@@ -61,10 +62,11 @@ export class Ranges {
   watch(options: WatchRangeOptions): Watch<WatchedRange> {
     const { limit = Infinity } = options;
     const parse = (result: WatchResult): WatchedRange => {
-      const { items, next } = parseRangePage(this.#collection, { ...result, writes: false });
+      const { items, next, unreadable } = parseRangePage(this.#collection, { ...result, writes: false });
       return {
         items,
         truncated: next !== undefined && items.length < limit,
+        ...(unreadable !== undefined && { unreadable }),
       };
     };
     return this.#watch(
@@ -87,17 +89,20 @@ export class Ranges {
     const parameters = { ...encodeBounds(options), all: all === undefined ? all : String(all), r, w, pw };
     let count = 0;
     let after: string | undefined;
+    let hasGap = false;
     do {
       const result = await this.#send("DELETE", buildQuery({ ...parameters, after }), options).catch(
         (error: DynamoError) => Promise.reject(count === 0 ? error : afterPartialDelete(error, count)),
       );
       const body = parseJson(result.response.body);
-      const { deleted, next } = isObject(body) ? body : { deleted: undefined, next: undefined };
+      const { deleted, next, unreadable }: Record<string, unknown> = isObject(body) ? body : {};
       if (typeof deleted !== "number" || (next !== undefined && typeof next !== "string"))
         throw invalidResponse("no count of deleted items", result);
       count += deleted;
       after = next;
+      hasGap ||= unreadable !== undefined;
     } while (after !== undefined);
+    if (hasGap) throw afterPartialDelete(keysLost(), count);
     return count;
   }
 
@@ -109,15 +114,18 @@ export class Ranges {
     const parameters = { ...rangeParameters(options), ...extra };
     let after: string | undefined;
     let remaining = options.limit ?? Infinity;
+    let hasGap = false;
     do {
       const limit = remaining === Infinity ? DEFAULT_PAGE_ITEMS : Math.min(remaining, MAX_PAGE_ITEMS);
-      const { items, next } = parse(
+      const { items, next, unreadable } = parse(
         await this.#send("GET", buildQuery({ ...parameters, after, limit }), options),
       );
       yield* items;
       remaining -= items.length;
       after = next;
+      hasGap ||= unreadable !== undefined;
     } while (after !== undefined && remaining > 0);
+    if (hasGap) throw keysLost();
   }
 }
 

@@ -120,15 +120,15 @@ function parseKeyPage(response: HttpResponse, meta: RequestMeta): KeyPage {
 }
 
 function parseRecordPage(response: HttpResponse, meta: RequestMeta): Page<Entry> {
-  const { items, next, page } = parsePage(response, meta, { list: "records", parseItem: parseEntry });
+  const { page, ...rest } = parsePage(response, meta, { list: "records", parseItem: parseEntry });
   const { expiredBytes } = page;
-  return { items, next, ...(typeof expiredBytes === "number" && { expiredBytes }) };
+  return { ...rest, ...(typeof expiredBytes === "number" && { expiredBytes }) };
 }
 
 /** Parses a scan page without values. */
 function parseBucketKeyPage(response: HttpResponse, meta: RequestMeta): Page<BucketKey> {
-  const { items, next } = parsePage(response, meta, { list: "records", parseItem: parseBucketKey });
-  return { items, next };
+  const { page: _, ...rest } = parsePage(response, meta, { list: "records", parseItem: parseBucketKey });
+  return rest;
 }
 
 export function parsePage<T>(
@@ -138,14 +138,22 @@ export function parsePage<T>(
 ): Page<T> & { readonly page: Readonly<Record<string, unknown>> } {
   const page = parseJson(response.body);
   if (!isObject(page) || !Array.isArray(page[list])) throw invalidPage(meta);
-  const { next } = page;
+  const { next, unreadable } = page;
   if (next !== undefined && (typeof next !== "string" || next === "")) throw invalidPage(meta);
   const items = page[list].map((item: unknown) => {
     const parsed = parseItem(item);
     if (parsed === undefined) throw invalidPage(meta);
     return parsed;
   });
-  return { page, items, next };
+  return { page, items, next, ...(typeof unreadable === "number" && { unreadable }) };
+}
+
+/** An iteration has no page on which to report `unreadable`, so it ends with this error after all that it could read. */
+export function keysLost(): DynamoError {
+  return new DynamoError(
+    "keys or items may have been left out, because the cluster has some without an intact copy: run `dynamokv doctor`",
+    { code: "key_lost" },
+  );
 }
 
 function invalidPage({ endpoint, requestId }: RequestMeta): DynamoError {
@@ -175,9 +183,10 @@ export class Scanner {
     /** The progress at which each recent key was listed. */
     const recent = new Map<string, number>();
     let after: string | undefined;
+    let hasGap = false;
     do {
       const result = await this.#read(path, buildQuery({ ...parameters, after }), callOptions);
-      const { items, progress, next } = parseKeyPage(result.response, result);
+      const { items, progress, next, unreadable } = parseKeyPage(result.response, result);
       for (const key of items) {
         const name = pathSegment(key, "key");
         if (!recent.has(name)) yield key;
@@ -187,7 +196,9 @@ export class Scanner {
       for (const [name, at] of recent) if (at < progress - 0.001) recent.delete(name);
       onProgress?.(progress);
       after = next;
+      hasGap ||= unreadable !== undefined;
     } while (after !== undefined);
+    if (hasGap) throw keysLost();
   }
 
   async *entries(bucket: Name, options: EntriesOptions): AsyncGenerator<Entry, void, undefined> {
@@ -195,11 +206,14 @@ export class Scanner {
     // An undefined bucket would scan them all.
     nameBytes(bucket, "bucket");
     let after: string | undefined;
+    let hasGap = false;
     do {
-      const { items, next } = await this.records({ ...options, bucket, after });
+      const { items, next, unreadable } = await this.records({ ...options, bucket, after });
       yield* items.filter(({ sort }) => sort === undefined);
       after = next;
+      hasGap ||= unreadable !== undefined;
     } while (after !== undefined);
+    if (hasGap) throw keysLost();
   }
 
   async records(options: ScanOptions): Promise<Page<Entry>> {

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type ApiError, apiGet, isSignedIn } from "./api.tsx";
-import { Failure } from "./failure.tsx";
+import { Failure, GapWarning } from "./failure.tsx";
 import { KeyView } from "./key-view.tsx";
 import { SignIn } from "./sign-in.tsx";
 import { type KeyPage, decodeName } from "./values.ts";
@@ -18,6 +18,7 @@ interface Listing {
   readonly keys: readonly string[];
   readonly progress: number;
   readonly next: string | undefined;
+  readonly hasGap: boolean;
 }
 
 /** The Data page, for browsing keys and their values. */
@@ -49,7 +50,8 @@ export function DataPage() {
     const keys = [...new Set([...from.keys, ...page.keys])].toSorted((a, b) =>
       decodeName(a).localeCompare(decodeName(b)),
     );
-    const updated = { ...from, keys, progress: page.progress, next: page.next };
+    const hasGap = from.hasGap || page.unreadable !== undefined;
+    const updated = { ...from, keys, progress: page.progress, next: page.next, hasGap };
     setListing(updated);
     if (updated.next !== undefined && keys.length < TARGET_KEY_COUNT && pages < MAX_AUTO_PAGES)
       await loadMore(updated, pages + 1);
@@ -58,7 +60,7 @@ export function DataPage() {
     setBucket(decodeName(name));
     setSelected(undefined);
     setListing(undefined);
-    void loadMore({ bucket: name, prefix, keys: [], progress: 0, next: undefined });
+    void loadMore({ bucket: name, prefix, keys: [], progress: 0, next: undefined, hasGap: false });
   };
   const list = (event: Event): void => {
     event.preventDefault();
@@ -106,6 +108,7 @@ export function DataPage() {
           </form>
           <BucketPicker onSelect={open} />
           {error !== "" && <Failure message={error} onRetry={() => void loadMore(latest.current!)} />}
+          {listing?.hasGap && <GapWarning />}
           {isLoading && <p role="status">Listing keys…</p>}
           {!isLoading && listing !== undefined && (
             <Progress listing={listing} loadMore={() => void loadMore(listing)} />
@@ -163,6 +166,7 @@ const MAX_BUCKETS = 24;
 interface ScanPage {
   readonly records: readonly { readonly bucket: string }[];
   readonly next?: string;
+  readonly unreadable?: number;
 }
 
 /**
@@ -177,7 +181,7 @@ function BucketPicker({ onSelect }: { readonly onSelect: (bucket: string) => voi
   if ("error" in firstPage)
     return <Failure message={`Cannot suggest buckets: ${firstPage.error}`} onRetry={load} />;
   const buckets = [...new Set(firstPage.records.map(({ bucket }) => bucket))].toSorted();
-  const isEmpty = buckets.length === 0 && firstPage.next === undefined;
+  const isEmpty = buckets.length === 0 && firstPage.next === undefined && firstPage.unreadable === undefined;
   return (
     <>
       <p class="choice">

@@ -9,3 +9,13 @@ export function Failure({ message, onRetry }: { readonly message: string; readon
     </p>
   );
 }
+
+/** For a listing with a page that has `unreadable`. */
+export function GapWarning() {
+  return (
+    <p class="warning" role="alert">
+      This list may be incomplete, because the cluster has keys without an intact copy. Run{" "}
+      <code>dynamokv doctor</code>.
+    </p>
+  );
+}

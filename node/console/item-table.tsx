@@ -1,6 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { apiGet } from "./api.tsx";
-import { Failure } from "./failure.tsx";
+import { Failure, GapWarning } from "./failure.tsx";
 import { decodeName, formatTime, type SiblingJson } from "./values.ts";
 
 const PAGE_ITEMS = 25;
@@ -12,6 +12,7 @@ interface ItemPage {
     readonly siblings: readonly Omit<SiblingJson, "value">[];
   }[];
   readonly next?: string;
+  readonly unreadable?: number;
 }
 
 interface ItemTableProps {
@@ -42,8 +43,8 @@ export function ItemTable({ collection, selected, revision, onSelect }: ItemTabl
     return (
       <Failure message={`Cannot list the items: ${page.error}`} onRetry={() => setRetries(retries + 1)} />
     );
-  const { items, next } = page;
-  if (items.length === 0 && next === undefined && cursors.length === 0) return null;
+  const { items, next, unreadable = 0 } = page;
+  if (items.length + unreadable === 0 && next === undefined && cursors.length === 0) return null;
   const reverse = (): void => {
     setIsReverse(!isReverse);
     setCursors([]);
@@ -51,6 +52,7 @@ export function ItemTable({ collection, selected, revision, onSelect }: ItemTabl
   return (
     <section class="card items">
       <h2>Items</h2>
+      {unreadable > 0 && <GapWarning />}
       <table>
         <thead>
           <tr>

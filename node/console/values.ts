@@ -12,6 +12,7 @@ export interface KeyPage {
   readonly progress: number;
   /** Omitted on the last page. */
   readonly next?: string;
+  readonly unreadable?: number;
 }
 
 export interface StoredKey {

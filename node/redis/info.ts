@@ -40,7 +40,9 @@ export class ServerInfo {
   commandsProcessed = 0;
   errorReplies = 0;
   /** The last complete count. `startMs` is monotonic time. */
-  #count: { readonly databases: readonly DatabaseCount[]; readonly startMs: number } | undefined;
+  #count:
+    | { readonly databases: readonly DatabaseCount[]; readonly startMs: number; readonly hasGap: boolean }
+    | undefined;
   /** Infinity while a count is running. */
   #recountAtMs = 0;
 
@@ -116,7 +118,10 @@ export class ServerInfo {
     const ageSeconds = Math.floor((performance.now() - this.#count.startMs) / 1_000);
     return [
       ["Keyspace", fields],
-      ["DynamoKV", { keyspace_age_in_seconds: ageSeconds }],
+      [
+        "DynamoKV",
+        { keyspace_age_in_seconds: ageSeconds, ...(this.#count.hasGap && { keyspace_incomplete: 1 }) },
+      ],
     ];
   }
 
@@ -127,7 +132,7 @@ export class ServerInfo {
     this.#recountAtMs = Infinity;
     const databases = BUCKETS.map(() => ({ keys: 0, expires: 0, ttlSumMs: 0 }));
     try {
-      await scanAll(
+      const { hasGap } = await scanAll(
         new Keyspace(node, 0, user),
         async ({ records }) => {
           for (const { bucket, siblings } of records) {
@@ -142,7 +147,7 @@ export class ServerInfo {
         },
         { allBuckets: true, projection: "metadata" },
       );
-      this.#count = { databases, startMs };
+      this.#count = { databases, startMs, hasGap };
     } catch (error) {
       if (!(error instanceof RedisError)) onError(error);
     }

@@ -72,6 +72,8 @@ export interface KeyPage {
   readonly records: readonly ScannedRecord[];
   /** The position that the scan has reached. Undefined when it is complete. */
   readonly next: Uint8Array | undefined;
+  /** Whether the page has passed a key, of any bucket, of which no owner has an intact copy. */
+  readonly hasGap: boolean;
 }
 
 /** The bucket of each database. */
@@ -245,7 +247,12 @@ export class Keyspace {
     const result = roundCursor(await this.#execute(request), request);
     // HTTP clients can store items in a database's bucket, but Redis has no names for them.
     const records = result.records.filter((record) => toClientName(record).sort === undefined);
-    return { keys: records.map(({ key }) => key), records, next: result.next };
+    return {
+      keys: records.map(({ key }) => key),
+      records,
+      next: result.next,
+      hasGap: result.unreadable !== undefined,
+    };
   }
 
   /** The fields that every request has. `deadlineMs` is on the clock of `performance.now`. */

@@ -188,12 +188,14 @@ class AsyncDynamoClient(ForeignNames):
 
         A key is returned as str, or as bytes if it is not UTF-8. A complete iteration reads every key in the cluster
         on `r` replicas, regardless of the bucket and prefix. `timeout` applies to each page.
+        If a key may be missing because it has no intact copy, it raises `key_lost` after the last of the others.
         """
         checked = check_options("keys", KeysOptions, options)
         prefix = encode_segment(checked["prefix"], "prefix") if checked.get("prefix") else None
         path = f"/v1/kv/{encode_segment(bucket, 'bucket')}"
         query = {"prefix": prefix, "include_items": checked.get("include_items"), "r": checked.get("r")}
         recent: dict[Name, float] = {}  # the progress at which each was listed
+        unreadable = 0
         while True:
             result = await self._send(Call("GET", path, query, checked))
             page = _parse_page(result, "keys", decode_name)
@@ -205,7 +207,9 @@ class AsyncDynamoClient(ForeignNames):
                 recent[key] = progress
             # The items of a key can span pages, but lie within 1/4,096 of the store.
             recent = {key: at for key, at in recent.items() if at >= progress - 0.001}
+            unreadable += page.unreadable
             if page.next is None:
+                _check_complete(unreadable)
                 return
             query["after"] = page.next
 
@@ -214,12 +218,15 @@ class AsyncDynamoClient(ForeignNames):
         checked = check_options("entries", ListOptions, options)
         # A bucket of None would scan them all.
         encode_segment(bucket, "bucket")
+        unreadable = 0
         while True:
             page = await self.scan(bucket=bucket, **checked)
             for entry in page.items:
                 if entry.sort is None:
                     yield entry
+            unreadable += page.unreadable
             if page.next is None:
+                _check_complete(unreadable)
                 return
             checked["after"] = page.next
 
@@ -355,6 +362,8 @@ class WatchedRange:
     truncated: bool
     """Whether the items end at a limit that the caller has not chosen: 1,000 items, 1 MiB of values, or half of the
     timeout. Further items may exist, and are not watched."""
+    unreadable: int = 0
+    """See `Page.unreadable`."""
 
 
 class AsyncItems(AsyncView):
@@ -389,7 +398,7 @@ class AsyncItems(AsyncView):
 
         def parse(result: Result) -> WatchedRange:
             page = _parse_page(result, "items", self._parse_item)
-            return WatchedRange(page.items, truncated=page.next is not None and len(page.items) < limit)
+            return WatchedRange(page.items, page.next is not None and len(page.items) < limit, page.unreadable)
 
         call = Call("GET", self._path, {**_range_query(checked), "limit": min(limit, _MAX_PAGE_ITEMS)}, checked)
         return AsyncWatch(self._client._caller, call, parse)
@@ -401,7 +410,7 @@ class AsyncItems(AsyncView):
         error with `maybe_applied`, some items may be gone.
         """
         checked = self._options("delete_range", DeleteRangeOptions, options)
-        query, count = _range_query(checked), 0
+        query, count, unreadable = _range_query(checked), 0, 0
         while True:
             try:
                 result = await self._client._send(Call("DELETE", self._path, query, checked))
@@ -411,7 +420,9 @@ class AsyncItems(AsyncView):
             with parsing_response():
                 page = json.loads(result.body)
                 count += int(page["deleted"])
+                unreadable += page.get("unreadable", 0)
             if page.get("next") is None:
+                _check_complete(unreadable, maybe_applied=True)
                 return count
             query["after"] = page["next"]
 
@@ -423,13 +434,16 @@ class AsyncItems(AsyncView):
     async def _read(self, options: Mapping[str, Any], values: str | None,
                     parse: Callable[[Any], Any]) -> AsyncIterator[Any]:
         query, limit = {**_range_query(options), "values": values}, options.get("limit")
+        unreadable = 0
         while True:
             query["limit"] = None if limit is None else min(limit, _MAX_PAGE_ITEMS)
             page = _parse_page(await self._client._send(Call("GET", self._path, query, options)), "items", parse)
             for item in page.items:
                 yield item
             limit = None if limit is None else limit - len(page.items)
+            unreadable += page.unreadable
             if page.next is None or limit == 0:
+                _check_complete(unreadable)
                 return
             query["after"] = page.next
 
@@ -449,7 +463,14 @@ def _range_query(options: Mapping[str, Any]) -> dict[str, object]:
     return {**bounds, **{name: options.get(name) for name in ("reverse", "all", "r", "w", "pw")}}
 
 
+def _check_complete(unreadable: int, maybe_applied: bool = False) -> None:
+    """An iteration has no page on which to report `unreadable`, so it ends with an error."""
+    if unreadable:
+        raise DynamoError("keys or items may have been left out, because the cluster has some without an intact copy: "
+                          "run `dynamokv doctor`", "key_lost", maybe_applied=maybe_applied)
+
+
 def _parse_page(result: Result, field: str, parse: Callable[[Any], Any]) -> Page[Any]:
     with parsing_response():
         page = json.loads(result.body)
-        return Page([parse(item) for item in page[field]], page.get("next"))
+        return Page([parse(item) for item in page[field]], page.get("next"), page.get("unreadable", 0))

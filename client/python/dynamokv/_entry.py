@@ -149,6 +149,8 @@ class Page(Generic[T]):
     items: Sequence[T]
     next: str | None
     """The cursor for the next page, or None after the last one. Earlier pages may be short or empty."""
+    unreadable: int = 0
+    """How many keys or items may have been left out because no owner has an intact copy. They are not deleted."""
 
     def __iter__(self) -> NoReturn:
         raise TypeError("scan returns one page, with items and next; to iterate over a bucket, use entries(bucket)")

@@ -99,6 +99,8 @@ class ChangePage:
     """Whether there is more to read right away."""
     caught_up: bool
     """Whether the pages so far reflect every write that a majority of its owners had acknowledged before the request."""
+    unreadable: int = 0
+    """See `Page.unreadable`."""
 
 
 class ChangeFeed(AsyncWatch[ChangePage]):
@@ -128,7 +130,7 @@ class ChangeFeed(AsyncWatch[ChangePage]):
         with parsing_response():
             body = json.loads(result.body)
             page = ChangePage([parse_record(each) for each in body["records"]], body["next"], body["more"],
-                              body["caughtUp"])
+                              body["caughtUp"], body.get("unreadable", 0))
         self._read = replace(self._read, query={**self._read.query, "start": None, "after": page.next})
         return page
 

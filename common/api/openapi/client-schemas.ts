@@ -71,6 +71,14 @@ const next = Type.Optional(
   Type.String({ description: "Cursor to pass as `after` for the next page. Omitted on the last page." }),
 );
 
+const unreadable = Type.Optional(
+  Type.Integer({
+    description:
+      "How many keys or items this page may have left out because no owner has an intact copy. They are not deleted. " +
+      "Their names are unknown, so they may lie outside the request, and several pages can count the same one. Omitted if 0.",
+  }),
+);
+
 export const KeyPage = Type.Object(
   {
     keys: Type.Array(Type.String(), {
@@ -78,6 +86,7 @@ export const KeyPage = Type.Object(
     }),
     progress: Type.Number({ description: "Fraction of the store scanned so far, from 0 to 1." }),
     next,
+    unreadable,
   },
   { title: "KeyPage" },
 );
@@ -104,6 +113,7 @@ export const ScanPage = Type.Object(
           "Approximate size of one replica of the expired documents that this page has passed over. Omitted if 0.",
       }),
     ),
+    unreadable,
   },
   { title: "ScanPage" },
 );
@@ -120,6 +130,7 @@ export const ChangePage = Type.Object(
       description:
         "Whether the pages so far reflect every write that a majority of its owners had acknowledged before this request.",
     }),
+    unreadable,
   },
   { title: "ChangePage" },
 );
@@ -138,12 +149,17 @@ export const RangePage = Type.Object(
       ),
     ),
     next,
+    unreadable,
   },
   { title: "RangePage" },
 );
 
 export const RangeDeletion = Type.Object(
-  { deleted: Type.Integer({ description: "The number of items that this request deleted." }), next },
+  {
+    deleted: Type.Integer({ description: "The number of items that this request deleted." }),
+    next,
+    unreadable,
+  },
   { title: "RangeDeletion" },
 );
 

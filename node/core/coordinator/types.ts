@@ -256,8 +256,16 @@ export interface ScannedRecord extends BucketKey {
   readonly context: Uint8Array | undefined;
 }
 
+export interface Omissions {
+  /**
+   * How many keys or items the page may lack because no owner has an intact copy (scan/unreadable.ts). Absent if 0.
+   * Their names are lost too, so they need not be among those that the request selects.
+   */
+  readonly unreadable?: number;
+}
+
 export type PageResult =
-  | {
+  | (Omissions & {
       readonly kind: "page";
       /** In position order. */
       readonly records: readonly ScannedRecord[];
@@ -265,11 +273,11 @@ export type PageResult =
       readonly next: Uint8Array | undefined;
       /** The size of the records of expired documents that the page has passed over. Absent if 0, or in a listing of keys. */
       readonly expiredBytes?: number;
-    }
+    })
   | RequestError;
 
 export type ChangesResult =
-  | {
+  | (Omissions & {
       readonly kind: "changes";
       /** In no particular order. A record without siblings is deleted or has expired. */
       readonly records: readonly ScannedRecord[];
@@ -278,7 +286,7 @@ export type ChangesResult =
       readonly more: boolean;
       /** Whether the pages so far reflect every write that a majority had acknowledged before this request. */
       readonly caughtUp: boolean;
-    }
+    })
   | RequestError;
 
 /** An item that has at least one visible value. The siblings and the context are as returned by a get. */
@@ -287,21 +295,21 @@ export interface RangeItem extends Pick<ScannedRecord, "siblings" | "context"> {
 }
 
 export type RangeResult =
-  | {
+  | (Omissions & {
       readonly kind: "range";
       readonly items: readonly RangeItem[];
       /** The sort key after which to continue, or undefined at the end of the range. */
       readonly next: Uint8Array | undefined;
-    }
+    })
   | RequestError;
 
 export type RangeDeleteResult =
-  | {
+  | (Omissions & {
       readonly kind: "range_deleted";
       readonly deleted: number;
       /** See `RangeResult`. */
       readonly next: Uint8Array | undefined;
-    }
+    })
   | RequestError;
 
 export type RenewResult =

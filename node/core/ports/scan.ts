@@ -12,7 +12,7 @@ import {
   varint,
 } from "../codec/codec.ts";
 import { endOfShard, partitionOf, positionOf } from "../ring/ring.ts";
-import { ITEM_BUCKET } from "../version/item-name.ts";
+import { ITEM_BUCKET, toClientName } from "../version/item-name.ts";
 import { readErrorCodec } from "./replica-store.ts";
 import type { Digester } from "./runtime.ts";
 
@@ -51,6 +51,16 @@ export const pageQueryCodec = struct({
 });
 export type PageQuery = TypeOf<typeof pageQueryCodec>;
 export type PageRange = PageQuery["ranges"][number];
+
+export function matchesQuery(
+  row: Pick<PageRow, "bucket" | "key">,
+  { bucket: queryBucket, prefix, withItems }: Pick<PageQuery, "bucket" | "prefix" | "withItems">,
+): boolean {
+  const { bucket, key, sort } = toClientName(row);
+  if (sort !== undefined && !withItems) return false;
+  if (queryBucket !== undefined && compareBytes(bucket, queryBucket) !== 0) return false;
+  return prefix.length === 0 || compareBytes(key.subarray(0, prefix.length), prefix) === 0;
+}
 
 /** Selects the items whose stored keys (version/item-name.ts) satisfy from <= key < to. */
 export const rangeQueryCodec = struct({
@@ -98,6 +108,8 @@ export const pageReadCodec = oneOf(
       through: optional(name),
       // The positions of the rows that failed verification.
       corrupt: list(md5, Infinity),
+      // The positions of the loss markers (storage/rows.ts).
+      lost: list(md5, Infinity),
     }),
     failed: readErrorCodec,
   },

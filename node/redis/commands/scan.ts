@@ -30,18 +30,27 @@ const STEP_TIMEOUT_MS = 5_000;
 const MAX_CONCURRENT_DELETES = 256;
 const POSITION_BYTES = 16;
 const CURSOR_LIMIT = 2n ** 53n;
+/** Set in a cursor once the iteration has passed a lost key. It then returns all other keys, and fails at its end. */
+const GAP_FLAG = 2n ** 52n;
+
+function keysLost(consequence: string): RedisError {
+  return new RedisError(
+    "LOST",
+    `${consequence}, because the cluster has keys without an intact copy: run \`dynamokv doctor\``,
+  );
+}
 
 /**
- * A cursor is the first 53 bits of a position, because some clients store it as a double. The next page
+ * A cursor is the first 52 bits of a position, because some clients store it as a double. The next page
  * starts after all positions with that prefix.
  */
 function toCursor(position: Uint8Array): bigint {
-  return Buffer.from(position).readBigUInt64BE() >> 11n;
+  return Buffer.from(position).readBigUInt64BE() >> 12n;
 }
 
 function positionAfter(cursor: bigint): Uint8Array {
   const position = Buffer.alloc(POSITION_BYTES, 0xff);
-  position.writeBigUInt64BE((cursor << 11n) | 0x7ffn);
+  position.writeBigUInt64BE((cursor << 12n) | 0xfffn);
   return position;
 }
 
@@ -51,13 +60,14 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
   const { pattern, count, type } = parseScanOptions(options, "database");
   const deadlineMs = performance.now() + keyspace.node.scanTimeoutMs;
   const limit = Math.max(MIN_PAGE_KEYS, Math.min(count, PAGE_KEYS));
-  const cursor = BigInt(text);
+  if (BigInt(text) === GAP_FLAG) throw keysLost("the scan has ended, but may have missed keys");
+  const cursor = BigInt(text) % GAP_FLAG;
   // Only its value shows the type of a document.
   const scope: ScanScope = { projection: type === undefined ? "keys" : "records" };
   const readPage = (after: Uint8Array | undefined, pageLimit: number): Promise<KeyPage> =>
     keyspace.scanPage(after, pageLimit, deadlineMs, scope);
   const page = await readPage(cursor === 0n ? undefined : positionAfter(cursor), limit);
-  const { found, next } = await extendToCursorBoundary(page, readPage);
+  const { found, next, hasGap } = await extendToCursorBoundary(page, readPage);
   const bytes = found.reduce((sum, { siblings }) => sum + (siblings[0]?.value.length ?? 0), 0);
   const hasType = await longSteps.map(
     bytes,
@@ -69,7 +79,8 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
     ofType.map(({ key }) => key),
     pattern,
   );
-  return [Buffer.from(next === undefined ? "0" : String(toCursor(next))), matching];
+  const flag = hasGap ? GAP_FLAG : BigInt(text) & GAP_FLAG;
+  return [Buffer.from(String(flag | (next === undefined ? 0n : toCursor(next)))), matching];
 }
 
 /**
@@ -77,11 +88,11 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
  * the end of the scan.
  */
 async function extendToCursorBoundary(
-  { records: first, next: end }: KeyPage,
+  first: KeyPage,
   readPage: (after: Uint8Array, limit: number) => Promise<KeyPage>,
-): Promise<{ found: KeyPage["records"]; next: Uint8Array | undefined }> {
-  const found = [...first];
-  let next = end;
+): Promise<{ found: KeyPage["records"]; next: Uint8Array | undefined; hasGap: boolean }> {
+  const found = [...first.records];
+  let { next, hasGap } = first;
   while (next !== undefined) {
     const more = await readPage(next, 1);
     const isAtBoundary =
@@ -89,8 +100,9 @@ async function extendToCursorBoundary(
     if (isAtBoundary) break;
     found.push(...more.records);
     ({ next } = more);
+    hasGap ||= more.hasGap;
   }
-  return { found, next };
+  return { found, next, hasGap };
 }
 
 /** Parses the options of SCAN, HSCAN or SSCAN. */
@@ -128,7 +140,7 @@ export async function scanAll(
   keyspace: Keyspace,
   visit: (page: KeyPage) => Promise<void>,
   scope: ScanScope = {},
-): Promise<void> {
+): Promise<Pick<KeyPage, "hasGap">> {
   const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
     keyspace.withScope((scoped) =>
       scoped.scanPage(
@@ -139,6 +151,7 @@ export async function scanAll(
       ),
     );
   let page = await read(undefined);
+  let { hasGap } = page;
   while (page.next !== undefined) {
     // Prefetch the next page. Page reads are throttled, and a flush can delete in the meantime.
     const nextPage = read(page.next);
@@ -146,19 +159,22 @@ export async function scanAll(
     nextPage.catch(() => undefined);
     await visit(page);
     page = await nextPage;
+    hasGap ||= page.hasGap;
   }
   await visit(page);
+  return { hasGap };
 }
 
-/** Like `scanAll`, but fails at the scan timeout, with `advice` as the remedy. */
-function scanKeys(
+/** Like `scanAll`, but fails at a lost key, and at the scan timeout with `advice` as the remedy. */
+async function scanKeys(
   keyspace: Keyspace,
   advice: string,
   visit: (keys: readonly Uint8Array[]) => Promise<void>,
 ): Promise<void> {
   const { scanTimeoutMs } = keyspace.node;
   const deadlineMs = performance.now() + scanTimeoutMs;
-  return scanAll(keyspace, async ({ keys, next }) => {
+  await scanAll(keyspace, async ({ keys, next, hasGap }) => {
+    if (hasGap) throw keysLost("the result could lack keys");
     await visit(keys);
     if (next !== undefined && performance.now() >= deadlineMs)
       throw retryableError(`scan of this database timed out after ${scanTimeoutMs} ms: ${advice}`);
@@ -205,11 +221,12 @@ function flush(scope: ScanScope): (keyspace: Keyspace, args: readonly Buffer[]) 
         database,
       );
     };
-    await scanAll(
+    const { hasGap } = await scanAll(
       keyspace,
       async ({ records }) => void (await mapConcurrently(records, remove, MAX_CONCURRENT_DELETES)),
       { ...scope, projection: "metadata" },
     );
+    if (hasGap) throw keysLost("all readable keys were deleted, but others may remain");
     return "OK";
   };
 }

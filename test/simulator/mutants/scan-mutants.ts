@@ -1,5 +1,8 @@
 import type { Mutant } from "./mutant.ts";
 
+const UNREADABLE = "node/core/coordinator/scan/unreadable.ts";
+const UNREADABLE_SCRIPT = "test/unit/node/core/coordinator/scan/unreadable.test.ts";
+
 /** Mutants of scans and ranges. */
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
@@ -37,6 +40,18 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         replace: "{ owners: deps.ring.routes(partition).writeOwners };",
       },
     ],
+  },
+  {
+    name: "scan_hides_lost_key",
+    breaks: "a page leaves out a key that has no intact copy without counting it",
+    script: UNREADABLE_SCRIPT,
+    edits: [{ file: UNREADABLE, search: "unreadable: [...unnamed.values()]", replace: "unreadable: []" }],
+  },
+  {
+    name: "scan_gives_up_on_silent_owner",
+    breaks: "a page counts a key as unreadable although an owner that is down may have it",
+    script: UNREADABLE_SCRIPT,
+    edits: [{ file: UNREADABLE, search: "unanswered.has(id) && !marked.has(id)", replace: "false" }],
   },
   {
     name: "range_ends_at_furthest_owner",

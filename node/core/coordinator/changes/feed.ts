@@ -16,7 +16,7 @@ import { cursorExpired, type FeedPage, type FeedPageDeps, PageReader } from "./p
  *
  * The guarantee: if a consumer applies the pages in order, no key of its copy goes backwards, and after a page with
  * `caughtUp` the copy reflects every write that a majority of the owners had acknowledged before that request. If the
- * feed cannot keep that promise, it fails with "cursor_expired".
+ * feed cannot keep that promise, it fails with "cursor_expired". A key without an intact copy is counted in `unreadable`.
  */
 
 export interface FeedWait {
@@ -77,10 +77,10 @@ export class ChangeFeed {
       // B has a record, loses its disk, and recovers from A and C, which lack it. The page then stores it on A. That
       // makes two responses but one copy, so a response stops counting when its node connects again.
       if (page.members.some((node) => connections.get(node) !== this.#connections.get(node))) continue;
-      const { records, cursor } = page;
+      const { records, cursor, unreadable } = page;
       const next = encodeCursor(cursor, request.bucket, deps.hash);
       const [more, caughtUp] = [cursor.progress === "more", cursor.progress === "caught_up"];
-      return { kind: "changes", records, next, more, caughtUp };
+      return { kind: "changes", records, next, more, caughtUp, ...(unreadable > 0 && { unreadable }) };
     }
     return requestError(
       "quorum_unreachable",
@@ -145,9 +145,9 @@ export class ChangeFeed {
   }
 }
 
-/** Whether the page has failed, has records or `more`, or differs in `more` or `caughtUp` from the one before. */
+/** Whether the page has failed, has records, omissions or `more`, or differs in `more` or `caughtUp` from the one before. */
 export function hasNews(page: ChangesResult, after: Uint8Array | undefined): boolean {
-  if (isError(page) || page.records.length > 0 || page.more) return true;
+  if (isError(page) || page.records.length > 0 || page.unreadable !== undefined || page.more) return true;
   return progressOf(page.next) !== (after && progressOf(after));
 }
 

@@ -48,10 +48,10 @@ const rowsQueryCodec = struct({ positions: list(md5, Infinity), maxBytes: varint
 
 /**
  * The rows of data.db at a prefix of the positions, without hints. A row is complete unless it is corrupt or partial,
- * or its partition is being recovered.
+ * a loss marker (`isLost`), or its partition is being recovered. `isCorrupt` covers the first three.
  */
 const rowsCodec = list(
-  struct({ record: optional(byteString(MAX_RECORD_BYTES)), isComplete: bool }),
+  struct({ record: optional(byteString(MAX_RECORD_BYTES)), isComplete: bool, isCorrupt: bool, isLost: bool }),
   Infinity,
 );
 export type MemberRow = TypeOf<typeof rowsCodec>[number];
@@ -198,12 +198,13 @@ export class FeedMember {
         .filter((row) => !isLossMarker(row))
         .map(({ position, record }) => [toLatin1(position), record]),
     );
-    const damaged = new Set(
-      [...read.corrupt, ...read.rows.filter(isLossMarker).map(({ position }) => position)].map(toLatin1),
-    );
+    const lost = new Set(read.rows.filter(isLossMarker).map(({ position }) => toLatin1(position)));
+    const damaged = new Set([...read.corrupt.map(toLatin1), ...lost]);
     return positions.slice(0, read.positionsRead).map((position, i) => ({
       record: records.get(toLatin1(position)),
       isComplete: counted[i]! && counts(position) && !damaged.has(toLatin1(position)),
+      isCorrupt: damaged.has(toLatin1(position)),
+      isLost: lost.has(toLatin1(position)),
     }));
   }
 

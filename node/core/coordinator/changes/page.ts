@@ -2,7 +2,7 @@ import { compareBytes, percentEncode, toLatin1 } from "../../codec/bytes.ts";
 import { isError } from "../../errors.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LogOrigin, LogRead } from "../../ports/change-log.ts";
-import type { PartitionRoutes } from "../../ring/preference-list.ts";
+import { type PartitionRoutes, survivingOwnersOf } from "../../ring/preference-list.ts";
 import {
   compareRings,
   endOfShard,
@@ -55,6 +55,8 @@ export interface FeedPage {
   readonly kind: "page";
   readonly records: readonly ScannedRecord[];
   readonly cursor: Cursor;
+  /** See `Omissions`. */
+  readonly unreadable: number;
   /** The members on whose responses the page rests. */
   readonly members: readonly NodeId[];
 }
@@ -92,6 +94,8 @@ export class PageReader {
   readonly #failed: Set<NodeId>;
   readonly #keys = new Map<string, ListedKey>();
   readonly #records: ScannedRecord[] = [];
+  /** The positions of the keys that the page passes without reporting them. */
+  readonly #unreadable = new Set<string>();
 
   constructor(request: ChangesRequest, plan: RequestPlan, deps: FeedPageDeps, failed = new Set<NodeId>()) {
     this.#request = request;
@@ -151,7 +155,13 @@ export class PageReader {
         from === "start" ? [] : { member: shortId(node, this.#deps.hash), from },
       ),
     };
-    return { kind: "page", records: this.#records, cursor, members: [...this.#logs.keys()] };
+    return {
+      kind: "page",
+      records: this.#records,
+      cursor,
+      unreadable: this.#unreadable.size,
+      members: [...this.#logs.keys()],
+    };
   }
 
   /**
@@ -262,6 +272,9 @@ export class PageReader {
     if (after === undefined || scan === undefined) return { scanned: undefined };
     const done = countDone(existing);
     const last = existing[done - 1]?.position ?? after;
+    for (const position of scan.unreadable)
+      if (compareBytes(position, done < existing.length ? last : scan.end) <= 0)
+        this.#unreadable.add(toLatin1(position));
     if (done < existing.length) return { scanned: last };
     if (compareBytes(scan.end, END_OF_RING) === 0) return { scanned: undefined };
     if (first === undefined && compareBytes(scan.end, after) === 0)
@@ -294,11 +307,14 @@ export class PageReader {
   }
 
   /** Step 2. The keys are in position order, and are all that the bucket has up to `end`. */
-  async #listExisting(after: Uint8Array, maxRows: number): Promise<{ keys: ListedKey[]; end: Uint8Array }> {
+  async #listExisting(
+    after: Uint8Array,
+    maxRows: number,
+  ): Promise<{ keys: ListedKey[]; end: Uint8Array; unreadable: readonly Uint8Array[] }> {
     const { routes, quorum } = this.#plan;
     const r = majorityOf(routes.read.owners, quorum);
     const filter = { bucket: this.#request.bucket, prefix: new Uint8Array(0), withItems: true };
-    const { lists, complete } = await queryOwners(
+    const { lists, complete, unreadable } = await queryOwners(
       { ...filter, after, through: END_OF_RING, content: "digests", maxRows },
       { ...this.#within(1 / 2), quorum: { ...quorum, r } },
       { ...this.#deps, countsForQuorum: (node, partitions) => this.#counts(node, partitions) },
@@ -306,7 +322,7 @@ export class PageReader {
     const end = findPageEnd(lists, complete, POSITION_ORDER);
     const rows = mergeLists(lists, { end, r, order: POSITION_ORDER });
     const keys = rows.slice(0, maxRows).map(({ bucket, key }) => this.#listKey({ bucket, key }));
-    return { keys, end: rows.length > maxRows ? keys.at(-1)!.position : end };
+    return { keys, end: rows.length > maxRows ? keys.at(-1)!.position : end, unreadable };
   }
 
   #listKey(name: BucketKey): ListedKey {
@@ -357,6 +373,11 @@ export class PageReader {
         step.map(async (key, i) => this.#hasMajority(key) && this.#writeBack(key, merged[i]!.bytes)),
       );
       for (const [i, key] of step.entries()) {
+        if (this.#isUnreadable(key)) {
+          key.isDone = true;
+          this.#unreadable.add(toLatin1(key.position));
+          continue;
+        }
         if (!isOnMajority[i]) return;
         key.isDone = true;
         const { record } = merged[i]!;
@@ -383,6 +404,17 @@ export class PageReader {
       clusterTimeMs(),
     );
     return { bytes, record: { ...name, ...view } };
+  }
+
+  /**
+   * Whether no owner has an intact copy, by the rule of scan/unreadable.ts. Waiting for such a key would stop the feed, and
+   * reporting it would make the consumer delete what may be the last copy. The write that replaces it is logged.
+   */
+  #isUnreadable(key: ListedKey): boolean {
+    if ([...key.rows.values()].some(({ record }) => record !== undefined)) return false;
+    const rows = survivingOwnersOf(this.#deps.ring, key.partition).map((node) => key.rows.get(node));
+    if (rows.some((row) => row?.isLost)) return true;
+    return rows.some((row) => row?.isCorrupt) && rows.every((row) => row?.isCorrupt || row?.isComplete);
   }
 
   #hasMajority(key: ListedKey): boolean {

@@ -1,4 +1,4 @@
-import { compareBytes } from "../../codec/bytes.ts";
+import { compareBytes, toLatin1 } from "../../codec/bytes.ts";
 import { isError } from "../../errors.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { PageStore } from "../../ports/node-store.ts";
@@ -54,13 +54,17 @@ export interface PageSource {
   readonly maxRounds: number;
   /**
    * Queries R owners for the rows that follow `after`. Fallback nodes do not count, because they hold only
-   * hints and a page must not silently miss keys. `complete` is the cursor up to which R owners responded,
-   * which is `after` itself if there were too few.
+   * hints and a page must not silently miss keys.
    */
-  list(
-    span: { readonly after: Uint8Array; readonly maxRows: number },
-    plan: RequestPlan,
-  ): Promise<{ lists: OwnerList[]; complete: Uint8Array }>;
+  list(span: { readonly after: Uint8Array; readonly maxRows: number }, plan: RequestPlan): Promise<Listing>;
+}
+
+export interface Listing {
+  readonly lists: readonly OwnerList[];
+  /** The cursor up to which R owners responded, which is `after` itself if there were too few. */
+  readonly complete: Uint8Array;
+  /** The positions of the rows of which no owner has an intact copy (unreadable.ts). */
+  readonly unreadable: readonly Uint8Array[];
 }
 
 export interface RowOrder {
@@ -86,6 +90,8 @@ class PageScan {
   readonly #request: PageOptions;
   readonly #deps: ReadDeps;
   readonly #records: ScannedRecord[] = [];
+  /** Positions. Several rounds can report the same one. */
+  readonly #unreadable = new Map<string, Uint8Array>();
   /** The page is complete up to this cursor. */
   #after: Uint8Array;
   #bytes = 0;
@@ -125,7 +131,17 @@ class PageScan {
 
   #toPage(next: Uint8Array | undefined): PageResult {
     const expiredBytes = this.#expiredBytes;
-    return { kind: "page", records: this.#records, next, ...(expiredBytes > 0 && { expiredBytes }) };
+    // An item without a name has no place in the order of a range, so any page may be the one that lacks it.
+    const unreadable = [...this.#unreadable.values()].filter(
+      (position) => this.#source.order.cursor === "key" || compareBytes(position, this.#after) <= 0,
+    ).length;
+    return {
+      kind: "page",
+      records: this.#records,
+      next,
+      ...(expiredBytes > 0 && { expiredBytes }),
+      ...(unreadable > 0 && { unreadable }),
+    };
   }
 
   get #isAtEnd(): boolean {
@@ -143,7 +159,8 @@ class PageScan {
     if (isError(plan)) return plan;
     const { limit, reservation } = this.#request;
     const span = { after: this.#after, maxRows: limit - this.#records.length };
-    const { lists, complete } = await this.#source.list(span, plan);
+    const { lists, complete, unreadable } = await this.#source.list(span, plan);
+    for (const position of unreadable) this.#unreadable.set(toLatin1(position), position);
     const bytes = lists
       .flatMap(({ rows }) => rows)
       .reduce((sum, { record }) => sum + (record?.length ?? 0), 0);
@@ -179,7 +196,7 @@ class PageScan {
     return undefined;
   }
 
-  /** Returns undefined if no replica has the key. */
+  /** Returns undefined if no replica has the key, or if it is lost. */
   async #resolveRecord({ bucket, key, record }: MergedRow, plan: RequestPlan) {
     if (record !== undefined) return new EncodedRecord(record);
     this.#deps.observer.event({ kind: "scan_record_reread" });
@@ -188,7 +205,10 @@ class PageScan {
     const keyPlan = this.#plan({ bucket, key }, timeLeftMs, plan.quorum.r);
     if (isError(keyPlan)) return keyPlan;
     const read = await readMerged({ bucket, key }, keyPlan, this.#deps);
-    return read.kind === "failed" ? read : read.found;
+    if (read.kind !== "failed") return read.found;
+    if (read.code !== "key_lost") return read;
+    this.#unreadable.set(toLatin1(keyPlan.position), keyPlan.position);
+    return undefined;
   }
 
   #appendRecord(

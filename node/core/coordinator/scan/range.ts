@@ -2,7 +2,7 @@ import { compareBytes } from "../../codec/bytes.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { ItemRange } from "../../ports/database.ts";
 import type { CancelTimer, Clock } from "../../ports/runtime.ts";
-import type { PageContent, RangeQuery } from "../../ports/scan.ts";
+import type { PageContent, PageRow, RangeQuery } from "../../ports/scan.ts";
 import { RANGE } from "../../rpc/replica-endpoints.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { successorOf, toStoredName } from "../../version/item-name.ts";
@@ -13,13 +13,15 @@ import { nextOwnerFirst } from "../quorum/read-round.ts";
 import type { ReadDeps } from "../quorum/read.ts";
 import type {
   DeleteRequest,
+  Omissions,
   RangeDeleteRequest,
   RangeDeleteResult,
   RangeRequest,
   RangeResult,
   WriteResult,
 } from "../types.ts";
-import { type OwnerList, type PageDeps, type PageSource, queryOwner, readPage } from "./page.ts";
+import { type PageDeps, type PageSource, queryOwner, readPage } from "./page.ts";
+import { type OwnerRead, resolveDamage } from "./unreadable.ts";
 
 /**
  * Reads one page (page.ts) of a collection, in sort key order. The cursor is an item's stored key
@@ -53,7 +55,16 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
       const query = { ...behind(after, range), nowMs, content, maxRows: Math.max(maxRows, minRows) };
       minRows = MIN_ROWS_AFTER_SHORT_ROUND;
       const lists = await queryOwners(query, plan, deps);
-      return lists === undefined ? { lists: [], complete: after } : { lists, complete: through };
+      const matches = (row: PageRow): boolean =>
+        row.bucket.length === 0 &&
+        compareBytes(query.from, row.key) <= 0 &&
+        compareBytes(row.key, query.to) < 0;
+      const resolved =
+        lists &&
+        (await resolveDamage(lists, { order: source.order, covers: () => true, matches }, plan, deps));
+      return resolved === undefined
+        ? { lists: [], complete: after, unreadable: [] }
+        : { ...resolved, complete: through };
     },
   };
   const page = await readPage(source, request, deps);
@@ -63,7 +74,11 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
     siblings: record.siblings,
     context: record.context,
   }));
-  return { kind: "range", items, next: page.next?.subarray(lowest.length) };
+  return { kind: "range", items, next: page.next?.subarray(lowest.length), ...unreadableOf(page) };
+}
+
+function unreadableOf({ unreadable }: Omissions): Omissions {
+  return unreadable === undefined ? {} : { unreadable };
 }
 
 const EMPTY = new Uint8Array(0);
@@ -99,7 +114,7 @@ function max(a: Uint8Array, b: Uint8Array): Uint8Array {
  * is asked for records, and so is every owner that is added after a failure or a delay. Any R lists therefore
  * include the records.
  */
-function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Promise<OwnerList[] | undefined> {
+function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Promise<OwnerRead[] | undefined> {
   const { r } = plan.quorum;
   // The same order as in a get, so that reading an item again repairs the owner whose list was outdated.
   const owners = nextOwnerFirst(plan.routes.read.owners, deps.self);
@@ -108,7 +123,7 @@ function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Prom
   );
   if (candidates.length < r) return Promise.resolve(undefined);
   return new Promise((resolve) => {
-    const lists: OwnerList[] = [];
+    const lists: OwnerRead[] = [];
     const waiting = new Set<NodeId>();
     let sinceMs = deps.clock.monotonicMs();
     let isDone = false;
@@ -189,7 +204,7 @@ export async function deleteRange(
   for (let deleted = 0; deleted < items.length;) {
     const timeLeftMs = Math.max(1, Math.floor(deadlineMs - clock.monotonicMs()));
     if (deleted > 0 && timeLeftMs < timeoutMs / 2)
-      return { kind: "range_deleted", deleted, next: items[deleted - 1]!.sort };
+      return { kind: "range_deleted", deleted, next: items[deleted - 1]!.sort, ...unreadableOf(page) };
     const call = {
       requestId,
       attempt: 1,
@@ -216,5 +231,5 @@ export async function deleteRange(
     }
     deleted += count;
   }
-  return { kind: "range_deleted", deleted: items.length, next };
+  return { kind: "range_deleted", deleted: items.length, next, ...unreadableOf(page) };
 }

@@ -1,19 +1,27 @@
 import { compareBytes, toHex } from "../../codec/bytes.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { PageContent, PageQuery, PageRange } from "../../ports/scan.ts";
+import {
+  matchesQuery,
+  type PageContent,
+  type PageQuery,
+  type PageRange,
+  type PageRow,
+} from "../../ports/scan.ts";
 import { endOfShard, partitionOf } from "../../ring/ring.ts";
 import { PAGE } from "../../rpc/replica-endpoints.ts";
 import { rankNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
 import type { ReadDeps } from "../quorum/read.ts";
 import type { BucketKey, PageResult, PageRequest } from "../types.ts";
 import {
-  type OwnerList,
+  findPageEnd,
+  type Listing,
   type PageDeps,
   type PageSource,
   queryOwner,
   readPage,
   type RowOrder,
 } from "./page.ts";
+import { type OwnerRead, resolveDamage } from "./unreadable.ts";
 
 /** Reads one page of a scan (page.ts), in position order and across partitions. */
 export function readScanPage(request: PageRequest, deps: PageDeps & ReadDeps): Promise<PageResult> {
@@ -66,10 +74,8 @@ interface PageSpan extends Pick<PageQuery, "bucket" | "prefix" | "withItems"> {
 interface PartitionSpan extends Pick<PageSpan, "after" | "through"> {
   /** The owners that have not been queried yet, best first. */
   readonly candidates: NodeId[];
-  /** The number of owners that have responded, and that must: R, and one more for each with a corrupt row. */
+  /** The number of owners that have responded. */
   responded: number;
-  needed: number;
-  readonly owners: number;
   /** Whether any of them sent more than digests. */
   hasContent: boolean;
 }
@@ -83,25 +89,21 @@ const MAX_BYTES = 1024 * 1024;
  * Queries R owners of each partition, with one request per owner for all its partitions, and replaces an
  * owner that fails with the next one. See `PageSource.list`.
  */
-export async function queryOwners(
-  span: PageSpan,
-  plan: RequestPlan,
-  deps: PageDeps,
-): Promise<{ lists: OwnerList[]; complete: Uint8Array }> {
+export async function queryOwners(span: PageSpan, plan: RequestPlan, deps: PageDeps): Promise<Listing> {
   const { r } = plan.quorum;
   const pending = splitByPartition(span, plan, deps);
-  const lists: OwnerList[] = [];
+  const lists: OwnerRead[] = [];
   let complete = pending.at(-1)?.through ?? span.through;
   for (;;) {
     const unavailableIndex = pending.findIndex(
-      ({ responded, needed, candidates }) => responded + candidates.length < needed,
+      ({ responded, candidates }) => responded + candidates.length < r,
     );
     if (unavailableIndex >= 0) {
       complete = pending[unavailableIndex]!.after;
       pending.length = unavailableIndex;
     }
-    const assignments = assignOwners(pending, span);
-    if (assignments.size === 0) return { lists, complete };
+    const assignments = assignOwners(pending, span, r);
+    if (assignments.size === 0) break;
     // Each node may return twice its even share of the rows, because keys are not distributed exactly evenly.
     const share = Math.min(1, (2 * r) / assignments.size);
     const { bucket, prefix, withItems, maxRows } = span;
@@ -116,18 +118,18 @@ export async function queryOwners(
       lists.push(read);
       for (const { partition, content } of assignment) {
         partition.responded += 1;
-        // The key of a corrupt row is unknown, so only another owner can list it.
-        const isDamaged = read.corrupt.some((position) => isWithin(position, partition));
-        if (isDamaged && partition.needed < partition.owners) partition.needed += 1;
         partition.hasContent ||= content !== "digests";
       }
     });
     await Promise.all(calls);
   }
-}
-
-function isWithin(position: Uint8Array, { after, through }: PartitionSpan): boolean {
-  return compareBytes(after, position) < 0 && compareBytes(position, through) <= 0;
+  const end = findPageEnd(lists, complete, POSITION_ORDER);
+  const covers = (position: Uint8Array): boolean => compareBytes(position, end) <= 0;
+  const matches = (row: PageRow): boolean => matchesQuery(row, span);
+  const resolved = await resolveDamage(lists, { order: POSITION_ORDER, covers, matches }, plan, deps);
+  return resolved === undefined
+    ? { lists: [], complete: span.after, unreadable: [] }
+    : { ...resolved, complete };
 }
 
 function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps: PageDeps): PartitionSpan[] {
@@ -145,8 +147,7 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
     for (const node of candidates) nodes.add(node);
     if (spans.length > 0 && (nodes.size > MAX_NODES || spans.length >= MAX_PARTITIONS)) break;
     const until = compareBytes(end, through) < 0 ? end : through;
-    const counts = { responded: 0, needed: plan.quorum.r, owners: owners.length };
-    spans.push({ after: from, through: until, candidates, ...counts, hasContent: false });
+    spans.push({ after: from, through: until, candidates, responded: 0, hasContent: false });
     from = until;
   }
   return spans;
@@ -155,10 +156,14 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
 type Assignment = { readonly partition: PartitionSpan; readonly content: PageContent }[];
 
 /** One owner of each partition is asked for records, and the others for digests. */
-function assignOwners(pending: readonly PartitionSpan[], { content }: PageSpan): Map<NodeId, Assignment> {
+function assignOwners(
+  pending: readonly PartitionSpan[],
+  { content }: PageSpan,
+  r: number,
+): Map<NodeId, Assignment> {
   const assignments = new Map<NodeId, Assignment>();
   for (const partition of pending) {
-    const nodes = partition.candidates.splice(0, partition.needed - partition.responded);
+    const nodes = partition.candidates.splice(0, r - partition.responded);
     for (const [i, node] of nodes.entries()) {
       const item = { partition, content: i === 0 && !partition.hasContent ? content : "digests" } as const;
       const assignment = assignments.get(node);

@@ -315,7 +315,7 @@ const query = {
   maxRows: 1,
   maxBytes: 1,
 };
-const page: PageRead = { kind: "read", rows: [], through: undefined, corrupt: [] };
+const page: PageRead = { kind: "read", rows: [], through: undefined, corrupt: [], lost: [] };
 
 describe("ThrottledPageStore", () => {
   const flushPromises = () => new Promise((resolve) => setImmediate(resolve));

@@ -311,6 +311,14 @@ describe("the change feed", () => {
     });
   });
 
+  it("counts a logged key whose copies are all corrupt, and neither reports it nor waits for it", async () => {
+    await start();
+    await readAll(a);
+    await write("v1", [a, b, c]);
+    for (const node of [a, b, c]) node.corruptRow("k");
+    expect(await cluster.run(send(a))).to.deep.include({ records: [], unreadable: 1, more: false });
+  });
+
   describe("keeps a cursor", () => {
     it("through one lost disk after another if it catches up in between, but not otherwise", async () => {
       await start(3, { tasks: ["antiEntropy"] });
