@@ -70,7 +70,7 @@ const WORDS = {
 /** Runs an import or restore with a progress bar, then prints a summary of the results. */
 export async function runImport(
   { client, verb, source, summary, ...job }: ImportJob,
-  options: GlobalOptions & ModeFlags,
+  options: GlobalOptions & ModeFlags & { readonly onlyLost?: boolean | undefined },
   io: CliIo,
 ): Promise<ExitCode> {
   const { dryRun, output } = options;
@@ -104,7 +104,7 @@ export async function runImport(
     bar.close();
   }
   const { counts } = source.progress;
-  const [json, text] = [{ ...summary, ...counts }, formatCounts(counts, verb)];
+  const [json, text] = [{ ...summary, ...counts }, formatCounts(counts, verb, options.onlyLost !== true)];
   if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(json)}\n` : text);
   else {
     const caveat = `But it skips any of the ${uncertain} missing documents that were deleted, unless you pass --missing.\n`;
@@ -125,6 +125,7 @@ function describeOutcome({ bucket }: KeyLine, outcome: Outcome, mode: ImportMode
 function formatCounts(
   { stored, same, changed, deleted, expired, rejected, corrupt }: Counts,
   verb: ImportJob["verb"],
+  suggestsModes: boolean,
 ): string {
   const { done, source } = WORDS[verb];
   const lines = [
@@ -135,8 +136,10 @@ function formatCounts(
     ...(expired === 0 ? [] : [`${expired} skipped: expired in the ${source}`]),
     ...(rejected === 0 ? [] : [`${rejected} rejected`]),
     ...(corrupt === 0 ? [] : [`${corrupt} in corrupt ${source} files`]),
-    ...(deleted === 0 ? [] : ["Pass --missing to bring back the deleted keys and leave the others alone."]),
-    ...(changed === 0
+    ...(deleted === 0 || !suggestsModes
+      ? []
+      : ["Pass --missing to bring back the deleted keys and leave the others alone."]),
+    ...(changed === 0 || !suggestsModes
       ? []
       : [
           `Pass --replace to overwrite the changed keys with the values from the ${source}; --dry-run lists them.`,

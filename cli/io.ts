@@ -91,11 +91,29 @@ export function reportError(error: unknown, io: CliIo, output: "text" | "json"):
   else io.err(`dynamokv: ${formatError(error)}\n`);
   if (error instanceof UsageError) return EXIT.usage;
   if (!(error instanceof DynamoError)) return EXIT.failed;
+  if (isIncompleteListing(error)) return EXIT.incomplete;
   if (error.maybeApplied) return EXIT.maybeApplied;
   if (error.code === "key_not_found") return EXIT.notFound;
   if (error.code === "precondition_failed") return EXIT.conditionFailed;
   if (error.code === "cursor_expired") return EXIT.cursorExpired;
   return error.code === "invalid_argument" ? EXIT.usage : EXIT.failed;
+}
+
+/** Whether an iterator of the client has ended with lost keys. The same error for a single key comes from a node. */
+export function isIncompleteListing(error: unknown): boolean {
+  return error instanceof DynamoError && error.code === "key_lost" && error.status === undefined;
+}
+
+/** @param unreadable the sum over the pages of a scan, which can count a key twice */
+export function describeUnreadable(unreadable: number): string {
+  return `up to ${unreadable} keys or items were left out, because they have no intact copy (see \`dynamokv doctor\`)`;
+}
+
+/** Warns if a scan has left out keys, and returns the exit code of its command. */
+export function reportUnreadable(unreadable: number, io: CliIo): ExitCode {
+  if (unreadable === 0) return EXIT.ok;
+  io.err(`The result is incomplete: ${describeUnreadable(unreadable)}.\n`);
+  return EXIT.incomplete;
 }
 
 function formatError(error: unknown): string {
@@ -106,6 +124,7 @@ function formatError(error: unknown): string {
 }
 
 function hintForError(error: DynamoError): string {
+  if (isIncompleteListing(error)) return "";
   if (error.code === "consensus_timeout" && error.maybeApplied)
     return "The change may still take effect; check `dynamokv ring show` before retrying.";
   if (error.maybeApplied)
@@ -181,7 +200,7 @@ export const exitCodesHelp = `Exit codes:
   4  the key has siblings (get with text output), or still has a value (delete --context)
   5  a write failed but may have been applied; read the key before retrying
   6  some keys cannot be read or written (status, doctor)
-  7  the backup that was created, verified or restored, or bucket clear, may have missed acknowledged writes
+  7  a backup, restore, export, listing or bucket clear may have missed keys or acknowledged writes
   8  a backup was created, but --keep failed to delete older ones
   9  the condition of --if-match or --if-absent is false; nothing was changed
  10  the cursor has expired, so changes may have been missed (changes)`;

@@ -3,7 +3,7 @@ import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import type { DynamoClient } from "../../client/client.ts";
 import type { Entry } from "../../client/entry.ts";
-import type { AdminRing } from "../../common/api/admin.ts";
+import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { formatDuration } from "../../common/format.ts";
@@ -14,7 +14,7 @@ import {
   scanProgress,
   scanSegments,
 } from "../export/export.ts";
-import type { CliIo } from "../io.ts";
+import { type CliIo, describeUnreadable } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
 import { withRetries } from "../retry.ts";
 import {
@@ -32,6 +32,7 @@ import {
   ACCESS_NAME,
   type BackupFile,
   dataDirectory,
+  type Gap,
   type Manifest,
   parseBackupTime,
   writeManifest,
@@ -85,6 +86,7 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
     id: `${runStartedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`,
     cursors: initialCursors(SEGMENTS_PER_MEMBER * parallel),
     files: [],
+    unreadable: 0,
     evidence: await settleHints(ring, fetchCluster, quorums),
   };
   const name = { clusterId: ring.clusterId, id: start.id };
@@ -100,7 +102,13 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
     io,
     () => files.length,
     () => {
-      const state = { cursors: writer.cursors, files, encryption, evidence: pages.evidence };
+      const state = {
+        cursors: writer.cursors,
+        files,
+        encryption,
+        evidence: pages.evidence,
+        unreadable: writer.unreadable,
+      };
       const run = { job: options.job, members: ring.members.map(({ id }) => id), savedAt: now() };
       return writeCheckpoint(storage, { ...name, ...run, ...state }, signers[0]);
     },
@@ -112,13 +120,16 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
       // Credentials that may only write cannot check, but neither can they resume or delete.
       if (resumed !== undefined || error instanceof ChangedError) throw error;
     });
-    const { warnings } = pages.evidence;
+    // A loss can be declared, or acknowledged, while the backup runs.
+    const gap = findGap(writer.unreadable, [ring.loss, (await fetchCluster()).ring?.loss]);
+    const warnings = [...(gap === undefined ? [] : describeGap(gap)), ...pages.evidence.warnings];
     const fields = {
       ...name,
       startedAt: new Date(parseBackupTime(name.id)).toISOString(),
       completedAt: now(),
       complete: warnings.length === 0,
       warnings,
+      gap,
       keys: writer.keys,
       bytes: files.reduce((sum, file) => sum + file.bytes, 0),
       buckets: ring.buckets,
@@ -136,6 +147,23 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
       io.err("The backup did not finish. To continue it, run the same command with --resume.\n");
     throw error;
   }
+}
+
+function findGap(unreadable: number, losses: readonly (DataLoss | undefined)[]): Gap | undefined {
+  const { size: partitions } = new Set(
+    losses.flatMap((loss) =>
+      loss === undefined ? [] : [...loss.lostPartitions, ...loss.incompletePartitions],
+    ),
+  );
+  return unreadable + partitions === 0 ? undefined : { unreadable, partitions };
+}
+
+function describeGap({ unreadable, partitions }: Gap): string[] {
+  return [
+    unreadable > 0 && describeUnreadable(unreadable),
+    partitions > 0 &&
+      `the cluster reported a loss of data in ${partitions} partitions (see \`dynamokv doctor\`)`,
+  ].filter((warning) => warning !== false);
 }
 
 /** Returns the unfinished backup that has the most keys, if the flags ask for it. Reports what it finds. */
@@ -220,7 +248,8 @@ async function copyKeys(
       cursors,
       (page) => pages.read(page),
       async (page, segment) => {
-        const entries = page.filter(({ bucket }) => bucket !== RESTORE_BUCKET);
+        writer.unreadable += page.unreadable ?? 0;
+        const entries = page.items.filter(({ bucket }) => bucket !== RESTORE_BUCKET);
         const lines = encodeEntryLines(entries);
         largestPageBytes = Math.max(lines.length, 0.99 * largestPageBytes, 1);
         const fitting = Math.floor(MAX_PAGE_BYTES_IN_FLIGHT / largestPageBytes);
@@ -266,6 +295,8 @@ class FileWriter {
   /** The files that are in the storage, and the positions up to which they cover the segments. */
   readonly files: BackupFile[];
   readonly cursors: Cursors;
+  /** See `Checkpoint`. */
+  unreadable: number;
   readonly #storage: BackupStorage;
   /** Differs for each run, so that none overwrites the files of another that it takes for interrupted. */
   readonly #prefix: string;
@@ -280,12 +311,16 @@ class FileWriter {
       clusterId,
       id,
       files,
+      unreadable,
       cursors,
       cipher,
-    }: Pick<Checkpoint, "clusterId" | "id" | "files" | "cursors"> & { cipher: BackupCipher | undefined },
+    }: Pick<Checkpoint, "clusterId" | "id" | "files" | "cursors" | "unreadable"> & {
+      cipher: BackupCipher | undefined;
+    },
   ) {
     this.files = [...files];
     this.cursors = [...cursors];
+    this.unreadable = unreadable;
     this.#storage = storage;
     this.#prefix = `${dataDirectory(clusterId)}${id}/${files.length === 0 ? "" : `${randomBytes(3).toString("hex")}-`}`;
     this.#cipher = cipher;

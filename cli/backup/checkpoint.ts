@@ -31,6 +31,8 @@ export interface Checkpoint extends BackupName {
   /** Has the data key of every run so far. */
   readonly encryption: Encryption | undefined;
   readonly evidence: Evidence;
+  /** The sum of `Page.unreadable`. It can be ahead of `cursors`, so a resumed backup may count a key twice. */
+  readonly unreadable: number;
 }
 
 /** Starts the signed bytes, so that a checkpoint can pass neither for a manifest nor for another format. */

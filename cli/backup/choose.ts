@@ -53,6 +53,8 @@ export interface Criteria {
   readonly backup?: string | undefined;
   /** Considers only backups completed by this time, in milliseconds since the Unix epoch. */
   readonly beforeMs?: number | undefined;
+  /** Passes over the backups that have a gap, because they lack what the cluster has lost. */
+  readonly skipsGaps?: boolean;
   /** Backups of other clusters are considered only if this one has none, as when it is new. */
   readonly clusterId?: string;
 }
@@ -91,17 +93,23 @@ async function findBackup(storage: BackupStorage, id: string): Promise<BackupNam
 
 function chooseLatest(
   all: readonly StoredBackup[],
-  { beforeMs, clusterId }: Criteria,
+  { beforeMs, skipsGaps, clusterId }: Criteria,
   io: CliIo,
 ): BackupName {
   if (all.length === 0) throw invalid("no backups found in this location");
-  const backups = all.filter(
+  const inTime = all.filter(
     ({ id, manifest }) =>
       beforeMs === undefined ||
       (manifest ? Date.parse(manifest.completedAt) : parseBackupTime(id)) <= beforeMs,
   );
-  if (backups.length === 0)
+  if (inTime.length === 0)
     throw invalid(`no backup in this location was completed by ${new Date(beforeMs!).toISOString()}`, all);
+  const withGap = inTime.filter(
+    ({ manifest, problem }) => skipsGaps && problem === undefined && manifest?.gap,
+  );
+  const backups = inTime.filter((backup) => !withGap.includes(backup));
+  if (backups.length === 0)
+    throw invalid("every backup in this location has a gap; choose one with --backup", withGap);
   const trusted = backups.flatMap(({ manifest, problem }) => (problem === undefined ? [manifest!] : []));
   if (trusted.length === 0) throw invalid("no backup in this location can be trusted", backups);
   const own = trusted.find((each) => each.complete && each.clusterId === clusterId);
@@ -156,7 +164,11 @@ function chooseLatest(
   const unreadable = backups
     .slice(index)
     .filter((backup) => backup.problem === "unreadable" && !isForeign(backup));
-  const passedOver = [...unreadable, ...latestPerCluster(backups.filter(isForeign))];
+  const passedOver = [
+    ...withGap.filter(({ id }) => id > manifest.id),
+    ...unreadable,
+    ...latestPerCluster(backups.filter(isForeign)),
+  ];
   if (passedOver.length > 0) io.err(`Skipping these backups:${formatBackups(passedOver)}\n`);
   return manifest;
 }
@@ -179,9 +191,9 @@ function formatBackups(backups: readonly StoredBackup[]): string {
 function describe({ manifest, problem, readError }: StoredBackup): string {
   if (manifest === undefined)
     return readError ?? "the manifest is corrupt or from another version of dynamokv";
-  const { clusterId, keys, complete, signedBy } = manifest;
+  const { clusterId, keys, complete, gap, signedBy } = manifest;
   const detail = problem === "unknown key" ? `signed by unknown key ${signedBy}` : problem;
-  return [`cluster ${clusterId}`, `${keys} keys`, !complete && "incomplete", detail]
+  return [`cluster ${clusterId}`, `${keys} keys`, !complete && "incomplete", gap && "lacks lost keys", detail]
     .filter(Boolean)
     .join(", ");
 }

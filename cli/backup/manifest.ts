@@ -23,6 +23,8 @@ export interface Manifest {
   /** False if acknowledged writes may be missing; `warnings` gives the reasons. */
   readonly complete: boolean;
   readonly warnings: readonly string[];
+  /** Set if the backup is incomplete because the cluster had lost data, which an earlier backup may have. */
+  readonly gap?: Gap | undefined;
   readonly keys: number;
   /** The total stored size of all files. */
   readonly bytes: number;
@@ -35,6 +37,13 @@ export interface Manifest {
   /** Absent if the files are not encrypted. */
   readonly encryption?: Encryption | undefined;
   readonly files: readonly BackupFile[];
+}
+
+export interface Gap {
+  /** At most this many keys and items were left out because they had no intact copy. */
+  readonly unreadable: number;
+  /** How many partitions the cluster reported as lost or incomplete. */
+  readonly partitions: number;
 }
 
 /** A file of export lines (client/entry.ts), gzip-compressed and then encrypted if the manifest says so. */
@@ -194,6 +203,12 @@ function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (typeof id !== "string" || typeof clusterId !== "string" || manifestName({ clusterId, id }) !== name)
     return false;
   if (![keys, manifest["bytes"]].every(Number.isSafeInteger)) return false;
+  const { gap } = manifest;
+  if (
+    gap !== undefined &&
+    !(isObject(gap) && [gap["unreadable"], gap["partitions"]].every(Number.isSafeInteger))
+  )
+    return false;
   if (!Array.isArray(files) || !Array.isArray(buckets) || !Array.isArray(warnings)) return false;
   const directory = `${dataDirectory(clusterId)}${id}/`;
   const validFiles = files.filter((file): file is BackupFile => isFileIn(directory, file));

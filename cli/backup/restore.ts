@@ -37,8 +37,8 @@ interface RestoreOptions extends Scope, ResumeFlags {
   /** Undefined if the files are not encrypted. */
   readonly cipher: BackupCipher | undefined;
   readonly members: number;
-  /** For `onlyLost`: whether the key is in one of the lost partitions. */
-  readonly selects?: ((key: KeyLine) => boolean) | undefined;
+  /** For `onlyLost`: returns the line to import, or undefined if its partition has lost nothing. */
+  readonly select?: ((line: KeyLine) => KeyLine | undefined) | undefined;
 }
 
 interface RestoreCheckpoint {
@@ -207,7 +207,7 @@ export class KeyRestore {
   }
 
   async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<KeyLine, void, undefined> {
-    const { storage, cipher, bucket: buckets, only, prefix, selects } = this.#options;
+    const { storage, cipher, bucket: buckets, only, prefix, select = (line) => line } = this.#options;
     // Each line starts with its bucket (client/entry.ts), so those of other buckets need not be parsed.
     const starts = buckets?.map((name) => ({
       name,
@@ -219,8 +219,8 @@ export class KeyRestore {
       const bucket = starts?.find(({ start }) => start.equals(raw.bytes.subarray(0, start.length)));
       if (bucket !== undefined) this.#unmatched.delete(bucketSelector(bucket.name));
       else if (starts !== undefined) continue;
-      const line = parseBackupLine(raw, file.name);
-      if (selects?.(line) === false) continue;
+      const line = select(parseBackupLine(raw, file.name));
+      if (line === undefined) continue;
       if (prefix !== undefined) {
         if (!startsWith(line.key, prefix)) continue;
         this.#unmatched.delete(prefixSelector(prefix));

@@ -15,7 +15,7 @@ import type { BackupStorage } from "./storage.ts";
 /** Longer than any backup takes, so older files without a manifest were left by an interrupted one. */
 export const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
 
-type Retained = Pick<Manifest, "id" | "complete" | "keys">;
+type Retained = Pick<Manifest, "id" | "complete" | "keys" | "gap">;
 
 /**
  * Deletes a cluster's old backups and the files left by unfinished ones. Manifests are deleted first, so that
@@ -35,7 +35,7 @@ export async function pruneBackups(
   const untrusted: string[] = [];
   for (const { id, manifest, problem } of await listBackups(storage, trust, clusterId))
     if (manifest === undefined || problem !== undefined) untrusted.push(id);
-    else trusted.push({ id, complete: manifest.complete, keys: manifest.keys });
+    else trusted.push({ id, complete: manifest.complete, keys: manifest.keys, gap: manifest.gap });
   const selected = selectExpired(trusted, retention);
   const expired = new Set(selected.expired.map(({ id }) => id));
   for (const id of expired) await storage.remove(manifestName({ clusterId, id }));
@@ -62,7 +62,8 @@ export async function removeFiles(
 
 /**
  * Selects each backup for which there are `keep` newer ones that are at least as good. Incomplete or empty
- * backups therefore never displace complete ones that have keys. For the last such backup of a day (UTC), the newer
+ * backups therefore never displace complete ones that have keys, and none displaces one with a smaller gap.
+ * For the last such backup of a day (UTC), the newer
  * ones must be from `keep` different days, so that a frequent schedule reaches as far back as a daily one.
  *
  * The last backup before the key count fell by more than half is returned as `larger` instead. It may be the
@@ -75,7 +76,10 @@ export function selectExpired(
   { keep, createdId }: { keep: number; createdId: string },
 ): { expired: Retained[]; larger: Retained[] } {
   const isAsGood = (newer: Retained, older: Retained): boolean =>
-    (newer.complete || !older.complete) && (newer.keys > 0 || older.keys === 0);
+    (newer.complete || !older.complete) &&
+    (newer.keys > 0 || older.keys === 0) &&
+    (newer.gap?.unreadable ?? 0) <= (older.gap?.unreadable ?? 0) &&
+    (newer.gap?.partitions ?? 0) <= (older.gap?.partitions ?? 0);
   const expired: Retained[] = [];
   const larger: Retained[] = [];
   for (const [i, backup] of newestFirst.entries()) {

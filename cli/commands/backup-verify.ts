@@ -28,14 +28,15 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
         const manifest = await chooseBackup(storage, { trust, backup: flags.backup }, io);
         const cipher = cipherFor(manifest, flags.key);
         const errors = await verify(storage, { manifest, cipher }, io);
-        const { id, keys, complete, encryption } = manifest;
+        const { id, keys, complete, gap, encryption } = manifest;
         if (encryption !== undefined && cipher === undefined)
           io.err(
             "The backup is encrypted, so only checksums were verified. Pass --key to check its " +
               "contents too.\n",
           );
-        if (options.output === "json") io.out(`${JSON.stringify({ id, keys, complete, errors })}\n`);
-        else if (errors.length === 0) io.out(`${id} is valid: ${keys} keys\n`);
+        if (options.output === "json") io.out(`${JSON.stringify({ id, keys, complete, gap, errors })}\n`);
+        else if (errors.length === 0)
+          io.out(`${id} is valid${complete ? "" : ", but incomplete"}: ${keys} keys\n`);
         else io.out(`${id} is corrupt:\n${errors.map((error) => `  ${error}\n`).join("")}`);
         if (errors.length > 0) exit(EXIT.failed);
         else exit(complete ? EXIT.ok : EXIT.incomplete);

@@ -211,10 +211,11 @@ function summarize({
   completedAt,
   complete,
   warnings,
+  gap,
   keys,
   bytes,
 }: ManifestSummary) {
-  return { id, clusterId, signedBy, startedAt, completedAt, complete, warnings, keys, bytes };
+  return { id, clusterId, signedBy, startedAt, completedAt, complete, warnings, gap, keys, bytes };
 }
 
 function formatCreated({ id, keys, bytes, signedBy, warnings }: Manifest): string {
@@ -245,6 +246,9 @@ const createHelp = `${SCAN_COST_HELP}
 A backup contains every write that was acknowledged before it started. It is not a point-in-time snapshot: each key
 is read at some moment during the backup. If too many nodes are down, the backup is still created but is marked
 incomplete, and the exit code is 7. If --keep fails to delete older backups, the exit code is 8.
+
+A backup is also incomplete if it has a gap: some keys have no intact copy, or the cluster reports lost partitions. Such
+a backup never makes --keep delete one without a gap.
 
 It is safe to interrupt. With --resume, the next run continues that backup, which keeps its ID and its start time.
 

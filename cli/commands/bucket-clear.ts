@@ -6,7 +6,7 @@ import { bucketKind } from "../../common/api/http.ts";
 import { fetchQuorums, PageReader, settleHints } from "../backup/completeness.ts";
 import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openAdmins, openClient } from "../global-options.ts";
-import { type CliIo, confirm, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, confirm, EXIT, type ExitCode, reportUnreadable, UsageError } from "../io.ts";
 import { parsePrefix, startsWith } from "../names.ts";
 import { ChangeList } from "../output.ts";
 import { ScanProgress } from "../progress.ts";
@@ -44,13 +44,19 @@ export function addBucketClearCommand(parent: Command, io: CliIo, exit: (code: E
       if (!(await confirm(io, { question, yes: yes || dryRun, answer: bucket })))
         throw new UsageError("nothing was deleted, because that is not the bucket's name");
       const changes = dryRun ? new ChangeList(io, output) : undefined;
-      const { deleted, warnings } = await clear(bucket, options, changes, io);
-      const summary = { deleted, complete: warnings.length === 0, warnings };
+      const { deleted, warnings, unreadable } = await clear(bucket, options, changes, io);
+      const summary = {
+        deleted,
+        complete: warnings.length + unreadable === 0,
+        warnings,
+        unreadable: unreadable || undefined,
+      };
       const hint = deleted === 0 ? "; `dynamokv bucket stats` lists the buckets that have some" : "";
       const text = `deleted ${deleted} keys and items${hint}\n`;
       if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(summary)}\n` : text);
       else changes.end(summary, text);
-      if (summary.complete) return exit(EXIT.ok);
+      const code = reportUnreadable(unreadable, io);
+      if (warnings.length === 0) return exit(code);
       io.err(
         `Some values may have been missed: ${warnings.join("; ")}. Repeat the command when all nodes are up.\n`,
       );
@@ -66,12 +72,13 @@ async function clear(
   options: GlobalOptions & ClearFlags,
   changes: ChangeList | undefined,
   io: CliIo,
-): Promise<{ deleted: number; warnings: readonly string[] }> {
+): Promise<{ deleted: number; warnings: readonly string[]; unreadable: number }> {
   // A page that lacks an owner must fail at once, so that it can be read from the others.
   const client = openClient(options, { retries: 0 });
   const admins = await openAdmins(options);
   const progress = new ScanProgress(io, changes === undefined ? "deleting" : "listing");
   let deleted = 0;
+  let unreadable = 0;
   try {
     const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
     const fetchCluster = () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster()));
@@ -89,7 +96,8 @@ async function clear(
       cursors,
       (page) => pages.read(page),
       async (page) => {
-        const selected = page.filter(({ key }) => startsWith(key, options.prefix ?? ""));
+        unreadable += page.unreadable ?? 0;
+        const selected = page.items.filter(({ key }) => startsWith(key, options.prefix ?? ""));
         if (changes === undefined) await deleteAll(client, selected);
         else for (const name of selected) changes.add("delete", name);
         deleted += selected.length;
@@ -97,7 +105,7 @@ async function clear(
           progress.show(scanProgress(cursors), () => `${deleted} keys and items`);
       },
     );
-    return { deleted, warnings: pages.evidence.warnings };
+    return { deleted, warnings: pages.evidence.warnings, unreadable };
   } catch (error) {
     if (changes === undefined && deleted > 0)
       io.err(`Stopped after at least ${deleted} keys and items. Repeat the command to delete the rest.\n`);
@@ -127,7 +135,8 @@ async function deleteAll(client: DynamoClient, found: readonly Found[]): Promise
 const clearHelp = `${SCAN_COST_HELP}
 
 Exit code 0 means that every value that was acknowledged before the start is deleted. If too many nodes are down to be
-sure of that, the exit code is 7. Values that clients write meanwhile can survive, so stop them first. It is safe to
+sure of that, or if some keys have no intact copy, the exit code is 7.
+Values that clients write meanwhile can survive, so stop them first. It is safe to
 interrupt and repeat, and works at a full quota. Database files reuse the space, but do not shrink.
 
 Only a backup can undo it: dynamokv restore --from LOCATION --bucket BUCKET --missing

@@ -7,7 +7,7 @@ import { bucketKind } from "../../common/api/http.ts";
 import { formatBytes } from "../../common/format.ts";
 import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, type ExitCode, reportUnreadable, UsageError } from "../io.ts";
 import { formatName, nameToJson } from "../names.ts";
 import { formatTable } from "../output.ts";
 import { ScanProgress } from "../progress.ts";
@@ -23,15 +23,17 @@ export function addBucketStatsCommand(parent: Command, io: CliIo, exit: (code: E
     .action(async (bucket: string | undefined, _: unknown, command: Command) => {
       if (bucket?.includes("*")) throw new UsageError("name one bucket; patterns are not supported");
       const options = globalOptions(command);
-      await (bucket === undefined ? showAllBuckets(options, io) : showBucket(bucket, options, io));
-      exit(EXIT.ok);
+      const unreadable = await (bucket === undefined
+        ? showAllBuckets(options, io)
+        : showBucket(bucket, options, io));
+      exit(reportUnreadable(unreadable, io));
     });
 }
 
-async function showAllBuckets(options: GlobalOptions, io: CliIo): Promise<void> {
+async function showAllBuckets(options: GlobalOptions, io: CliIo): Promise<number> {
   const counts = new Map<string, { keys: number; items: number }>();
   let unlisted = 0;
-  await scanAll(
+  const unreadable = await scanAll(
     options,
     io,
     (client, page) => client.scanKeys({ ...page, limit: MAX_KEYS_PER_PAGE }),
@@ -52,10 +54,12 @@ async function showAllBuckets(options: GlobalOptions, io: CliIo): Promise<void> 
     `${keys}`,
     `${items}`,
   ]);
-  if (options.output === "json") io.out(`${JSON.stringify({ buckets })}\n`);
+  if (options.output === "json")
+    io.out(`${JSON.stringify({ buckets, unreadable: unreadable || undefined })}\n`);
   else io.out(formatTable(["BUCKET", "KIND", "KEYS", "ITEMS"], rows));
   if (unlisted > 0)
     io.err(`Only ${MAX_BUCKETS} buckets are shown; the others have ${unlisted} keys and items.\n`);
+  return unreadable;
 }
 
 /** Decodes a name to the form that other commands accept, unless it cannot be printed in a table. */
@@ -64,9 +68,9 @@ function displayName(escaped: string): string {
   return typeof name !== "string" || /\p{Control}/u.test(name) ? escaped : name;
 }
 
-async function showBucket(bucket: string, options: GlobalOptions, io: CliIo): Promise<void> {
+async function showBucket(bucket: string, options: GlobalOptions, io: CliIo): Promise<number> {
   const stats = new BucketStats();
-  await scanAll(
+  const unreadable = await scanAll(
     options,
     io,
     async (client, request) => {
@@ -76,33 +80,39 @@ async function showBucket(bucket: string, options: GlobalOptions, io: CliIo): Pr
     },
     (entry) => stats.add(entry),
   );
-  io.out(options.output === "json" ? `${JSON.stringify(toJson(bucket, stats))}\n` : toText(bucket, stats));
-  if (stats.totals.keys + stats.totals.items === 0)
+  const json = { ...toJson(bucket, stats), unreadable: unreadable || undefined };
+  io.out(options.output === "json" ? `${JSON.stringify(json)}\n` : toText(bucket, stats));
+  if (stats.totals.keys + stats.totals.items + unreadable === 0)
     io.err("The bucket is empty. `dynamokv bucket stats` lists those that have keys.\n");
   if (stats.collections.isPruned)
     io.err(`There are over ${MAX_COLLECTIONS} collections, so their numbers of items may be too low.\n`);
+  return unreadable;
 }
 
+/** Returns the sum of `Page.unreadable`, as do its callers. */
 async function scanAll<T>(
   options: GlobalOptions,
   io: CliIo,
   readPage: (client: DynamoClient, page: ScanOptions) => Promise<Page<T>>,
   add: (found: T) => void,
-): Promise<void> {
+): Promise<number> {
   const client = openClient(options);
   const progress = new ScanProgress(io, "reading");
   const cursors = initialCursors();
   let count = 0;
+  let unreadable = 0;
   try {
     await scanSegments(
       cursors,
       (page) => readPage(client, page),
       (page) => {
-        for (const found of page) add(found);
-        count += page.length;
+        for (const found of page.items) add(found);
+        count += page.items.length;
+        unreadable += page.unreadable ?? 0;
         progress.show(scanProgress(cursors), () => `${count} keys and items`);
       },
     );
+    return unreadable;
   } finally {
     progress.close();
     client.close();
@@ -209,6 +219,7 @@ Without a bucket, it reads no values, and lists every bucket that has keys or it
 A size is that of the values as a get returns them, with all siblings. A quota also counts names and metadata.
 WITHOUT TTL counts the keys and items that never expire. With --output json, names are percent-encoded.
 Expired documents that are still on disk are reported separately ("expiredBytes").
+If some keys have no intact copy ("unreadable"), they are not counted, and the exit code is 7.
 
 Examples:
   dynamokv bucket stats

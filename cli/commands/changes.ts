@@ -4,7 +4,14 @@ import type { Command } from "commander";
 import type { Entry } from "../../client/entry.ts";
 import { writeAtomic } from "../atomic-file.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, parseFileName, reportError, UsageError } from "../io.ts";
+import {
+  type CliIo,
+  type ExitCode,
+  parseFileName,
+  reportError,
+  reportUnreadable,
+  UsageError,
+} from "../io.ts";
 import { nameToJson } from "../names.ts";
 import { siblingJson } from "./get.ts";
 
@@ -16,7 +23,7 @@ interface ChangesFlags {
   readonly cursorFile?: string;
 }
 
-export function addChangesCommand(program: Command, io: CliIo): void {
+export function addChangesCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("changes")
     .description("print the keys of a bucket that have changed")
@@ -43,6 +50,8 @@ not printed again, so append to a file if none may be lost.
 
 With --follow, errors that are retried are reported on stderr, and the command continues.
 
+A key without an intact copy is not printed. The command warns, continues, and exits with 7.
+
 Exit code 10 means that the cursor has expired, which routine maintenance can cause. Delete the cursor file, run the
 command without --now and --follow, and discard the keys that it does not print.
 
@@ -62,8 +71,13 @@ Examples:
       };
       const client = openClient(options);
       try {
-        for await (const { records, next, more } of client.changes(bucket, { after, start, onError })) {
+        for await (const { records, next, more, unreadable } of client.changes(bucket, {
+          after,
+          start,
+          onError,
+        })) {
           io.out(records.map(formatRecord).join(""));
+          if (unreadable !== undefined) exit(reportUnreadable(unreadable, io));
           await io.flush();
           if (cursorFile !== undefined) writeAtomic(cursorFile, `${next}\n`);
           if (!more && !follow) break;

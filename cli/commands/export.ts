@@ -3,7 +3,7 @@ import { pathSegment } from "../../client/http.ts";
 import { formatBytes } from "../../common/format.ts";
 import { ExportFile, ExportStream, scanSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, isStandardStream, UsageError } from "../io.ts";
+import { type CliIo, type ExitCode, isStandardStream, reportUnreadable, UsageError } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
 import { awaitCluster } from "../retry.ts";
 import { SCAN_COST_HELP } from "./list.ts";
@@ -24,6 +24,7 @@ FILE.part. Each key is read at some moment during the export and written as one 
   {"bucket", "key", "siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil"}]}
 Names are percent-encoded: "a%2Fb" is a/b. Bucket settings and users are not exported; \`dynamokv backup\` includes them.
 
+If some keys have no intact copy, the others are exported, and the exit code is 7.
 An export to stdout cannot be resumed, and only the exit code shows whether it is complete.
 
 Examples:
@@ -47,25 +48,28 @@ Examples:
         await scanSegments(
           file.cursors,
           (page) => client.scan({ ...page, ...filter }),
-          (entries) => {
-            file.add(entries);
+          ({ items, unreadable = 0 }) => {
+            file.unreadable += unreadable;
+            file.add(items);
             progress?.show(file.fraction, note);
           },
         );
         progress.close();
         // A mistyped bucket name must not look like a successful export.
-        if (options.bucket !== undefined && file.keys === 0) {
+        if (options.bucket !== undefined && file.keys + file.unreadable === 0) {
           if (file instanceof ExportFile) file.discard();
           throw new UsageError(
             `bucket ${options.bucket} has no keys; check its name with \`dynamokv bucket stats\``,
           );
         }
         if (file instanceof ExportFile) file.finish();
-        const { keys, bytes } = file;
+        const { keys, bytes, unreadable } = file;
         (isStream ? io.err : io.out)(
-          options.output === "json" ? `${JSON.stringify({ keys, bytes })}\n` : `exported ${note()}\n`,
+          options.output === "json"
+            ? `${JSON.stringify({ keys, bytes, unreadable: unreadable || undefined })}\n`
+            : `exported ${note()}\n`,
         );
-        exit(EXIT.ok);
+        exit(reportUnreadable(unreadable, io));
       } catch (error) {
         if (progress !== undefined && !(error instanceof UsageError))
           io.err(

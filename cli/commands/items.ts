@@ -3,7 +3,7 @@ import type { Entry, Items } from "../../client/client.ts";
 import { nameBytes, pathSegment } from "../../client/http.ts";
 import type { DeleteRangeOptions, RangeOptions } from "../../client/options.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, reportError, reportUnreadable, UsageError } from "../io.ts";
 import { parseQuorum, siblingJson } from "./get.ts";
 import { textOutput } from "./list.ts";
 
@@ -99,10 +99,11 @@ async function watchItems(
   io: CliIo,
 ): Promise<void> {
   const onError = (error: unknown): void => void reportError(error, io, output);
-  for await (const { items: entries, truncated } of items.watchRange({ ...range, onError })) {
-    if (output === "json") io.out(JSON.stringify({ items: entries.map(itemJson), truncated }));
+  for await (const { items: entries, truncated, unreadable } of items.watchRange({ ...range, onError })) {
+    if (output === "json") io.out(JSON.stringify({ items: entries.map(itemJson), truncated, unreadable }));
     else textOutput(io).write(entries.map(({ sort }) => nameBytes(sort!, "sort key")));
     io.out("\n");
+    if (output === "text") reportUnreadable(unreadable ?? 0, io);
     if (truncated && output === "text")
       io.err("dynamokv: the listing ends early, and later items are not watched; narrow the range\n");
   }

@@ -2,7 +2,7 @@ import { type Command, Option } from "commander";
 import { nameBytes, pathSegment } from "../../client/http.ts";
 import type { Name } from "../../client/options.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, isIncompleteListing } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
 import { parseQuorum } from "./get.ts";
 
@@ -58,6 +58,10 @@ Examples:
         if (!names.areSorted)
           io.err("There were too many keys to sort in memory; pipe the output to `sort`.\n");
         exit(EXIT.ok);
+      } catch (error) {
+        progress.close();
+        if (isIncompleteListing(error)) names.end();
+        throw error;
       } finally {
         progress.close();
         client.close();

@@ -1,7 +1,6 @@
 import { existsSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { DynamoError } from "../../client/errors.ts";
-import type { BucketKey } from "../../client/options.ts";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
@@ -14,6 +13,7 @@ import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.
 import { KeyRestore, readRestoreCheckpoint, type Scope } from "../backup/restore.ts";
 import { addResumeOptions, mayResume, type ResumeFlags } from "../backup/resume.ts";
 import { ImportProgress } from "../export/import.ts";
+import type { KeyLine } from "../export/lines.ts";
 import {
   collect,
   globalOptions,
@@ -65,7 +65,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         .conflicts("only"),
     )
     .addOption(
-      new Option("--only-lost", "restore only the partitions that have lost all their owners").conflicts([
+      new Option("--only-lost", "restore only lost partitions, and keys without an intact copy").conflicts([
         "only",
         "prefix",
         "replace",
@@ -109,9 +109,10 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           throw new DynamoError(message, { code: "invalid_argument" });
         }
         const loss = flags.onlyLost === true ? ring.loss : undefined;
-        if (flags.onlyLost === true && (loss?.lostPartitions.length ?? 0) === 0)
+        const { lostPartitions = [], damagedPartitions = [] } = loss ?? {};
+        if (flags.onlyLost === true && lostPartitions.length + damagedPartitions.length === 0)
           throw new UsageError(
-            "the cluster reports no partition as lost, so --only-lost selects nothing. Without it, a restore writes " +
+            "the cluster reports no partition or key as lost, so --only-lost selects nothing. Without it, a restore writes " +
               "every key that the cluster lacks, including those that were deleted after the backup.",
           );
         if (loss !== undefined && ring.members.some(({ forgotten }) => forgotten))
@@ -143,7 +144,10 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const criteria = {
           trust,
           backup,
-          beforeMs: flags.before ?? (backup === undefined ? loss?.declaredMs : undefined),
+          beforeMs:
+            flags.before ??
+            (backup === undefined && lostPartitions.length > 0 ? loss?.declaredMs : undefined),
+          skipsGaps: loss !== undefined,
           clusterId: ring.clusterId,
         };
         const manifest = await chooseBackup(storage, criteria, io);
@@ -174,7 +178,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
             manifest,
             cipher,
             members: ring.members.length,
-            selects: loss && isIn(loss, ring),
+            select: loss && selectLost(loss, ring),
           },
           io,
         );
@@ -194,10 +198,16 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     });
 }
 
-function isIn({ lostPartitions }: DataLoss, { parameters }: AdminRing) {
-  const partitions = new Set(lostPartitions);
-  return ({ bucket, key }: BucketKey): boolean =>
-    partitions.has(partitionOf(positionOf(Buffer.from(bucket), Buffer.from(key)), parameters.partitions));
+function selectLost({ lostPartitions, damagedPartitions }: DataLoss, { parameters }: AdminRing) {
+  const [lost, damaged] = [new Set(lostPartitions), new Set(damagedPartitions)];
+  return (line: KeyLine): KeyLine | undefined => {
+    const partition = partitionOf(
+      positionOf(Buffer.from(line.bucket), Buffer.from(line.key)),
+      parameters.partitions,
+    );
+    if (lost.has(partition)) return line;
+    return damaged.has(partition) ? { ...line, onlyIfLost: true } : undefined;
+  };
 }
 
 /** Returns the last millisecond of the given second, so that a backup completed within it qualifies. */
@@ -225,6 +235,8 @@ without settings get those of the backup, and its quotas once the keys are writt
 
 After \`dynamokv ring forget\`, --only-lost takes the latest backup from before that, and leaves the other partitions
 alone. In the lost ones, it cannot tell a lost key from one that was deleted after the backup, and restores both.
+After corruption, it restores exactly the keys that fail with key_lost, from the latest backup without a gap.
+Every other restore replaces such keys too.
 
 It is safe to interrupt. With --resume, the next run continues with the same backup and skips the files that are
 done; without it, it checks every key.

@@ -33,6 +33,7 @@ interface ExportState extends ExportSource {
   /** The length of the partial file that corresponds to `cursors`. */
   readonly bytes: number;
   readonly keys: number;
+  readonly unreadable: number;
 }
 
 /**
@@ -46,6 +47,8 @@ export class ExportFile {
   readonly cursors: Cursors;
   #bytes: number;
   #keys: number;
+  /** The sum of `Page.unreadable`, including that of earlier runs. */
+  unreadable: number;
   readonly #saveMs: number;
   #savedMs = performance.now();
 
@@ -64,6 +67,7 @@ export class ExportFile {
     this.cursors = checkpoint?.cursors ?? initialCursors();
     this.#bytes = checkpoint?.bytes ?? 0;
     this.#keys = checkpoint?.keys ?? 0;
+    this.unreadable = checkpoint?.unreadable ?? 0;
     // The values may be sensitive.
     this.#file = openSync(partialPath(path), "a", 0o600);
     ftruncateSync(this.#file, this.#bytes);
@@ -116,6 +120,7 @@ export class ExportFile {
       cursors: this.cursors,
       bytes: this.#bytes,
       keys: this.#keys,
+      unreadable: this.unreadable,
     };
     writeAtomic(checkpointPath(this.#path), JSON.stringify(state));
     this.#savedMs = performance.now();
@@ -128,6 +133,7 @@ export class ExportStream {
   readonly #write: (bytes: Uint8Array) => void;
   bytes = 0;
   keys = 0;
+  unreadable = 0;
 
   constructor(write: (bytes: Uint8Array) => void) {
     this.#write = write;
@@ -213,7 +219,7 @@ export function initialCursors(segments = 0): Cursors {
 export async function scanSegments<T>(
   cursors: Cursors,
   fetchPage: (options: ScanOptions) => Promise<Page<T>>,
-  onPage: (items: readonly T[], segment: number) => void | Promise<void>,
+  onPage: (page: Page<T>, segment: number) => void | Promise<void>,
   concurrency = (): number => DEFAULT_CONCURRENCY,
 ): Promise<void> {
   // Neighboring segments often have the same owners. This order keeps consecutive ones far apart on the ring.
@@ -227,11 +233,11 @@ export async function scanSegments<T>(
   const scanPage = async (segment: number): Promise<void> => {
     const shard = { segment, segments: cursors.length };
     const after = cursors[segment] || undefined;
-    const { items, next } = await withRetries(() => fetchPage({ shard, after, signal }), { signal });
+    const page = await withRetries(() => fetchPage({ shard, after, signal }), { signal });
     signal.throwIfAborted();
-    cursors[segment] = next ?? null;
-    await onPage(items, segment);
-    if (next !== undefined) waiting.unshift(segment);
+    cursors[segment] = page.next ?? null;
+    await onPage(page, segment);
+    if (page.next !== undefined) waiting.unshift(segment);
   };
   const running = new Set<Promise<void>>();
   do {

@@ -19,13 +19,15 @@ import type { KeyLine } from "./lines.ts";
  * - new: those of which the store has no record, so that nothing replaced or deleted since the export comes back
  * - missing: all that a get does not find
  * - replace: all that differ from the file
+ *
+ * Every mode writes a key that has no intact copy.
  */
 export type ImportMode = "new" | "missing" | "replace";
 
 /**
  * What an import does with one key. Only the first three write.
  *
- * - create: the key has no value
+ * - create: the key has no value, or no intact copy
  * - overwrite: the key has other values, which are replaced
  * - complete: an earlier run has left only some of the key's siblings, or some twice
  * - same: the key already has these values
@@ -118,6 +120,9 @@ type Put = BucketKey & Extract<BatchOperation, { op: "put" }> & { readonly value
 
 /** What the store has for a key. */
 type Current = Pick<Entry, "siblings" | "context">;
+
+/** A key without an intact copy. It has no context and fails every condition, so only a plain put can replace it. */
+const LOST: Current = { siblings: [], context: EMPTY_CONTEXT_TOKEN };
 
 /** What to do with one key. */
 interface Decision {
@@ -213,10 +218,13 @@ export class BatchImporter {
 
   async #decide(
     original: KeyLine,
-    current: Current | DynamoError,
+    read: Current | DynamoError,
     { readAt, isRefused }: { readAt: Date; isRefused: boolean },
   ): Promise<Decision> {
+    const current = read instanceof DynamoError && read.code === "key_lost" ? LOST : read;
     if (current instanceof DynamoError) return { outcome: current };
+    if (original.onlyIfLost && current !== LOST && current.siblings.length === 0)
+      return { outcome: "deleted" };
     const siblings = original.siblings.filter((sibling) => expiryMs(sibling) > readAt.getTime());
     if (siblings.length === 0) return { outcome: "expired" };
     const line = { ...original, siblings };
@@ -254,6 +262,7 @@ export class BatchImporter {
   }
 
   async #decideLatest(line: KeyLine, current: Current, readAt: Date): Promise<Decision> {
+    if (current === LOST) return { outcome: "create", puts: [buildPut(line, line.siblings[0]!, {})] };
     const isDeleted = await this.#tombstones.isDeleted(line.bucket, current);
     const outcome = this.#classify(current, isSame(line.siblings, current.siblings), isDeleted);
     if (!isWrite(outcome)) return { outcome };
@@ -282,7 +291,8 @@ export class BatchImporter {
     const outcome = this.#classify(current, isEqual, isDeleted);
     if (!isWrite(outcome)) return { outcome };
     // A plain put would replace a document that a client has created since the get.
-    const guard = { new: { ifNew: true }, missing: { ifMissing: true }, replace: {} }[this.#options.mode];
+    const mode = current === LOST ? "replace" : this.#options.mode;
+    const guard = { new: { ifNew: true }, missing: { ifMissing: true }, replace: {} }[mode];
     const contentType = value.contentType.endsWith(".document+json") ? value.contentType : "application/json";
     return { outcome, puts: [buildPut(line, value, { contentType, ...guard })] };
   }

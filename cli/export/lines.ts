@@ -18,6 +18,8 @@ export interface KeyLine extends BucketKey {
   readonly siblings: readonly Sibling[];
   /** Whether the line leaves the expiry to the bucket, like an ordinary put. */
   readonly hasDefaultTtl: boolean;
+  /** Whether to write the key only if it has no intact copy, and not if it is merely missing. */
+  readonly onlyIfLost?: boolean;
   /** Such as "store.jsonl:7". Undefined in a backup, whose files nobody edits. */
   readonly position?: string;
   /** The length of the line in bytes. */

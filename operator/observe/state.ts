@@ -486,6 +486,8 @@ export interface BackupSummary {
   readonly id: string;
   readonly signedBy: string;
   readonly complete: boolean;
+  /** Set if it is incomplete because the cluster has lost data. */
+  readonly gap?: object;
   readonly warnings: readonly string[];
   readonly keys: number;
   readonly bytes: number;

@@ -135,6 +135,8 @@ function backupRetryStep({
   const [latest] = backups;
   const prefix = `${backupJobName(cluster)}-retry-`;
   if (latest?.summary?.complete !== false || latest.pod.startsWith(prefix)) return undefined;
+  // Another backup would have the same gap.
+  if (latest.summary.gap !== undefined) return undefined;
   if (cronJob?.isSuspended !== false || activeBackup !== undefined || backupPodError !== undefined)
     return undefined;
   return {

@@ -85,7 +85,8 @@ function findFailure(
       `the backup in ${latest.pod} failed at ${latest.finishedAt}: ${latest.message}`,
     );
   if (stored?.complete !== false) return undefined;
-  const warnings = latest?.summary?.warnings.join(", ") ?? "too many nodes were down";
+  const warnings =
+    latest?.summary?.warnings.join(", ") ?? "too many nodes were down, or the cluster had lost data";
   const message = `the backup that finished at ${stored.completionTime} may be missing acknowledged writes: ${warnings}`;
   return failed("Incomplete", message);
 }

@@ -42,6 +42,14 @@ describe("backup retention", () => {
     expect(backups).to.have.length(6);
   });
 
+  it("keeps the last backup before a gap appeared or grew, even if it is incomplete", () => {
+    const [one, two] = [1, 2].map((unreadable) => ({ unreadable, partitions: 0 }));
+    const gaps = [{ unreadable: 2, partitions: 1 }, two, two, one, undefined, undefined];
+    const backups = gaps.map((gap, i) => ({ id: String(i), complete: false, keys: 9, gap }));
+    const { expired } = selectExpired(backups, { keep: 1, createdId: "0" });
+    expect(expired.map(({ id }) => id)).to.deep.equal(["2", "5"]);
+  });
+
   it("keeps the last backup before most keys were lost", () => {
     const backups = [3, 2, 1, 90, 100, 110].map((keys) => ({ id: String(keys), complete: true, keys }));
     const { expired, larger } = selectExpired(backups, { keep: 2, createdId: "3" });

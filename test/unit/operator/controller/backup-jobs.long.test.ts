@@ -115,12 +115,19 @@ describe("operator: backups", () => {
 
     finishJob(4, {
       exitCode: 7,
-      message: JSON.stringify({ ...summary, complete: false, warnings: ["why"] }),
+      message: JSON.stringify({
+        ...summary,
+        complete: false,
+        warnings: ["why"],
+        gap: { unreadable: 1, partitions: 0 },
+      }),
     });
     await harness.until(
       "the incomplete backup is reported",
       () => harness.condition("BackedUp")?.reason === "Incomplete",
     );
+    expect(harness.condition("BackedUp")).to.include({ status: "False" });
+    expect(harness.condition("BackedUp")?.message).to.include("why");
 
     const failed = { type: "Failed", status: "True", message: "deadline", lastTransitionTime: timeOf(5) };
     createJob("without-pods", { conditions: [failed] });
