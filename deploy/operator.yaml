@@ -2545,9 +2545,9 @@ spec:
                   type: string
                   description: >-
                     Missing: write only keys that the cluster has no record of. Replace: also overwrite changed and
-                    deleted keys with the values from the backup. Lost: like Missing, but only in the partitions that
-                    have lost all their owners, as the cluster's condition DataIntact reports, and by default from the
-                    last backup before that loss.
+                    deleted keys with the values from the backup. Lost: like Missing, but only the keys without an
+                    intact copy and those of the partitions that have lost all their owners, as the cluster's condition
+                    DataIntact reports, and by default from the last backup before that loss.
                   enum:
                     - Missing
                     - Replace
