@@ -6,6 +6,7 @@ import type { PeerTransport } from "./adapters/peers/transport.ts";
 import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
 import type { Storage } from "./adapters/sqlite/threads.ts";
+import type { Volume } from "./adapters/volume.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { type NodeId, nodeName } from "./core/node-id.ts";
 import type { DynamoNode } from "./core/node.ts";
@@ -23,6 +24,7 @@ export interface NodeComponents {
   readonly settings: NodeSettings;
   readonly secret: ClusterSecret;
   readonly hash: KeyedHash;
+  readonly volume: Volume;
   readonly storage: Storage;
   readonly timers: ScopedTimers;
   readonly transport: PeerTransport;
@@ -40,6 +42,7 @@ export function createRingAdmin({
   settings,
   node,
   transport,
+  volume,
   storage,
   timers,
 }: NodeComponents): RingAdmin {
@@ -53,13 +56,13 @@ export function createRingAdmin({
     blockers: () => transfers.blockers(),
     awaitedOffers: () => transfers.awaitedOffers,
     store: storage.store,
-    storage: () => storageStatus(storage),
+    storage: () => storageStatus(storage, volume),
     timers,
     timeoutScale: settings.timeoutScale,
   });
 }
 
-function storageStatus(storage: Storage): AdminStatus["storage"] {
+function storageStatus(storage: Storage, volume: Volume): AdminStatus["storage"] {
   const { dataRows, dataBytes, dataWalBytes, reusableBytes, freeBytes, quarantined } = storage.stats();
   return {
     keys: dataRows,
@@ -67,13 +70,14 @@ function storageStatus(storage: Storage): AdminStatus["storage"] {
     reusableBytes,
     volumeFreeBytes: freeBytes,
     memoryBytes: memoryLimitBytes(),
-    error: storage.recentFailure(),
+    // A corrupt database is reported instead of the failed commits that it causes.
+    error: volume.describeCorruption() || storage.recentFailure(),
     quarantined: quarantined.directories,
   };
 }
 
 export function createNodeStatus(
-  { self, settings, node, transport, storage, timers, secret, hash }: NodeComponents,
+  { self, settings, node, transport, volume, storage, timers, secret, hash }: NodeComponents,
   {
     isDraining,
     history,
@@ -117,7 +121,7 @@ export function createNodeStatus(
     tombstoneGc: node.tombstoneGc,
     access: node.acl,
     secret: () => ({ signingKeyId: secret.current.id, acceptedKeyIds: secret.accepted.map(({ id }) => id) }),
-    storage: () => storageStatus(storage),
+    storage: () => storageStatus(storage, volume),
     startedMs: performance.now(),
     nowMs: () => performance.now(),
   });

@@ -1,7 +1,8 @@
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from "node:fs";
 import { HEADER_VERSION } from "./files.ts";
 import { PAGE_BYTES, storageFiles, walPath } from "./sqlite/data-dir.ts";
-import { APPLICATION_ID, SCHEMA_VERSION } from "./sqlite/schema.ts";
+import { FRAME_HEADER_BYTES, WAL_HEADER_BYTES } from "./sqlite/page-reader.ts";
+import { APPLICATION_ID, salvageAdvice, salvageRequestPath, SCHEMA_VERSION } from "./sqlite/schema.ts";
 
 /**
  * Throws if a newer release has written any file of the data directory in a format that this one cannot use.
@@ -13,8 +14,9 @@ import { APPLICATION_ID, SCHEMA_VERSION } from "./sqlite/schema.ts";
  */
 export function rejectNewerFormats(dataDir: string): void {
   const { data, hints, ring, access, identity, ackLog } = storageFiles(dataDir);
+  const databases = [data, hints].filter((path) => !existsSync(salvageRequestPath(path)));
   const formats = [
-    { paths: [data, hints], readVersion: readSchemaVersion, supported: SCHEMA_VERSION },
+    { paths: databases, readVersion: readSchemaVersion, supported: SCHEMA_VERSION },
     { paths: [ring, access], readVersion: readHeaderVersion, supported: HEADER_VERSION },
     { paths: [identity, ackLog], readVersion: readFormatField, supported: 1 },
   ];
@@ -31,8 +33,9 @@ export function rejectNewerFormats(dataDir: string): void {
         throw new Error(
           `${path} has format version ${version}, but this release supports only version ${supported}. ` +
             "If a newer release wrote it, run that release or a later one. Otherwise its header is corrupt: " +
-            "move the file and any -wal and -shm files of it away, and the node recovers the content from " +
-            "the other members, if there are any.",
+            (databases.includes(path)
+              ? salvageAdvice(path)
+              : "move the file away, and the node recovers the content from the other members, if there are any."),
         );
     }
 }
@@ -49,7 +52,6 @@ function readFormatField(path: string): number {
 
 /** See https://sqlite.org/fileformat.html, sections 1.3 and 4.1. */
 const [USER_VERSION_OFFSET, APPLICATION_ID_OFFSET] = [60, 68];
-const [WAL_HEADER_BYTES, FRAME_HEADER_BYTES] = [32, 24];
 
 /**
  * The highest version in the database's first page, or in the copies of that page in its WAL, where a crash

@@ -1,10 +1,19 @@
-import { accessSync, constants, existsSync, rmSync, statfsSync, statSync } from "node:fs";
+import {
+  accessSync,
+  constants,
+  existsSync,
+  renameSync,
+  rmSync,
+  statfsSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { basename, dirname } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import type { Log } from "../../common/log.ts";
 import type { NodeId } from "../core/node-id.ts";
-import { DatabaseError, type QuarantineReason, type VolumePart } from "../core/ports/database.ts";
-import { generateId, type RingStore } from "../core/ports/runtime.ts";
+import { DatabaseError, type DatabaseName, type VolumePart } from "../core/ports/database.ts";
+import { generateId, type RingStore, type Timers } from "../core/ports/runtime.ts";
 import { type RingState, serving } from "../core/reconfig/ring-state.ts";
 import { decodeRingState, encodeRingState, newRingStore } from "../core/reconfig/ring-store.ts";
 import { RingInvalid } from "../core/ring/document.ts";
@@ -14,15 +23,25 @@ import { rejectNewerFormats } from "./file-formats.ts";
 import { CorruptRingFileError, FileRingStore } from "./files.ts";
 import { type NodeIdentity, openNodeIdentity, writeIdentity } from "./node-identity.ts";
 import { CryptoRandom, md5Digester } from "./runtime.ts";
-import { PAGE_BYTES, QUARANTINE_ACTION, quarantineFiles, storageFiles } from "./sqlite/data-dir.ts";
-import { FileCheck, readFailure } from "./sqlite/file-check.ts";
+import {
+  PAGE_BYTES,
+  QUARANTINE_ACTION,
+  quarantineFiles,
+  type QuarantineReason,
+  salvageFiles,
+  storageFiles,
+  StorageLock,
+  syncDirectory,
+} from "./sqlite/data-dir.ts";
+import { FileCheck } from "./sqlite/file-check.ts";
+import { requireSalvageable, salvageDatabase } from "./sqlite/salvage.ts";
+import { FAILING_DISK_ADVICE, salvageAdvice } from "./sqlite/schema.ts";
 import { startStorage, type Storage, type StorageOptions } from "./sqlite/threads.ts";
 
 /**
- * Opens the files of a node's data directory, and decides what happens if one is unusable. A file that is too
- * corrupt to open is quarantined, and the node continues as if it had been lost: it recovers the content from
- * its peers (node/core/repair/recovery/). Corruption that a running node finds is handled in
- * corrupt-databases.ts there.
+ * Opens the files of a node's data directory, and decides what happens if one is unusable. A database that is
+ * corrupt beyond repair is salvaged before the node starts (sqlite/salvage.ts), so a running node restarts for that.
+ * A corrupt ring.json is treated as lost. The corrupt file is quarantined in both cases.
  *
  * Invariant: a node never starts without its data.db if its ring shows that it is the only replica of a
  * partition. Its recovery would finish at once, and it would report its keys as not found.
@@ -32,6 +51,10 @@ import { startStorage, type Storage, type StorageOptions } from "./sqlite/thread
 export class Volume {
   readonly #dataDir: string;
   #isIdentityLost = false;
+  /** The databases that the running node has found corrupt, each with what becomes of it. */
+  readonly #corrupt = new Map<DatabaseName, string>();
+  readonly #failedSalvages = new Map<DatabaseName, Error>();
+  #corruptRows: readonly Uint8Array[] = [];
 
   constructor(dataDir: string) {
     this.#dataDir = dataDir;
@@ -52,37 +75,66 @@ export class Volume {
     }
   }
 
-  /** Starts the storage threads, which lock the directory, and opens the ring store. */
+  /** Starts the storage threads, which lock the directory, and opens the ring store. See `SalvageResult` for `corruptRows`. */
   async open(
     self: NodeId,
     options: Omit<StorageOptions, "dataDir">,
     log: Log,
-  ): Promise<{ storage: Storage; ringStore: RingStore }> {
+  ): Promise<{ storage: Storage; ringStore: RingStore; corruptRows: readonly Uint8Array[] }> {
     const { data, ballast } = storageFiles(this.#dataDir);
     try {
+      for (const database of DATABASES) await this.#salvageIfRequested(database, log);
       // SQLite takes even a file of one byte for a new database.
       const isDataLost = (statSync(data, { throwIfNoEntry: false })?.size ?? 0) < PAGE_BYTES;
-      if (isDataLost && this.#isOnlyReplica(self) === true)
-        throw onlyReplicaError(`${data} is missing or truncated`);
+      if (isDataLost && this.#isOnlyReplica(self)) throw onlyReplicaError(`${data} is missing or truncated`);
       // SQLite needs a little space even to open a database. The ballast is recreated when there is room.
       if (this.#isFull()) rmSync(ballast, { force: true });
-      const storage = await this.#startStorage(self, options, log);
+      const storage = await this.#startStorage(options, log);
       // The other files are repaired only after the check of the schema version, because another release's
       // files look corrupt, and that release must still be able to use them.
       if (this.#isIdentityLost) writeIdentity(this.#dataDir, self);
-      return { storage, ringStore: await this.#openRingStore(!isDataLost, log) };
+      return {
+        storage,
+        ringStore: await this.#openRingStore(!isDataLost, log),
+        corruptRows: this.#corruptRows,
+      };
     } catch (error) {
       throw this.#explain(error);
     }
   }
 
   /**
-   * Quarantines the databases that the running node found corrupt. It keeps data.db if a ring change has made
-   * it an only replica since its peers confirmed the quarantine.
+   * Restarts the node in order to salvage a database, as soon as that can succeed. Until then, the node serves the
+   * rows that it can read. Returns false if the database was already known to be corrupt. Never throws.
    */
-  quarantineDatabases(self: NodeId, parts: readonly VolumePart[], log: Log): void {
-    const replaceable = parts.filter((part) => part !== "data" || this.#isOnlyReplica(self) === false);
-    if (replaceable.length > 0) this.quarantine(replaceable, "corrupt", log);
+  scheduleSalvage(database: DatabaseName, timers: Timers, requestRestart: () => void): boolean {
+    if (this.#corrupt.has(database)) return false;
+    const attempt = (): void => {
+      try {
+        requireSalvageable(this.#dataDir, database);
+        writeFileSync(salvageFiles(storageFiles(this.#dataDir)[database]).request, "");
+        this.#corrupt.set(database, "The node restarts to salvage it.");
+        requestRestart();
+      } catch (error) {
+        this.#corrupt.set(database, (error as Error).message);
+        timers.after(SALVAGE_POLL_MS, attempt);
+      }
+    };
+    const failure = this.#failedSalvages.get(database);
+    if (failure === undefined) attempt();
+    else {
+      this.#corrupt.set(
+        database,
+        `Its salvage failed, and is repeated in an hour or after a restart: ${failure.message}`,
+      );
+      timers.after(SALVAGE_RETRY_MS, attempt);
+    }
+    return true;
+  }
+
+  /** Which databases are corrupt, and what their salvage waits for. Empty if none is. */
+  describeCorruption(): string {
+    return [...this.#corrupt].map(([database, outlook]) => `${database}.db is corrupt. ${outlook}`).join(" ");
   }
 
   /** Moves the files to a new quarantine directory. The databases must be closed. */
@@ -99,8 +151,40 @@ export class Volume {
     });
   }
 
-  /** The loop ends, because `quarantine` throws if it is called for the same file again. */
-  async #startStorage(self: NodeId, options: Omit<StorageOptions, "dataDir">, log: Log): Promise<Storage> {
+  /**
+   * The old file stays as it is until the new one is complete, and the next start continues after a crash at any
+   * step. A salvage that fails does not throw, because the old file may still open.
+   */
+  async #salvageIfRequested(database: DatabaseName, log: Log): Promise<void> {
+    const { [database]: path, lock: lockPath } = storageFiles(this.#dataDir);
+    const { request, complete } = salvageFiles(path);
+    if (!existsSync(request) && !existsSync(complete)) return;
+    const lock = new StorageLock(lockPath);
+    try {
+      if (existsSync(path) && !existsSync(complete))
+        await salvageDatabase(this.#dataDir, database, log).then(
+          ({ corrupt }) => void (this.#corruptRows = [...this.#corruptRows, ...corrupt]),
+          (error: Error) => {
+            this.#failedSalvages.set(database, error);
+            log({
+              level: "error",
+              event: "salvage_failed",
+              message: `left ${path} as it is: ${error.message}`,
+            });
+          },
+        );
+      rmSync(request, { force: true });
+      if (!existsSync(complete)) return;
+      if (existsSync(path)) this.quarantine([database], "corrupt", log);
+      renameSync(complete, path);
+      syncDirectory(this.#dataDir);
+    } finally {
+      lock.release();
+    }
+  }
+
+  /** The loop ends, because the second salvage of a file fails (`requireSalvageable`). */
+  async #startStorage(options: Omit<StorageOptions, "dataDir">, log: Log): Promise<Storage> {
     const files = storageFiles(this.#dataDir);
     const readable = new Set<string>();
     for (;;) {
@@ -108,18 +192,19 @@ export class Volume {
         return await startStorage({ ...options, dataDir: this.#dataDir });
       } catch (error) {
         if (!(error instanceof DatabaseError)) throw error;
-        const database = (["data", "hints"] as const).find((name) => files[name] === error.file);
+        const database = DATABASES.find((name) => files[name] === error.file);
         if (database === undefined) throw error;
+        const failure = this.#failedSalvages.get(database);
+        if (failure !== undefined) throw new Error(`${error.message}. ${failure.message}`, { cause: error });
         if (!readable.has(database)) {
           // SQLite also reports failed reads as corruption, so only a second error counts (file-check.ts).
           requireReadable(files[database]);
           readable.add(database);
           continue;
         }
-        const isOnlyReplica = database === "data" && this.#isOnlyReplica(self);
-        if (isOnlyReplica === undefined) throw unknownReplicasError(error.message);
-        if (isOnlyReplica) throw onlyReplicaError(error.message);
-        this.#quarantineCorrupt(database, error, log);
+        logCorrupt(error, log);
+        writeFileSync(salvageFiles(files[database]).request, "");
+        await this.#salvageIfRequested(database, log);
       }
     }
   }
@@ -143,7 +228,8 @@ export class Volume {
       file.load();
     } catch (error) {
       if (!(error instanceof CorruptRingFileError)) throw error;
-      this.#quarantineCorrupt("ring", error, log);
+      logCorrupt(error, log);
+      this.quarantine(["ring"], "corrupt", log);
       file = await FileRingStore.open(ring, create);
     }
     const copy = new FileRingStore(ringCopy);
@@ -151,16 +237,10 @@ export class Volume {
     return { load: () => file.load(), save: (bytes) => file.save(bytes).then(() => copy.save(bytes)) };
   }
 
-  #quarantineCorrupt(part: VolumePart, { message }: Error, log: Log): void {
-    log({ level: "error", event: "file_corrupt", message, action: "check the disk" });
-    this.quarantine([part], "corrupt", log);
-  }
-
-  /** Whether some partition has no other surviving owner. Undefined if the node has no readable ring. */
-  #isOnlyReplica(self: NodeId): boolean | undefined {
+  /** Whether some partition has no other surviving owner. False if the node has no readable ring. */
+  #isOnlyReplica(self: NodeId): boolean {
     const state = this.#readRing();
-    if (state?.state !== "serving") return undefined;
-    if (isForgotten(state.ring, self)) return false;
+    if (state?.state !== "serving" || isForgotten(state.ring, self)) return false;
     return computeRoutes(state.ring).some(
       ({ read }) =>
         read.owners.includes(self) &&
@@ -187,7 +267,7 @@ export class Volume {
   #explain(error: unknown): unknown {
     const code = error instanceof Error && "code" in error ? error.code : undefined;
     const problem = this.#isReadOnly()
-      ? "is mounted read-only. Mount it read-write. If the kernel remounted it after disk errors, replace it."
+      ? `is mounted read-only. Mount it read-write. If the kernel remounted it after disk errors, ${FAILING_DISK_ADVICE}`
       : this.#isFull() && code !== undefined
         ? "is full, and the node cannot start without free space and inodes. Free up some or expand it."
         : undefined;
@@ -219,6 +299,10 @@ export class Volume {
   }
 }
 
+const DATABASES = ["data", "hints"] as const;
+const SALVAGE_POLL_MS = 1_000;
+/** The node serves nothing during an attempt. */
+const SALVAGE_RETRY_MS = 3_600_000;
 /** Enough for the shared-memory files and the first commits of both databases. */
 const MIN_STARTUP_BYTES = 1024 * 1024;
 /** The -wal and -shm files of both databases. */
@@ -229,15 +313,15 @@ function requireReadable(path: string): void {
   const check = new FileCheck(path);
   const readError = check.findReadError();
   check.close();
-  if (readError !== undefined) throw readFailure(readError);
+  if (readError === undefined) return;
+  throw new Error(
+    `cannot read ${readError}. Check the kernel log for disk errors, and start the node when the volume works. ` +
+      `If only this place stays unreadable, ${salvageAdvice(path)}`,
+  );
 }
 
-function unknownReplicasError(problem: string): Error {
-  return new Error(
-    `${problem}. Without a usable ring.json, this node cannot tell whether its data has other replicas. If ` +
-      "it does, move data.db and its -wal and -shm files away, and they refill the node. Otherwise restore " +
-      "the data directory from a snapshot.",
-  );
+function logCorrupt({ message }: Error, log: Log): void {
+  log({ level: "error", event: "file_corrupt", message, action: "check the disk" });
 }
 
 function onlyReplicaError(problem: string): Error {

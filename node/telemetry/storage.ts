@@ -97,15 +97,14 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
       level: "error",
       message: `${message}; the file cannot be repaired in place`,
       action:
-        "check the disk; the node quarantines the file once the other replicas can replace it, and " +
-        "dynamokv doctor reports if they cannot",
+        "check the disk; the node restarts to salvage the intact rows, and dynamokv doctor reports if it cannot",
     }),
   },
   identity_corrupt: {
     count: ({ corruptRows }) => corruptRows.inc({ database: "data" }),
     log: () => ({
       level: "error",
-      message: "the identity row of data.db is corrupt, so the age of its data is unknown",
+      message: "the identity row of data.db is corrupt, so the file may lack commits",
       action:
         "check the disk; the node recovers from the other replicas, and dynamokv doctor reports if it cannot",
     }),

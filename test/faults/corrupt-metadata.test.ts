@@ -96,7 +96,7 @@ for (const writeQuorum of [2, 3]) {
       expectUnaffected();
     });
 
-    it("refills a node with a flipped bit in its GC epoch", async () => {
+    it("keeps the data of a node with a flipped bit in its GC epoch", async () => {
       await cluster.restart([faulty], () =>
         editIdentity(faulty, (row) => {
           // Changes the leading digit of the timestamp to 3.
@@ -104,9 +104,10 @@ for (const writeQuorum of [2, 3]) {
           return row;
         }),
       );
-      await untilWithoutImpact("the quarantine", async () => quarantines(faulty).length === 1);
+      await untilWithoutImpact("its recovery", async () => countEvents(faulty, "recovery_finished") === 1);
       await expectAllKeys(healthy);
       await untilWithoutImpact("all nodes to serve", () => allServe(cluster.nodes));
+      expect(quarantines(faulty)).to.deep.equal([]);
       expect(countEvents(faulty, "identity_corrupt")).to.equal(1);
       expect((await status(faulty)).storage.keys).to.equal(KEYS.length);
       await expectAllKeys(cluster.nodes);
@@ -142,13 +143,16 @@ for (const writeQuorum of [2, 3]) {
   });
 }
 
-describe("cluster: the only node has a corrupt identity row", function () {
+describe("cluster: the only node has lost its identity row and the copy", function () {
   this.timeout(600_000);
   const cluster = new Fixture(1, 1);
   const node = cluster.nodes[0]!;
 
   it("keeps its data, fails reads instead of returning 404, and serves after accept-stale-data", async () => {
-    await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
+    await cluster.restart([node], () => {
+      editIdentity(node, (row) => row.fill(0, 20, 21));
+      new Sqlite(path.join(node.dataDir, "data.db")).exec("DELETE FROM identity_copy").close();
+    });
     await eventually("it to stop serving", async () => (await status(node)).state === "stale");
     expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
     const doctor = await cluster.harness.command(1, ["doctor", "--output", "json"]);

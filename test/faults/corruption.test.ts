@@ -21,7 +21,7 @@ import { DynamoClient, DynamoError } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
-import { PAGE_BYTES } from "../../node/adapters/sqlite/data-dir.ts";
+import { PAGE_BYTES, salvageFiles } from "../../node/adapters/sqlite/data-dir.ts";
 import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
@@ -55,6 +55,7 @@ const STRUCTURES = [
   "change_log",
   "expiry",
   "freelist",
+  "identity_copy",
   "merkle_block",
   "merkle_changes",
   "pointer map",
@@ -192,20 +193,26 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
         });
     });
 
-  it("a zeroed table page: reported while a replica is down, then quarantined until the directory is deleted", async () => {
+  it("a zeroed table page: salvaged once there is room, even with a replica down, and quarantined until the directory is deleted", async () => {
     await reset();
     const leaf = pageOfEachKind(inVictim("data.db")).find(
       ({ name, type }) => name === "record" && type === "leaf",
     )!;
     zeroBlock(inVictim("data.db"), leaf.offset);
+    const { bavail, bsize } = statfsSync(victim.dataDir);
+    writeFileSync(inVictim("filler"), Buffer.alloc(bavail * bsize - 4 * 1024 * 1024));
     await stopNode(second);
     try {
       await start();
       await eventually(async () =>
-        expect((await issue("storage_failing"))?.message).to.match(/node-3.*data\.db is corrupt.*: node-2/),
+        expect((await issue("storage_failing"))?.message).to.match(
+          /node-3.*data\.db is corrupt.*Expand the volume/,
+        ),
       );
-      assertRecommends((await issue("storage_failing"))!, /start any nodes that it is waiting for/i);
+      assertRecommends((await issue("storage_failing"))!, /keep its files/i);
       expect((await status(victim)).storage.quarantined).to.deep.equal([]);
+      freeDisk(victim);
+      await eventually(async () => expect((await status(victim)).storage.quarantined).to.have.length(1));
     } finally {
       harness.startOne(second, nodes, ENV);
     }
@@ -242,13 +249,31 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
       expect((await status(victim)).storage.quarantined).to.deep.equal([]);
     });
 
-  it("reads beyond the first page fail with EIO at startup: says so, and keeps the file", async () => {
+  it("reads beyond the first page fail with EIO at startup: says so, and keeps the file even if its salvage is due", async () => {
     await reset();
     const control = path.join(harness.directory, "read-pages");
     writeFileSync(control, "");
     await expectExit("cannot read", failingDisk());
+    writeFileSync(salvageFiles(inVictim("data.db")).request, "");
+    await expectExit("cannot read", failingDisk());
     rmSync(control);
     expect(readdirSync(victim.dataDir).join()).not.to.include("quarantine");
+  });
+
+  it("a bad sector at startup: salvages the other pages when it is asked to", async () => {
+    await reset();
+    const control = path.join(harness.directory, "read-sector");
+    const env = { ...failingDisk(), FAILING_DISK_INODE: String(statSync(inVictim("data.db")).ino) };
+    writeFileSync(control, "");
+    try {
+      await expectExit("cannot read", env);
+      writeFileSync(/create the empty file (\S+)/.exec(logTail(victim, 1))![1]!, "");
+      await start(env);
+    } finally {
+      rmSync(control);
+    }
+    expect(logTail(victim, 100)).to.include(`rows copied: ${VALUES.size + 1}, unreadable: 0`);
+    await expectHealed();
   });
 
   it("a volume without free inodes: says that it is full", async () => {
@@ -481,6 +506,7 @@ function copyIdentity(from: string, to: string): void {
   const where = `WHERE seq = ${IDENTITY_SEQ}`;
   const identity = source.prepare(`SELECT changes FROM merkle_changes ${where}`).pluck().get();
   target.prepare(`UPDATE merkle_changes SET changes = ? ${where}`).run(identity);
+  target.prepare("UPDATE identity_copy SET identity = ?").run(identity);
   source.close();
   target.close();
 }

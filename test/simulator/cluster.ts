@@ -586,12 +586,9 @@ export class Cluster {
       this.tombstoneGc.onPurge(rows);
       return purge(rows);
     };
-    const quarantineData: NodePorts["quarantineData"] = (parts, reason) => {
-      if (reason === "corrupt")
-        this.#onCorruptDatabaseReplaced(this.host(ports.self), parts.includes("data"));
-      if (reason === "corrupt" && parts.includes("hints")) this.rings.onHintsReplaced(ports.self);
+    const quarantineData: NodePorts["quarantineData"] = (parts) => {
       if (parts.includes("ring")) this.rings.onRingStoreLost(ports.self, "quarantine");
-      ports.quarantineData(parts, reason);
+      ports.quarantineData(parts);
     };
     const node = new DynamoNode({ ...ports, quarantineData });
     const digests = new CachedDigestChecker(node.cache, ports.store, this.host(ports.self).disk, (detail) =>
@@ -629,14 +626,6 @@ export class Cluster {
       offsets.record(loop.nowMs, readClock() + marginMs - loop.nowMs);
       return marginMs;
     };
-  }
-
-  #onCorruptDatabaseReplaced(host: SimulatedHost, isData: boolean): void {
-    this.marks.hit("corrupt database replaced");
-    if (isData) this.losses.onDatabaseLoss(host.id, "emptied");
-    if (isData) this.exemptions.onLoss(host);
-    this.recordDataLoss(host);
-    this.claims.markPossiblyStale(host.id);
   }
 
   #onSend(from: NodeId, to: NodeId, message: Uint8Array): void {

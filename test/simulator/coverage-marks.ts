@@ -173,7 +173,7 @@ export const REQUIRED_MARKS = [
   "cursor started while a member was down",
   "cursor survived a lost log",
   "cursor expired",
-  "corrupt database replaced",
+  "corrupt database salvaged",
   "bucket settings changed",
   "user changed concurrently",
   "disaster, ring settled",

@@ -70,8 +70,10 @@ export type ViolationKind =
   | "false_data_loss"
   /** A node with intact, current data stopped serving or quarantined its data because of another node. */
   | "intact_node_excluded"
-  /** A node quarantined a corrupt data.db that may hold the last readable copy of an acknowledged write. */
+  /** A node quarantined hints that may hold the last copy of an acknowledged write. */
   | "quarantined_too_early"
+  /** A salvage discarded an intact row, or left no trace of an unreadable one. */
+  | "salvage_lost_row"
   /**
    * I4: long after healing, replicas differ, a hint is pending, a Merkle tree is inconsistent, or a node is
    * still recovering.

@@ -143,7 +143,7 @@ groups:
         labels: { code: storage_failing, severity: warning }
         annotations:
           runbook: docs/how-to/troubleshooting.md#storage_failing
-          summary: "{{ $labels.node }} has a corrupt database or cannot write to its disk."
+          summary: "{{ $labels.node }} cannot salvage a corrupt database or write to its disk."
       - alert: DynamoKVDataQuarantined
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_quarantined"})
         for: 10m

@@ -12,8 +12,8 @@ import { readdir, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { NODE_IDENTITY_FILE } from "../../../common/node-identity.ts";
-import { DatabaseError, type QuarantineReason, type VolumePart } from "../../core/ports/database.ts";
-import { isCorruptionError, toDatabaseFailure } from "./schema.ts";
+import { DatabaseError, type VolumePart } from "../../core/ports/database.ts";
+import { FAILING_DISK_ADVICE, isCorruptionError, salvageRequestPath, toDatabaseFailure } from "./schema.ts";
 
 /** The layout of a node's data directory, its lock, and the quarantine of unusable files. */
 export interface StorageFiles {
@@ -54,6 +54,15 @@ export function storageFiles(dataDir: string): StorageFiles {
 /** The path of a database's write-ahead log. */
 export function walPath(database: string): string {
   return `${database}-wal`;
+}
+
+/** The files of a database's salvage: the request for it, and the new database during and after it. */
+export function salvageFiles(database: string): Record<"request" | "partial" | "complete", string> {
+  return {
+    request: salvageRequestPath(database),
+    partial: `${database}.salvaging`,
+    complete: `${database}.salvaged`,
+  };
 }
 
 /** Indexes into the Int32Array that the storage threads share. */
@@ -141,6 +150,9 @@ export const QUARANTINE_ACTION =
   "the node no longer uses the quarantined files; when it has recovered, verify that nothing is " +
   "missing, then delete them";
 
+/** "stale": the files may contain deleted keys. "corrupt": they cannot be repaired in place. */
+export type QuarantineReason = "stale" | "corrupt";
+
 const QUARANTINE_PREFIX = "quarantine-";
 
 const CORRUPT_SUFFIX = "-corrupt";
@@ -179,7 +191,8 @@ function quarantineName(timeMs: number): string {
   return QUARANTINE_PREFIX + new Date(timeMs).toISOString().replaceAll(":", "-");
 }
 
-function rejectIfRecurring(dataDir: string, file: string, nowMs: number): void {
+/** Throws if the file was quarantined as corrupt within the last hour. */
+export function rejectIfRecurring(dataDir: string, file: string, nowMs: number): void {
   const earlier = readdirSync(dataDir).find(
     (name) =>
       name.endsWith(CORRUPT_SUFFIX) &&
@@ -188,8 +201,8 @@ function rejectIfRecurring(dataDir: string, file: string, nowMs: number): void {
   );
   if (earlier === undefined) return;
   throw new Error(
-    `${file} is corrupt for the second time within an hour, so the disk is probably failing. Replace the ` +
-      `volume. To try this disk again, move ${join(dataDir, earlier)} away.`,
+    `${file} is corrupt for the second time within an hour, so the disk is probably failing. To try ` +
+      `this disk again, move ${join(dataDir, earlier)} away. Otherwise ${FAILING_DISK_ADVICE}`,
   );
 }
 
@@ -207,7 +220,7 @@ export async function listQuarantinedData(dataDir: string): Promise<QuarantinedD
   return { directories, bytes };
 }
 
-function syncDirectory(path: string): void {
+export function syncDirectory(path: string): void {
   const directory = openSync(path, "r");
   try {
     fsyncSync(directory);

@@ -2,7 +2,7 @@ import { closeSync, existsSync, openSync, readSync } from "node:fs";
 import Sqlite from "better-sqlite3";
 import { DatabaseError } from "../../core/ports/database.ts";
 import { walPath } from "./data-dir.ts";
-import { isCorruptionError } from "./schema.ts";
+import { FAILING_DISK_ADVICE, isCorruptionError } from "./schema.ts";
 
 /**
  * Distinguishes corruption from a failed read. SQLite reports EIO as SQLITE_CORRUPT, so a brief outage of a
@@ -92,6 +92,6 @@ const READ_BYTES = 1024 * 1024;
 export function readFailure(place: string): DatabaseError {
   return new DatabaseError(
     "io_error",
-    `cannot read ${place}. Check the kernel log for disk errors. If they persist, replace the volume.`,
+    `cannot read ${place}. Check the kernel log for disk errors. If they persist, ${FAILING_DISK_ADVICE}`,
   );
 }

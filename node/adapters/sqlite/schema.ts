@@ -108,6 +108,12 @@ const SIDE_TABLES = {
       bytes BLOB NOT NULL,
       PRIMARY KEY (bucket, end_offset)
     ) STRICT, WITHOUT ROWID;`,
+  /** See SqliteIdentity in tables.ts. */
+  identity_copy: `
+    CREATE TABLE identity_copy (
+      id INTEGER PRIMARY KEY,
+      identity BLOB NOT NULL
+    ) STRICT;`,
   /** Running counts, so that neither the start of a node nor a gauge has to scan an index. */
   row_count: `
     CREATE TABLE row_count (
@@ -120,7 +126,7 @@ export type SideTableName = keyof typeof SIDE_TABLES;
 
 /**
  * The two merkle_ tables hold the Merkle tree of data.db (node/core/storage/merkle/tree.ts). They are empty
- * in hints.db.
+ * in hints.db. salvage.ts relies on the record table being the first, and on the order of its columns.
  */
 const CREATE_SCHEMA = `
   CREATE TABLE record (
@@ -177,9 +183,7 @@ export function recreateSideTable(
 /** Throws DatabaseError if this release cannot use the file. */
 function checkSchema(connection: Sqlite.Database, file: string): void {
   // The node leaves a foreign or newer file alone, and cannot distinguish it from a corrupt header.
-  const ifCorrupt =
-    "Otherwise its header is corrupt: move the file and its -wal and -shm files away, and the node " +
-    "recovers the data from the other replicas, if there are any.";
+  const ifCorrupt = `Otherwise its header is corrupt: ${salvageAdvice(file)}`;
   if (readPragma(connection, "application_id") !== APPLICATION_ID)
     throw new DatabaseError(
       "not_writable",
@@ -200,6 +204,19 @@ function checkSchema(connection: Sqlite.Database, file: string): void {
     .map(compact)
     .every((statement) => !statement.startsWith("CREATE") || stored.has(statement));
   if (!isIntact) throw corruptFileError(file, "the schema");
+}
+
+/**
+ * The file whose existence makes the next start salvage this database. Its name has the schema version, so that
+ * no release salvages rows that it cannot decode.
+ */
+export function salvageRequestPath(database: string): string {
+  return `${database}.salvage-v${SCHEMA_VERSION}`;
+}
+
+/** The end of a sentence, for a database that the node does not salvage without being asked. */
+export function salvageAdvice(database: string): string {
+  return `create the empty file ${salvageRequestPath(database)} and start the node, which then salvages the intact rows.`;
 }
 
 function compact(sql: unknown): string {
@@ -229,6 +246,9 @@ export function checkWriteVersion(path: string): void {
   const [file, version] = [openSync(path, "r"), Buffer.alloc(1)];
   try {
     readSync(file, version, { position: WRITE_VERSION_OFFSET });
+  } catch {
+    // Like SQLite, this reports a failed read as corruption, and the caller tells them apart (file-check.ts).
+    throw corruptFileError(path, "the header");
   } finally {
     closeSync(file);
   }
@@ -344,10 +364,13 @@ function isCorruptionCode(code: string): boolean {
   return code.startsWith("SQLITE_CORRUPT") || code === "SQLITE_NOTADB";
 }
 
+/** A failing disk may still have the last copy of some keys, so no message advises an empty volume. */
+export const FAILING_DISK_ADVICE = "stop the node and copy its data directory to another volume.";
+
 const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> = {
   disk_full:
     "Free up space on this volume or expand it. Until then, this node serves reads but rejects writes.",
-  io_error: "Check the kernel log for disk errors. If they persist, replace the volume.",
+  io_error: `Check the kernel log for disk errors. If they persist, ${FAILING_DISK_ADVICE}`,
   schema_newer: "Run the version of DynamoKV that wrote this file, or a later one.",
   not_writable:
     "Check the owner and permissions of the data directory, and that no other process is using it.",

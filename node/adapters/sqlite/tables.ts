@@ -1,6 +1,7 @@
 import { createHash } from "node:crypto";
 import { crc32 } from "node:zlib";
 import type Sqlite from "better-sqlite3";
+import { counterOrigin } from "../../core/counters.ts";
 import {
   type ChangeLogTable,
   type ExpiryEntry,
@@ -445,13 +446,42 @@ export class SqliteTree implements TreeTables {
  */
 export const IDENTITY_SEQ = Number.MAX_SAFE_INTEGER;
 
+export const IDENTITY_COPY_ID = 0;
+
+/** What the copy of the identity must keep up with. These fields change rarely. */
+const COPIED_FIELDS = ["storeId", "isNew", "lostRows", "gcEpoch", "ballotBound", "rankFloor"] as const;
+
+/**
+ * Decodes the copy of an identity, or returns undefined if it is corrupt. The copy does not count the commits, so
+ * the node cannot rule out that the file was rolled back, and recovers.
+ */
+export function restoreIdentity(stored: unknown): StoreIdentity | undefined {
+  const copy = Buffer.isBuffer(stored) ? decodeIdentity(stored, md5Digester) : undefined;
+  return copy && { ...copy, sequence: counterOrigin.value, recovering: true, hasLocalEvidence: true };
+}
+
+/**
+ * Rows without a GC epoch count as stale, so one damaged page would cost them all. The identity therefore has a copy
+ * near the start of the file. A copy in another file would not do, because this one may be from an older snapshot.
+ */
 export class SqliteIdentity {
+  readonly #copyTable: SideTable;
+  readonly #readCopy: Sqlite.Statement;
+  readonly #writeCopy: Sqlite.Statement;
+  #copied: StoreIdentity | undefined;
   readonly #file: EssentialTableFile;
   readonly #read: Sqlite.Statement;
   readonly #write: Sqlite.Statement;
 
-  constructor(connection: Sqlite.Database, file: EssentialTableFile) {
+  constructor(connection: Sqlite.Database, file: EssentialTableFile, copyTable: SideTable) {
     this.#file = file;
+    this.#copyTable = copyTable;
+    this.#readCopy = connection
+      .prepare(`SELECT identity FROM identity_copy WHERE id = ${IDENTITY_COPY_ID}`)
+      .pluck();
+    this.#writeCopy = connection.prepare(
+      `INSERT OR REPLACE INTO identity_copy VALUES (${IDENTITY_COPY_ID}, ?)`,
+    );
     this.#read = connection.prepare(`SELECT changes FROM merkle_changes WHERE seq = ${IDENTITY_SEQ}`).pluck();
     this.#write = connection.prepare(
       `INSERT INTO merkle_changes (seq, changes) VALUES (${IDENTITY_SEQ}, ?)
@@ -460,13 +490,14 @@ export class SqliteIdentity {
   }
 
   /**
-   * Returns undefined if the identity is missing or corrupt, so that the file counts as new. Throws
+   * Returns undefined if the identity and its copy are missing or corrupt, so that the file counts as new. Throws
    * DatabaseError.
    */
   read(): StoreIdentity | undefined {
     try {
       const stored = this.#read.get();
-      return Buffer.isBuffer(stored) ? decodeIdentity(stored, md5Digester) : undefined;
+      const identity = Buffer.isBuffer(stored) ? decodeIdentity(stored, md5Digester) : undefined;
+      return identity ?? restoreIdentity(this.#readCopy.get());
     } catch (error) {
       throw this.#file.fail(error);
     }
@@ -474,11 +505,20 @@ export class SqliteIdentity {
 
   /** Throws DatabaseError. */
   write(identity: StoreIdentity): void {
+    const encoded = encodeIdentity(identity, md5Digester);
     try {
-      this.#write.run(encodeIdentity(identity, md5Digester));
+      this.#write.run(encoded);
     } catch (error) {
       throw this.#file.fail(error);
     }
+    if (COPIED_FIELDS.every((field) => identity[field] === this.#copied?.[field])) return;
+    this.#copyTable.run(() => this.#writeCopy.run(encoded), undefined);
+    this.#copied = identity;
+  }
+
+  /** Call this after a failed transaction. */
+  rollback(): void {
+    this.#copied = undefined;
   }
 }
 

@@ -350,7 +350,7 @@ export type StorageEvent =
       readonly localGcEpoch: number;
       readonly peerGcEpoch: number;
     }
-  /** A database cannot be repaired in place (repair/recovery/corrupt-databases.ts). */
+  /** A database cannot be repaired in place (storage/salvage.ts). */
   | { readonly kind: "database_corrupt"; readonly database: "data" | "hints"; readonly message: string }
   /** data.db has rows, but its identity row is corrupt. The node proceeds as after a restore of unknown age. */
   | { readonly kind: "identity_corrupt" }

@@ -1,7 +1,8 @@
 /*
  * An LD_PRELOAD library that makes SQLite's I/O fail with EIO. While a file named "read", "write" or "sync"
  * exists in the directory FAILING_DISK_CONTROL, that operation fails for every file under FAILING_DISK_ROOT.
- * "read-pages" spares reads within the first 4 KiB, as if those were cached.
+ * "read-pages" spares reads within the first 4 KiB, as if those were cached. "read-sector" fails only the reads
+ * of the first 4 KiB of the file with the inode number FAILING_DISK_INODE.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -10,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 static int fails(const char *operation, int fd) {
@@ -27,6 +29,10 @@ static int fails(const char *operation, int fd) {
 #define NEXT(function) ((__typeof__(&function))dlsym(RTLD_NEXT, #function))
 
 ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
+  struct stat file;
+  if (offset < 4096 && fails("read-sector", fd) && fstat(fd, &file) == 0 &&
+      file.st_ino == strtoull(getenv("FAILING_DISK_INODE"), NULL, 10))
+    return -1;
   if (offset + count > 4096 && fails("read-pages", fd)) return -1;
   return fails("read", fd) ? -1 : NEXT(pread64)(fd, buffer, count, offset);
 }

@@ -24,9 +24,6 @@ export function findDivergence(cluster: Cluster): string | undefined {
     ({ node }) => node?.recovery.isRecovering === true && node.ring.current() !== undefined,
   );
   if (recovering !== undefined) return `${recovering.id.slice(-2)} is still recovering`;
-  const corrupt = cluster.members.find(({ node }) => node!.recovery.corruptDatabases.describe() !== "");
-  if (corrupt !== undefined)
-    return `${corrupt.id.slice(-2)}: ${corrupt.node!.recovery.corruptDatabases.describe()}`;
   const ringProblem = cluster.changesRing ? findUnsettledRing(cluster) : undefined;
   if (ringProblem !== undefined) return ringProblem;
   const admissionProblem = findUnadmittedRingStore(cluster);

@@ -50,7 +50,7 @@ export type FaultAction =
       readonly database: Database;
       readonly reads: number;
     }
-  /** The node finds a database corrupt beyond repair, and replaces it when that is safe. */
+  /** The node finds a database corrupt beyond repair, and restarts to salvage it. */
   | { readonly kind: "corrupt_database"; readonly node: NodeId; readonly database: Database }
   | { readonly kind: "ring_state_lost"; readonly node: NodeId; readonly downMs: number }
   | { readonly kind: "wall_jump"; readonly node: NodeId; readonly byMs: number }

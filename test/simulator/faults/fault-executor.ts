@@ -12,6 +12,7 @@ import { treeOnDisk } from "../world/simulated-tree.ts";
 import { corruptMetadata } from "./corrupt-metadata.ts";
 import type { CommitCrash, Database, FaultAction, PreGcRestore } from "./fault-action.ts";
 import { RingChanger } from "./ring-changer.ts";
+import { salvageWithout } from "./salvage.ts";
 
 /**
  * Applies faults to a cluster and reverts each one after its duration. The nemesis decides which faults to
@@ -90,10 +91,7 @@ export class FaultExecutor {
       case "ring_change":
         return this.#changeRing(fault);
       case "corrupt_database":
-        return this.#host(fault.node).node?.recovery.corruptDatabases.found(
-          fault.database,
-          "unreadable page",
-        );
+        return this.#damagePages(fault);
       case "ring_state_lost":
         return this.#loseRing(fault);
       case "corrupt_row":
@@ -235,6 +233,15 @@ export class FaultExecutor {
     else if (isCorrupt) return file.flipBit(rowKey, random);
     else file.loseRow(rowKey);
     this.#cluster.corruptTrees.add(host.id);
+  }
+
+  #damagePages({ node, database: name }: Extract<FaultAction, { kind: "corrupt_database" }>): void {
+    const host = this.#host(node);
+    if (host.node === undefined) return;
+    const random = this.#cluster.random.fork("salvage", Math.floor(this.#cluster.loop.nowMs));
+    this.#crash(host, "kill", random.skewed(20, 2_000));
+    const unreadable = [...host.disk[name].rows.keys()].sort().filter(() => random.chance(0.3));
+    salvageWithout(this.#cluster, host, { name, unreadable, random });
   }
 
   #corruptTree({

@@ -245,7 +245,7 @@ export const DISASTER_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "quarantine_waits_for_forgotten",
-    breaks: "a corrupt database is kept until a forgotten owner confirms that it can refill it",
+    breaks: "a stale database is kept until a forgotten owner confirms that it can refill it",
     script: MEMBER_TESTS,
     edits: [
       {

@@ -1,5 +1,6 @@
 import type { Mutant } from "./mutant.ts";
 
+const SALVAGE_FILE = "node/core/storage/salvage.ts";
 const STALE_DATA_FILE = "node/core/repair/recovery/stale-data.ts";
 
 /** Mutants of how a node evaluates its peers' claims. */
@@ -75,21 +76,21 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "quarantine_unconfirmed",
-    breaks: "a running node quarantines a corrupt database without waiting for the other replicas",
+    name: "salvage_discards_rows",
+    breaks: "a salvage discards intact rows, and relies on the other replicas",
     needs: ["unconfirmed_quarantine"],
-    edits: [
-      {
-        file: "node/core/repair/recovery/corrupt-databases.ts",
-        search: "await confirmRefill(this.#deps, 0)",
-        replace: "{ isConfirmed: true, waitingFor: [] }",
-      },
-    ],
+    edits: [{ file: SALVAGE_FILE, search: 'checked.state === "corrupt"', replace: "true" }],
   },
   {
-    name: "corrupt_replica_confirms",
-    breaks: "a node whose data.db is corrupt confirms that it can refill another",
+    name: "salvage_omits_unreadable_rows",
+    breaks: "a row that a salvage cannot read is absent afterwards",
     needs: ["unconfirmed_quarantine"],
-    edits: [{ file: STALE_DATA_FILE, search: "!this.#deps.isDataCorrupt() &&", replace: "" }],
+    edits: [{ file: SALVAGE_FILE, search: 'this.#deps.name === "hints"', replace: "true" }],
+  },
+  {
+    name: "salvage_skips_recovery",
+    breaks: "a node does not recover although its salvage has lost unknown rows",
+    needs: ["unconfirmed_quarantine"],
+    edits: [{ file: SALVAGE_FILE, search: 'name === "data" && !isComplete', replace: "false" }],
   },
 ];

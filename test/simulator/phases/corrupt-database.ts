@@ -1,20 +1,26 @@
+import { positionOf } from "../../../node/core/ring/ring.ts";
+import { checkRow } from "../../../node/core/storage/rows.ts";
 import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
+import { salvageWithout } from "../faults/salvage.ts";
 import { hasFeature } from "../scenario.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
 import { execute } from "../world/execute.ts";
+import { toRowKey } from "../world/simulated-disk.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
 import { reconnect } from "./settle.ts";
 
 const OBSERVED_MS = 6_000;
+const REPAIR_MS = 120_000;
 /** An administrator resolves a false GC epoch no sooner than this (faults/corrupt-metadata.ts). */
 const FALSE_CLAIM_MS = 2_000;
 
 /**
- * The corrupt database phase: one owner of a partition finds its data.db corrupt while the owners that may
- * hold the other copies of an acknowledged write are down or corrupt too.
+ * The corrupt database phase: all owners of a key salvage their data.db at once, and only one can read its row.
  *
- * Invariant: none of them quarantines its data. The phase leaves the cluster degraded, so it must be the last.
+ * Invariant: every owner gets the row back. The phase may leave the cluster degraded, so it must be the last.
  */
 export async function checkCorruptDatabase(cluster: Cluster): Promise<void> {
   const { loop, scenario } = cluster;
@@ -23,23 +29,30 @@ export async function checkCorruptDatabase(cluster: Cluster): Promise<void> {
   const hasFallbacks =
     !cluster.changesRing && ["default_quorums", "fallback_nodes"].every((name) => hasFeature(scenario, name));
   if (hasFallbacks && random.fork("false claim").chance(0.5)) return checkFalseClaim(cluster);
-  const { owners } = cluster.preferenceList(random.pick(scenario.keys));
-  const holders = random.shuffled(owners).slice(0, Math.max(2, scenario.writeQuorum));
-  const hosts = holders.map((id) => cluster.host(id));
+  const key = "salvaged";
+  const rowKey = toRowKey(positionOf(bucketAndKey(key), simulatedHash));
+  const hosts = random.shuffled(cluster.preferenceList(key).owners).map((id) => cluster.host(id));
+  const isOnAll = (): boolean =>
+    hosts.every(({ disk }) => checkRow(disk.data.rows.get(rowKey), simulatedHash).state === "valid");
+  await put(cluster, hosts[0]!, key);
+  await loop.runUntil(loop.nowMs + OBSERVED_MS, isOnAll);
+  if (!isOnAll()) return;
   for (const [i, host] of hosts.entries()) {
-    cluster.recordDataLoss(host);
-    if (i > 0 && random.chance(0.5)) host.crash("kill");
-    else host.node?.recovery.corruptDatabases.found("data", "unreadable page");
+    cluster.beforeCrash(host);
+    host.crash("kill");
+    salvageWithout(cluster, host, { name: "data", unreadable: i > 0 ? [rowKey] : [], random });
+    host.start();
   }
-  // A quarantine restarts the node.
-  const incarnations = hosts.map(({ incarnation }) => incarnation);
-  const findRestarted = () => hosts.findIndex(({ incarnation }, i) => incarnation !== incarnations[i]);
-  await loop.runUntil(loop.nowMs + OBSERVED_MS, () => findRestarted() >= 0);
-  // An earlier fault can still restart a node that was killed here, after which the others may rely on it.
-  const first = findRestarted();
-  if (incarnations[first] === undefined) return;
-  const id = hosts[first]!.id.slice(-2);
-  cluster.reportViolation("quarantined_too_early", `${id} relied on replicas that are down or corrupt`);
+  await loop.runUntil(loop.nowMs + REPAIR_MS, isOnAll);
+  if (!isOnAll())
+    cluster.reportViolation("salvage_lost_row", "the last intact copy did not reach the other owners");
+}
+
+async function put(cluster: Cluster, { node }: SimulatedHost, key: string): Promise<void> {
+  const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
+  const value = encodeValue({ id: key, key, observedIds: [] }, 0);
+  const fields = { ...bucketAndKey(key), requestId: key, attempt: 1, options, value, contentType: "" };
+  await cluster.complete("a put", execute(node!, { op: "put", ...fields, context: new Uint8Array(0) }));
 }
 
 /** A fallback node has a hint when it loses data.db, and reaches only a peer with a false GC epoch. It must keep the hint. */
@@ -51,10 +64,7 @@ async function checkFalseClaim(cluster: Cluster): Promise<void> {
   for (const other of hosts.filter((host) => host !== peer && host !== holder))
     for (const { id } of [peer, holder]) network.disconnect(id, other.id);
   await loop.runUntil(loop.nowMs + OBSERVED_MS);
-  const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
-  const value = encodeValue({ id: key, key, observedIds: [] }, 0);
-  const put = { ...bucketAndKey(key), requestId: key, attempt: 1, options, value, contentType: "" };
-  await cluster.complete("a put", execute(peer.node!, { op: "put", ...put, context: new Uint8Array(0) }));
+  await put(cluster, peer, key);
 
   const { quarantines } = holder;
   const faults = new FaultExecutor(cluster);

@@ -9,7 +9,6 @@ import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import type { Ballot } from "../../version/consensus.ts";
 import { AckLog, decodeAckLog, encodeAckLog, storePointSchema, storePointsSchema } from "./ack-log.ts";
-import { CorruptDatabases, type CorruptDatabasesDeps } from "./corrupt-databases.ts";
 import { LocalRecovery, type LocalRecoveryDeps } from "./data-loss.ts";
 import { StaleDataDetector, type StaleDataDetectorDeps, parseGcEpochReport } from "./stale-data.ts";
 
@@ -23,9 +22,8 @@ import { StaleDataDetector, type StaleDataDetectorDeps, parseGcEpochReport } fro
  * A crash can lose the last second of the log. The node then remembers less, but nothing incorrect.
  */
 
-export interface RecoveryDeps
-  extends LocalRecoveryDeps, Omit<StaleDataDetectorDeps, "recovery" | "isDataCorrupt"> {
-  readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"] & CorruptDatabasesDeps["store"];
+export interface RecoveryDeps extends LocalRecoveryDeps, Omit<StaleDataDetectorDeps, "recovery"> {
+  readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"];
   readonly ackLog: AckLogStore;
   readonly isConnected: (peer: NodeId) => boolean;
   /** The promises of this node's acceptor, which it may have lost with its disk (coordinator/conditional/acceptor.ts). */
@@ -67,7 +65,6 @@ export const CHECK_ACKS = endpoint(
 export class Recovery {
   /** Detects databases that were restored from a backup that is too old to be used. */
   readonly staleData: StaleDataDetector;
-  readonly corruptDatabases: CorruptDatabases;
   readonly #deps: RecoveryDeps;
   readonly #local: LocalRecovery;
   readonly #peers: PeerStores;
@@ -82,9 +79,7 @@ export class Recovery {
   constructor(deps: RecoveryDeps) {
     this.#deps = deps;
     this.#local = new LocalRecovery(deps);
-    this.corruptDatabases = new CorruptDatabases(deps);
-    const isDataCorrupt = (): boolean => this.corruptDatabases.has("data");
-    this.staleData = new StaleDataDetector({ ...deps, recovery: this.#local, isDataCorrupt });
+    this.staleData = new StaleDataDetector({ ...deps, recovery: this.#local });
     this.#peers = new PeerStores({
       ...deps,
       ackLog: () => this.#log,

@@ -8,7 +8,6 @@ import {
   type IdentityStore,
   maxGcEpoch,
   type GcEpoch,
-  type QuarantineReason,
   type VolumePart,
 } from "../../ports/database.ts";
 import type { Runtime } from "../../ports/runtime.ts";
@@ -50,10 +49,8 @@ export interface StaleDataDetectorDeps extends Runtime {
     /** Whether this node has all the data of the partitions that it owns in its current ring. */
     readonly hasOwnedData: boolean;
   };
-  /** Whether data.db is corrupt beyond repair (corrupt-databases.ts). */
-  readonly isDataCorrupt: () => boolean;
   /** Shuts this node down gracefully, so that it restarts without these files. */
-  readonly quarantineData: (volumeParts: readonly VolumePart[], reason: QuarantineReason) => void;
+  readonly quarantineData: (volumeParts: readonly VolumePart[]) => void;
 }
 
 /**
@@ -99,7 +96,7 @@ const CONFIRM_REFILL = endpoint(
   "control",
 );
 const CONFIRM_TIMEOUT_MS = 1_000;
-export const CONFIRM_RETRY_MS = 500;
+const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
 export class StaleDataDetector {
@@ -247,7 +244,6 @@ export class StaleDataDetector {
       this.clock.reached >= round &&
       !this.isStaleOrOutvoted &&
       recovery.hasOwnedData &&
-      !this.#deps.isDataCorrupt() &&
       ringDigest === ring.hash()
     );
   }
@@ -380,7 +376,7 @@ export class StaleDataDetector {
     // promises too. Otherwise the node must keep its vote, which may be needed for a majority.
     const isVolumeRestored = DATABASES.every((name) => this.#epochs[name].reached < this.#missedRound);
     const ring = isVolumeRestored && this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
-    if (this.isStale) quarantine([...this.#staleDatabases, ...ring], "stale");
+    if (this.isStale) quarantine([...this.#staleDatabases, ...ring]);
   }
 
   /** Hints are not refilled, but one may be a copy of an acknowledged write, so a single claim does not suffice. */
@@ -396,7 +392,7 @@ export class StaleDataDetector {
   }
 }
 
-export interface RefillConfirmation {
+interface RefillConfirmation {
   readonly isConfirmed: boolean;
   /** The replicas that have yet to confirm. Empty if none can, so that only an administrator can decide. */
   readonly waitingFor: readonly NodeId[];
@@ -406,14 +402,8 @@ export interface RefillConfirmation {
  * Asks the other replicas whether they can refill this node's data.db, which requires that they have reached
  * GC round `round`. Never confirmed for a node without a ring, or for the only surviving replica of a partition.
  */
-export async function confirmRefill(
-  {
-    self,
-    ring,
-    rpc,
-    writeQuorum,
-    timeoutScale,
-  }: Pick<StaleDataDetectorDeps, "self" | "ring" | "rpc" | "writeQuorum" | "timeoutScale">,
+async function confirmRefill(
+  { self, ring, rpc, writeQuorum, timeoutScale }: StaleDataDetectorDeps,
   round: number,
 ): Promise<RefillConfirmation> {
   const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];

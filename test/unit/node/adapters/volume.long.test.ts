@@ -3,6 +3,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   truncateSync,
@@ -14,6 +15,8 @@ import { expect } from "chai";
 import { FileRingStore } from "../../../../node/adapters/files.ts";
 import { writeIdentity } from "../../../../node/adapters/node-identity.ts";
 import { md5Digester, nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
+import { PAGE_BYTES, salvageFiles } from "../../../../node/adapters/sqlite/data-dir.ts";
+import { salvageDatabase } from "../../../../node/adapters/sqlite/salvage.ts";
 import { SCHEMA_VERSION } from "../../../../node/adapters/sqlite/schema.ts";
 import type { Storage } from "../../../../node/adapters/sqlite/threads.ts";
 import { Volume } from "../../../../node/adapters/volume.ts";
@@ -22,14 +25,14 @@ import { decodeRingState, encodeRingState } from "../../../../node/core/reconfig
 import { withDigest } from "../../../../node/core/ring/document.ts";
 import { until } from "../../until.ts";
 import { makeMembers, makeRing, nodeId, ringStoreId } from "../core/reconfig/ring-fixtures.ts";
-import { writeOf } from "../core/storage/sample-writes.ts";
+import { keyNamed, writeOf } from "../core/storage/sample-writes.ts";
 import { findOffset, flipBit, listPages, zeroBlock } from "./sqlite/flip-bit.ts";
 import { MEBIBYTE, put, readValues } from "./sqlite/threaded-storage.ts";
 
 const SELF = nodeId(0);
 const KEYS = Array.from({ length: 400 }, (_, i) => `key-${i}`);
 
-/** test/faults/corruption.test.ts shows that a cluster then refills the node. */
+/** test/faults/corruption.test.ts shows that a cluster then repairs the unreadable rows. */
 describe("Volume with corrupt files", () => {
   let root: string;
   let dataDir: string;
@@ -95,7 +98,7 @@ describe("Volume with corrupt files", () => {
 
   const UNOPENABLE: Record<string, [name: string, corrupt: (path: string) => void]> = {
     "its first page is zeroed": ["data.db", (path) => zeroBlock(path, 0)],
-    "it is truncated to half": ["data.db", (path) => truncateSync(path, statSync(path).size / 2)],
+    "its last page is cut off": ["data.db", (path) => truncateSync(path, statSync(path).size - PAGE_BYTES)],
     "the page with its identity is zeroed": ["data.db", () => zeroLastLeaf("merkle_changes")],
     "a column name has a flipped bit": ["data.db", (path) => flipBit(path, findOffset(path, "local_actor"))],
     "a column type has a flipped bit": ["data.db", (path) => flipBit(path, findOffset(path, "KEY,"), 0x20)],
@@ -105,11 +108,11 @@ describe("Volume with corrupt files", () => {
     "it has a flipped bit": ["ring.json", (path) => flipBit(path, 200)],
   };
   for (const [what, [name, corrupt]] of Object.entries(UNOPENABLE))
-    it(`quarantines ${name} and starts without it if ${what}`, async () => {
+    it(`quarantines ${name} and keeps the rows if ${what}`, async () => {
       corrupt(file(name));
       const opened = await open();
       expect(quarantined()).to.deep.equal([name]);
-      expect(opened.stats().dataRows).to.equal(name === "data.db" ? 0 : KEYS.length);
+      expect(opened.stats().dataRows).to.equal(KEYS.length);
       await put(opened, "new", "value");
     });
 
@@ -137,8 +140,52 @@ describe("Volume with corrupt files", () => {
     expect(await readValues(opened, KEYS[0]!)).to.deep.equal([KEYS[0]]);
   });
 
+  it("salvages an only replica at the restart after a listing has met a zeroed table page", async () => {
+    await writeRing(1);
+    zeroLastLeaf("record");
+    const volume = new Volume(dataDir);
+    const corrupt = await open(volume);
+    await corrupt.store.verifyRows({ after: undefined, maxRows: KEYS.length });
+    await new Promise<void>((restart) =>
+      corrupt.onBeyondRepair((database) => volume.scheduleSalvage(database, nodeTimers, restart)),
+    );
+    await close();
+    const opened = await open();
+    expect(await readValues(opened, KEYS[0]!)).to.deep.equal([KEYS[0]]);
+    expect(await readValues(opened, KEYS.at(-1)!)).to.equal("corrupt");
+    await put(opened, KEYS.at(-1)!, "again");
+  });
+
+  it("does not tell a peer that a row below a zeroed page is corrupt, because a salvage finds it", async () => {
+    zeroBlock(file("data.db"), listPages(file("data.db")).find(({ name }) => name === "record")!.offset);
+    const { store } = await open();
+    const read = await store.recordsAt({ positions: [keyNamed(KEYS[0]!).position], maxBytes: MEBIBYTE });
+    expect(read.kind).to.equal("failed");
+  });
+
+  const CRASHES: Record<string, (files: ReturnType<typeof salvageFiles>) => void> = {
+    "while it writes the new file": ({ complete, partial }) => {
+      renameSync(complete, partial);
+      truncateSync(partial, 2 * PAGE_BYTES);
+    },
+    "before it has quarantined the old file": () => undefined,
+    "after it has quarantined the old file": ({ request }) => {
+      rmSync(request);
+      new Volume(dataDir).quarantine(["data"], "corrupt", () => undefined);
+    },
+  };
+  for (const [when, crash] of Object.entries(CRASHES))
+    it(`finishes a salvage that crashed ${when}`, async () => {
+      await writeRing(1);
+      writeFileSync(salvageFiles(file("data.db")).request, "");
+      await salvageDatabase(dataDir, "data", () => undefined);
+      crash(salvageFiles(file("data.db")));
+      expect((await open()).stats().dataRows).to.equal(KEYS.length);
+      expect(quarantined()).to.deep.equal(["data.db"]);
+      expect(readdirSync(dataDir).join()).to.not.include("salvag");
+    });
+
   const LOST: Record<string, (path: string) => void> = {
-    "is corrupt": (path) => zeroBlock(path, 0),
     "is empty": (path) => truncateSync(path),
     "has one byte left": (path) => truncateSync(path, 1),
     "is missing": (path) => rmSync(path),
@@ -167,18 +214,6 @@ describe("Volume with corrupt files", () => {
     expect(stored().state).to.equal("none");
   });
 
-  it("keeps a corrupt data.db if there is no ring to show that other replicas exist", async () => {
-    rmSync(file("ring.json"));
-    zeroBlock(file("data.db"), 0);
-    expect(await openError()).to.include("cannot tell whether its data has other replicas");
-  });
-
-  it("keeps the data.db of a node that became an only replica after its quarantine was confirmed", async () => {
-    await writeRing(1);
-    new Volume(dataDir).quarantineDatabases(SELF, ["data", "hints"], () => undefined);
-    expect(quarantined()).to.deep.equal(["hints.db"]);
-  });
-
   it("stops if the replacement is corrupt too", async () => {
     zeroBlock(file("data.db"), 0);
     await open();
@@ -192,10 +227,14 @@ describe("Volume with corrupt files", () => {
     ["application ID", 71],
     ["schema version", 63],
   ] as const)
-    it(`leaves a file with another ${field} alone`, async () => {
-      flipBit(file("data.db"), offset);
-      expect(await openError()).to.match(/data\.db .*its header is corrupt: move the file/);
+    it(`leaves a file with another ${field} alone, until it is asked to salvage it`, async () => {
+      flipBit(file("data.db"), offset, 0x40);
+      const [, request] = /its header is corrupt: create the empty file (\S+)/.exec(await openError())!;
       expect(quarantined()).to.deep.equal([]);
+      writeFileSync(request!, "");
+      const volume = new Volume(dataDir);
+      volume.openIdentity();
+      expect((await open(volume)).stats().dataRows).to.equal(KEYS.length);
     });
 
   it("restores a corrupt or missing node.json from the ring", async () => {

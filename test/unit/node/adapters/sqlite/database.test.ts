@@ -205,7 +205,7 @@ describe("SqliteDatabase", () => {
     expect(catchFailure(() => database.tree.checkPages()).code).to.equal("corrupt");
   });
 
-  it("treats a corrupt identity as missing", () => {
+  it("restores a corrupt identity from its copy, and treats it as missing if that is invalid too", () => {
     const database = openDatabase();
     const gcEpoch = { reached: 0, passed: 0 };
     const identity = {
@@ -221,7 +221,7 @@ describe("SqliteDatabase", () => {
     const row = String(raw.prepare("SELECT changes FROM merkle_changes").pluck().get());
     for (const text of ["", "{", "[]", row.replace('"reached":0', '"reached":1')]) {
       raw.prepare("UPDATE merkle_changes SET changes = ?").run(Buffer.from(text));
-      expect(database.identity(), text).to.equal(undefined);
+      expect(database.identity(), text).to.deep.include({ gcEpoch, sequence: 0, recovering: true });
     }
     inTransaction(database, () =>
       database.writeIdentity({ ...identity, gcEpoch: { reached: 1, passed: 2 } }),

@@ -49,7 +49,7 @@ describe("openConnection", () => {
     const schema = connection.prepare("SELECT sql FROM sqlite_schema ORDER BY name").pluck().all().join();
     const version = connection.pragma("user_version", { simple: true });
     connection.close();
-    expect([version, crc32(schema.replaceAll(/\s/g, ""))]).to.deep.equal([5, 2_785_445_338]);
+    expect([version, crc32(schema.replaceAll(/\s/g, ""))]).to.deep.equal([6, 816_379_270]);
   });
 
   it("rejects a database that cannot use WAL mode", () => {

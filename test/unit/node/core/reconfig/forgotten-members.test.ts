@@ -91,10 +91,16 @@ describe("a ring with forgotten members", () => {
     expect(await cluster.until(isRepaired, 60_000)).to.equal(true);
   });
 
-  it("replaces a corrupt database once the surviving owners can refill it", async () => {
+  it("quarantines a stale database once the surviving owners can refill it", async () => {
     await start(3, ["membership"]);
+    await a.put("k", "v");
     await forget(c);
-    a.core.recovery.corruptDatabases.found("data", "unreadable page");
+    const snapshot = a.disk.data.snapshot();
+    for (const passed of [0, 1]) {
+      for (const { core } of [a, b]) void core.recovery.staleData.advanceEpoch({ reached: 1, passed });
+      await cluster.settle();
+    }
+    await a.restart(() => a.disk.data.restore(snapshot));
     expect(await cluster.until(() => a.quarantined.length > 0, 60_000)).to.equal(true);
   });
 
