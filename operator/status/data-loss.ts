@@ -24,7 +24,7 @@ export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): str
   };
   const command = `\`echo '${JSON.stringify(restore)}' | kubectl -n ${metadata.namespace} apply -f -\``;
   const remedy = !hasLostKeys(ring.loss)
-    ? "Restoring a backup brings back the keys that are missing, but also those that " + "were deleted since"
+    ? "Restoring a backup brings back the keys that are missing, but also those that were deleted since"
     : spec.backup === undefined
       ? "If you have a backup, a DynamoRestore with mode Lost restores only what is missing"
       : `To restore only what is missing, run ${command} and wait until it has succeeded`;

@@ -88,11 +88,12 @@ async function damageKey(cluster: Cluster): Promise<string | undefined> {
     const expected = isLost ? "key_lost" : "found";
     isSettled = results.every((result) => result === expected) && (!isLost || (isMarked && isReported));
   }
-  for (let step = 0; isLost && (rows().length > 0 || (await get(owners.length)) !== "absent"); step++) {
+  cluster.marks.hit(isLost ? "lost key acknowledged" : "key repaired from its last copies");
+  if (!isLost) return undefined;
+  for (let step = 0; rows().length > 0 || (await get(owners.length)) !== "absent"; step++) {
     if (step === MAX_STEPS) return failure("is still lost after that was acknowledged");
     await node().ringChanges.acknowledgeLoss(node().ring.current()!.epoch);
     await cluster.sleep(STEP_MS);
   }
-  cluster.marks.hit(isLost ? "lost key acknowledged" : "key repaired from its last copies");
   return undefined;
 }
