@@ -169,7 +169,7 @@ export type BatchOperation = Omit<BucketKey, "key"> & { readonly key: Key } & (
         readonly context?: string;
         /** For documents only: writes only if the key has no document, and has not recently had one. */
         readonly ifNew?: boolean | undefined;
-        /** Like `ifNew`, but also writes if the document was deleted or has expired. */
+        /** Like `ifNew`, but also writes if the document was deleted, has expired or is lost, as a restore needs. */
         readonly ifMissing?: boolean | undefined;
         readonly contentType?: string;
         readonly ttlSeconds?: number;

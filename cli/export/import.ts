@@ -121,7 +121,7 @@ type Put = BucketKey & Extract<BatchOperation, { op: "put" }> & { readonly value
 /** What the store has for a key. */
 type Current = Pick<Entry, "siblings" | "context">;
 
-/** A key without an intact copy. It has no context and fails every condition, so only a plain put can replace it. */
+/** A key without an intact copy. The empty context replaces it, but not what a client has written since. */
 const LOST: Current = { siblings: [], context: EMPTY_CONTEXT_TOKEN };
 
 /** What to do with one key. */
@@ -262,8 +262,7 @@ export class BatchImporter {
   }
 
   async #decideLatest(line: KeyLine, current: Current, readAt: Date): Promise<Decision> {
-    if (current === LOST) return { outcome: "create", puts: [buildPut(line, line.siblings[0]!, {})] };
-    const isDeleted = await this.#tombstones.isDeleted(line.bucket, current);
+    const isDeleted = current !== LOST && (await this.#tombstones.isDeleted(line.bucket, current));
     const outcome = this.#classify(current, isSame(line.siblings, current.siblings), isDeleted);
     if (!isWrite(outcome)) return { outcome };
     // With the current time as its timestamp, the value would win over a client's write since the get. The
@@ -291,7 +290,7 @@ export class BatchImporter {
     const outcome = this.#classify(current, isEqual, isDeleted);
     if (!isWrite(outcome)) return { outcome };
     // A plain put would replace a document that a client has created since the get.
-    const mode = current === LOST ? "replace" : this.#options.mode;
+    const mode = current === LOST ? "missing" : this.#options.mode;
     const guard = { new: { ifNew: true }, missing: { ifMissing: true }, replace: {} }[mode];
     const contentType = value.contentType.endsWith(".document+json") ? value.contentType : "application/json";
     return { outcome, puts: [buildPut(line, value, { contentType, ...guard })] };

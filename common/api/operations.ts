@@ -51,7 +51,8 @@ export const BatchOperation = Type.Union([
       ifNew: Type.Optional(Type.Boolean({ description: "For documents only, like `if_new`." })),
       ifMissing: Type.Optional(
         Type.Boolean({
-          description: "Like `ifNew`, but also writes if the document was deleted or has expired.",
+          description:
+            "Like `ifNew`, but also writes if the document was deleted, has expired or is lost, as a restore needs.",
         }),
       ),
       requestId,

@@ -100,6 +100,21 @@ describe("a key without an intact copy", () => {
         expect(await send(GET)).to.deep.equal([["2", ""][i]]);
       });
 
+  for (const [bucket, guard] of Object.entries({
+    "carts.lww": { context: new Uint8Array(0), timestampMs: 1_000 },
+    "carts.doc": { ifMissing: true },
+  }))
+    it(`is replaced by the put of a restore in ${bucket}, which does not replace a client's`, async () => {
+      await start(bucket);
+      await corrupt();
+      const restore = { ...put("1"), ...guard };
+      await send(restore);
+      expect(await send(GET)).to.deep.equal(["1"]);
+      await send(put("2"));
+      await send(restore);
+      expect(await send(GET)).to.deep.equal(["2"]);
+    });
+
   it("refuses only the requests that precede the overwrite in a batch", async () => {
     await start("carts.lww");
     await corrupt();
