@@ -115,10 +115,11 @@ export async function runImport(
 
 const UNCERTAIN = "create-unless-deleted";
 
-function describeOutcome({ bucket }: KeyLine, outcome: Outcome, mode: ImportMode): string {
+function describeOutcome({ bucket, onlyIfLost }: KeyLine, outcome: Outcome, mode: ImportMode): string {
   if (outcome === "changed" || outcome === "deleted" || outcome === "expired") return `skip-${outcome}`;
   // Only a write reveals the tombstone of a document.
-  const isUncertain = mode === "new" && bucketKind(pathSegment(bucket, "bucket")) === "documents";
+  const isUncertain =
+    mode === "new" && !onlyIfLost && bucketKind(pathSegment(bucket, "bucket")) === "documents";
   return isUncertain ? UNCERTAIN : outcome;
 }
 

@@ -6,6 +6,7 @@ import type { CliIo } from "../io.ts";
 import { readSecretKeys } from "../secrets.ts";
 import {
   type BackupName,
+  type Gap,
   hasLostKeys,
   listBackupNames,
   listBackups,
@@ -53,8 +54,10 @@ export interface Criteria {
   readonly backup?: string | undefined;
   /** Considers only backups completed by this time, in milliseconds since the Unix epoch. */
   readonly beforeMs?: number | undefined;
-  /** Passes over the backups that have a gap, because they lack what the cluster has lost. */
-  readonly skipsGaps?: boolean;
+  /** Passes over the backups with such a gap, because they lack all that the cluster has lost. */
+  readonly skipsGap?: ((gap: Gap) => boolean) | undefined;
+  /** Takes the latest backup even if it has a gap. */
+  readonly acceptsGap?: boolean;
   /** Backups of other clusters are considered only if this one has none, as when it is new. */
   readonly clusterId?: string;
 }
@@ -93,7 +96,7 @@ async function findBackup(storage: BackupStorage, id: string): Promise<BackupNam
 
 function chooseLatest(
   all: readonly StoredBackup[],
-  { beforeMs, skipsGaps, clusterId }: Criteria,
+  { beforeMs, skipsGap, acceptsGap, clusterId }: Criteria,
   io: CliIo,
 ): BackupName {
   if (all.length === 0) throw invalid("no backups found in this location");
@@ -105,7 +108,7 @@ function chooseLatest(
   if (inTime.length === 0)
     throw invalid(`no backup in this location was completed by ${new Date(beforeMs!).toISOString()}`, all);
   const withGap = inTime.filter(
-    ({ manifest, problem }) => skipsGaps && problem === undefined && manifest?.gap,
+    ({ manifest, problem }) => problem === undefined && manifest?.gap && skipsGap?.(manifest.gap),
   );
   const backups = inTime.filter((backup) => !withGap.includes(backup));
   if (backups.length === 0)
@@ -119,7 +122,7 @@ function chooseLatest(
       `this location has backups of ${clusters} clusters; choose one with --backup`,
       latestPerCluster(backups),
     );
-  const manifest = own ?? trusted.find(({ complete }) => complete);
+  const manifest = own ?? trusted.find(({ complete, gap }) => complete || (acceptsGap && gap));
   if (manifest === undefined)
     throw invalid("no backup in this location is complete; choose one with --backup", backups);
   const index = backups.findIndex((backup) => backup.manifest === manifest);
@@ -157,7 +160,7 @@ function chooseLatest(
   if (newer.length > 0)
     throw invalid(
       `${manifest.id} is the latest backup that is complete and trusted, but there are newer ones; choose ` +
-        "one with --backup",
+        `one with --backup${skipsGap ? ". They may have later values of some lost keys, so restore from each, newest first" : ""}`,
       newer,
     );
 

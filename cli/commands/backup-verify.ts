@@ -25,7 +25,7 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
       const storage = await openStorage(flags.from);
       try {
         const trust = { signers: trustedSigners(options), nowMs: Date.now() };
-        const manifest = await chooseBackup(storage, { trust, backup: flags.backup }, io);
+        const manifest = await chooseBackup(storage, { trust, backup: flags.backup, acceptsGap: true }, io);
         const cipher = cipherFor(manifest, flags.key);
         const errors = await verify(storage, { manifest, cipher }, io);
         const { id, keys, complete, gap, encryption } = manifest;

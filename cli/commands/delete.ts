@@ -58,13 +58,16 @@ Example:
           io.out(formatWriteResult("deleted", result, options.output));
           return exit(EXIT.ok);
         }
-        const before = await read();
+        const before = await read().catch((error: unknown) => {
+          if (error instanceof DynamoError && error.code === "key_lost") return undefined;
+          throw error;
+        });
         const result =
           context === undefined
             ? await client.delete(bucket, name, { ...readQuorum, ...quorums })
             : await client.delete({ bucket, key, sort, context }, quorums);
         // Only an owner knows that a key is missing.
-        if (!before.exists && before.owners?.responded !== 0)
+        if (before?.exists === false && before.owners?.responded !== 0)
           throw new DynamoError("no such key", { code: "key_not_found" });
         if (context !== undefined && (await read()).exists) {
           io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");

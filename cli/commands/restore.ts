@@ -1,17 +1,19 @@
 import { existsSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
+import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
 import { formatRecipients } from "../backup/crypto.ts";
-import type { Manifest } from "../backup/manifest.ts";
+import type { Gap, Manifest } from "../backup/manifest.ts";
 import { readAccess } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
 import { RestoreRecord } from "../backup/restore-once.ts";
 import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
 import { KeyRestore, readRestoreCheckpoint, type Scope } from "../backup/restore.ts";
 import { addResumeOptions, mayResume, type ResumeFlags } from "../backup/resume.ts";
+import { initialCursors, scanSegments } from "../export/export.ts";
 import { ImportProgress } from "../export/import.ts";
 import type { KeyLine } from "../export/lines.ts";
 import {
@@ -141,13 +143,16 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           backup = checkpoint.backup;
           io.err(`The restore of ${backup} was interrupted. To restore another backup, pass --backup.\n`);
         }
+        const lostKeys = loss === undefined || backup !== undefined ? 0 : await countLostKeys(client, ring);
+        const lacksAll = ({ unreadable, partitions }: Gap): boolean =>
+          unreadable >= lostKeys && (partitions > 0 || lostPartitions.length === 0);
         const criteria = {
           trust,
           backup,
           beforeMs:
             flags.before ??
             (backup === undefined && lostPartitions.length > 0 ? loss?.declaredMs : undefined),
-          skipsGaps: loss !== undefined,
+          skipsGap: loss && lacksAll,
           clusterId: ring.clusterId,
         };
         const manifest = await chooseBackup(storage, criteria, io);
@@ -189,13 +194,35 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         await restoreQuotas();
         if (code === EXIT.ok && !flags.dryRun)
           await record?.write({ ...run, finishedAt: new Date().toISOString() });
-        exit(code === EXIT.ok && !manifest.complete ? EXIT.incomplete : code);
+        const stillLost = loss === undefined || flags.dryRun ? 0 : await countLostKeys(client, ring);
+        if (stillLost > 0)
+          io.err(
+            `Up to ${stillLost} keys or items are still lost. Restore from another backup with --backup, write them ` +
+              "again, or give them up with `dynamokv acknowledge-loss`.\n",
+          );
+        exit(code === EXIT.ok && (!manifest.complete || stillLost > 0) ? EXIT.incomplete : code);
       } finally {
         client.close();
         for (const admin of admins) admin.close();
         storage.close();
       }
     });
+}
+
+/** Scans the segments that contain damaged partitions for keys without an intact copy. */
+async function countLostKeys(client: DynamoClient, { loss, parameters }: AdminRing): Promise<number> {
+  const segments = Math.min(parameters.partitions, initialCursors().length);
+  const damaged = new Set(
+    loss?.damagedPartitions.map((each) => Math.floor((each * segments) / parameters.partitions)),
+  );
+  const cursors = Array.from({ length: segments }, (_, segment) => (damaged.has(segment) ? "" : null));
+  let count = 0;
+  await scanSegments(
+    cursors,
+    (page) => client.scan(page),
+    ({ unreadable = 0 }) => void (count += unreadable),
+  );
+  return count;
 }
 
 function selectLost({ lostPartitions, damagedPartitions }: DataLoss, { parameters }: AdminRing) {
@@ -235,8 +262,8 @@ without settings get those of the backup, and its quotas once the keys are writt
 
 After \`dynamokv ring forget\`, --only-lost takes the latest backup from before that, and leaves the other partitions
 alone. In the lost ones, it cannot tell a lost key from one that was deleted after the backup, and restores both.
-After corruption, it restores exactly the keys that fail with key_lost, from the latest backup without a gap.
-Every other restore replaces such keys too.
+After corruption, it restores the keys that fail with key_lost, even if their lost write was a delete, and exits with
+code 7 if some remain. Every other restore replaces such keys too.
 
 It is safe to interrupt. With --resume, the next run continues with the same backup and skips the files that are
 done; without it, it checks every key.

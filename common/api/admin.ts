@@ -156,7 +156,8 @@ export const DataLoss = Type.Object(
         "The partitions in which single keys have no intact copy. Reading such a key fails with `key_lost`.",
     }),
     declaredMs: Type.Integer({
-      description: "When the first of these losses was recorded, in Unix milliseconds.",
+      description:
+        "When the first lost or incomplete partition was recorded, or else the first damaged one, in Unix milliseconds.",
     }),
   },
   {

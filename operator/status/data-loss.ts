@@ -23,11 +23,17 @@ export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): str
     spec: { cluster: { name: metadata.name }, mode: "Lost" },
   };
   const command = `\`echo '${JSON.stringify(restore)}' | kubectl -n ${metadata.namespace} apply -f -\``;
-  const remedy = !hasLostKeys(ring.loss)
-    ? "Restoring a backup brings back the keys that are missing, but also those that were deleted since"
-    : spec.backup === undefined
+  const restoreLost =
+    spec.backup === undefined
       ? "If you have a backup, a DynamoRestore with mode Lost restores only what is missing"
       : `To restore only what is missing, run ${command} and wait until it has succeeded`;
+  const remedy = [
+    hasLostKeys(ring.loss) && restoreLost,
+    ring.loss.incompletePartitions.length > 0 &&
+      "In the partitions that may lack writes, restoring a whole backup brings back missing keys, but also deleted ones",
+  ]
+    .filter(Boolean)
+    .join(". ");
   return (
     `${describeLoss(ring.loss, ring.parameters.partitions)} ` +
     `${remedy}. Then end this report with ${execCommand(observed, via.pod, "acknowledge-loss --yes")}`

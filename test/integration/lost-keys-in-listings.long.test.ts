@@ -76,7 +76,7 @@ describe("cluster: listings, backups and restores while keys have no intact copy
     await until(async () => (await codeOf(items.get("lost"))) === "key_lost");
     const { id, available } = await create();
     expect(available).to.deep.equal([id, goodBackup]);
-    expect(await json(7, "backup", "verify", "--from", backups, "--backup", id)).to.deep.include({
+    expect(await json(7, "backup", "verify", "--from", backups)).to.deep.include({
       gap,
       errors: [],
     });
@@ -143,6 +143,25 @@ describe("cluster: listings, backups and restores while keys have no intact copy
     expect((await run(0, "items", "mail", "ada")).out).to.equal("lost\n");
     expect((await run(0, "changes", "carts", "--cursor-file", cursorFile)).out).to.include('"lost"');
     goodBackup = (await json(0, "backup", "create", "--to", backups)).id;
+  });
+
+  it("does not pass over a backup that has a key which was lost later, and exits with 7 while keys remain lost", async () => {
+    const lose = async (key: string): Promise<void> => {
+      expectCode(await harness.local("down"), 0);
+      for (const { dataDir } of nodes) corruptValues(dataDir, [`value of ${key}`]);
+      expectCode(await harness.up(), 0);
+      await until(async () => (await codeOf(client.get("carts", key))) === "key_lost");
+    };
+    for (const key of ["first", "second"]) await client.put("carts", key, `value of ${key}`, { w: 3 });
+    await lose("first");
+    const { id } = await json(7, "backup", "create", "--to", backups);
+    const restore = ["restore", "--from", backups, "--only-lost"];
+    expect(await json(7, ...restore)).to.include({ backup: goodBackup, stored: 0 });
+    await lose("second");
+    expect((await run(2, ...restore)).err).to.include(id);
+    expect(await json(7, ...restore, "--backup", id)).to.include({ stored: 1 });
+    await run(0, "delete", "carts", "first");
+    await run(0, ...restore);
   });
 
   it("keeps the last backup from before a loss of nodes", async () => {

@@ -53,11 +53,11 @@ export interface AffectedPartitions {
 
 /** At least one list is not empty. */
 export interface DataLoss extends AffectedPartitions {
-  /** The cluster time at which the first of these losses was recorded. */
+  /** The cluster time at which the first lost or incomplete partition was recorded, or else the first damaged one. */
   readonly declaredMs: number;
 }
 
-/** Keeps the time of the earlier loss, because only a backup from before it has everything. */
+/** Keeps the time at which partitions first lost data, because only a backup from before it has everything. */
 export function mergeLosses(
   earlier: DataLoss | undefined,
   found: Partial<AffectedPartitions>,
@@ -69,7 +69,10 @@ export function mergeLosses(
   const incompletePartitions = union("incompletePartitions").filter((each) => !lostPartitions.includes(each));
   const affected = { lostPartitions, incompletePartitions, damagedPartitions: union("damagedPartitions") };
   if (Object.values(affected).every(({ length }) => length === 0)) return undefined;
-  return { ...affected, declaredMs: earlier?.declaredMs ?? declaredMs };
+  const hasOnlyKeys = (loss: AffectedPartitions): boolean =>
+    loss.lostPartitions.length + loss.incompletePartitions.length === 0;
+  const keepsTime = earlier !== undefined && hasOnlyKeys(earlier) === hasOnlyKeys(affected);
+  return { ...affected, declaredMs: keepsTime ? earlier.declaredMs : declaredMs };
 }
 
 /** Whether the ring reports lost keys in the partition of this position. */
