@@ -105,19 +105,19 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
   },
   corrupt_row_lost: {
     count: ({ corruptRows }) => corruptRows.inc({ result: "lost" }),
-    log: ({ partition, isOwner }) =>
-      isOwner
-        ? {
-            level: "error",
-            message: `no owner has a valid replica of a corrupt row in partition ${partition}`,
-            action: 'see "data_lost" in the troubleshooting guide',
-            throttleBy: String(partition),
-          }
-        : {
-            level: "warn",
-            message: `a misplaced row in partition ${partition} is corrupt; the owners have their own replicas`,
-            throttleBy: String(partition),
-          },
+    log: ({ partition, outcome }) => ({
+      level: outcome === "misplaced" ? "warn" : "error",
+      message: `a corrupt row in partition ${partition} ${
+        {
+          marked: "has no intact copy on any owner",
+          deleted: "was deleted, because the other owners do not have its key",
+          incomplete: "may have lost its latest write, because other copies were corrupt too",
+          misplaced: "is misplaced; the owners have their own replicas",
+        }[outcome]
+      }`,
+      ...(outcome !== "misplaced" && { action: 'see "data_lost" in the troubleshooting guide' }),
+      throttleBy: String(partition),
+    }),
   },
 };
 

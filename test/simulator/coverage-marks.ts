@@ -77,6 +77,7 @@ export const REQUIRED_MARKS = [
   "ring lost",
   "ring learned from a peer",
   "row corrupted",
+  "all owners salvaged",
   "lost key acknowledged",
   "key repaired from its last copies",
   "corrupt row detected",

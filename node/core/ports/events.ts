@@ -157,8 +157,12 @@ export type AntiEntropyEvent =
   | { readonly kind: "scrub_failed"; readonly message: string }
   | { readonly kind: "corrupt_rows_repaired"; readonly rows: number }
   | { readonly kind: "corrupt_rows_repair_failed"; readonly peerId: string; readonly reason: string }
-  /** A corrupt row could not be repaired because no peer replica has it. */
-  | { readonly kind: "corrupt_row_lost"; readonly partition: number; readonly isOwner: boolean };
+  /** A corrupt row could not be repaired, or only from too few copies to be sure of its latest write. */
+  | {
+      readonly kind: "corrupt_row_lost";
+      readonly partition: number;
+      readonly outcome: "marked" | "deleted" | "incomplete" | "misplaced";
+    };
 
 export type TransferEvent =
   /**

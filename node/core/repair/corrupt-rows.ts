@@ -174,9 +174,16 @@ export class CorruptRows {
       }
       this.#rows.delete(position.join());
       if (state === "lost" || state === "absent") return false;
-      const hasCompleteCopy = pulls.some(({ stored, corrupt }) => isIn(stored) && !isIn(corrupt));
-      if (state === "valid" || (state === "partial" && hasCompleteCopy)) return true;
-      observer.event({ kind: "corrupt_row_lost", partition, isOwner: owners.includes(self) });
+      // With fewer intact copies than this, an acknowledged write may have been only on the corrupt ones.
+      const intact =
+        absent.length + pulls.filter(({ stored, corrupt }) => isIn(stored) && !isIn(corrupt)).length;
+      if (
+        state === "valid" ||
+        (state === "partial" && intact >= Math.max(1, Math.min(minAbsent, pulls.length)))
+      )
+        return true;
+      const outcome = state === "partial" ? "incomplete" : action === "drop" ? "deleted" : "marked";
+      observer.event({ kind: "corrupt_row_lost", partition, outcome: isOwner ? outcome : "misplaced" });
       return false;
     };
     const repaired = (await Promise.all(rows.map(complete))).filter(Boolean).length;

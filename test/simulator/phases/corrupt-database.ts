@@ -37,6 +37,7 @@ export async function checkCorruptDatabase(cluster: Cluster): Promise<void> {
   await put(cluster, hosts[0]!, key);
   await loop.runUntil(loop.nowMs + OBSERVED_MS, isOnAll);
   if (!isOnAll()) return;
+  cluster.marks.hit("all owners salvaged");
   for (const [i, host] of hosts.entries()) {
     cluster.beforeCrash(host);
     host.crash("kill");

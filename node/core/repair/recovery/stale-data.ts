@@ -100,6 +100,8 @@ const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
 export class StaleDataDetector {
+  /** Set once data.db waits for its salvage. Until the restart, this node cannot refill another. */
+  isDataCorrupt = false;
   readonly #deps: StaleDataDetectorDeps;
   /** The last report from each peer, including peers that have since disconnected. */
   readonly #reports = new Map<NodeId, GcEpochReport>();
@@ -244,6 +246,7 @@ export class StaleDataDetector {
       this.clock.reached >= round &&
       !this.isStaleOrOutvoted &&
       recovery.hasOwnedData &&
+      !this.isDataCorrupt &&
       ringDigest === ring.hash()
     );
   }

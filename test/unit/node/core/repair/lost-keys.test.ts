@@ -137,6 +137,14 @@ describe("a key without an intact copy", () => {
     expect([holders().length, ring().loss, await send(GET)]).to.deep.equal([0, undefined, [""]]);
   });
 
+  it("raises the alert if W owners are repaired from one that may have missed a write", async () => {
+    await start("carts");
+    await corrupt(owners.slice(0, 2));
+    expect(owners.flatMap((node) => node.eventsOf("corrupt_row_lost"))[0]).to.include({
+      outcome: "incomplete",
+    });
+  });
+
   it("is not declared lost while an owner is down, even if that is leaving", async () => {
     await start("carts", { nodes: 4 });
     owners[2]!.crash();

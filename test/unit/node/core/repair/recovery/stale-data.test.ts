@@ -185,6 +185,15 @@ describe("StaleDataDetector", () => {
     expect([x.quarantined, isStale, waitingFor]).to.deep.equal([[], true, [z.id]]);
   });
 
+  it("does not quarantine while a replica waits for the salvage of its data.db", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
+    z.core.recovery.staleData.isDataCorrupt = true;
+    await restore(x, snapshot);
+    await cluster.advance(2_000);
+    expect([x.quarantined, x.core.recovery.staleData.waitingFor]).to.deep.equal([[], [z.id]]);
+  });
+
   it("catches up if only some members passed a round, because nothing was purged", async () => {
     const snapshot = takeSnapshot(x);
     await runGcRound(100, false);
