@@ -1,5 +1,7 @@
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
+import { Duplex } from "node:stream";
+import tls from "node:tls";
 
 /**
  * Test certificates for `localhost` and 127.0.0.1, stored in test/certificates. All are valid until 2120
@@ -29,4 +31,9 @@ export function certificate(name: "first" | "second" | "ended"): TestCertificate
     keyFile,
     caFile,
   };
+}
+
+/** The first message of a TLS client. */
+export function clientHello(): Promise<Buffer> {
+  return new Promise((resolve) => tls.connect({ socket: new Duplex({ read() {}, write: resolve }) }));
 }

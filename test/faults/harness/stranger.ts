@@ -5,6 +5,7 @@
  */
 import net from "node:net";
 import tls from "node:tls";
+import { clientHello } from "../../certificates.ts";
 
 export interface Attack {
   readonly httpPort: number;
@@ -28,14 +29,7 @@ function keepBusy(): void {
   fill();
 }
 
-function recordHandshake(): Promise<Buffer> {
-  return new Promise((resolve) => {
-    const server = net.createServer((socket) => socket.once("data", resolve));
-    server.listen(0, "127.0.0.1", () => tls.connect((server.address() as net.AddressInfo).port, untrusting));
-  });
-}
-
-const bytes = abandoned === "handshake" ? await recordHandshake() : abandoned;
+const bytes = abandoned === "handshake" ? await clientHello() : abandoned;
 for (let i = 0; i < 4; i++) keepBusy();
 setInterval(() => {
   for (let i = 0; i < 8; i++) {
