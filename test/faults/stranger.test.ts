@@ -28,15 +28,17 @@ describe("beside a stranger who saturates a node and abandons 800 connections pe
     ["HTTP", false, "G"],
     ["HTTP", true, "handshake"],
     ["Redis", false, "*"],
+    ["Redis", true, "handshake"],
   ] as const)
     it(`new ${protocol} clients${isTls ? " with TLS" : ""} are served, and no storm begins`, async () => {
       const node = new RedisHarness({ maxConnections: 8_192 });
       const { http } = node;
       http.access = new Access({ anonymous: "none", users: {} });
       http.certificate = isTls ? certificate("first") : undefined;
-      await node.start();
+      await node.start(http.certificate);
       await copyListeners([http.server.listener, node.server.listener], ACCEPTS_PER_ITERATION);
-      const target = protocol === "HTTP" ? http : { host: http.host, port: node.port };
+      const target =
+        protocol === "HTTP" ? http : { host: http.host, port: node.port, certificate: http.certificate };
       const attack: Attack = { httpPort: http.port, isTls, port: target.port, abandoned };
       const stranger = fork(new URL("harness/stranger.ts", import.meta.url), [JSON.stringify(attack)]);
       const exited = once(stranger, "exit");
