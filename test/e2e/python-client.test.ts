@@ -154,6 +154,31 @@ asyncio.run(main())`;
     expect([...new Set(traces)].join("")).to.equal("abcdefgh");
   });
 
+  it("extends a lease with headers from its holder's context, and never restarts a feed at a later now", () => {
+    const program = `import contextvars, sys, threading
+from dynamokv import DynamoClient, DynamoError
+span, extended = contextvars.ContextVar("span"), threading.Event()
+def headers():
+    value = span.get()
+    if threading.current_thread() is not threading.main_thread():
+        extended.set()
+    return {"traceparent": value}
+span.set("a")
+client = DynamoClient(sys.argv[1], timeout=20, headers=headers)
+feed, requests = client.changes("without-feed", start="now"), set()
+for _ in range(2):
+    try:
+        next(feed)
+    except DynamoError as error:
+        requests.add(error.request_id)
+with client.lease("leases", "traced", ttl=9):
+    print(len(requests), extended.wait(20))`;
+    const endpoint = `http://${harness.nodes(1)[0]!.client}`;
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const { stdout, stderr } = spawnSync(PYTHON, ["-B", "-c", program, endpoint], { env, encoding: "utf8" });
+    expect(stdout, stderr).to.equal("1 True\n");
+  });
+
   it("opens four connections at a time with asyncio, and all that its calls need in the end", () => {
     const program = `import asyncio
 from dynamokv import AsyncDynamoClient

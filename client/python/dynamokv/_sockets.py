@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextvars import copy_context
 from functools import cache
 from typing import Any, TypeVar
 
@@ -65,7 +66,8 @@ class BlockingRuntime:
         return result
 
     def spawn(self, coroutine: Coroutine[Any, Any, object]) -> None:
-        threading.Thread(target=run, args=[coroutine], name="dynamokv", daemon=True).start()
+        # Like a task, it inherits the context variables, which the application's function for headers may read.
+        threading.Thread(target=copy_context().run, args=[run, coroutine], name="dynamokv", daemon=True).start()
 
     def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return run(coroutine)

@@ -122,6 +122,8 @@ class ChangeFeed(AsyncWatch[ChangePage]):
             prefetched, self._prefetched = self._prefetched, None
             first: Result | DynamoError = await self._caller.runtime.resolve(prefetched) or await self._read_first()
             if isinstance(first, DynamoError):
+                if prefetched is not None:
+                    self._prefetched = first  # Another request would move "now", and skip the changes since the call.
                 raise first
             return first
         return await self._poll(replace(_waiting(self._read), preferred=last.endpoint))
