@@ -53,6 +53,8 @@ func post(address string, body []byte, requestID string, firstSent time.Time, at
 	request.Header.Set("X-Dynamo-Attempt", strconv.Itoa(attempt))
 	// A node gives up after two seconds, so one that is silent for longer is frozen or gone.
 	client := http.Client{Timeout: 2500 * time.Millisecond}
+	// A proxy's redirect to its login page would otherwise end in a 200, which looks like a successful write.
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	response, err := client.Do(request)
 	if err != nil {
 		return err
@@ -62,9 +64,9 @@ func post(address string, body []byte, requestID string, firstSent time.Time, at
 	if response.StatusCode >= 500 || response.StatusCode == 429 {
 		return fmt.Errorf("%s returned %s", address, response.Status)
 	}
-	if response.StatusCode >= 400 {
+	if response.StatusCode >= 300 {
 		// No retry can fix this. After outcome_unknown, read the cart to see whether it has the product.
-		log.Fatalf("%s returned %s", address, message)
+		log.Fatalf("%s returned %s: %s", address, response.Status, message)
 	}
 	return nil
 }

@@ -213,6 +213,34 @@ describe("the guides for Go and Java, with a binding and TLS", function () {
         expect(connections - before).to.be.at.most(32);
       });
 
+      it("survives the close of more idle connections than it has attempts, as when a node stops", async () => {
+        const ask = startDriver();
+        expect(await ask(`append ${language}-restart a`)).to.equal("ok");
+        const held: Parameters<Handler>[] = [];
+        handle = (...exchange) => {
+          if (held.push(exchange) < 16) return;
+          handle = passOn;
+          for (const each of held) passOn(...each);
+        };
+        expect(await ask("parallel")).to.equal("ok");
+        proxy.closeAllConnections();
+        expect(await ask(`append ${language}-restart b`)).to.equal("ok");
+      });
+
+      it("refuses a caller's own request ID instead of replacing it, which would repeat a write", async () => {
+        expect(await startDriver()('send GET /v1/kv/guides/any W/"x" order-7')).to.match(
+          /^error.*Request-Id/,
+        );
+      });
+
+      it("escapes keys as the Node.js client does", async () => {
+        const ask = startDriver();
+        for (const key of ["a/../b", "50%25+?#&;=", "x\\y|[z]"].map((name) => language + name)) {
+          expect(await ask(`append ${key} v`)).to.equal("ok");
+          expect((await client.get("guides", key, { r: 3 })).text(), key).to.equal("v");
+        }
+      });
+
       it("lets a watch wait for longer than an attempt may otherwise take", async () => {
         const ask = startDriver();
         const watch = 'send GET /v1/kv/guides/missing?wait_ms=4000 W/"none"';

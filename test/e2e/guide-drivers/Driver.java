@@ -32,6 +32,7 @@ public class Driver {
       }
       case "send" -> {
         var request = new Request.Builder().url(db.url + words[2]).method(words[1], null).header("If-None-Match", words[3]);
+        if (words.length > 4) request.header("X-Dynamo-Request-Id", words[4]);
         System.out.println(db.http.newCall(request.build()).execute().code());
       }
       default -> db.withLease("leases", words[1], Integer.parseInt(words[2]), token -> {

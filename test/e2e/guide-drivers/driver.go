@@ -56,6 +56,9 @@ func run(db *DynamoKV, words []string) error {
 	case "send":
 		request, _ := http.NewRequest(words[1], db.URL+words[2], nil)
 		request.Header.Set("If-None-Match", words[3])
+		if len(words) > 4 {
+			request.Header.Set("X-Dynamo-Request-Id", words[4])
+		}
 		response, err := db.Do(request)
 		if err == nil {
 			fmt.Println(response.StatusCode)
