@@ -29,12 +29,12 @@ const STYLE = `${CHART_STYLE}
     .served { fill: none; stroke: #0969da; stroke-width: 1.5; stroke-linejoin: round }
     @media (prefers-color-scheme: dark) { .served { stroke: #58a6ff } }`;
 
-/** Draws a panel for each title, with a line for each of its runs. All runs must be equally long. */
+/** Draws a panel for each title, with a line for each of its runs. */
 export function overloadChart(runs: readonly Run[], note: string): string {
   const { width, left, top, plotWidth, plotHeight, columnWidth, rowHeight } = CHART;
   const titles = [...new Set(runs.map(({ title }) => title))];
   const height = top + Math.ceil(titles.length / COLUMNS) * rowHeight;
-  const seconds = runs[0]!.timeline.length;
+  const seconds = Math.max(...runs.map(({ timeline }) => timeline.length));
   const peak = Math.max(1, ...runs.flatMap(({ timeline }) => timeline.map(({ offered }) => offered)));
   const x = (second: number): number => Math.round((plotWidth * second) / seconds);
   const y = (share: number): number => Math.round(plotHeight * (1 - share / peak));
