@@ -1,10 +1,23 @@
 # One image for nodes, operator and CLI.
 ARG NODE_IMAGE=docker.io/library/node:24-bookworm-slim
 
-FROM ${NODE_IMAGE} AS build
+FROM ${NODE_IMAGE} AS packages
 WORKDIR /app
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
+
+# The prebuilt SQLite addon commits with fsync, which also flushes the file system's journal just to record a
+# modification time. This one uses fdatasync. It takes minutes to compile, so the stage copies only the addon's own
+# sources, and stays cached when other packages change.
+FROM ${NODE_IMAGE} AS sqlite
+RUN apt-get update && apt-get install -y --no-install-recommends g++ make python3 && rm -rf /var/lib/apt/lists
+COPY --from=packages /app/node_modules/node-addon-api /node_modules/node-addon-api
+COPY --from=packages /app/node_modules/better-sqlite3 /node_modules/better-sqlite3
+RUN cd /node_modules/better-sqlite3 \
+ && CFLAGS=-DHAVE_FDATASYNC npm run build-release -- --nodedir=/usr/local --jobs=max \
+ && strip -o /better_sqlite3.node build/Release/better_sqlite3.node && rm -rf build
+
+FROM packages AS build
 COPY tsconfig.compile.json tsconfig.base.json ./
 COPY node node
 COPY common common
@@ -14,8 +27,8 @@ COPY operator operator
 COPY release/bundle.ts release/
 RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit --no-fund \
  && find dist node_modules -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.d.mts' -o -name '*.tsbuildinfo' \) -delete \
- && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src \
- && find node_modules/better-sqlite3/prebuilds -type f ! -name "linux*-$(node -p process.arch).node" -delete
+ && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src node_modules/better-sqlite3/prebuilds
+COPY --from=sqlite /better_sqlite3.node node_modules/better-sqlite3/build/Release/
 
 FROM ${NODE_IMAGE}
 # The kernel discards a signal to PID 1 unless it has a handler. A server installs its own only once it has started,

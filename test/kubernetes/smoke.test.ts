@@ -9,6 +9,11 @@ import { ShellPod } from "./workload/pods.ts";
 const NAME = "smoke";
 const MAX_SETTLE_MS = 300_000;
 
+/** Commits to a database that is opened as a node's writer opens it. */
+const COMMIT = `
+  import { openConnection } from "/app/dist/node/adapters/sqlite/schema.js";
+  openConnection({ path: "/tmp/commit.db", role: "write", cacheBytes: 65536 }).exec("CREATE TABLE committed (x)");`;
+
 describe("kubernetes: smoke test", function () {
   this.timeout(2 * MAX_SETTLE_MS);
   this.bail(true);
@@ -32,6 +37,15 @@ describe("kubernetes: smoke test", function () {
     await shell.start();
     await shell.dynamokv(NAME, "put", "carts", "ada", "apples");
     expect(await get()).to.equal("apples");
+  });
+
+  it("commits with fdatasync, and never with fsync", async () => {
+    // The dynamic linker logs a function of libc when a library first calls it. A pod may not use ptrace.
+    const trace =
+      'LD_DEBUG=bindings node --input-type=module --eval "$0" 2>/tmp/bindings && grep sync /tmp/bindings';
+    const bindings = await shell.run("sh", "-c", trace, COMMIT);
+    const calls = bindings.matchAll(/binding file \S*better-sqlite3.* symbol `(f(?:data)?sync)'/g);
+    expect(Array.from(calls, ([, name]) => name)).to.deep.equal(["fdatasync"]);
   });
 
   it("scales to four nodes and keeps the value", async () => {

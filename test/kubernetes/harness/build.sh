@@ -5,7 +5,6 @@
 source "$(dirname "$0")/settings.sh"
 
 SKAFFOLD=v2.24.0
-NODE=24
 
 # Skaffold's go.mod pins dependencies with replace directives. Go honors those only in the main module, so they are
 # copied into the scratch module.
@@ -44,8 +43,8 @@ build_pause_image() {
 # Builds an equivalent of the official Node.js image from Debian packages and the Node.js version pinned in
 # tools/node, so that no image registry is needed.
 build_node_image() {
-  has_image localhost/node:$NODE-bookworm-slim && return
-  info "building a substitute for node:$NODE-bookworm-slim"
+  has_image "$NODE_IMAGE" && return
+  info "building $NODE_IMAGE, a substitute for the official image"
   local scratch cpu
   scratch=$(mktemp -d)
   cpu=$(node -p process.arch)
@@ -61,13 +60,14 @@ build_node_image() {
 FROM scratch
 ADD root.tar /
 COPY node/bin/node /usr/local/bin/node
+COPY node/include /usr/local/include
 COPY npm /usr/local/lib/node_modules/npm
 RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm \
  && ln -s ../lib/node_modules/npm/bin/npx-cli.js /usr/local/bin/npx \
  && useradd -u 1000 -m node
 CMD ["node"]
 END
-    buildah bud -q -t localhost/node:$NODE-bookworm-slim . >/dev/null
+    buildah bud -q -t "$NODE_IMAGE" . >/dev/null
   )
   rm -rf "$scratch"
 }

@@ -27,6 +27,8 @@ API_PORT=6443
 DNS_CACHE_SECONDS=${DNS_CACHE_SECONDS:-30}
 # All hosts share one kernel and therefore one registry. It uses plain HTTP, which Kubernetes allows for localhost.
 REGISTRY=localhost:5000
+# build.sh builds this base image only if it is missing, so raise the last number when you change its contents.
+NODE_IMAGE=localhost/node:24-bookworm-slim-2
 
 export KUBECONFIG=$DIR/conf/admin.kubeconfig PATH=$BIN:$PROGRAM_DIR/bin:$PATH
 # For buildah, which builds images without a daemon.
@@ -40,7 +42,7 @@ build_options() {
   [ -f "$npmrc" ] || npmrc=$(dirname "$(dirname "$(command -v npm)")")/etc/npmrc
   echo --network host -v /etc/ssl/certs:/etc/ssl/certs:ro
   [ ! -f "$npmrc" ] || echo -v "$npmrc:/usr/local/etc/npmrc:ro"
-  echo --build-arg NODE_IMAGE=localhost/node:24-bookworm-slim
+  echo --build-arg NODE_IMAGE=$NODE_IMAGE
 }
 
 info() { printf 'kubernetes: %s\n' "$*" >&2; }
