@@ -50,6 +50,14 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     },
   },
   rows_prefilled: { count: ({ prefilled }, { rows }) => prefilled.inc(rows) },
+  prefill_failed: {
+    log: ({ peerId, reason }) => ({
+      level: "warn",
+      message: `${nodeName(peerId)} could not stream its records: ${reason}; fetching the rest by key, which is slower`,
+      action: `check the disk of ${nodeName(peerId)}`,
+      throttleBy: peerId,
+    }),
+  },
   scrub_batch_finished: {
     count: ({ rows, corruptRows, leaves }, { rows: rowsRead, corrupt, leavesRebuilt }) => {
       rows.inc(rowsRead);
@@ -158,7 +166,7 @@ export function antiEntropyMetrics(registry: Registry) {
     ),
     prefilled: counter(
       "dynamokv_anti_entropy_prefill_rows_total",
-      "rows of peers that were compared in file order, during a refill, a ring change or a large repair",
+      "rows of peers copied or compared in file order, during a refill, a ring change or a large repair",
     ),
     rows: counter(
       "dynamokv_anti_entropy_scrub_rows_total",

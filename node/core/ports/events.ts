@@ -143,8 +143,10 @@ export type AntiEntropyEvent =
       /** The size of the response. */
       readonly bytes: number;
     }
-  /** A step of a prefill compared this many of a peer's rows, and repaired those that differed. */
+  /** A step of a prefill copied this many of a peer's rows, or compared them and repaired those that differed. */
   | { readonly kind: "rows_prefilled"; readonly peerId: string; readonly rows: number }
+  /** The peer could not read its file in order, so the exchange continues with the comparison of leaves. */
+  | { readonly kind: "prefill_failed"; readonly peerId: string; readonly reason: string }
   /** The scrub verified a batch of rows against their digests and the Merkle tree. */
   | {
       readonly kind: "scrub_batch_finished";

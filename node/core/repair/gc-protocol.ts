@@ -7,7 +7,7 @@ import { gcCandidateRowCodec, gcEpochCodec, surveyedKeysCodec, trackingMarkCodec
 /**
  * The tombstone GC protocol, which decides which records can be purged (version/gc.ts). A tombstone must stay
  * while an older version of its key exists: in a row, in a hint, or in flight, which means in a message or in
- * the memory of a request. The first owner of a partition runs a round:
+ * the memory of a request or a stream (anti-entropy/stream.ts). The first owner of a partition runs a round:
  *
  * 1. It has the owners of each candidate _check_ that they hold nothing older. They start to track its row.
  * 2. It _surveys_ all members. Each starts to collect the keys that it holds, or comes to hold, in those of the

@@ -255,14 +255,67 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/anti-entropy/exchange.ts",
-        search: "      });\n      leaves = await this.#recheckLeaves(leaves, partitions, client);",
-        replace: "      });\n      leaves = [];",
+        search: "client);\n      leaves = await this.#recheckLeaves(leaves, partitions, client);",
+        replace: "client);\n      leaves = [];",
       },
       // A prefill may miss rows, but rarely does with the few keys of a seed. This alone is harmless.
       {
         file: "node/core/repair/anti-entropy/exchange.ts",
         search: "return this.#repairRows(rows, partitions, client);",
         replace: "return this.#repairRows(rows.slice(1), partitions, client);",
+      },
+      {
+        file: "node/core/repair/anti-entropy/stream.ts",
+        search: "splitIntoBatches(page.rows,",
+        replace: "splitIntoBatches(page.rows.slice(1),",
+      },
+    ],
+  },
+  {
+    name: "streamed_page_never_expires",
+    breaks: "a streamed record is stored after the tombstone that deleted it has been purged",
+    script: "test/unit/node/core/repair/anti-entropy/stream.test.ts",
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/stream.ts",
+        search: "if (clock.monotonicMs() > expiresMs) return;",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "stream_sends_damaged_rows",
+    breaks: "a corrupt row on the source ends every stream",
+    script: "test/unit/node/core/repair/anti-entropy/stream.test.ts",
+    edits: [
+      {
+        file: "node/core/storage/reader/merkle.ts",
+        search: "if (isIntact({ position, digest, record, localActor: NO_ACTOR, hintFor: [] }, hash)) ",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "stream_does_not_yield",
+    breaks: "a client's write that has waited for one batch of a stream is committed with the next",
+    script: "test/unit/node/core/repair/anti-entropy/stream.test.ts",
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/stream.ts",
+        search: "await this.#yieldToEarlierWrites();",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "streams_write_at_once",
+    breaks: "a client's write waits for a batch of every stream",
+    script: "test/unit/node/core/repair/anti-entropy/stream.test.ts",
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/stream.ts",
+        search: "this.#lastBatch = Promise.allSettled([stored]);",
+        replace: "",
       },
     ],
   },

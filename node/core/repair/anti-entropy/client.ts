@@ -84,6 +84,9 @@ export class ExchangeAborted extends Error {
   }
 }
 
+/** The peer has responded, but could not read its store. */
+export class PeerReadFailed extends ExchangeAborted {}
+
 /** Unwraps a read from the local store. Throws ExchangeAborted if it failed. */
 export function readOrAbort<T extends { readonly kind: "read" }>(read: T | ReadError): T {
   if (read.kind === "failed")
@@ -271,5 +274,6 @@ interface NoResponse {
 function abortUnlessRetryable({ kind, message }: ExchangeRejection | NoResponse, request: RequestKind): void {
   if (kind === "ring_mismatch" || (kind === "busy" && request === "roots"))
     throw new ExchangeAborted("deferred", message);
-  if (kind === "rejected" || kind === "failed") throw new ExchangeAborted("failed", message);
+  if (kind === "failed") throw new PeerReadFailed("failed", message);
+  if (kind === "rejected") throw new ExchangeAborted("failed", message);
 }

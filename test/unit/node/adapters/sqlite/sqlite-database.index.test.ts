@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { expect } from "chai";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import type { HintBatch, PendingHint } from "../../../../../node/core/ports/node-store.ts";
+import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../core/storage/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
@@ -260,5 +261,33 @@ describe("SqliteDatabase: corrupt indexes", () => {
     expect((await deliverAll(OWNER_A)).lost).to.equal(1);
     expect([...harness.store.rows().hintsByOwner]).to.deep.equal([[OWNER_B, 2]]);
     expect(harness.store.rows().hints).to.equal(2);
+  });
+
+  describe("records in file order", () => {
+    async function streamed(partitions: number[], partitionCount: number): Promise<string[]> {
+      const query = { partitions, partitionCount, afterId: 0, maxRows: 10, maxBytes: limits.bytes };
+      const read = await harness.until(harness.store.fileRecords(query));
+      if (read.kind !== "read") throw new Error(read.message);
+      return read.rows.map(({ record }) => Buffer.from(decodeRecord(record).key).toString());
+    }
+
+    beforeEach(() => putThree());
+
+    it("are those of the requested partition, for any number of partitions", async () => {
+      for (const count of [8, 256, 4_096]) {
+        const partitionOfName = (name: string): number => partitionOf(keyNamed(name).position, count);
+        for (const partition of NAMES.map(partitionOfName).flatMap((each) => [each, each ^ 1]))
+          expect(await streamed([partition], count)).to.deep.equal(
+            NAMES.filter((name) => partitionOfName(name) === partition),
+          );
+      }
+    });
+
+    it("leave out a corrupt row, and one that the index hides", async () => {
+      expect(await streamed([0], 1)).to.deep.equal(NAMES);
+      flipBitOf("value of first");
+      corrupt("data.db", "positions", 15);
+      expect(await streamed([0], 1)).to.deep.equal(["third"]);
+    });
   });
 });

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
+import { type ClusterHarness, type Message, startCluster, type TestNode } from "../../cluster-harness.ts";
 import { makeMembers, makeRing, member } from "../../reconfig/ring-fixtures.ts";
 import { requestOf } from "../../rpc/rpc-fixtures.ts";
 import { names } from "../rebalance/rebalance-helpers.ts";
@@ -9,6 +9,14 @@ import { compareNow, roots } from "./exchange-helpers.ts";
 
 const KEYS = names(120);
 const ROWS_PER_STEP = 50;
+
+/** Undefined unless the message requests rows or records in file order. */
+function cursorOf({ endpoint, isResponse, bytes }: Message): number | undefined {
+  const called = [ANTI_ENTROPY.file_rows, ANTI_ENTROPY.file_records].find(({ name }) => name === endpoint);
+  if (called === undefined || isResponse) return undefined;
+  const request = requestOf(called, bytes);
+  return "afterId" in request ? request.afterId : undefined;
+}
 
 describe("the prefill of an exchange", () => {
   let cluster: ClusterHarness;
@@ -23,28 +31,89 @@ describe("the prefill of an exchange", () => {
     [a, b] = cluster.nodes as [TestNode, TestNode];
     await b.put(KEYS, "value");
     const fileRows = b.store.fileRows.bind(b.store);
+    const fileRecords = b.store.fileRecords.bind(b.store);
     b.store.fileRows = (query) => fileRows({ ...query, maxRows: ROWS_PER_STEP });
+    b.store.fileRecords = (query) => fileRecords({ ...query, maxRows: ROWS_PER_STEP });
     cursors = [];
-    cluster.observe(({ endpoint, isResponse, bytes }) => {
-      if (endpoint !== "anti_entropy.file_rows" || isResponse) return;
-      const request = requestOf(ANTI_ENTROPY.file_rows, bytes);
-      if (request.kind === "file_rows") cursors.push(request.afterId);
+    cluster.observe((message) => {
+      const cursor = cursorOf(message);
+      if (cursor !== undefined) cursors.push(cursor);
     });
   });
 
   const requestsServed = (kind: string): number =>
     b.eventsOf("anti_entropy_request_served").filter(({ request }) => request === kind).length;
   /** Cuts the connection for the rows after the first step, until the returned function is called. */
-  const interrupt = () =>
-    cluster.drop(({ endpoint }) => endpoint === "anti_entropy.file_rows" && requestsServed("records") > 0);
+  const interrupt = () => cluster.drop((message) => (cursorOf(message) ?? 0) > 0);
 
-  it("copies the rows in file order, and none by position", async () => {
-    const [report] = await compareNow(cluster, a);
-    expect(report).to.include({ status: "repaired", recordsPulled: KEYS.length });
-    expect(cursors).to.deep.equal([0, 50, 100]);
-    expect(requestsServed("rows")).to.equal(0);
-    expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-  });
+  for (const [title, kind] of [
+    ["of an empty node", "file_records"],
+    ["of a node whose rows are outdated", "file_rows"],
+  ] as const)
+    describe(title, () => {
+      beforeEach(async () => {
+        if (kind === "file_records") return;
+        await b.copyTo(a, KEYS);
+        await b.put(KEYS, "sibling");
+      });
+
+      it("copies the rows in file order, and none by position", async () => {
+        const [report] = await compareNow(cluster, a);
+        expect(report).to.include({ status: "repaired", recordsPulled: KEYS.length });
+        expect(cursors).to.deep.equal([0, 50, 100]);
+        expect(requestsServed(kind)).to.equal(3);
+        expect(requestsServed("rows")).to.equal(0);
+        expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
+      });
+
+      it("resumes after an interruption, and the leaves reveal a row that changed behind its cursor", async () => {
+        const reconnect = interrupt();
+        const [failed] = await compareNow(cluster, a);
+        expect(failed).to.include({ status: "failed", recordsPulled: ROWS_PER_STEP });
+        reconnect();
+        await b.put(
+          KEYS.find((name) => a.values(name).length === b.values(name).length)!,
+          "later",
+        );
+        cursors = [];
+        expect((await compareNow(cluster, a))[0]).to.include({ status: "repaired" });
+        expect(cursors).to.deep.equal([50, 100]);
+        expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
+      });
+
+      it("outlasts the deadline of the exchange while it makes progress", async () => {
+        cluster.drop((message) => {
+          if (cursorOf(message) === undefined) return false;
+          b.ports.timers.after(700, message.deliver);
+          return true;
+        });
+        const limits = {
+          deadlineMs: a.ports.clock.monotonicMs() + 1_000,
+          isWanted: () => true,
+          recheckMs: undefined,
+        };
+        const report = await cluster.run(a.core.antiEntropy.exchange(b.id, [0, 1, 2, 3, 4, 5, 6, 7], limits));
+        expect(report).to.include({ status: "repaired", recordsPulled: KEYS.length });
+      });
+
+      it("starts over in partitions that this node has stopped storing in between", async () => {
+        const reconnect = interrupt();
+        await compareNow(cluster, a);
+        reconnect();
+        const ring = cluster.options.ring!;
+        await cluster.install(
+          {
+            ...makeRing({ members: [member(1), member(2)], replicas: 2, partitions: 8 }),
+            epoch: ring.epoch + 1,
+          },
+          [a],
+        );
+        await cluster.install({ ...ring, epoch: ring.epoch + 2 });
+        cursors = [];
+        await compareNow(cluster, a);
+        expect(cursors).to.deep.equal([0, 50, 100]);
+      });
+    });
 
   it("moves only the records that differ, in both directions", async () => {
     await b.copyTo(a, KEYS);
@@ -60,51 +129,6 @@ describe("the prefill of an exchange", () => {
     await b.copyTo(a, KEYS.slice(2));
     expect((await compareNow(cluster, a))[0]).to.include({ status: "repaired", recordsPulled: 2 });
     expect(cursors).to.deep.equal([]);
-  });
-
-  it("resumes after an interruption, and the leaves reveal a row that changed behind its cursor", async () => {
-    const reconnect = interrupt();
-    const [failed] = await compareNow(cluster, a);
-    expect(failed).to.include({ status: "failed", recordsPulled: ROWS_PER_STEP });
-    reconnect();
-    await b.put(
-      KEYS.find((name) => a.row(name) !== undefined)!,
-      "later",
-    );
-    cursors = [];
-    expect((await compareNow(cluster, a))[0]).to.include({ status: "repaired" });
-    expect(cursors).to.deep.equal([50, 100]);
-    expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-  });
-
-  it("outlasts the deadline of the exchange while it makes progress", async () => {
-    const fileRows = b.store.fileRows.bind(b.store);
-    b.store.fileRows = async (query) => {
-      await new Promise<void>((resolve) => b.ports.timers.after(700, resolve));
-      return fileRows(query);
-    };
-    const limits = {
-      deadlineMs: a.ports.clock.monotonicMs() + 1_000,
-      isWanted: () => true,
-      recheckMs: undefined,
-    };
-    const report = await cluster.run(a.core.antiEntropy.exchange(b.id, [0, 1, 2, 3, 4, 5, 6, 7], limits));
-    expect(report).to.include({ status: "repaired", recordsPulled: KEYS.length });
-  });
-
-  it("starts over in partitions that this node has stopped storing in between", async () => {
-    const reconnect = interrupt();
-    await compareNow(cluster, a);
-    reconnect();
-    const ring = cluster.options.ring!;
-    await cluster.install(
-      { ...makeRing({ members: [member(1), member(2)], replicas: 2, partitions: 8 }), epoch: ring.epoch + 1 },
-      [a],
-    );
-    await cluster.install({ ...ring, epoch: ring.epoch + 2 });
-    cursors = [];
-    await compareNow(cluster, a);
-    expect(cursors).to.deep.equal([0, 50, 100]);
   });
 
   it("is left to the node that is far behind", async () => {
