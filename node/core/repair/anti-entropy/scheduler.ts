@@ -22,6 +22,7 @@ import { ExchangeServer } from "./server.ts";
 export interface AntiEntropyDeps
   extends Omit<ExchangeDeps, "ring" | "prefill" | "onRoots" | "onCorrupt" | "onRootsWrong">, CorruptRowsDeps {
   readonly ring: RoutingRing;
+  readonly store: ExchangeDeps["store"];
   /** The number of rows in data.db. */
   readonly rowCount: () => number;
 }

@@ -12,9 +12,9 @@ const ROWS_PER_STEP = 50;
 
 /** Undefined unless the message requests rows or records in file order. */
 function cursorOf({ endpoint, isResponse, bytes }: Message): number | undefined {
-  const called = [ANTI_ENTROPY.file_rows, ANTI_ENTROPY.file_records].find(({ name }) => name === endpoint);
-  if (called === undefined || isResponse) return undefined;
-  const request = requestOf(called, bytes);
+  if (isResponse || !endpoint.startsWith("anti_entropy.file_")) return undefined;
+  const { file_rows: rows, file_records: records } = ANTI_ENTROPY;
+  const request = endpoint === rows.name ? requestOf(rows, bytes) : requestOf(records, bytes);
   return "afterId" in request ? request.afterId : undefined;
 }
 

@@ -52,16 +52,24 @@ describe("the stream of records to an empty node", () => {
     const resume = a.stallWriter();
     const exchanges = Promise.all([exchange(b, [0, 1, 2, 3]), exchange(c, [4, 5, 6, 7])]);
     await cluster.advance(200);
-    // The writer has room for two messages, so the second write stays in the main thread's queue.
-    a.store.coordinate(writeOf("first", "value"));
-    await cluster.settle();
-    const { durable } = a.store.coordinate(writeOf("second", "value"));
-    await cluster.advance(2_000);
     resume();
-    await cluster.run(durable);
+    await a.put("client", "value");
     expect(KEYS.filter((name) => a.row(name) !== undefined).length).to.equal(MAX_BATCH_ROWS.withClients);
     await cluster.run(exchanges);
     expect(KEYS.filter((name) => a.row(name) === undefined)).to.deep.equal([]);
+  });
+
+  it("holds a batch back until earlier writes are committed, but not forever", async () => {
+    await b.put(KEYS, "value");
+    const resume = a.stallWriter();
+    a.store.coordinate(writeOf("client", "value"));
+    const report = exchange();
+    await cluster.advance(500);
+    expect([pagesServed(), a.store.pending]).to.deep.equal([1, 1]);
+    await cluster.advance(1_000);
+    expect(a.store.pending).to.be.above(MAX_BATCH_ROWS.idle);
+    resume();
+    expect(await cluster.run(report)).to.include({ recordsPulled: KEYS.length });
   });
 
   for (const [title, valueBytes, pages] of [
