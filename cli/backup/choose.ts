@@ -143,7 +143,8 @@ function chooseLatest(
       hasLostKeys(manifest, backup.manifest ?? manifest) &&
       (manifest.keys === 0 || !neighbors.has(backup.clusterId)),
   );
-  if (larger.length > 0) {
+  // A gap explains a small backup.
+  if (larger.length > 0 && manifest.gap === undefined) {
     const size = manifest.keys === 0 ? "is empty" : "has less than half as many keys as another";
     throw invalid(`the latest backup ${size}; choose one with --backup`, [backups[index]!, ...larger]);
   }
