@@ -186,9 +186,15 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
         "const versions = encodeRecord({ ...decodeRecord(record), consensus: undefined });\n" +
           "const write = deps.store.store({ position, record: versions, hintFor: [], ...options });",
       ),
-      editing("repair/anti-entropy/sync.ts")(
-        "import { compareBytes }",
-        'import { decodeRecord, encodeRecord } from "../../version/codec.ts";\nimport { compareBytes }',
+      editing("repair/anti-entropy/stream.ts")(
+        "store.store({ position, record,",
+        "store.store({ position, record: encodeRecord({ ...decodeRecord(record), consensus: undefined }),",
+      ),
+      ...["sync", "stream"].map((name) =>
+        editing(`repair/anti-entropy/${name}.ts`)(
+          "import { compareBytes }",
+          'import { decodeRecord, encodeRecord } from "../../version/codec.ts";\nimport { compareBytes }',
+        ),
       ),
     ],
   },

@@ -249,7 +249,7 @@ describe("conditional requests", () => {
       await cluster.heal();
       for (const node of owners) node.enable("antiEntropy");
       await cluster.advance(MINUTE_MS);
-      expect(await client.get(true).catch(String)).to.match(/had a corrupt copy/);
+      expect(await client.get(true).catch(String)).to.match(/value is lost/);
       expect(await client.put("b", { context: undefined })).to.equal("ok");
       await cluster.advance(MINUTE_MS);
       expect((await client.get(true)).text).to.equal("b");
