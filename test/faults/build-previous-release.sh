@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=992630e0e200db0f8f7a408c5641a9bf297fab89
+pinned=ad1f359ff41ce662c801eddd055d6dbe278f16fd
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
