@@ -1,6 +1,6 @@
 import "./harness/default-timeouts.ts";
 import { randomBytes } from "node:crypto";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { ChainableCommander, Redis } from "ioredis";
@@ -40,7 +40,7 @@ describe("cluster: three nodes whose volumes fill up together", function () {
   after(async () => {
     client.close();
     redis.disconnect();
-    await terminateNodes([...nodes, added], "SIGKILL");
+    await terminateNodes(existsSync(added.dataDir) ? [...nodes, added] : nodes, "SIGKILL");
     for (const node of nodes) removeSmallDisk(node);
     await harness.remove();
   });

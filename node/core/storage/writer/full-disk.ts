@@ -4,6 +4,7 @@ import type { Reserve, StoreError } from "../../ports/replica-store.ts";
 import type { Cell } from "../../version/cells.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { storedLength } from "../../version/document.ts";
+import { visibleLifetimes } from "../../version/kind.ts";
 import type { KeyRecord } from "../../version/record.ts";
 import type { CheckedRow } from "../rows.ts";
 import type { CoordinateResult, IncomingResult } from "./apply.ts";
@@ -24,12 +25,21 @@ export function checkReserve(
   if (applied.kind === "failed" || applied.row === undefined) return undefined;
   const [oldData, oldBytes] =
     before.state === "valid" ? [dataLength(before.record), before.row.record.length] : [0, 0];
-  if (dataLength(applied.after) > oldData) return diskFull;
+  if (dataLength(applied.after) > oldData && !isDeleted(applied.after)) return diskFull;
   // A proposal is stored beside the record that it is about to replace.
   const { proposal, log } = applied.after.consensus ?? {};
   const newBytes =
     proposal === undefined ? applied.row.record.length : proposal.length + log!.length + DECISION_BYTES;
   return reserve === "exhausted" && newBytes > oldBytes ? reserveExhausted : undefined;
+}
+
+/**
+ * A deleted record adds no data, even if it still has a value that its tombstone defeats. Example: a put reaches only
+ * the last node that had space. A delete whose read has missed it is merged there, and carries it to the other owners.
+ */
+function isDeleted(record: KeyRecord): boolean {
+  const hasTombstone = record.document === undefined && record.siblings.some(({ tombstone }) => tombstone);
+  return hasTombstone && record.consensus?.proposal === undefined && visibleLifetimes(record, 0).length === 0;
 }
 
 /** More than the fixed fields of a `Consensus` take. */

@@ -75,6 +75,17 @@ describe("a cluster whose disks are all full", () => {
       expect(client.stored()).to.have.length(0);
     });
 
+  it("accepts a delete that defeats, without having seen it, a value that only its coordinator has", async () => {
+    const client = await connect("values.lww", 3);
+    const { context } = await client.get();
+    client.owners.slice(1).forEach(fill);
+    await client.write({ text: LARGE });
+    fill(client.owners[0]);
+    await client.cluster.advance(100);
+    expect(await client.write({ context })).to.equal("ok");
+    expect(await client.values()).to.deep.equal([]);
+  });
+
   it("removes a member of an array, but adds none", async () => {
     const client = await connect("carts.doc");
     await client.write({ text: '{"tags":["a","b","c","d"]}' });
