@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import net from "node:net";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { adminTokenFrom } from "../../cli/secrets.ts";
 import { AdminClient } from "../../client/admin.ts";
@@ -91,26 +92,30 @@ describe("a node with TLS under a flood without credentials", function () {
     }
   });
 
-  it("stays within its memory and accepts clients while thousands of handshakes are unfinished", async () => {
-    const hello = unfinishedClientHello();
-    const open = async (port: number): Promise<void> => {
-      const socket = connect(port);
-      await once(socket, "connect");
-      await new Promise((resolve) => socket.write(hello, resolve));
-    };
-    const ports = [portOf("client"), portOf("redis"), portOf("peer")];
-    for (let opened = 0; opened < 2_048; opened += 64)
-      await Promise.all(ports.flatMap((port) => Array.from({ length: 64 }, () => open(port))));
-    await expectAdminResponds();
-    const client = new DynamoClient({
-      endpoints: [`https://localhost:${portOf("client")}`],
-      ca: ca.toString(),
-      timeoutMs: 60_000,
+  // A node refuses a large hello that arrives at once. With a pause, the handshake has started before the rest arrives.
+  for (const pauseMs of [0, 300])
+    it(`stays within its memory and accepts clients while thousands of handshakes, sent with a pause of ${pauseMs} ms, are unfinished`, async () => {
+      const hello = unfinishedClientHello();
+      const open = async (port: number): Promise<void> => {
+        const socket = connect(port);
+        await once(socket, "connect");
+        socket.write(hello.subarray(0, 100));
+        if (pauseMs > 0) await sleep(pauseMs);
+        await new Promise((resolve) => socket.write(hello.subarray(100), resolve));
+      };
+      const ports = [portOf("client"), portOf("redis"), portOf("peer")];
+      for (let opened = 0; opened < 2_048; opened += 64)
+        await Promise.all(ports.flatMap((port) => Array.from({ length: 64 }, () => open(port))));
+      await expectAdminResponds();
+      const client = new DynamoClient({
+        endpoints: [`https://localhost:${portOf("client")}`],
+        ca: ca.toString(),
+        timeoutMs: 60_000,
+      });
+      await client.putBlind("carts", "ada", "apples").finally(() => client.close());
+      const peakKib = /^VmHWM:\s*(\d+) kB/m.exec(readFileSync(`/proc/${node.child!.pid}/status`, "utf8"))![1];
+      expect(Number(peakKib) / 1_024).to.be.below(MAX_RESIDENT_MIB);
     });
-    await client.putBlind("carts", "ada", "apples").finally(() => client.close());
-    const peakKib = /^VmHWM:\s*(\d+) kB/m.exec(readFileSync(`/proc/${node.child!.pid}/status`, "utf8"))![1];
-    expect(Number(peakKib) / 1_024).to.be.below(MAX_RESIDENT_MIB);
-  });
 });
 
 /** Eight TLS records with 130,000 bytes of a ClientHello that announces 131,000. */
