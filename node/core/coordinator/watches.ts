@@ -175,13 +175,13 @@ export class Watches {
   }
 
   #onNotified(position: PositionKey): void {
-    const nowMs = this.#deps.clock.monotonicMs();
+    const monotonicMs = this.#deps.clock.monotonicMs();
     for (const group of this.#groups.get(position)?.values() ?? []) {
       if (group.isNotified) continue;
       group.isNotified = true;
-      const tokenMs = Math.max(group.nextTokenMs, nowMs - READ_BURST * READ_INTERVAL_MS);
-      const delayMs = Math.min(tokenMs - nowMs, READ_INTERVAL_MS);
-      group.nextTokenMs = nowMs + delayMs + READ_INTERVAL_MS;
+      const tokenMs = Math.max(group.nextTokenMs, monotonicMs - READ_BURST * READ_INTERVAL_MS);
+      const delayMs = Math.min(tokenMs - monotonicMs, READ_INTERVAL_MS);
+      group.nextTokenMs = monotonicMs + delayMs + READ_INTERVAL_MS;
       this.#schedule(group, delayMs);
     }
   }
@@ -189,12 +189,12 @@ export class Watches {
   /** Makes the group read within `delayMs`, or after its current read if that takes longer. */
   #schedule(group: Group, delayMs: number): void {
     const { clock, timers } = this.#deps;
-    const nowMs = clock.monotonicMs();
-    group.dueMs = Math.min(group.dueMs, nowMs + delayMs);
+    const monotonicMs = clock.monotonicMs();
+    group.dueMs = Math.min(group.dueMs, monotonicMs + delayMs);
     if (group.isReading || group.waiters.size === 0) return;
     group.cancelTimer?.();
-    if (group.dueMs <= nowMs) void this.#check(group);
-    else group.cancelTimer = timers.after(group.dueMs - nowMs, () => void this.#check(group));
+    if (group.dueMs <= monotonicMs) void this.#check(group);
+    else group.cancelTimer = timers.after(group.dueMs - monotonicMs, () => void this.#check(group));
   }
 
   async #check(group: Group): Promise<void> {
@@ -300,9 +300,9 @@ class Subscribers {
     if (this.#isSweepScheduled || this.#byPosition.size === 0) return;
     this.#isSweepScheduled = true;
     this.#deps.timers.after(SUBSCRIPTION_TTL_MS / 2, () => {
-      const nowMs = this.#deps.clock.monotonicMs();
+      const monotonicMs = this.#deps.clock.monotonicMs();
       for (const [position, { expiresAtMs }] of this.#byPosition)
-        if (expiresAtMs <= nowMs) this.#byPosition.delete(position);
+        if (expiresAtMs <= monotonicMs) this.#byPosition.delete(position);
       this.#isSweepScheduled = false;
       this.#scheduleSweep();
     });

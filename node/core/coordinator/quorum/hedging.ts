@@ -54,11 +54,11 @@ export function mayReplace(
   deps: CoordinatorDeps,
 ): boolean {
   const { clock, latency, rpc } = deps;
-  const nowMs = clock.monotonicMs();
+  const monotonicMs = clock.monotonicMs();
   const maxWaitMs = patienceMs(sinceMs, plan);
-  const silentSinceMs = nowMs - Math.min(latency.lateMs(kind), maxWaitMs) - latency.roundTripMs(node);
+  const silentSinceMs = monotonicMs - Math.min(latency.lateMs(kind), maxWaitMs) - latency.roundTripMs(node);
   const isSilent = sinceMs <= silentSinceMs && !rpc.hasRespondedSince(node, silentSinceMs, kind);
-  const isStuck = nowMs - sinceMs >= maxWaitMs && deps.isSlow(node);
+  const isStuck = monotonicMs - sinceMs >= maxWaitMs && deps.isSlow(node);
   return isSilent || isStuck || !deps.isHealthy(node) || deps.hedgeBudget.trySpend();
 }
 

@@ -79,9 +79,11 @@ describe("Coordinator", () => {
     const [sent] = await sender.sent();
     const owner = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     const from = sender.self;
-    expect(owner.coordinator.forwarder.recordMessage(from, sender.nowMs)).to.equal(0);
+    expect(owner.coordinator.forwarder.recordMessage(from, sender.monotonicMs)).to.equal(0);
     await owner.advance(10_000);
-    expect(owner.coordinator.forwarder.recordMessage(from, sender.nowMs), "message age").to.equal(10_000);
+    expect(owner.coordinator.forwarder.recordMessage(from, sender.monotonicMs), "message age").to.equal(
+      10_000,
+    );
     const late = await owner.accept(from, forwardBody(sent!));
     expect(late).to.include({ code: "overloaded", maybeApplied: false });
     expect(await owner.sent(), "nothing was written").to.deep.equal([]);
@@ -125,7 +127,7 @@ describe("Coordinator", () => {
       deadlines.push(write.startDeadlineMs);
       return localWrite(write);
     };
-    owner.coordinator.forwarder.recordMessage(sender.self, sender.nowMs);
+    owner.coordinator.forwarder.recordMessage(sender.self, sender.monotonicMs);
     await owner.advance(30);
     void owner.accept(sender.self, forwardBody(sent!));
     void owner.put("w");

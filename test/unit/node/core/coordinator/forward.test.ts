@@ -83,7 +83,7 @@ describe("failover", () => {
     const [first] = await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
-    harness.nowMs += 5;
+    harness.monotonicMs += 5;
     await harness.advance(40);
     const replication = (await harness.sent()).find(({ request }) => request.kind === "replicate");
     if (replication?.request.kind !== "replicate") throw new Error("the write was not replicated");
@@ -143,16 +143,16 @@ describe("failover", () => {
     ]);
     await harness.ack(replicated[3]!);
     expect((await put).kind, "succeeds without any owner").to.equal("written");
-    expect(harness.nowMs).to.be.below(100);
+    expect(harness.monotonicMs).to.be.below(100);
   });
 
   it("responds within 500 ms at the maximum delays when all owners and one fallback node drop every message", async () => {
     const harness = startNonOwner();
     harness.typicalMs.replicate = 2_000;
-    const startMs = harness.nowMs;
+    const startMs = harness.monotonicMs;
     let endMs = Infinity;
     void harness.put("v").then(({ kind }) => {
-      if (kind === "written") endMs = harness.nowMs;
+      if (kind === "written") endMs = harness.monotonicMs;
     });
     const dropping = new Set([0, 1, 2, 3].map((i) => harness.node(i)));
     for (let ms = 0; ms < 600; ms += 5) {

@@ -155,7 +155,7 @@ describe("quorum read", () => {
     harness.unreachable.add(harness.node(1)).add(harness.node(2));
     await harness.advance(25);
     expect(await get).to.include({ kind: "read", ownersResponded: 1 });
-    expect(harness.nowMs).to.be.below(400);
+    expect(harness.monotonicMs).to.be.below(400);
   });
 
   it("queries another owner if one returns a digest and then stops responding", async () => {

@@ -236,11 +236,11 @@ describe("a range read", () => {
   it("hedges instead of waiting for a silent owner, and fails without R owners", async () => {
     await plant(["a"], "live");
     for (const at of [1, 2]) {
-      const startedMs = cluster.nowMs;
+      const startedMs = cluster.monotonicMs;
       cluster.silent.clear();
       cluster.silent.add(cluster.node(at));
       expect(await cluster.all()).to.deep.equal(["a"]);
-      expect(cluster.nowMs - startedMs, "virtual time").to.be.below(100);
+      expect(cluster.monotonicMs - startedMs, "virtual time").to.be.below(100);
     }
     cluster.unreachable.add(cluster.node(1));
     expect(await cluster.all().catch(String)).to.equal("Error: quorum_unreachable");
