@@ -2,19 +2,20 @@ import type { Codec } from "../codec/codec.ts";
 import { MAX_CLOCK_SKEW_MS } from "./lifetime.ts";
 
 /**
- * The order of the writes without a context in a bucket of values
- * (docs/contributing/decisions/0037-plain-writes.md). Of concurrent ones, a read shows only that with the highest
- * rank (`withoutOutranked` in record.ts). A write with a context has none, so no clock decides about it.
+ * Ranks order the writes without a context in a bucket of values. coordinator/prepare-write.ts describes the whole
+ * rule, and docs/contributing/decisions/0037-plain-writes.md gives the reasons.
  *
- * A write ranks above its *floor*: the ranks that it has read, and those of all records that the nodes which it has
- * read from have removed (`StoreClient.rankFloor`). Clocks thus order only writes that have missed each other. Without
- * the second part: a key is deleted, A and B purge the tombstone, and the clocks are set back. A put reads A and B,
- * finds nothing, and is acknowledged. Then C's copy of the tombstone outranks it.
+ * A write ranks above its *floor*, so that clocks order only writes that have missed each other. The floor is the
+ * highest of the ranks that the write has read, and of the records that the nodes which it read from have removed
+ * (`StoreClient.rankFloor`). Without the second part: a key is deleted, A and B purge the tombstone, and the clocks
+ * are set back. A put reads A and B, finds nothing, and is acknowledged. Then C's copy of the tombstone outranks it.
  */
 
 /** Compared field by field. */
 export interface Rank {
-  /** 0 until cluster time has gone back. Without it, one clock in the year 2100 would end the order by time for good. */
+  /**
+   * Rises when cluster time has gone back. Otherwise one clock in the year 2100 would end the order by time for good.
+   */
   readonly era: number;
   /** Cluster time, in Unix milliseconds. */
   readonly ms: number;
@@ -27,10 +28,10 @@ export interface Rank {
 /** Lower than the rank of any write. */
 export const NO_RANK: Rank = { era: 0, ms: 0, tieBreak: 0, step: 0 };
 
-/** A floor that is further ahead than this is no result of a late retry or of ordinary clock skew. */
+/** A floor that is further ahead of a stamp than this is not due to a late retry or clock skew, so a new era begins. */
 const MAX_LEAD_MS = 120_000;
 
-/** The rank of a plain put or delete that was first sent at `sentMs`. All attempts get the same, unless a floor is later. */
+/** The rank of a plain write that was first sent at `sentMs`. All its attempts rank alike, unless a floor is later. */
 export function plainRank(floor: Rank, sentMs: number, tieBreak: number): Rank {
   if (floor.ms > sentMs + MAX_LEAD_MS) return { era: floor.era + 1, ms: sentMs, tieBreak, step: 0 };
   return { era: floor.era, ms: Math.max(sentMs, floor.ms + 1), tieBreak, step: 0 };
@@ -41,7 +42,10 @@ export function eraAfterSetBack({ era, ms }: Rank, nowMs: number): Rank | undefi
   return ms > nowMs + MAX_CLOCK_SKEW_MS ? { ...NO_RANK, era: era + 1 } : undefined;
 }
 
-/** The rank of a conditional write. Every plain write that outranks `rank` outranks this too, as if it had come later. */
+/**
+ * The rank of a conditional write that has read `rank`. Every plain write that outranks `rank` outranks the result
+ * too, as if it had come after the conditional write.
+ */
 export function nextStep(rank: Rank): Rank {
   return { ...rank, step: rank.step + 1 };
 }

@@ -2,7 +2,38 @@ import { isPlausibleStamp, mayHaveDropped, type Stamp, type TrimTimes } from "..
 import type { RequestError } from "../types.ts";
 import { requestError } from "./plan.ts";
 
-/** What puts, updates and conditional writes share in recognizing retries (docs/contributing/decisions/0002-one-write-one-dot.md). */
+/**
+ * How a retry is recognized, so that a request takes effect once
+ * (docs/contributing/decisions/0002-one-write-one-dot.md). This module has the checks and errors that all kinds of
+ * write share.
+ *
+ * All attempts of a request have the same request ID and the same *stamp*, the cluster time at which the first was
+ * sent. A node hashes the ID together with the request's content, and stores this *request hash* with the write
+ * (version/request-log.ts). To recognize a retry is to find its hash.
+ *
+ * For a put or delete of a value without a condition:
+ *
+ * 1. A retry always reads the key first (prepare-write.ts). A replica finds an earlier attempt among the siblings if
+ *    that is still current. If it has been replaced, a retry is in the record's `attempts`, and a first attempt is in
+ *    the owner's log of replaced writes (version/superseded.ts).
+ * 2. If the read finds an attempt, the retry writes no new version. It replicates that record, and succeeds.
+ * 3. Otherwise it is executed under a new dot, unless the coordinator's own record has an attempt by then
+ *    (storage/writer/apply.ts). It then acts as a new request, and may replace a write that followed the attempt it
+ *    has missed. If it would be ordered by a stamp that is older than `MAX_STAMP_AGE_MS`, it fails with
+ *    `outcome_unknown` instead.
+ * 4. Two attempts that have missed each other are thus two versions with one hash. A read shows only one, and once
+ *    either has been replaced, normally hides the other as a duplicate (`withoutDuplicates` in version/record.ts).
+ *
+ * A failover of such a write is not a retry: every node executes it under the same dot (forward.ts).
+ *
+ * For a write of a document (update.ts) or a conditional write (conditional/conditional-request.ts), the record has a
+ * bounded log of recent requests, and a failover counts as a retry:
+ *
+ * 1. A request that is in the log is not applied again. A conditional write returns its logged result.
+ * 2. Any other request is applied only if its stamp shows that the log cannot have dropped it (`checkStamp`).
+ *    Otherwise a retry fails with `outcome_unknown`.
+ * 3. Two attempts of a document's write can still miss each other. A read then counts only one (version/cells.ts).
+ */
 
 /** Returns an error unless a request that is not in the log is certainly new (version/request-log.ts). */
 export function checkStamp(log: TrimTimes, stamp: Stamp, nowMs: number): RequestError | undefined {
