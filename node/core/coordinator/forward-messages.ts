@@ -49,8 +49,9 @@ export interface ForwardTiming {
   /** The sender's failover delay. A write that is older than this when it arrives is rejected. */
   readonly failoverAfterMs: number;
   /**
-   * For a conditional write, the deadline on the receiver's own monotonic clock. The receiver's estimate of the
-   * message's age is too low if the link has been slow from the start, and the write must never outlast its error.
+   * For a conditional write, the deadline on the receiver's own monotonic clock, because the write must never be
+   * proposed after its client has got an error. The receiver cannot derive it from the message's age, which it
+   * underestimates if the link has been slow from the start.
    */
   readonly deadlineMs?: number | undefined;
 }

@@ -37,7 +37,9 @@ export async function coordinateGet(
   };
 }
 
-/** In any other kind of bucket, that put would replace the value that the get has missed. */
+/**
+ * Only for buckets of values. In the other kinds, the suggested put would replace the value that the get has missed.
+ */
 const noOwnerOfValue = {
   ...noOwnerResponded,
   message: `${noOwnerResponded.message}. To write meanwhile, get it with pr=0 and put with that context, which adds a sibling.`,

@@ -11,7 +11,10 @@ import { isOnWriteQuorum, isUnconfirmedMiss, noOwnerResponded, readMerged } from
 import { checkReachable, storeAndReplicate, type WriteDeps } from "./quorum/write.ts";
 import type { RenewResult, RequestError, RenewRequest } from "./types.ts";
 
-/** A renewal request whose TTL has been resolved. `marginMs` is `ClusterClock.ttlMarginMs`, which can be days and so gets no slack. */
+/**
+ * A renewal request whose TTL has been resolved. `marginMs` is `ClusterClock.ttlMarginMs`. It is separate from the
+ * TTL because it can be days, and `TTL_SLACK` must not apply to it.
+ */
 export type Renewal = RenewRequest & { readonly ttlMs: number; readonly marginMs: number };
 
 /**
@@ -47,7 +50,8 @@ export async function coordinateRenewal(
     return isUnconfirmedMiss(read) ? noOwnerResponded : notFound;
   const isLongEnough = earliestExpiry(lifetimes) >= nowMs + request.marginMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(lifetimes);
-  // An expiry that is late enough is only replicated, so that it does not depend on which owners had it.
+  // An expiry that is late enough is replicated but not extended, so that the result does not depend on which owners
+  // had it.
   const untilMs = isLongEnough ? 0 : nowMs + request.marginMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK));
   const extended = lifetimes.map(({ expiresAtMs, renewableUntilMs }) => ({
     expiresAtMs: Math.max(expiresAtMs, Math.min(untilMs, renewableUntilMs)),

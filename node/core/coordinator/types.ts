@@ -49,7 +49,7 @@ export interface RequestedTimeToLive {
 
 /** Where a request has spent its time, for admission control and the log. The coordinator fills it in. */
 export interface RequestTrace {
-  /** The last node that was asked to coordinate. Undefined if that was left to the node that received the request. */
+  /** The last node that was asked to coordinate. Undefined if the node that received the request did not forward it. */
   coordinator: NodeId | undefined;
   /** The peer of each call that has had no response. */
   readonly unanswered: NodeId[];
@@ -58,8 +58,8 @@ export interface RequestTrace {
 }
 
 /**
- * Whether the client has stopped waiting. A write starts, its node stalls, and the client gives up and writes something
- * newer. The first write's read then finds that, and would replace it. So a write asks again after its read.
+ * Whether the client has stopped waiting. A write checks this again after its read. Otherwise, if its node stalled
+ * before the read, it could find and replace a newer value that the client wrote after giving up.
  */
 export type IsGone = () => boolean | Promise<boolean>;
 
@@ -125,7 +125,10 @@ export interface UpdateRequest extends ClientRequest {
    * duplicates are recognized by the cells that each execution leaves (version/cells.ts).
    */
   readonly operations: readonly DocumentOperation[];
-  /** A new document gets this, or the bucket's defaults. In an existing one, only a TTL that is set here extends the expiry. */
+  /**
+   * The lifetime of a new document, which defaults to the bucket's. An existing document's expiry is extended only if
+   * the request itself sets a TTL.
+   */
   readonly timeToLive?: RequestedTimeToLive | undefined;
   /** Whether the update fails with "key_not_found" instead of creating the document. */
   readonly ifExists?: boolean | undefined;
@@ -182,7 +185,7 @@ interface RangeSelection extends BucketKey {
   /** The exclusive upper bound, whatever the direction. */
   readonly to?: Uint8Array | undefined;
   readonly prefix?: Uint8Array | undefined;
-  /** Starts behind this sort key, in the direction of reading. */
+  /** Starts after this sort key, in the direction of reading. */
   readonly after?: Uint8Array | undefined;
   readonly limit: number;
   readonly options: RequestOptions;
@@ -201,8 +204,8 @@ export interface RangeRequest extends RangeSelection {
 /** Deletes the items of one page, in ascending order. */
 export interface RangeDeleteRequest extends RangeSelection {
   /**
-   * The request ID of each delete. A retry reads again, so its deletes are new writes: it must use a new ID,
-   * or an earlier tombstone would pass for the delete of a newer value.
+   * The request ID of each delete. A retry reads again, so its deletes are new writes, and it must use a new ID.
+   * Otherwise the delete of a newer value would be mistaken for a retry of the earlier delete.
    */
   readonly requestId: string;
   readonly isGone?: IsGone | undefined;
@@ -231,7 +234,10 @@ export type WriteResult =
       readonly etag?: string | undefined;
       /** Of a conditional put: an integer below 2^53 that is higher than that of the key's previous one. */
       readonly fencingToken?: number | undefined;
-      /** For the node that has assigned the dot: the first counter of its actor that the record lacks, if it has later ones (`DotAllocator`). */
+      /**
+       * If the record has a gap in the counters of the write's actor, the first missing counter. `DotAllocator` needs
+       * it.
+       */
       readonly gapAt?: number;
     }
   | RequestError;

@@ -271,7 +271,7 @@ class Subscribers {
   add(position: PositionKey, node: NodeId): void {
     const { clock, observer } = this.#deps;
     const nodes = this.#byPosition.get(position)?.nodes;
-    // The oldest one has most likely been abandoned, because a watch that still waits subscribes again.
+    // Evict the oldest subscription. It has most likely been abandoned, because a waiting watch subscribes again.
     if (!this.#byPosition.delete(position) && this.#byPosition.size >= MAX_SUBSCRIBED_KEYS) {
       this.#byPosition.delete(this.#byPosition.keys().next().value!);
       observer.event({ kind: "watch_subscription_dropped" });

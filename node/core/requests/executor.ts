@@ -51,7 +51,7 @@ export class Executor {
     let result: Result | undefined;
     try {
       const isGone = caller.isGone?.() ?? false;
-      // A late read does no harm, so only a write waits to be sure.
+      // A late read does no harm, so only a write waits for a pending answer from `isGone`.
       if (isGone === true || (isGone !== false && operationOf(request).class === "write" && (await isGone)))
         return callerGone;
       if (request.op === "update" && caller.parseUpdate !== undefined)

@@ -53,7 +53,7 @@ export interface Caller {
   readonly alwaysWaits?: boolean;
   /** Whether the timeout starts again after the queue, because the client could not retry a write that times out. */
   readonly needsFullTimeout?: boolean;
-  /** A request that its client has given up is not started, because it could undo what that has written since. */
+  /** An abandoned request is not started, because it could undo what its client has written since. */
   readonly isGone?: IsGone | undefined;
   /** Supplies the operations of an update once it has a slot, so that a queued one holds only its body. */
   readonly parseUpdate?:

@@ -27,7 +27,7 @@ export interface FeedWait {
   readonly read: (after: Uint8Array | undefined) => Promise<ChangesResult>;
 }
 
-/** A ring change has two steps that can each fall into a page. */
+/** A page is read again if the ring changes meanwhile, which a ring change does twice. */
 const MAX_ATTEMPTS = 3;
 /** Lets all owners log a write before a waiting consumer reads, so that it gets the key once. */
 const SETTLE_MS = 50;
@@ -68,14 +68,16 @@ export class ChangeFeed {
       const page = await this.#readPage(request, { ...plan, deadlineMs });
       if (deps.ring.current() !== plan.ring) continue;
       if (isError(page)) {
-        // Anybody can forge a cursor for any name, and each name would be a metric series.
+        // Report only buckets with a feed, because anybody can forge a cursor, and each name would be a metric
+        // series.
         const bucket = this.#feedOf(request, plan);
         if (page.code === "cursor_expired" && bucket !== undefined)
           deps.observer.event({ kind: "cursor_expired", bucket, reason: page.message });
         return page;
       }
-      // B has a record, loses its disk, and recovers from A and C, which lack it. The page then stores it on A. That
-      // makes two responses but one copy, so a response stops counting when its node connects again.
+      // Read the page again if a member has reconnected, because it may have lost its disk since its response.
+      // Example: B has a record, loses its disk, and recovers from A and C, which lack it. If the page then stores
+      // the record on A, there are two responses but one copy.
       if (page.members.some((node) => connections.get(node) !== this.#connections.get(node))) continue;
       const { records, cursor, unreadable } = page;
       const next = encodeCursor(cursor, request.bucket, deps.hash);

@@ -79,7 +79,10 @@ type Handler<Query, Body> = (
 ) => Promise<FencedRequest<Body | undefined>>;
 
 const MAINTENANCE_INTERVAL_MS = 10_000;
-/** A node that was down or cut off for longer than the retention gives consumers this long to read its older entries. */
+/**
+ * Logs are trimmed by age only after all members have been healthy for this long, so that consumers can still read
+ * the older entries of a node that was unreachable for longer than the retention.
+ */
 const UNTRIMMED_FOR_MS = 600_000;
 /** What the logs may take on a full disk, so that a consumer that keeps up can follow the deletes that make room. */
 const FULL_DISK_LOG_BYTES = 1024 * 1024;
@@ -171,7 +174,8 @@ export class FeedMember {
     const { self, logs, countsForQuorum } = this.#deps;
     if (!this.#feeds().some(({ name }) => name === query.bucket)) return undefined;
     await this.#configured;
-    // Both precede the read. Otherwise a change, or the last row of a recovery, could arrive in between.
+    // Subscribe and check for recovery before the read. Otherwise a change, or the last row of a recovery, could
+    // arrive after the read and go unnoticed.
     this.#subscribers.set(query.bucket, (this.#subscribers.get(query.bucket) ?? new Set()).add(from));
     const isRecovering = !countsForQuorum(self);
     return { isRecovering, log: await logs.readChangeLog(query) };
@@ -208,7 +212,7 @@ export class FeedMember {
     }));
   }
 
-  /** Ends when the last log has left the file. */
+  /** Ends when the last log has been deleted from data.db. */
   async #keepMaintaining(): Promise<void> {
     const { ring, timers } = this.#deps;
     this.#isMaintaining = true;

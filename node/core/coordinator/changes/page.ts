@@ -34,17 +34,17 @@ import { type FeedMember, type MemberRow, READ_LOG, READ_ROWS } from "./member.t
 /**
  * Reads one page of a change feed, under one ring (docs/contributing/decisions/0039-change-feed.md):
  *
- * 1. Ask every member for the entries of its log behind the cursor. One that does not respond keeps its position, and
- *    takes no part in the other steps.
+ * 1. Ask every member for the entries of its log after the cursor. A member that does not respond keeps its position,
+ *    and takes no part in the other steps.
  * 2. While the cursor is new, also list the next existing keys from a majority of their owners.
- * 3. Read each of those keys from its owners, and from the members that logged it. If one of them fails, start again
+ * 3. Read each of those keys from its owners, and from the members that logged it. If a member fails, start again
  *    without it, because its entries would otherwise fill every page.
- * 4. If no majority of the owners has the merged record, store it on one. Then report it.
+ * 4. Unless a majority of the owners has the merged record, store it on a majority. Then report it.
  *
- * Invariant: whatever a consumer holds was on a majority of disks whose logs its cursor follows. No later read goes
- * back behind it, and a log that survives lists the key's next change, even if its tombstone is purged before the
- * consumer returns. A cursor therefore expires when it has lost a majority of logs, until `caughtUp` has shown that
- * repair has replaced them.
+ * Invariant: whatever a consumer holds was on a majority of disks whose logs its cursor follows. So no later read
+ * returns an older state, and a log that survives lists the key's next change, even if its tombstone is purged before
+ * the consumer returns. A cursor therefore expires when it has lost a majority of logs. The count of lost logs starts
+ * again at `caughtUp`, which shows that repair has replaced them.
  */
 
 export interface FeedPageDeps extends PageDeps {
@@ -57,7 +57,7 @@ export interface FeedPage {
   readonly cursor: Cursor;
   /** See `Omissions`. */
   readonly unreadable: number;
-  /** The members on whose responses the page rests. */
+  /** The members whose responses the page has used. */
   readonly members: readonly NodeId[];
 }
 
@@ -113,10 +113,12 @@ export class PageReader {
     const lostLogs =
       given === undefined ? survivorsOf(ring).length - this.#logs.size : this.#countLost(given);
     const owners = given?.owners ?? ownerCount(ring);
-    // While a cluster grows to N members or shrinks below that, a majority of then need not be one of now.
+    // A cursor can lose fewer logs than a majority of a key's owners. It can lose none if the number of owners has
+    // changed, as in a cluster of fewer than N members, because a majority of the old owners need not be one of the
+    // new.
     const canSpare = lostLogs <= (owners === ownerCount(ring) ? Math.floor(owners / 2) : 0);
-    // A cursor can start without more logs than that, such as those of a zone, because the last check finds a majority in
-    // each partition. That holds only until it loses another log, or until the owners change.
+    // A new cursor may lack more logs, such as those of a whole zone, because `#coversAllPartitions` finds a majority
+    // in each partition. That holds only until the cursor loses another log, or the ring changes.
     if (!canSpare && given === undefined && ring.change !== null)
       return this.#unavailable("too many nodes are down to start a cursor during a ring change");
     if (
@@ -128,8 +130,8 @@ export class PageReader {
     if (!this.#coversAllPartitions()) return this.#unavailable("some keys lack a majority of their owners");
 
     let scanned = this.#request.startsNow ? undefined : endOfShard(-1, 1);
-    // A consumer applies a first page, and crashes before it has saved the cursor. It starts again, and never hears that
-    // one of those keys was deleted in between. So the first page is empty.
+    // The first page is empty. Otherwise a consumer could apply it, crash before saving the cursor, and start a new
+    // cursor, which would never report that one of those keys was deleted in between.
     if (given !== undefined) {
       const result = await this.#readKeys(given.scanned);
       if (result === "member failed")
@@ -210,7 +212,10 @@ export class PageReader {
     return undefined;
   }
 
-  /** A log is lost if its node has left, was forgotten or has another one now. An "end" has been counted from the beginning. */
+  /**
+   * A log is lost if its node has left, was forgotten or has a new log. A member that has been down since the cursor
+   * began ("end") is already included in `lostLogs`.
+   */
   #countLost({ logs, lostLogs }: Cursor): number {
     const { hash } = this.#deps;
     const members = new Map(survivorsOf(this.#plan.ring).map(({ id }) => [shortId(id, hash), id]));
@@ -222,7 +227,10 @@ export class PageReader {
     return lostLogs + lost.length;
   }
 
-  /** Without this check, a node that is cut off would respond with empty pages while the others take writes. */
+  /**
+   * Without this check, a node on the minority side of a network partition would return empty pages despite new
+   * writes.
+   */
   #coversAllPartitions(): boolean {
     const { ring, quorum } = this.#plan;
     if (ring.members.every(({ id }) => this.#isIntact(id))) return true;
@@ -337,7 +345,10 @@ export class PageReader {
     return key;
   }
 
-  /** Step 3, with one call to each member. Returns the first keys, as far as all who responded have read them. */
+  /**
+   * Step 3, with one call to each member. Returns the leading keys for which every responding member has sent its
+   * row.
+   */
   async #readRows(keys: readonly ListedKey[]): Promise<readonly ListedKey[]> {
     const asked = new Map([...this.#logs.keys()].map((node) => [node, [] as ListedKey[]]));
     for (const key of keys)
@@ -381,7 +392,7 @@ export class PageReader {
         if (!isOnMajority[i]) return;
         key.isDone = true;
         const { record } = merged[i]!;
-        // If the consumer has a key that the scan finds deleted, a log lists that delete.
+        // Omit a deleted key that only the scan has found. If the consumer has that key, a log lists its delete.
         if (record.siblings.length > 0 || key.listers.size > 0) this.#records.push(record);
       }
     }

@@ -27,15 +27,15 @@ import { type Ballot, ballotCodec, compareBallots, maxBallot, NO_BALLOT } from "
 import { FENCE, type OpenRounds } from "./open-rounds.ts";
 
 /**
- * An owner's side of Paxos (proposer.ts): it promises ballots, and stores the proposals that keep its promises.
+ * An owner's side of Paxos (proposer.ts): it promises ballots, and stores a proposal unless it has promised a higher
+ * one.
  *
  * Promises are held in memory, so a prepare writes nothing and a rejected request leaves nothing to collect. An
- * acceptor may promise more than it was asked to, which is how it forgets safely. The *floor* is a promise for all
- * keys, and is raised:
+ * acceptor can forget a promise safely by promising more. Its *floor* is a promise for all keys, and is raised:
  *
- * - above the promises that are evicted;
- * - at startup, to the *bound*, which is stored in data.db before any promise reaches it;
- * - at the first contact with each peer, above that peer's promises, in case the bound was lost with the disk
+ * - to the promises that are evicted from memory;
+ * - at startup, to the *bound*: a ballot in data.db that is kept above every promise;
+ * - at the first contact with each peer, to that peer's highest promise, in case the bound was lost with the disk
  *   (repair/recovery/recovery.ts);
  * - above the rounds that a peer wants to close (open-rounds.ts).
  */
@@ -75,15 +75,15 @@ const voteCodec = oneOf(
       status: literal("granted"),
       // The vote is durable as of this commit.
       at: commitPointCodec,
-      // For a prepare: what the owner has. A "hint" holds some of it, and a "corrupt" row has lost some or all.
-      // A "complete" row is a replica that tells of every earlier round in which this owner took part (open-rounds.ts).
-      // A "lost" row is a loss marker (storage/rows.ts).
+      // For a prepare: what the owner has. A "hint" holds part of the record, and a "corrupt" row has lost some or
+      // all of it. A "complete" row is a replica whose key has no other open round on this owner (open-rounds.ts). A
+      // "lost" row is a loss marker (storage/rows.ts).
       record: optional(byteString(MAX_RECORD_BYTES)),
       source: text<"replica" | "complete" | "hint" | "corrupt" | "lost">(8),
     }),
     // The owner has a later ring, or has promised a higher ballot. A new round must exceed all three fields.
     outbid: struct({ status: literal("outbid"), generation: varint, epoch: varint, counter: varint }),
-    // The owner's disk is full. It says so before a put is proposed, while that can still fail for certain.
+    // The owner's disk is full. It reports that at the prepare, so that a put fails before it may have been applied.
     read_only: struct({ status: literal("read_only") }),
     // The owner is recovering, lacks the ring, or cannot use its disk.
     abstained: struct({ status: literal("abstained") }),
@@ -134,8 +134,8 @@ export class Acceptor {
 
   /** Promises the ballot for all keys, because this node may have promised it before and forgotten. */
   raiseFloor(ballot: Ballot): void {
-    // This node grants a prepare, and loses its disk. A peer's fence raises the floor above that ballot, and only then
-    // is the ballot reported here. The floor is high enough, but the forgotten round may still be open.
+    // Assume unknown open rounds even if the floor is already high enough. A peer's fence may have raised the floor
+    // above a prepare that this node granted before it lost its disk, and that round may still be open.
     this.#deps.openRounds.forget();
     if (compareBallots(ballot, this.#floor) <= 0) return;
     this.#floor = ballot;
@@ -151,7 +151,10 @@ export class Acceptor {
     return (this.#counter += lead);
   }
 
-  /** Refuses lower ballots for the key from now on. Resolves to undefined once that outlasts a restart. */
+  /**
+   * Refuses lower ballots for the key from now on. Resolves to a refusal, or to undefined once the promise is
+   * durable.
+   */
   async promise({ ballot, position, intent }: Prepare): Promise<Vote | undefined> {
     const refusal = this.#promise(ballot, toLatin1(position));
     if (refusal === undefined && intent !== INTENT.read)
@@ -167,8 +170,8 @@ export class Acceptor {
     const refusal = await this.promise(request);
     if (refusal !== undefined) return refusal;
     await this.#accepting.get(toLatin1(position));
-    // The row is read, and then a pass brings a peer's proposal and closes its round. A check after that would call the
-    // row complete, although it was read without that proposal. So check first.
+    // Check for open rounds before the read. Otherwise a pass could bring a peer's proposal and close its round after
+    // the read, and the row would be called complete although it was read without that proposal.
     const replica = this.#deps.openRounds.hasOther(toLatin1(position), ballot) ? "replica" : "complete";
     const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
     if (read.kind === "failed") return ABSTAINED;
@@ -188,8 +191,8 @@ export class Acceptor {
     const name = toLatin1(position);
     const refusal = this.#promise(ballot, name);
     if (refusal !== undefined) return refusal;
-    // Ballot 1 has passed the check. If this yielded, a prepare of ballot 2 could read the row without the proposal,
-    // and both rounds could succeed from the same value. So register the write at once, for prepares to wait on.
+    // Register the write without yielding, so that later prepares wait for it. Otherwise a prepare with a higher
+    // ballot could read the row without this proposal, and both rounds could succeed from the same value.
     const accepting = Promise.all([
       this.#raiseBoundAbove(ballot),
       this.#deps.store.store({ position, record, hintFor: [] }),
@@ -203,12 +206,12 @@ export class Acceptor {
     if (!isBounded || stored.kind === "failed") return ABSTAINED;
     this.#deps.openRounds.accepted(name, ballot);
     const at = stored.at ?? this.#deps.identity.commitPoint();
-    // While the proposal waits for the disk, a ring change begins, and a new owner copies the row without it. If this
-    // vote counted, a majority of the new owners could lack a chosen proposal. So check the ring again.
+    // Check the ring again, because a new owner may have copied the row while the proposal waited for the disk. If
+    // this vote counted, a majority of the new owners could lack a chosen proposal.
     return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, source: "replica" };
   }
 
-  /** See `FENCE`. The ring alone refuses the ballots of earlier ones. */
+  /** See `FENCE`. A ballot of an earlier ring needs no higher floor, because `#checkRing` already refuses it. */
   async #fence(ring: RingVersion, ballot: Ballot): Promise<boolean> {
     const current = this.#deps.ring.current();
     if (current === undefined || compareRings(current, ring) !== 0 || compareRings(ballot, ring) > 0)

@@ -27,8 +27,9 @@ import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "
  */
 
 /**
- * A document is a hash if it is an object, and a set if it is an array of strings, with at most twice the elements
- * that commands can add. Every other value is a string. The *elements* of a hash are its fields, and those of a set are its members, whose values are empty.
+ * A document is a hash if it is an object, and a set if it is an array of strings, provided that it has at most twice
+ * the elements that commands can add. Every other value is a string. The *elements* of a hash are its fields, and
+ * those of a set are its members, whose values are empty.
  */
 export type KeyType = "string" | CollectionType;
 export type CollectionType = "hash" | "set";
@@ -364,7 +365,7 @@ export class KeyState {
       }
       case "putElements": {
         if (operation.isIfAbsent && found.size > 0) return "unchanged";
-        // Long names all have the same hash in a Map, so it must not get megabytes of them.
+        // Check the size before building the Map, in which very long names all have the same hash and so are slow.
         const length = operation.elements.reduce(
           (sum, { name, value }) => sum + name.length + value.length,
           0,
@@ -425,7 +426,10 @@ export class KeyState {
     return "applied";
   }
 
-  /** The default TTL starts anew, or a key that is in constant use would vanish, although it shows no TTL. */
+  /**
+   * Keeps the expiry, but restarts a default TTL. Otherwise a key in constant use would vanish, although it shows no
+   * TTL.
+   */
   #keptLifetime(timeToLive: TimeToLive | Expiry | undefined): Expiry {
     const { lifetime } = this;
     return lifetime === undefined || isEviction(lifetime) ? this.#toLifetime(timeToLive) : lifetime;

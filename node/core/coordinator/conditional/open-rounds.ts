@@ -10,18 +10,20 @@ import type { NodeSettings } from "../../settings.ts";
 import { type Ballot, ballotCodec, compareBallots } from "../../version/consensus.ts";
 
 /**
- * Tells whether an owner that is down may hold a proposal that this node has never seen. If so, a round must leave a
- * record that outranks it until that owner is back. Otherwise a read leaves nothing, and an expired key can be swept.
+ * Tracks whether an owner that is down may hold a proposal that this node has never seen. If so, a round must store a
+ * higher ballot, and keep it until that owner is back. If not, a read stores nothing, and an expired key can be
+ * swept.
  *
- * Every proposal follows a prepare that a majority has granted. So a round is *open* on an acceptor from its prepare
- * until it has stored the proposal, and if a majority has no open round for a key, their rows tell of all proposals.
- * Rounds that only read do not count, because they propose nothing new.
+ * A round is *open* on an acceptor from its prepare until the acceptor has stored its proposal. Every proposal
+ * follows a prepare that a majority has granted. So if a majority has no open round for a key, their rows reflect all
+ * its proposals. Rounds that only read are not tracked, because they propose nothing new.
  *
- * A round stays open if its condition was false, or its proposer has failed. After a start or a ring change, any key
- * may have one. A *pass* closes all of these:
+ * A round stays open if its condition was false, or its proposer has failed. After a restart or a ring change, any
+ * key may have one. A *pass* closes all of these:
  *
  * 1. It *fences* each peer replica, which from then on stores no proposal of these rounds.
- * 2. It waits for an anti-entropy exchange with each that began after the fence, and so has brought its proposals.
+ * 2. It waits for an anti-entropy exchange with each peer that began after the fence, and so has brought that peer's
+ *    proposals.
  */
 
 export interface OpenRoundsDeps extends Pick<Runtime, "self" | "clock" | "timers" | "timeoutScale"> {
@@ -53,7 +55,7 @@ interface Pass {
 
 /** The times are on the monotonic clock. */
 interface PeerProgress {
-  /** Those that have yet to be compared. */
+  /** The partitions that anti-entropy has yet to compare. */
   readonly partitions: Set<number>;
   fencedMs: number;
   nextStepMs: number;
@@ -65,7 +67,7 @@ const FENCE_TIMEOUT_MS = 5_000;
 
 export class OpenRounds {
   readonly #deps: OpenRoundsDeps;
-  /** Those that were opened since the latest pass began. */
+  /** The rounds that were opened since the latest pass began. */
   #rounds: Rounds;
   #pass: Pass | undefined;
   #nextPassMs = 0;
@@ -156,7 +158,7 @@ export class OpenRounds {
       if (response !== true) return;
       progress.fencedMs = clock.monotonicMs();
     }
-    // This is repeated because an exchange that the peer initiates does not count, but can take the place of this one.
+    // Keep asking for an exchange, because one that the peer initiates can take its place, and does not count.
     progress.nextStepMs = clock.monotonicMs() + settings.antiEntropyIntervalMs / 4;
     compareSoon(peer);
   }

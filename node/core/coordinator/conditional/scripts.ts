@@ -27,7 +27,7 @@ import {
  * which at most one takes effect (conditional-request.ts), so executing it changes only a copy of the value.
  */
 
-/** The port behind which the language is. */
+/** The port to the implementation of the scripting language. */
 export interface Interpreter {
   /** Has no effect except through `context.apply`, ends within a bounded time, and never throws. */
   run(script: ScriptOperation, context: ScriptContext): ScriptResult;
@@ -59,7 +59,7 @@ export interface Execution {
   readonly applied: readonly AppliedOperation[];
 }
 
-/** It omits the values, of which a script can write megabytes. */
+/** An operation without its values, of which a script can write megabytes. */
 export interface AppliedOperation {
   readonly kind: KeyOperation["kind"];
   readonly ignoresOldValue: boolean;
@@ -82,13 +82,16 @@ interface ScriptRequest extends BucketKey {
   readonly delaysOthers?: (user: string) => boolean;
 }
 
-/** Of the time that a request has left. The rest is for its accept and commit, and for the requests behind it. */
+/**
+ * The share of a request's remaining time that its scripts may wait for their turn. The rest is for its accept and
+ * commit, and for the requests behind it.
+ */
 export const WAIT_SHARE = 1 / 3;
 /** How often a script that waits in a round checks whether it delays others. */
 const CHECK_MS = 10;
 /** How much unused time a user can save up. Timers are too coarse for a pause after each short script. */
 const BURST_MS = 20;
-/** If a script took longer, the node was paused, which must not lock its user out for as long again. */
+/** The most that one script is charged. A longer run means that the node was paused, which is not the user's fault. */
 const MAX_CHARGED_MS = 500;
 const MAX_OUTCOME_BYTES = 16 * 1024 * 1024;
 
@@ -109,7 +112,7 @@ export class ScriptRunner {
     this.#deps = deps;
   }
 
-  /** Applies operations, of which some are scripts, to a copy of `initial`. An error stands for all of them. */
+  /** Applies operations, of which some are scripts, to a copy of `initial`. After an error, none is applied. */
   async execute(
     operations: readonly KeyOperation[],
     initial: KeyState,
@@ -130,7 +133,8 @@ export class ScriptRunner {
           this.#run(operation, state.copy(), request),
         );
         if (result === undefined) return mustLeave() ? scriptsDeferred : scriptsBusy;
-        // A transaction that left at its first pause would never finish.
+        // Once a script has run, the request keeps its round for a while even if it delays others. Otherwise a
+        // transaction with several scripts would leave at its first pause every time, and never finish.
         keepsRoundUntilMs = (request.startMs + startByMs) / 2;
         if (!result.isAborted) {
           state = result.state;

@@ -47,10 +47,10 @@ export class DotAllocator {
   }
 
   /**
-   * Like `next`, for a forwarded put or delete, whose context may be empty, outdated or shortened. It then continues
-   * the actor of the key's previous one. That saves space only if the record gets all of the actor's dots, because
-   * after a gap each takes a place in the dot cloud. So the dot of a rejected write goes to the next one, and an actor
-   * with any other lasting gap is retired.
+   * Like `next`, for a forwarded put or delete, whose context may be empty, outdated or shortened. In that case it
+   * continues the actor of the key's previous forwarded write. That saves space only if the record gets all of the
+   * actor's dots, because every dot after a gap takes an entry in the dot cloud. So the next write reuses the dot of
+   * a rejected one, and an actor with any other lasting gap is retired.
    */
   nextForwarded(position: Uint8Array, seen: VectorClock): ForwardedDot {
     const name = nameOf(position);
@@ -78,7 +78,7 @@ export class DotAllocator {
     return { dot, finish };
   }
 
-  /** Like `next`, for a write that may still be rejected. Unless it is, call `take` before any other method. */
+  /** Like `next`, for a write that may still be rejected. To use the dot, call `take` before any other method. */
   peek(seen: VectorClock): Dot {
     return this.#continueSeen(seen) ?? this.#begin();
   }
@@ -164,7 +164,7 @@ function takeRejected({ actor, rejected }: ForwardingActor): Dot | undefined {
   return n === undefined ? undefined : { actor, n };
 }
 
-/** 30 bits of the position. Two keys that share them only leave gaps in each other's counters. */
+/** 30 bits of the position. A collision is harmless: the two keys only leave gaps in each other's counters. */
 function nameOf(position: Uint8Array): number {
   return (position[12]! << 22) | (position[13]! << 14) | (position[14]! << 6) | (position[15]! >> 2);
 }

@@ -8,8 +8,8 @@ export interface QueuedRequest extends BucketKey {
 
 /**
  * Returns one result for each request. The batch runs under the plan of `latest`, which has the latest deadline, so
- * that a request that is out of time does not fail the others. Such a request must not be applied: its client gets a
- * timeout and writes something newer, which the old request would then overwrite.
+ * that a request that has timed out does not fail the others. Such a request must not be applied, because it could
+ * overwrite what its client has written since the timeout.
  */
 type ExecuteBatch<Request, Result> = (
   batch: readonly Request[],
@@ -26,7 +26,7 @@ interface Batch<Request, Result> {
   readonly results: Promise<readonly Result[]>;
 }
 
-/** No request has its result before the whole batch has been computed. */
+/** Bounds the latency, because no request gets its result before the whole batch has been computed. */
 const MAX_BATCH_REQUESTS = 64;
 
 /**
@@ -48,7 +48,7 @@ export class KeyQueue<Request extends QueuedRequest, Result> {
 
   /** Resolves to undefined if the request's deadline passes first. */
   enqueue(request: Request): Promise<Result | undefined> {
-    // If the batch has the same deadline, its own error is more precise.
+    // Wait 1 ms longer, so that a batch with the same deadline can return its own, more precise error.
     return beforeDeadline(this.#run(request), { deadlineMs: request.plan.deadlineMs + 1 }, this.#deps);
   }
 

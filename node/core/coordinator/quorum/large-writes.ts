@@ -10,8 +10,8 @@ import {
 
 /**
  * Limits the total size of the large records that a coordinator writes at once, so that small writes never wait for
- * many of them. Writer threads work in order of arrival, and admission control sees only the size of a request: a put
- * of one byte beside 5 MB of siblings, or their renewal, makes every replica write 5 MB.
+ * many of them. Writer threads work in order of arrival, and admission control sees only the size of a request. But a
+ * renewal, or a put of one byte, makes every replica write 5 MB if the key has 5 MB of siblings.
  *
  * Admission control bounds the number of writes that wait here.
  */
@@ -29,8 +29,8 @@ export class LargeWrites {
   }
 
   /**
-   * Calls `write` as soon as a record of `bytes` fits, which one of any size does alone. If that takes half of the
-   * request's remaining time, it returns `overloaded` instead.
+   * Calls `write` as soon as a record of `bytes` fits within the limit, or no other large write is running. If the
+   * wait takes half of the request's remaining time, it returns `overloaded` instead.
    */
   run<Result>(
     bytes: number,

@@ -182,8 +182,8 @@ export function planRequest(
 export function replan(plan: RequestPlan, deps: CoordinatorDeps): RequestPlan | undefined {
   const ring = deps.ring.current();
   if (ring === undefined || ring === plan.ring || plan.replans >= MAX_REPLANS) return undefined;
-  // This node stalls with a value in a request, and is evicted. The others delete the key and purge the tombstone.
-  // Under their new ring they would accept the request, and the value would be back.
+  // An evicted node must not continue under the new ring. Otherwise a request that stalled with an old value could
+  // bring that value back, after the other nodes have deleted the key and purged the tombstone.
   if (isEvicted(ring, deps.self)) return undefined;
   const { position, options, replans } = plan;
   const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));

@@ -104,25 +104,25 @@ function checkRange(name: string, value: number | undefined, min: number, n: num
 }
 
 /**
- * Counts the responses to one read (Dynamo §4.5), while read-round.ts decides which nodes to query. These
- * responses count toward R:
+ * Counts the responses to one read (Dynamo §4.5), while read-round.ts decides which nodes to query. These responses
+ * count toward R:
  *
  * - an owner's record or not-found;
  * - a record that a fallback node holds as a hint for an owner that is down, once for each such owner;
  * - any other response from a non-owner, but only after all healthy owners have responded.
  *
- * The last rule exists because a fallback node that never saw the key knows nothing about it, and two of them
- * could form a quorum without the owner that has it. Likewise, a previous owner still has its replica after a
- * ring change but receives no new writes. Nor does a hint whose owner is back: with an owner that has missed the
- * latest write, it would outvote the two that have it and are merely slow.
+ * The last rule exists because a fallback node that never saw the key knows nothing about it, and two of them could
+ * form a quorum without the owner that has it. Likewise, a previous owner and a hint whose owner is back receive no
+ * new writes. Together with an owner that has missed the latest write, such a copy would form a quorum without the
+ * two owners that have the write and are merely slow.
  *
- * If a healthy owner fails to respond, because its send window is full or its row is corrupt, responses of
- * the third kind do not count: unavailable is not the same as not found. The same applies if an owner returns
- * a digest and then fails to send the record.
+ * If a healthy owner fails to respond, because its send window is full or its row is corrupt, responses of the third
+ * kind do not count: unavailable is not the same as not found. The same applies if an owner returns a digest and then
+ * fails to send the record.
  *
- * Corrupt rows, errors and timeouts never count. Neither does a recovering node, because it may lack writes
- * that it once acknowledged, although the records that it does have are merged into the result. If neither it
- * nor any other node has the key, the result is unknown.
+ * Corrupt rows, errors and timeouts never count. Neither does a recovering node, because it may lack writes that it
+ * once acknowledged, although the records that it does have are merged into the result. If neither it nor any other
+ * node has the key, the result is unknown.
  */
 export class ReadQuorumTracker {
   readonly #quorum: Pick<Quorum, "r" | "pr">;
@@ -210,7 +210,7 @@ export class ReadQuorumTracker {
     this.#recoveringRecords?.forEach((found, node) => visit(node, found));
   }
 
-  /** Each owner that is down has at most one stand-in. Adds that owner to `replaced`. */
+  /** Whether the response is a hint for an owner that is down and not yet in `replaced`. If so, adds that owner. */
   #standsInForOwner(response: ReadResponse, replaced: NodeId[]): boolean {
     if (response.kind !== "found") return false;
     const isDown = (owner: NodeId): boolean =>

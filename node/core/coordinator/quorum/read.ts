@@ -89,9 +89,9 @@ export async function readMerged(
 }
 
 /**
- * For a read that shows no value: whether that rests on fallback nodes alone, which know just the writes for which they
- * have stood in. A client that believed them would start an empty cart, and put it over the real one. With `pr=0`, it
- * has asked for their answer.
+ * For a read that shows no value: whether only fallback nodes have responded, which know just the writes that they
+ * hold as hints. Such a miss is an error, unless the client has accepted it with `pr=0`. Otherwise a client could
+ * start an empty cart, and put it over the real one.
  */
 export function isUnconfirmedMiss({
   found,
@@ -102,7 +102,10 @@ export function isUnconfirmedMiss({
   return lacksOwner && (found === undefined || !hasOverwriteOrDelete(found.decode()));
 }
 
-/** Other writes say nothing about the owners' value: tea is added to a cart and removed again, and they still have milk. */
+/**
+ * Only an overwrite or a delete shows that the owners' value is gone. Example: if an update adds tea to a cart and
+ * another removes it, the hint is empty, but the owners still have milk.
+ */
 function hasOverwriteOrDelete(record: KeyRecord): boolean {
   switch (kindOf(record)) {
     case "values":

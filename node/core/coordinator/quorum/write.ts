@@ -64,8 +64,8 @@ export function selectReplicas(
 
 /**
  * Returns an error if the healthy nodes cannot make the write's quorum, so that nothing is stored. Otherwise: a node
- * that is cut off stores a put, which fails. The other nodes acknowledge conditional writes of that key for an hour.
- * Then the network heals, and the put replaces them all.
+ * on the minority side of a network partition stores a put, which fails. The other nodes acknowledge conditional
+ * writes of that key for an hour. Then the network heals, and the put replaces them all.
  */
 export function checkReachable(
   plan: RequestPlan,
@@ -112,8 +112,9 @@ export function checkDiskQueue(
 }
 
 /**
- * Returns an error if this node should not store a merged record now. That is sent to all replicas at once,
- * after which a full disk could no longer be reported as a definite failure. A full disk still accepts removals.
+ * Returns an error if this node should not store a merged record now. The check comes first because the record is
+ * sent to all replicas at once, after which a full disk is no longer a definite failure. A full disk still accepts
+ * removals.
  */
 export function checkDisk(
   addsData: boolean,

@@ -131,7 +131,7 @@ class PageScan {
 
   #toPage(next: Uint8Array | undefined): PageResult {
     const expiredBytes = this.#expiredBytes;
-    // An item without a name has no place in the order of a range, so any page may be the one that lacks it.
+    // An unreadable item has no known sort key, so every page of a range counts it.
     const unreadable = [...this.#unreadable.values()].filter(
       (position) => this.#source.order.cursor === "key" || compareBytes(position, this.#after) <= 0,
     ).length;
@@ -171,7 +171,7 @@ class PageScan {
     const rows = mergeLists(lists, { end, r: plan.quorum.r, order });
     const error = await this.#appendRows(rows, plan);
     if (error !== undefined || this.#records.length >= limit) return error;
-    // A page that reaches its size with the last row is not cut short, which a watch would report.
+    // If the page fills up exactly with the last row, it needs no cursor, which a watch would report as truncation.
     if (this.#isFull && this.#after !== rows.at(-1)![order.cursor]) return undefined;
     if (order.compare(end, this.#after) > 0) this.#after = end;
     return complete === span.after ? pageQuorumError(plan, this.#deps) : undefined;

@@ -48,7 +48,7 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
     after: request.after === undefined ? start : storedKey(request.after),
     through,
     planKey: request,
-    // A watch covers one page, which therefore must not end within a run of items that nobody can see.
+    // A watch covers only one page, so the page must not end within a run of deleted or expired items.
     maxRounds: Infinity,
     list: async ({ after, maxRows }, plan) => {
       const nowMs = Math.floor(deps.clusterTimeMs());
@@ -84,8 +84,8 @@ function unreadableOf({ unreadable }: Omissions): Omissions {
 const EMPTY = new Uint8Array(0);
 
 /**
- * A round that does not fill the page may have met deletes that an owner has missed. There may be many more,
- * which a small limit would pass only a few at a time.
+ * The fewest rows that a page requests after its first round. A round that does not fill the page may have met
+ * deletes that an owner has missed. There may be many more, and a small limit would skip only a few per round.
  */
 const MIN_ROWS_AFTER_SHORT_ROUND = 100;
 
@@ -167,8 +167,8 @@ function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Prom
 }
 
 /**
- * The range deletes of a node share these, and each gets at least one. Admission control counts a range delete as one
- * write, so 256 of them would otherwise start 4,096.
+ * The limit for all range deletes of a node together, although each may run at least one delete. Admission control
+ * counts a range delete as one write, so with a limit for each, 256 of them would start 4,096 deletes.
  */
 const MAX_CONCURRENT_DELETES = 16;
 
@@ -178,10 +178,10 @@ interface ItemOperations {
 }
 
 /**
- * Reads one page and deletes each item. With siblings, it sends the context that it read, so a write that the read did
- * not see survives. In the other kinds of bucket, a delete also removes what was written meanwhile, so that ending
- * all sessions of a user is final. It is not atomic. There are no range tombstones, which would cover new items and need their own
- * garbage collection. Like a page, it ends early after half of its timeout.
+ * Reads one page and deletes each item. In a bucket of values, it sends the context that it read, so a write that the
+ * read did not see survives. In the other kinds of bucket, a delete also removes what was written meanwhile, so that
+ * ending all sessions of a user is final. It is not atomic. There are no range tombstones, which would cover new
+ * items and need their own garbage collection. Like a page, it ends early after half of its timeout.
  *
  * @param countRunning Returns the number of range deletes on this node, including this one.
  */

@@ -174,7 +174,6 @@ function assignOwners(
   return assignments;
 }
 
-/** Coalesces adjacent partitions into one range. */
 function coalesceRanges(assignment: Assignment): PageRange[] {
   const ranges: PageRange[] = [];
   for (const { partition, content } of assignment) {

@@ -26,8 +26,8 @@ interface Selection {
 }
 
 /**
- * Returns the lists, followed by one of the copies that they lack, which the page then reads with gets. Returns undefined
- * if a silent owner may have the only intact copy of a row. Sends nothing unless a row is damaged.
+ * Returns the lists, plus one more with the intact copies of the damaged rows, which the page then reads with gets.
+ * Returns undefined if a silent owner may have the only intact copy of a row. Sends nothing unless a row is damaged.
  */
 export async function resolveDamage(
   reads: readonly OwnerRead[],
