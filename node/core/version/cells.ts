@@ -15,8 +15,8 @@ export interface StoredDocument extends RequestLog {
 }
 
 /**
- * What a sibling says about its document. Every write replaces the heads that it has read by one new head, which
- * never changes. The sibling's lifetime is that of the document. If the sibling is a tombstone, it only has `ended`.
+ * The part of a sibling that describes a document. Every write replaces the heads that it has read by one new head,
+ * which never changes. The sibling's lifetime is that of the document. In a tombstone, only `ended` is meaningful.
  */
 export interface Head {
   /** Covers the cells that the write has left. */
@@ -201,7 +201,10 @@ export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
   };
 }
 
-/** Whether a copy that lacks the cell has removed it. It has not if it still has the array that a member came from. */
+/**
+ * Whether a copy that lacks the cell has removed it. A member is not removed if the copy still has the array from
+ * which it was converted (`arraysToSets`).
+ */
 function hasRemoved({ vectorClock, document = emptyDocument }: Copy, cell: Cell): boolean {
   if (!covers(vectorClock, cell.dot)) return false;
   if (cell.kind !== "member") return true;
@@ -335,8 +338,9 @@ function sortCells(cells: Cell[]): Cell[] {
 }
 
 /**
- * The executions of each request that was executed more than once. One is omitted if another knew that its history
- * had ended: its cells are then gone because of a put or delete that precedes the other. See `DocumentView` for `deletedMs`.
+ * The executions of each request that was executed more than once. An execution is omitted if another has read the
+ * put or delete that ended its history. Its cells are then missing because of that earlier write, which must not make
+ * duplicates of the other execution's cells. See `DocumentView` for `deletedMs`.
  */
 function findRetried(
   requests: readonly LoggedRequest[],
@@ -383,7 +387,9 @@ function withoutDuplicates(cells: readonly Cell[], retried: readonly LoggedReque
   return kept;
 }
 
-/** Of the executions of an increment, only the one with the smallest dot counts, and none if one has been removed. */
+/**
+ * Of the executions of an increment, only the one with the smallest dot counts. If any has been removed, none counts.
+ */
 function cancelDuplicateIncrements(cells: readonly Cell[], retried: readonly LoggedRequest[][]): Cell[] {
   const result = [...cells];
   const indexOfHolder = (path: Path, { actor, n }: Dot): number => {

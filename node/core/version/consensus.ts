@@ -22,7 +22,7 @@ export interface Consensus {
   readonly retainUntilMs: number;
 }
 
-/** Compared field by field. A new ring outranks all ballots of older ones, so promises need not move with the data. */
+/** Compared field by field. Every ballot of a newer ring is higher, so promises need not move with the data. */
 export interface Ballot {
   readonly generation: number;
   readonly epoch: number;
@@ -62,7 +62,7 @@ export function summarize(consensus: Consensus | undefined): ConsensusSummary | 
   return { ballot, isCommitted: proposal === undefined, retainUntilMs };
 }
 
-/** Negative if `a` is older. A commit follows its own proposal, and any field follows none. */
+/** Negative if `a` is older. A commit is newer than its own proposal, and any state is newer than none. */
 export function compareConsensus(a: ConsensusSummary | undefined, b: ConsensusSummary | undefined): number {
   if (a === undefined || b === undefined) return Number(a !== undefined) - Number(b !== undefined);
   return compareBallots(a.ballot, b.ballot) || Number(a.isCommitted) - Number(b.isCommitted);

@@ -41,7 +41,7 @@ export const decisionLogCodec: Codec<DecisionLog> = struct({
 /** The start of an encoded log. */
 const headerCodec = struct({ ...headerFields, count: varint });
 
-/** The latest stamp in the record's log. Infinity if that is empty, or belongs to a proposal. */
+/** The latest stamp in the record's log. Infinity if the log is empty, or belongs to an uncommitted proposal. */
 export function logEndMs({ consensus }: KeyRecord): number {
   if (consensus === undefined || consensus.proposal !== undefined || consensus.log.length === 0)
     return Infinity;

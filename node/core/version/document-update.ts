@@ -76,8 +76,8 @@ export interface UpdateExecution {
   /** The timestamp of the write, which is not before that of any head that was read. */
   readonly modifiedMs: number;
   /**
-   * The logged requests that had missed the latest put or delete. Their counter cells are not continued, because another
-   * attempt of that write may have read and dropped such a cell, and this increment would go with it.
+   * The logged requests that had missed the latest put or delete. Their counter cells are not continued, because
+   * another attempt of that put or delete may have read and dropped such a cell, which would lose this increment too.
    */
   readonly concurrent?: readonly LoggedRequest[];
   readonly settings: DocumentSettings;
@@ -120,7 +120,7 @@ export function applyDocumentOperations(
   const mergeLimits = { elements: 2 * recordLimits.elements, bytes: 2 * maxDocumentBytes };
   const onlyRemoves = operations.every(({ op }) => op === "remove" || op === "take");
   if (!onlyRemoves && exceedsLimits([], found.cells, mergeLimits)) return onlyRemovals(mergeLimits);
-  // The limits apply from here, so that a restored set that a merge had grown beyond them can shrink.
+  // Growth is measured from the converted cells, so that a restored set that exceeds the limits can still shrink.
   const before = convertAddressedArrays(found.cells, operations, mergeLimits.bytes);
   if (before === undefined || exceedsLimits(found.cells, before, mergeLimits)) return tooLarge(limits);
   const draft = {
@@ -174,8 +174,8 @@ function convertAddressedArrays(
 }
 
 /**
- * A request that ran twice has left its array twice. If an operation dropped the hidden copy, the visible one would count
- * as its duplicate (cells.ts), and the array would be lost.
+ * All copies of an array, of which a request that ran twice leaves two. An operation must keep them together. If it
+ * dropped the hidden copy, the visible one would count as a duplicate (cells.ts), and the array would be lost.
  */
 function copiesOf({ value }: Register, cells: readonly Cell[]): Cell[] {
   return cells.filter((cell) => cell.kind === "register" && cell.value === value);
@@ -200,7 +200,8 @@ function applyOperation(
   const type = typeOfCells(old, path);
   const array = type === "register" && members !== undefined ? newestRegister(old) : undefined;
   if (op === "remove" && array !== undefined && stringsOf(array) !== undefined) {
-    // It would have been converted if it had one of the members, but an array that it hides may have one.
+    // The visible array has none of the members, or it would have been converted. An array that it hides may have
+    // one, so drop the hidden cells.
     markRemoved(draft, cells.splice(start, old.length, ...copiesOf(array, old)));
     draft.isIncomplete = true;
     return undefined;
@@ -298,9 +299,10 @@ function changeAt(
 }
 
 /**
- * An actor continues its cell, even a marker, which bounds the size of a counter. It stops when the cell has been idle
- * for half of `documentIdleMs`, so that it never continues one that another node has dropped or compacted. It also
- * leaves a cell with many canceled increments, because only compaction gets rid of them.
+ * An actor keeps adding to its own cell, even if that is a marker, which bounds the size of a counter. It starts a
+ * new cell once the old one has been idle for half of `documentIdleMs`, so that it never continues a cell that
+ * another node has dropped or compacted. It also does so after many canceled increments, which only compaction
+ * removes.
  */
 function increment(
   draft: Draft,
@@ -416,10 +418,11 @@ function formatPath(names: readonly string[]): string {
 
 /**
  * Adds the idle live cells of each counter into the one that has been idle longest, because every restart of a
- * coordinator leaves a cell behind, and drops the idle ones that hold only duplicates. Returns `found` itself if there is nothing to compact.
+ * coordinator leaves a cell behind. Also drops the idle cells that hold only duplicates. Returns `found` itself if
+ * there is nothing to compact.
  *
- * This is safe only if every replica has seen these cells and all removals of them (`readForUpdate`). The
- * remaining cell keeps its dot, so two nodes that compact concurrently do not count anything twice.
+ * This is safe only if every replica has seen these cells and all removals of them (`readForUpdate`). The remaining
+ * cell keeps its dot, so two nodes that compact concurrently do not count anything twice.
  */
 export function compactCounters(found: Cells, nowMs: number, { documentIdleMs }: DocumentSettings): Cells {
   const isIdle = ({ modifiedMs }: Counter): boolean => modifiedMs < nowMs - documentIdleMs;
@@ -443,9 +446,10 @@ export function compactCounters(found: Cells, nowMs: number, { documentIdleMs }:
 type Cells = Pick<DocumentView, "cells" | "markers">;
 
 /**
- * Whether a cell shows nothing because its last increment was a duplicate, rather than removed. Only compaction may drop
- * it. Otherwise the duplicate would look removed, which cancels the execution that counts too, and what the cell's actor
- * adds behind a network partition would be lost although nobody has unset the counter.
+ * Whether a cell shows nothing because its last increment was a duplicate, rather than removed. Only compaction may
+ * drop such a cell. Otherwise the duplicate would look removed, which also cancels the execution that counts. The
+ * increments that the cell's actor adds behind a network partition would be lost too, although nobody has unset the
+ * counter.
  */
 function isCanceled({ removed, last }: Counter): boolean {
   return removed?.last !== last;
@@ -517,8 +521,9 @@ function headLifetime(
 }
 
 /**
- * A marker goes at three quarters of `documentIdleMs`. Its actor has stopped continuing the cell at one half, so by
- * default a concurrent increment has six hours to arrive. The limits of the document ignore markers, so they have their own.
+ * The markers to keep. One is dropped after three quarters of `documentIdleMs`. Its actor stops continuing the cell
+ * after one half, so by default a concurrent increment has six hours to arrive. Markers do not count toward the
+ * limits of the document, so they have limits of their own.
  */
 function recentMarkers(markers: readonly Counter[], { nowMs, settings }: UpdateExecution): Counter[] {
   let pathLength = 0;

@@ -66,8 +66,9 @@ export interface DocumentView {
   /** See `Head`. */
   readonly ended: Instant;
   /**
-   * Histories that began before this cluster time are over too, unless they know of `ended`. So a put or delete ends
-   * a history that it has read although an update began it after the stamp, and spares what was built on its other attempts.
+   * Histories that began before this cluster time have ended too, unless their head has the same `ended`. A put or
+   * delete thus ends a history that it has read even if an update began that history after its stamp, but spares the
+   * updates that were built on its own other attempts.
    */
   readonly deletedMs: number;
 }
@@ -77,9 +78,9 @@ export interface History extends Expiry {
 }
 
 /**
- * Reads a document at cluster time `nowMs`. The heads that no put or delete has ended form one document, with the
- * latest of their times, if their lifetimes overlap. So it expires as a whole, and if a node returns with a cart
- * that had expired before the current one was created, its cells do not appear.
+ * Reads a document at cluster time `nowMs`. The heads that no put or delete has ended form one document if their
+ * lifetimes overlap. It has the latest of their expiry times, and so expires as a whole. Example: if a node returns
+ * with a cart that had expired before the current one was created, the old cart's cells do not appear.
  */
 export function readDocument(
   { siblings, document = emptyDocument }: Pick<KeyRecord, "siblings" | "document">,

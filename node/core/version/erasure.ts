@@ -2,15 +2,15 @@ import { built, type KeyRecord, removableAt, type Sibling, type Versions } from 
 import { sameDot } from "./vector-clock.ts";
 
 /**
- * Erasure of expired values from records that must stay. A session with a TTL of 30 minutes and a maximum age of 12
- * hours is saved twice. Its record stays for the 12 hours, because another replica may still be renewing the first
- * version (lifetime.ts). That needs only the metadata, so the expiry sweep drops the value's bytes.
+ * Erases the bytes of expired values from records that must be retained, since retention needs only the metadata.
+ * Example: a session with a TTL of 30 minutes and a maximum age of 12 hours is saved twice. Its record stays for the
+ * 12 hours, because another replica may still be renewing the first version (lifetime.ts).
  *
- * An erased sibling supersedes, outranks and is retained exactly as before, but no read returns it, whatever the time.
- * It is not a tombstone, which would also delete concurrent writes and renewals.
+ * An erased sibling supersedes, outranks and is retained exactly as before, but no read returns it, whatever the
+ * time. It is not a tombstone, which would also delete concurrent writes and renewals.
  *
- * Invariant: a node loses a value only by its own sweep, as when it removes a whole record. A merge keeps the bytes if
- * either copy has them, so a renewal that this node has missed restores the value, and a wrong clock here erases
+ * Invariant: a node loses a value only by its own sweep, as when it removes a whole record. A merge keeps the bytes
+ * if either copy has them, so a renewal that this node has missed restores the value, and a wrong clock here erases
  * nothing elsewhere.
  */
 
@@ -35,8 +35,8 @@ export function eraseExpired(record: KeyRecord, expiredBeforeMs: number): KeyRec
 }
 
 /**
- * Erases again what a merge has restored to `before`, unless it was renewed. Nodes sweep at different moments, and would
- * otherwise keep sending a value back to each other.
+ * Erases again the values that were erased in `before` and that a merge has restored, unless they were renewed. Nodes
+ * sweep at different moments, and would otherwise keep sending a value back to each other.
  */
 export function keepErased(before: KeyRecord, merged: KeyRecord, expiredBeforeMs: number): KeyRecord {
   return erase(

@@ -45,9 +45,10 @@ export function finalExpiryMs({ expiresAtMs, renewableUntilMs }: Expiry): number
 }
 
 /**
- * The default TTL of a Redis database stands in for eviction, so commands must tell it from a TTL that the application
- * has set. Its mark is a maximum age that is this much longer, which no command or TTL in seconds produces. Unlike a
- * flag, that survives whatever copies the two times: a backup, an export, or an update over HTTP.
+ * The default TTL of a Redis database takes the place of eviction, so commands must distinguish it from a TTL that
+ * the application has set. It is marked by a maximum age that exceeds the TTL by this much, which no command or TTL
+ * in seconds produces. Unlike a flag, the mark survives whatever copies the two times: a backup, an export, or an
+ * update over HTTP.
  */
 export const EVICTION_MARK_MS = 1;
 

@@ -10,8 +10,8 @@ export const recordLimits = {
   readDots: 512,
   /**
    * The attempts that a record remembers, at about 25 bytes each, until GC prunes them. A node that crashes or stalls
-   * causes one for each write of the key that it has in flight, which can be hundreds, and its own attempts return as
-   * new writes if they have been forgotten by then.
+   * causes a retry for each write of the key that it has in flight, which can be hundreds. If those retries are
+   * forgotten before the node returns, its first attempts count as new writes.
    */
   attempts: 1_024,
   /** The replaced writes that a hint carries. */
@@ -20,6 +20,6 @@ export const recordLimits = {
   elements: 2_000,
   /** The removed counter cells that a document remembers. */
   markers: 1_000,
-  /** The canceled increments at which an actor leaves its counter cell for a new one. */
+  /** The number of canceled increments in a counter cell at which its actor starts a new cell. */
   canceled: 128,
 };

@@ -13,14 +13,15 @@ import { sameDot } from "./vector-clock.ts";
 
 /**
  * Remembers the first attempts of puts and deletes after they have been replaced, so that their retries do not bring
- * them back (docs/contributing/decisions/0002-one-write-one-dot.md).
+ * them back. coordinator/quorum/retry.ts describes the whole rule.
  *
- * A record logs only retries, because a hot key replaces hundreds of writes in the time that a client waits for one
- * response. Owners log the replaced writes of all keys in a table instead (storage/superseded-log.ts), and fallback
- * nodes carry them to the owners in hints. The read of a retry gets its answer from these, and leaves the record's log
- * alone, or lost responses would crowd out the retries that were executed. Only if a node finds such a retry among the
- * siblings does it copy the first attempt into that log. It is enough for one node to know, because the others merge
- * that record.
+ * A record's `attempts` normally lists only retries, because a hot key replaces hundreds of writes while a client
+ * waits for one response. Each owner instead logs the replaced writes of all keys in a table
+ * (storage/superseded-log.ts), and fallback nodes carry them to the owners in hints.
+ *
+ * A retry whose read finds its first attempt there adds nothing to `attempts`, where it would crowd out the retries
+ * that were executed. If a retry was executed nevertheless, a node that finds it among the siblings copies the first
+ * attempt into `attempts`. One node is enough, because the others merge that record.
  */
 
 /** A client's retry, as a replica looks it up. */
@@ -31,8 +32,8 @@ export interface Retry {
 }
 
 /**
- * Returns the replaced writes that `copy` reveals: those that it carries, and its siblings that are missing from `after`.
- * The time of each is one by which it had been replaced.
+ * Returns the replaced writes that `copy` reveals: those that it carries, and its siblings that are missing from
+ * `after`. Each has a time by which it had been replaced.
  *
  * @param expiredBeforeMs values that expired by this time were dropped rather than replaced
  */
@@ -47,8 +48,8 @@ export function findSuperseded(copy: KeyRecord, after: KeyRecord, expiredBeforeM
 }
 
 /**
- * Returns the replaced attempts of a request that `copies` reveal once they are `merged`. No log need have them: one
- * owner stores an attempt and misses the write that replaces it, and another gets only that write.
+ * Returns the replaced attempts of a request that `copies` reveal once they are `merged`. These may be in no log, for
+ * example if one owner has stored only the attempt, and another only the write that replaces it.
  */
 export function findReplacedAttempts(
   copies: readonly KeyRecord[],

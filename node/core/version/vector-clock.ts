@@ -21,7 +21,7 @@ export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
 export const MAX_EPOCH = 0xffff_ffff;
-/** The log of replaced writes stores a counter in 32 bits. A key whose actor gets there takes a new one. */
+/** The log of replaced writes stores a counter in 32 bits. A key gets a new actor when its counter reaches this. */
 export const MAX_COUNTER = 0xffff_ffff;
 
 /**
@@ -83,8 +83,8 @@ export function maxCounter(vectorClock: VectorClock, actor: ActorId): number {
 }
 
 /**
- * Adds exactly this dot. Two clients put through A, and get A:1 and A:2. If the second one's context also covered A:1,
- * its next put would replace a value that it has never seen.
+ * Adds exactly this dot, and not the actor's earlier ones. Example: two clients put through A, and get A:1 and A:2.
+ * If the second client's context also covered A:1, its next put would replace a value that it has never seen.
  */
 export function withDot(vectorClock: VectorClock, dot: Dot): VectorClock {
   const next = (vectorClock.vector.get(dot.actor) ?? 0) + 1;
