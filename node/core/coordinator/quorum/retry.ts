@@ -13,14 +13,13 @@ import { requestError } from "./plan.ts";
  *
  * For a put or delete of a value without a condition:
  *
- * 1. A retry always reads the key first (prepare-write.ts). A replica finds an earlier attempt among the siblings if
- *    that is still current. If it has been replaced, a retry is in the record's `attempts`, and a first attempt is in
- *    the owner's log of replaced writes (version/superseded.ts).
+ * 1. A retry always reads the key first (prepare-write.ts). An earlier attempt that is still current is among the
+ *    siblings. One that has been replaced is in the record's `attempts` if it was itself a retry, and otherwise in the
+ *    owner's log of replaced writes (version/superseded.ts).
  * 2. If the read finds an attempt, the retry writes no new version. It replicates that record, and succeeds.
- * 3. Otherwise it is executed under a new dot, unless the coordinator's own record has an attempt by then
- *    (storage/writer/apply.ts). It then acts as a new request, and may replace a write that followed the attempt it
- *    has missed. If it would be ordered by a stamp that is older than `MAX_STAMP_AGE_MS`, it fails with
- *    `outcome_unknown` instead.
+ * 3. Otherwise the retry is executed like a new request, under a new dot, so it may replace a write that followed the
+ *    attempt it has missed. There are two exceptions. It writes nothing if the coordinator's own record has an attempt
+ *    by then (storage/writer/apply.ts). It fails with `outcome_unknown` if its stamp is too old to order it by.
  * 4. Two attempts that have missed each other are thus two versions with one hash. A read shows only one, and once
  *    either has been replaced, normally hides the other as a duplicate (`withoutDuplicates` in version/record.ts).
  *
