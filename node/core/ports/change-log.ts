@@ -19,8 +19,8 @@ import { type ReadError, readErrorCodec } from "./replica-store.ts";
  */
 export interface ChangeLogStore {
   /**
-   * Makes exactly these buckets have a log, from the next write on, and does one short step of trimming. The list
-   * takes effect even if the commit fails.
+   * Enables the logs of exactly these buckets from the next write on, and runs one short step of trimming. The list of
+   * buckets takes effect even if the commit fails.
    */
   maintainChangeLogs(plan: LogMaintenance): Promise<(LogSizes & { readonly kind: "maintained" }) | ReadError>;
   readChangeLog(query: LogQuery): Promise<LogRead>;
@@ -41,7 +41,7 @@ export const storedNameCodec = struct({
 export const logMaintenanceCodec = struct({
   // Entries from before `trimBeforeMs` are removed. It is a cluster time.
   logs: list(struct({ name: bucketNameCodec, trimBeforeMs: varint }), MAX_BUCKETS),
-  // While all logs together are larger, the largest loses its oldest entries.
+  // While all logs together exceed this size, the oldest entries of the largest log are removed.
   maxBytes: varint,
   // Simultaneous readings of cluster time and of the monotonic clock, from which the writer dates new entries.
   nowMs: varint,
@@ -63,12 +63,13 @@ export const logPositionCodec = struct({
   logId: varint,
   // The number of entries before it.
   offset: varint,
-  // A random number of the commit that wrote the entry before it, which a log that was rolled back does not repeat.
+  // A random number that identifies the commit of the preceding entry. It reveals a log that was rolled back and has
+  // grown to this offset again.
   tag: varint,
 });
 export type LogPosition = TypeOf<typeof logPositionCodec>;
 
-/** Where reading continues. A position in another log than the node has means the same as "start". */
+/** Where reading continues. A position whose `logId` is not that of the node's log means the same as "start". */
 export const logOriginCodec = oneOf(
   { start: literal("start"), end: literal("end"), position: logPositionCodec },
   (origin) => (typeof origin === "string" ? origin : "position"),

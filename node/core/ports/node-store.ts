@@ -190,7 +190,7 @@ export type SweepResult =
       readonly kind: "swept";
       /** The positions of the rows deleted from data.db. */
       readonly removed: readonly Uint8Array[];
-      /** Those of the rows in which a value was erased, or the log of conditional requests emptied. */
+      /** The positions of the rows in which a value was erased, or whose log of conditional requests was emptied. */
       readonly trimmed: readonly Uint8Array[];
       /** False if more rows are due. */
       readonly isDone: boolean;

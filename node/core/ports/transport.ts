@@ -1,6 +1,5 @@
 import type { NodeId } from "../node-id.ts";
 
-/** Ports for communicating with peers. */
 
 /**
  * The priority of a message. "control" (gossip and ring messages) never waits behind data, "foreground"

@@ -20,8 +20,9 @@ import type { RecordKey } from "./rows.ts";
  * Invariant: while a log has a valid head, every change of the bucket's rows is appended in the transaction that makes
  * it. A log without a head is gone, and its successor has a new ID.
  *
- * A commit stores its entries as a _segment_, under the offset at which that ends. The head has the highest offset, so
- * that it shares a page with the last segment.
+ * A commit stores its entries as a _segment_, keyed by the offset at which the segment ends. The _head_ of a log holds
+ * its ID, its start and its end. It is keyed by the highest possible offset, so that it shares a page with the last
+ * segment.
  */
 
 /** The state of a log at the end of a segment. `offset` and `bytes` count from its beginning. See `LogPosition`. */
@@ -37,10 +38,10 @@ type Head = TypeOf<typeof headCodec>;
 const HEAD_OFFSET = Number.MAX_SAFE_INTEGER;
 /** A segment ends with the name that exceeds this size, so that a short page does not decode a whole large commit. */
 const MAX_SEGMENT_BYTES = 8 * 1024;
-/** About what a segment takes in the file beside its names. */
+/** The approximate size of a segment in the file, excluding its names. */
 const SEGMENT_OVERHEAD_BYTES = 48;
 const SEGMENTS_PER_READ = 64;
-/** Writes wait for a step of trimming. */
+/** Keeps a step of trimming short, because writes wait for it. */
 const SEGMENTS_PER_STEP = 512;
 /** A read ends with the segment that exceeds this size. */
 const MAX_READ_BYTES = 256 * 1024;
@@ -89,7 +90,7 @@ export class ChangeLogWriter {
     this.#isReconciled = true;
   }
 
-  /** Call this for each row that a read may see differently. */
+  /** Call this for each row whose change is visible to reads. */
   changed(name: RecordKey): void {
     if (!this.#buckets?.length) return;
     const bucket = this.#lookup.find(name, this.#buckets)?.name;
@@ -113,7 +114,10 @@ export class ChangeLogWriter {
     this.#isReconciled = false;
   }
 
-  /** Replaces every log. After a rollback of the file, nothing else would tell a cursor that rows have changed. */
+  /**
+   * Replaces every log with a new one, which expires all cursors. Call it when the file is found to have been rolled
+   * back, because the rollback has changed rows without logging them.
+   */
   restart(): void {
     for (const { name } of this.#buckets ?? []) {
       this.#dropLog(name);
@@ -152,7 +156,8 @@ export class ChangeLogWriter {
       if (start.offset > head.start.offset) this.#writeHead(name, (heads[i] = { ...head, start }));
       return { bytes: sizeOf(heads[i]!), oldestMs };
     });
-    // A log that was turned off or replaced can be large too, so segments leave the file in steps of their own.
+    // Segments are deleted within a budget of their own, because a log that was turned off or replaced can be large
+    // too.
     let removable = SEGMENTS_PER_STEP;
     for (const name of this.#table.buckets()) {
       const through = heads[logs.findIndex((log) => log.name === name)]?.start.offset ?? HEAD_OFFSET;
@@ -181,13 +186,13 @@ export class ChangeLogWriter {
   }
 
   /**
-   * Returns the bucket's head, and creates a log if there is none. One that begins beside existing rows counts as
-   * trimmed, because it does not list those.
+   * Returns the bucket's head, and creates a log if there is none. If the database already has rows, the new log counts
+   * as trimmed from the start, because it does not list them.
    */
   #openLog(bucket: string): Head {
     const found = readHead(this.#table, bucket);
     if (found !== undefined) return found;
-    // A corrupt offset must leave room for new entries.
+    // Ignore the upper half of the offsets, so that a corrupt offset cannot leave the log without room to grow.
     const lastOffset = this.#table.lastOffset(bucket, HEAD_OFFSET / 2);
     const offset = lastOffset > 0 || this.#data.lastRowId() > 0 ? lastOffset + 1 : 0;
     const start = { offset, tag: 0, bytes: 0, timeMs: 0 };
@@ -220,7 +225,7 @@ export function readChangeLog({ bucket, from, limit }: LogQuery, table: ChangeLo
   const entries: Extract<LogRead, { kind: "read" }>["entries"][number][] = [];
   const read = { kind: "read", from: { logId, offset, tag }, entries } as const;
   let bytes = 0;
-  // Within the log, reading starts one entry earlier, to compare its tag.
+  // The tag of a position is that of the entry before it. Unless the head has that tag, start one entry earlier.
   let next = boundary === undefined ? offset - 1 : offset;
   for (const { end: mark, names } of segmentsAfter(table, bucket, next, head)) {
     const first = mark.offset - names.length;

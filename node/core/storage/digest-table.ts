@@ -7,15 +7,15 @@ const MAX_SETS = 2 ** 24;
 
 /**
  * Maps the positions of rows to their digests. It is a set-associative cache in one buffer, so that a key takes 32
- * bytes and no time of the garbage collector. cache.ts decides what it may contain.
+ * bytes and adds no work for the garbage collector. cache.ts decides what it may contain.
  *
- * It does not store keys. A key with a colliding position gets the other's digest, which matches none of its own
- * records, so the coordinator asks for the record and learns of the collision.
+ * It does not store keys. If two keys have the same position, a read of one can get the digest of the other. That
+ * digest matches no record of the requested key, so the coordinator asks for the record and learns of the collision.
  */
 export class DigestTable {
   readonly #sets: number;
   readonly #slots: Uint8Array;
-  /** Apart from the slots, so that `clear` has little to write. */
+  /** Separate from the slots, so that `clear` has little to write. */
   readonly #isUsed: Uint8Array;
   #size = 0;
 

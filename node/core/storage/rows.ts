@@ -63,7 +63,9 @@ export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | und
   return digest && (isMarker(row) || tryDecode(() => decodeFully(row.record))) && digest;
 }
 
-/** Like `verifiedDigest`, but without decoding the record, which must therefore not be passed on. */
+/**
+ * Like `verifiedDigest`, but does not check that the record decodes. The caller must not pass the record on unchecked.
+ */
 export function matchingDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   // Only a hint can be a marker.
   if (isMarker(row) && row.hintFor.length === 0) return undefined;
@@ -76,8 +78,9 @@ export function matchingDigest(row: StoredRow, hash: Digester): Uint8Array | und
  * Whether the row has replaced a corrupt row of data.db, and has not yet been merged with the copy of every other
  * owner (`CorruptRows` in repair/corrupt-rows.ts). It accepts writes, and gets merge its record.
  *
- * Invariant: a partial row counts toward no read quorum, majority or transfer, and is never collected. Its digest
- * marks it, so that it differs from every valid replica, and code that does not know the mark takes it for corrupt.
+ * Invariant: a partial row counts toward no read quorum, majority or transfer, and is never garbage collected. The mark
+ * is in its digest, so the row differs from every valid replica, and code that does not check for the mark treats the
+ * row as corrupt.
  */
 export function isPartial({ digest }: Pick<StoredRow, "digest">): boolean {
   return PARTIAL_MARK.every((byte, i) => digest[i] === byte);
@@ -92,10 +95,11 @@ const PARTIAL_MARK = encodeUtf8("partial:");
 
 /**
  * Whether this is a loss marker: a row of data.db that stands for a key of which no owner has an intact copy, so that
- * the key is not taken for absent (repair/corrupt-rows.ts). It has no name, because that was lost with the record.
+ * the key is not reported as absent (repair/corrupt-rows.ts). It has no bucket or key, because those were lost with the
+ * record.
  *
  * A marker is replicated like a record. It is stored only where there is no row, and any record replaces it. It does
- * not decode, so code that does not know it takes it for corrupt.
+ * not decode, so code that does not check for markers treats it as corrupt.
  */
 export function isLossMarker({ position, record }: Pick<StoredRow, "position" | "record">): boolean {
   return (
@@ -121,8 +125,9 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
 }
 
 /**
- * The key under which the item index lists a row. Undefined for a plain key, a deleted or erased item, an
- * emptied document, a hint marker and undecodable bytes. A partial item is always listed, because it may not be deleted.
+ * The key under which the item index lists a row. Undefined for a plain key, a deleted or erased item, an emptied
+ * document, a hint marker and undecodable bytes. A partial item is listed even if it looks deleted, because it may lack
+ * a later write.
  */
 export function itemIndexKey(row: Pick<StoredRow, "record" | "digest">): Uint8Array | undefined {
   const { record } = row;

@@ -43,8 +43,9 @@ const NO_ACTOR = new Uint8Array(0);
  * Invariants:
  *
  * - No intact row is discarded, so a salvage needs no other replica.
- * - An unreadable row never counts as absent. It becomes a corrupt row, or else the node recovers.
- * - The new database has the GC epoch of the old one, so it is stale if that was (repair/recovery/stale-data.ts).
+ * - An unreadable row of data.db never counts as absent. It is stored as a corrupt row if its position is known, and
+ *   otherwise the node goes into recovery.
+ * - The new database inherits the GC epoch, so stale data remains stale (repair/recovery/stale-data.ts).
  */
 export class Salvage {
   readonly #deps: SalvageDeps;
@@ -83,11 +84,12 @@ export class Salvage {
   addPosition(position: Uint8Array): void {
     if (this.#deps.target.locate(position) !== undefined) return;
     this.#result.rowsUnreadable += 1;
-    // No replica can repair a hint.
+    // An unreadable hint gets no placeholder row, because no replica could repair it.
     if (this.#deps.name === "hints") return;
     if (this.#result.corrupt.length < MAX_CORRUPT_POSITIONS)
       this.#result.corrupt.push(Uint8Array.from(position));
-    // A digest of zeros would leave no trace in the Merkle tree, so a transfer would take the key for absent.
+    // The placeholder needs a non-zero digest. Otherwise it would leave no trace in the Merkle tree, and a transfer
+    // would treat the key as absent.
     const digest = position;
     this.#write(undefined, {
       position,
@@ -115,7 +117,7 @@ export class Salvage {
     };
     if (name === "data" && !isComplete)
       identity = { ...identity, ...recovery, lostRows: identity.lostRows ?? "some" };
-    // Another ID makes the node announce that it has lost hints (repair/hint-loss.ts).
+    // A new store ID makes the node announce that it has lost hints (repair/hint-loss.ts).
     if (name === "hints" && (!isComplete || this.#result.rowsUnreadable > 0))
       identity = { ...identity, storeId };
     target.writeIdentity(identity);

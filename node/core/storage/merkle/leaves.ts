@@ -66,7 +66,6 @@ export class LeafBlock {
     this.#keys = stored?.keys ?? 0;
   }
 
-  /** Applies the changes that belong to this block. */
   apply(changes: LeafChanges): void {
     for (let i = 0; i < changes.count; i++) {
       const leaf = changes.leafAt(i);
@@ -172,7 +171,6 @@ export class LeafChanges {
     return readInt(this.#bytes, index * CHANGE_BYTES + 4);
   }
 
-  /** Whether any of the changes belongs to this block. */
   affects(block: number): boolean {
     for (let i = 0; i < this.count; i++) if (blockOf(this.leafAt(i)) === block) return true;
     return false;
@@ -236,7 +234,6 @@ export class LeafChanges {
 export class PendingChanges {
   readonly #byBlock = new Map<number, LeafChanges>();
 
-  /** Adds the changes from index `first` onward. */
   addFrom(changes: LeafChanges, first: number): void {
     for (let i = first; i < changes.count; i++) {
       this.#getOrCreate(blockOf(changes.leafAt(i))).copyFrom(changes, i);

@@ -54,8 +54,9 @@ export class TreeReader {
   }
 
   /**
-   * The number of rows that the tree includes. Never negative, even if the tree is corrupt. Verify a 0 against the
-   * rows, because a database without rows is exempt from the check for stale data (recovery/stale-data.ts).
+   * The number of rows that the tree includes. Never negative, even if the tree is corrupt. If it is 0, the caller must
+   * count the rows instead, because a database without rows is exempt from the check for stale data
+   * (recovery/stale-data.ts).
    */
   rowCount(): number {
     const { keys } = this.partitions(1)[0]!;

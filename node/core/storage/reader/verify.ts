@@ -41,7 +41,7 @@ export function verifyRows({ after, maxRows }: VerifyQuery, deps: ListingDeps): 
     end: next === undefined ? LEAF_COUNT : leafOf(next),
     tree: new TreeReader(data.tree),
   };
-  // A leaf of a large collection takes many steps, of which only the last needs its earlier rows.
+  // In a large collection, one leaf spans many steps. Only the step that passes its end rereads its earlier rows.
   const earlier = after === undefined || passed.end === first ? [] : rowsUpTo(after, first, data);
   const invalid = new Set([...findInvalidLeaves([...earlier, ...rows], passed), ...misplaced]);
   const invalidLeaves = [...invalid].sort((a, b) => a - b);
@@ -93,8 +93,8 @@ function checkRecords(
     const isValid = checked.state === "valid";
     if (isAtWrongPosition(row, data, hash)) {
       misplaced.push(leafOf(position));
-      // Peer replicas have this key at its correct position. If there is a local row too, it has been
-      // rewritten.
+      // Report the correct position, where the other owners have the key, so that it is fetched from them. That is
+      // unnecessary if the key has since been written there again.
       const correctPosition = expectedPosition(row, hash);
       if (!isValid && data.read(correctPosition) === undefined) corrupt.push(correctPosition);
     } else if (isValid) indexCheck.checkRow(row, checked.record);
@@ -148,7 +148,6 @@ interface LeafSum {
   keys: number;
 }
 
-/** Computes the leaves from the rows, grouped by block. */
 function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSum>> {
   const blocks = new Map<number, Map<number, LeafSum>>();
   for (const { position, digest } of rows) {
@@ -163,9 +162,8 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
 }
 
 /**
- * Verifies the expiry index (storage/writer/gc.ts) and the item index against the rows of one scrub step.
- * False positives, such
- * as renewed rows, are harmless because the writer rechecks each one.
+ * Verifies the expiry index (storage/writer/gc.ts) and the item index against the rows of one scrub step. False
+ * positives, such as renewed rows, are harmless because the writer rechecks each one.
  */
 class IndexCheck {
   /** The rows that an index does not list. */

@@ -10,12 +10,14 @@ import type { CheckedRow } from "../rows.ts";
 import type { CoordinateResult, IncomingResult } from "./apply.ts";
 
 /**
- * Which writes a node with a full disk accepts, so that a cluster whose nodes have filled up together can be emptied.
- * The rule looks only at the row, and so covers deletes of every kind, however they arrive.
+ * Decides which writes a node with a full disk accepts, so that a cluster whose nodes have all filled up can still be
+ * emptied. The rule compares the row before and after the write, so it covers deletes of every kind, however they
+ * arrive.
  *
- * A write must not add data. It may still enlarge its row, because a tombstone can be larger than a value, or have none
- * to replace. That uses the free space below the watermark, the *reserve*. When that is exhausted, a write must not
- * enlarge its row either, and the other deletes wait until tombstone GC or the sweep has made room.
+ * A write must not add client data. It may still enlarge its row, because a tombstone can be larger than the value that
+ * it replaces, and there may be no value to replace. Such growth uses the _reserve_, a part of the free space below the
+ * disk watermark. Once the reserve is exhausted, deletes that would enlarge a row are refused too, until tombstone GC
+ * or the sweep has made room.
  */
 export function checkReserve(
   reserve: Reserve,
@@ -26,7 +28,7 @@ export function checkReserve(
   const [oldData, oldBytes] =
     before.state === "valid" ? [dataLength(before.record), before.row.record.length] : [0, 0];
   if (dataLength(applied.after) > oldData && !isDeleted(applied.after)) return diskFull;
-  // A proposal is stored beside the record that it is about to replace.
+  // A proposal is stored in addition to the current record, so count the size that the row will have after the commit.
   const { proposal, log } = applied.after.consensus ?? {};
   const newBytes =
     proposal === undefined ? applied.row.record.length : proposal.length + log!.length + DECISION_BYTES;
@@ -34,15 +36,16 @@ export function checkReserve(
 }
 
 /**
- * A deleted record adds no data, even if it still has a value that its tombstone defeats. Example: a put reaches only
- * the last node that had space. A delete whose read has missed it is merged there, and carries it to the other owners.
+ * Whether the record reads as deleted. Such a record does not count as adding data, even if it still has a value that
+ * loses against its tombstone. Example: a put reaches only the last node that had space. A delete that has not read the
+ * put is merged with it there, and the other owners must accept the resulting record.
  */
 function isDeleted(record: KeyRecord): boolean {
   const hasTombstone = record.document === undefined && record.siblings.some(({ tombstone }) => tombstone);
   return hasTombstone && record.consensus?.proposal === undefined && visibleLifetimes(record, 0).length === 0;
 }
 
-/** More than the fixed fields of a `Consensus` take. */
+/** An upper bound on the size of the fixed fields of a `Consensus`. */
 const DECISION_BYTES = 48;
 
 /** The approximate size of what clients have stored, or will have if the proposal wins. Even an empty value counts. */
@@ -52,7 +55,10 @@ function dataLength({ siblings, document, consensus }: KeyRecord): number {
   return Math.max(values + cellsLength(document?.cells ?? []), proposed ? dataLength(proposed) : 0);
 }
 
-/** A set counts as much as the array of its members, because removing a member turns an array into a set. */
+/**
+ * A set is counted like an array of its members. Otherwise removing a member, which turns an array into a set, could
+ * count as adding data.
+ */
 function cellsLength(cells: readonly Cell[]): number {
   const members = cells.filter((cell) => cell.kind === "member");
   const sets = new Map(members.map((member) => [member.path, { ...member, value: "" }]));

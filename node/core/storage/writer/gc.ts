@@ -178,7 +178,8 @@ export class ExpiryIndex {
     // `expiredBeforeMs` can move in both directions, so the existing entry can be as late as this.
     const indexedMs = before === undefined ? Infinity : sweepableAt(before);
     if (dueMs < indexedMs) {
-      // The new entry makes a later one unnecessary. Otherwise each renewal of a 30-day TTL would leave one for 30 days.
+      // Remove the later entry that the new one replaces. Otherwise each renewal of a 30-day TTL would leave an
+      // obsolete entry for 30 days.
       const replacedMs = this.#nextDueMs(before);
       if (dueMs < replacedMs && replacedMs < Infinity)
         expiry.remove({ minute: minuteAfter(replacedMs), position });
@@ -191,8 +192,9 @@ export class ExpiryIndex {
   }
 
   /**
-   * Deletes or trims the rows that are due. Returns an encoded result with the positions of both, for invalidating
-   * the read cache. It stops at a row that ranks above `rankFloor`, so that the main thread raises that first.
+   * Deletes or trims the rows that are due. Returns an encoded result with the positions of both, for invalidating the
+   * read cache. It stops before deleting a row that ranks above `rankFloor`, and returns that rank, because the main
+   * thread must raise the floor first.
    */
   sweep({ expiredBeforeMs, maxRows }: SweepRequest, rankFloor: Rank, deps: GcDeps): Uint8Array {
     this.#expiredBeforeMs = expiredBeforeMs;
@@ -285,7 +287,8 @@ export class ExpiryIndex {
     const trimmed = { ...row, record, digest: hash.md5(record) };
     if (erased === before) table.replace(row, trimmed);
     else {
-      // SQLite merges pages only after a delete, and appends new rows. A row that shrank in place would free nothing.
+      // Delete the row and insert it again. Shrinking it in place would free no page, because SQLite merges pages only
+      // after a delete, and appends new rows.
       table.replace(row, undefined);
       table.replace(undefined, trimmed);
     }

@@ -34,7 +34,7 @@ export class DataDbIdentity {
   #identity: StoreIdentity;
   #pendingIdentity: PersistedIdentity | undefined;
   #pendingGcEpoch: GcEpoch | undefined;
-  /** A failed commit does not discard it, so the end of a recovery is never durable without it. */
+  /** Kept even if a commit fails, so that the commit that ends a recovery always includes the raised bound. */
   #ballotBound: Ballot | undefined;
   #rankFloor: Rank | undefined;
   #written: StoreIdentity | undefined;
@@ -149,7 +149,6 @@ export class DataDbIdentity {
     this.discardPending();
   }
 
-  /** Discards the pending changes at the end of a transaction. */
   discardPending(): void {
     this.#written = undefined;
     this.#pendingIdentity = undefined;
@@ -214,8 +213,8 @@ export class HintsDbIdentity {
   }
 
   /**
-   * Makes data.db track this file, once its loss has been announced to the owners or turned out not to be
-   * one.
+   * Makes data.db track this hints.db. Call it once the loss of the previous file has been announced, or if there was
+   * no previous file.
    */
   acceptLoss(): void {
     this.#isAccepted = true;
@@ -251,8 +250,8 @@ function detectLoss(
   found: StoreIdentity | undefined,
   data: StoreIdentity | undefined,
 ): HintsLoss | undefined {
-  // If both are new, this is a first start or a lost disk. A node that has a ring knows that it is the
-  // latter.
+  // If both files are new, this is either a first start or a lost disk. `HintLosses` tells them apart by whether the
+  // node has a ring.
   if (data?.hints === undefined) return found === undefined ? "missing" : undefined;
   if (found === undefined) return "missing";
   if (found.storeId !== data.hints.storeId) return data.hints.storeId === "" ? "missing" : "replaced";

@@ -4,9 +4,9 @@ import { partitionOf } from "../../ring/ring.ts";
 import type { TrackingMark } from "../../version/gc.ts";
 
 /**
- * Detects writes to the rows that a GC round has checked. An old version that is in flight during the first
- * check could reach a row, be sent on from there, and be gone again before the second. A row must
- * therefore not only be covered in both checks, but also unmodified in between.
+ * Detects writes to the rows that a GC round has checked. A row must not only be covered in both checks, but also
+ * unmodified in between. Otherwise an old version that is in flight during the first check could reach the row, be sent
+ * on from there, and be gone again before the second check.
  *
  * Invariant: `isUnchangedSince(position, mark)` is true only if the position has been tracked since the mark
  * and has had no write in either database, committed or not. The state is kept only in memory, so after a
@@ -26,7 +26,10 @@ export class RowTracker {
   #at = counterOrigin.value;
   /** By the last byte of the position, and allocated on first use. 16 MiB in total. */
   readonly #shards = new Map<number, Shard>();
-  /** Oldest first. Tracking outlasts its round, until it is started again or evicted. */
+  /**
+   * The tracked partitions, oldest first. An entry outlasts its round, until a later round replaces it or it is
+   * evicted.
+   */
   readonly #partitions = new Map<number, { readonly since: number; readonly tags: Set<number> }>();
   #tagCount = 0;
   #partitionCount = 1;
@@ -68,7 +71,8 @@ export class RowTracker {
       this.#tick();
       this.#partitions.set(partition, { since: this.#at, tags: new Set() });
     }
-    // The list omits corrupt index entries, so one that was cut off can be shorter than the limit.
+    // Ask for more rows than the maximum, because corrupt index entries are omitted after the limit is applied.
+    // Otherwise a truncated list could look complete.
     const limit = 2 * MAX_PARTITION_TAGS;
     const rows = listRows(limit);
     if (rows.length >= MAX_PARTITION_TAGS) this.#untrack(partition);
@@ -78,7 +82,10 @@ export class RowTracker {
     return since.writerId === this.#writerId && tracked.since <= since.at ? [...tracked.tags] : undefined;
   }
 
-  /** An entry stores its time in 32 bits. When those run out, the tracker starts anew, which voids all marks. */
+  /**
+   * Advances the logical time. Entries store it in 32 bits, so on overflow the tracker is reset, which invalidates all
+   * marks.
+   */
   #tick(): void {
     if (this.#at === 0xffff_ffff) {
       this.clear();
@@ -88,7 +95,7 @@ export class RowTracker {
     this.#at += 1;
   }
 
-  /** The present time. */
+  /** Returns the current logical time. */
   mark(): TrackingMark {
     this.#writerId ??= this.#generateWriterId();
     return { writerId: this.#writerId, at: this.#at };
@@ -154,7 +161,10 @@ interface Shard {
   readonly since: Uint32Array;
 }
 
-/** At most 10 MiB. It is not divided equally, because all items of a busy collection are in one partition. */
+/**
+ * The limit for all partitions together, at most 10 MiB. Partitions get no equal shares, because all items of a busy
+ * collection are in one partition.
+ */
 const MAX_TAGS = 2 ** 18;
 /** Limits the time that the writer spends on listing a partition. */
 export const MAX_PARTITION_TAGS = 2 ** 14;
@@ -172,7 +182,7 @@ function findEntry({ tags, since }: Shard, position: Uint8Array): number | undef
   return undefined;
 }
 
-// Both avoid the first bytes of the position, which the rows of a round have in common.
+// The set and the tag do not use the first bytes of the position, which the rows of a round have in common.
 
 function firstEntryOfSet(position: Uint8Array): number {
   return (((position[13]! << 8) | position[14]!) % SETS_PER_SHARD) * WAYS;
