@@ -26,7 +26,8 @@ import { pullRecords, type PullResult, type RecordSyncDeps } from "./anti-entrop
  * - A row stays partial (storage/rows.ts) until one attempt has merged the copies of all other owners, because a write
  *   that this node acknowledged may be on only one of them.
  * - A key is declared lost only after every owner that is not forgotten has responded without a copy.
- * - A loss marker is written only while the ring reports its partition, so any other marker has been given up.
+ * - A loss marker is written only while the ring reports a loss in its partition. The loss behind a marker in any other
+ *   partition has therefore been acknowledged, and the marker can be deleted.
  */
 export interface CorruptRowsDeps extends ExchangeClientDeps, RecordSyncDeps {
   readonly ring: RoutingRing;
@@ -49,7 +50,7 @@ const MAX_REPAIR_MS = 60_000;
 
 interface CorruptRow {
   readonly position: Uint8Array;
-  /** Set while the row waits for an owner that is down: the others, whose copies have been stored. */
+  /** Set while the row waits for an owner that is down. It lists the other owners, whose copies have been stored. */
   fetchedFrom?: string;
 }
 
@@ -76,7 +77,10 @@ export class CorruptRows {
     if (this.#mayHaveMarkers) void this.#dropAcknowledgedMarkers(ring);
   }
 
-  /** Stops when there is a later ring, which may report these partitions again. */
+  /**
+   * Deletes the loss markers in the partitions for which `ring` reports no loss. It stops when there is a later ring,
+   * which may report these partitions again.
+   */
   async #dropAcknowledgedMarkers(ring: Ring): Promise<void> {
     for (const leaves of unreportedLeaves(ring))
       while (ring === this.#deps.ring.current()) {
@@ -133,17 +137,18 @@ export class CorruptRows {
         await this.#repairRows(partition, rows.slice(at, at + ROWS_PER_FETCH));
   }
 
-  /** Stores the copies of the reachable owners, and completes the rows if those are all owners. */
+  /** Stores the copies of the reachable owners, and completes the rows unless they must wait for another owner. */
   async #repairRows(partition: number, queued: readonly CorruptRow[]): Promise<void> {
     const { self, ring, isReachable, hasPartition, settings, merkle, observer } = this.#deps;
     const initialRing = ring.current();
     const owners = survivingOwnersOf(ring, partition);
-    // Otherwise the rows are misplaced, and the owners have their own.
+    // If this node is not an owner, the rows are misplaced and nothing is fetched, because the owners have their own
+    // copies.
     const isOwner = writeOwnersOf(ring, partition).includes(self);
     const peers = isOwner ? owners.filter((id) => id !== self) : [];
     const reachable = peers.filter(isReachable);
     const areRefilled = reachable.map((id) => hasPartition(id, partition));
-    // The removal of an owner that is down waits for this repair.
+    // Do not wait for an owner that is down and leaving, because its removal waits for this repair.
     const isLeaving = (id: NodeId): boolean =>
       ring.current()!.members.some((member) => member.id === id && member.state === "leaving");
     const mustWait = peers.some((id) => !reachable.includes(id) && !isLeaving(id));
@@ -153,8 +158,8 @@ export class CorruptRows {
     if (!pulls.every((pull) => pull !== undefined)) return;
     if (mustWait) return rows.forEach((row) => (row.fetchedFrom = reachable.join()));
 
-    // Any N − W + 1 owners include one that has each acknowledged write. If so many have no row, the key does not exist.
-    // Example: its value has expired, and the other owners have swept it.
+    // Any N − W + 1 owners include a copy of each acknowledged write, so if that many have no row, the key does not
+    // exist. Example: its value has expired, and the other owners have swept it.
     const minAbsent = Math.max(1, ring.preferenceList(partition).owners.length - settings.writeQuorum + 1);
     const hasAskedAll = isOwner && reachable.length === peers.length && ring.current() === initialRing;
     const complete = async ({ position }: CorruptRow): Promise<boolean> => {
@@ -174,7 +179,8 @@ export class CorruptRows {
       }
       this.#rows.delete(position.join());
       if (state === "lost" || state === "absent") return false;
-      // With fewer intact copies than this, an acknowledged write may have been only on the corrupt ones.
+      // The repair is incomplete if too few owners have an intact row or none at all, because an acknowledged write may
+      // then have been only on corrupt copies.
       const intact =
         absent.length + pulls.filter(({ stored, corrupt }) => isIn(stored) && !isIn(corrupt)).length;
       if (

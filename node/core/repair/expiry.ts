@@ -57,9 +57,9 @@ export class ExpirySweeper {
   }
 
   /**
-   * Keeps the cutoff behind cluster time. Otherwise: the clocks are a day ahead during a sweep, and are then corrected.
-   * A new value with a TTL of an hour ends before the cutoff, so replicas acknowledge it without storing it, and a
-   * concurrent write drops it.
+   * Resets the cutoff, `expiredBeforeMs`, unless it is safely behind cluster time. Example: the clocks are a day ahead
+   * during a sweep, and are then corrected. Without a reset, a new value with a TTL of an hour would expire before the
+   * cutoff, so replicas would acknowledge it without storing it, and a concurrent write would drop it.
    */
   checkCutoff(nowMs: number): void {
     if (this.#expiredBeforeMs > Math.max(0, nowMs - SWEEP_DELAY_MS / 2)) void this.#resetCutoff();
@@ -89,7 +89,7 @@ export class ExpirySweeper {
     return Math.max(0, nowMs - (nowMs % MINUTE_MS) - SWEEP_DELAY_MS);
   }
 
-  /** Afterward, nothing counts as expired for good. */
+  /** Sets the cutoff to 0, here and in the writer, so that no value counts as expired for good. */
   async #resetCutoff(): Promise<void> {
     const { store, timers } = this.#deps;
     this.#expiredBeforeMs = 0;

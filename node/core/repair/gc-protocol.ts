@@ -17,11 +17,14 @@ import { gcCandidateRowCodec, gcEpochCodec, surveyedKeysCodec, trackingMarkCodec
  *    stalled since step 2, it waits that much longer and repeats this step.
  * 5. It has the owners check that the rows are unchanged since step 1, and then purge them.
  *
- * Why nothing older is left: from the end of step 2 to the start of step 4, every member has tracked every
- * remaining key, so no row anywhere has held an older version. One that was in flight at the beginning of that
- * time arrives or is dropped within the grace period, provided that the nodes that handle it are running. A
- * stall holds it up by no more than its length, so the sum of all members' stalls bounds the delay on any path.
- * Had it arrived, a tracker would have seen it. Nothing is left to send it from.
+ * Why no older version is left:
+ *
+ * - From the end of step 2 to the start of step 4, every member has tracked every remaining key, so no row anywhere has
+ *   held an older version during that time, and none can have been sent from a row.
+ * - A version that was already in flight arrives or is dropped within the grace period, provided that the nodes that
+ *   handle it are running. If it had arrived, a tracker would have seen it.
+ * - A stall delays a version by no more than the stall's length, so the sum of all members' stalls bounds the extra
+ *   delay on any path.
  *
  * Only the owners get the candidates, so a key costs the same in a cluster of any size. The other members are
  * needed because a fallback node may hold a hint with the value that a tombstone deletes, and they cost four

@@ -92,13 +92,15 @@ interface OwnerState {
    */
   displacedSoFar: boolean;
   hasDisplaced: boolean;
-  /** When the cursor left the first hint, unless a hint has remained undelivered since. Monotonic. */
+  /**
+   * The monotonic time at which the current pass over the hints began. Undefined if the pass has left a hint
+   * undelivered.
+   */
   passStartedMs?: number | undefined;
   /** All hints that were stored before this monotonic time have been delivered. */
   deliveredUpToMs?: number | undefined;
 }
 
-/** The progress of the current round. */
 interface Round {
   delivered: number;
   readonly waitingFor: Set<NodeId>;
@@ -314,10 +316,8 @@ export class HintedHandoff {
   }
 }
 
-/** The maximum number of members listed in one log line. */
 const MAX_LOGGED_NODES = 8;
 
-/** Returns the number of hints delivered. */
 function recordDeliveries(deliveries: readonly Delivery[], round: Round): number {
   const delivered = deliveries.filter(({ status }) => status === "delivered").length;
   round.delivered += delivered;
@@ -424,8 +424,9 @@ export class HintDelivery {
   async #send(recipient: NodeId, position: Uint8Array, record: Uint8Array, attempt = 1): Promise<SendStatus> {
     const { self, storeLocally, ring, rpc } = this.#deps;
     const current = ring.current();
-    // The hint is read, this node is evicted, and the members purge the key's tombstone without asking it. Sent under
-    // the new ring, the hint would bring the value back. So nothing may yield between this check and the send.
+    // An evicted node must not send hints, so nothing may yield between this check and the send. Example: this node
+    // reads a hint and is then evicted, and the members purge the key's tombstone without asking it. Sent under the new
+    // ring, the hint would bring the value back.
     if (current === undefined || isEvicted(current, self)) return "failed";
     if (recipient === self) return toSendStatus(await storeLocally({ position, record, hintFor: [] }));
     const options = {
@@ -468,14 +469,14 @@ export class HintDelivery {
  *
  * - If `owner` owns the partition: that node first, followed by any nodes that a ring change is moving the
  *   partition to.
- * - If it no longer owns the partition, has left the ring or is forgotten: all owners before and after the current change,
- *   possibly including this node. One would not be enough, because a write that W nodes acknowledged would
- *   then depend on a single disk.
+ * - If it no longer owns the partition, has left the ring or is forgotten: all owners before and after the current
+ *   change, possibly including this node. One would not be enough, because a write that W nodes acknowledged would then
+ *   depend on a single disk.
  * - Without a ring: none.
  *
- * A node that is gaining the partition needs the hint too. Otherwise: it syncs with `owner` and others that lack the
- * write, and then the hint goes to `owner` and is deleted. After the cutover, reads miss the write even though no hint
- * is left.
+ * A node that is gaining the partition needs the hint too, because it may already have synced with `owner` and with
+ * other owners that lack the write. If only `owner` got the hint, reads after the cutover could miss the write, with no
+ * hint left to deliver it.
  */
 function findRecipients(owner: NodeId, position: Uint8Array, ring: RoutingRing): readonly NodeId[] {
   const current = ring.current();

@@ -140,7 +140,7 @@ export class TombstoneGc {
         candidates,
         collected,
       });
-      // One partition must not keep the scan from the others.
+      // "too_many_hints" does not end the scan, so that one partition cannot block the collection of all others.
       if (status !== "completed" && status !== "too_many_hints") return;
     }
   }
@@ -248,7 +248,7 @@ class Round {
   }
 
   /**
-   * Steps 2 to 4. Resolves to a test of whether a key has been on no other node than its owners.
+   * Steps 2 to 4. Resolves to a predicate that is true for the keys that only their owners have held meanwhile.
    *
    * The GC epoch of every database is advanced to `reached` before the grace period, and to `passed` after it,
    * when nodes that are about to join have learned of the round. A database that is later restored from a backup
@@ -276,7 +276,10 @@ class Round {
     }
   }
 
-  /** The limit keeps nodes that stall all the time from extending the round forever. */
+  /**
+   * Returns the sum of all members' stalls between the surveys. Aborts the round if a member has restarted, or if the
+   * sum exceeds `limitMs`, so that nodes that keep stalling cannot extend the round forever.
+   */
   #sumStalls(first: Survey, second: Survey, limitMs: number): number {
     const stalls = Array.from(second, ([node, { mark, stalledMs }]) => {
       const before = first.get(node)!;
@@ -401,8 +404,8 @@ class Round {
     nodes: readonly NodeId[],
     requestTo: (id: NodeId) => GcRequest & { readonly kind: K },
   ): Promise<Map<NodeId, ResponseTo<K>>> {
-    // A node joins after the round has listed the members, so it is not asked to reach the GC epoch. If the others went
-    // on to pass that epoch, its data could count as stale.
+    // Abort if the ring has changed, because a node that has joined since the round listed the members is not asked to
+    // reach the GC epoch. If the others went on to pass that epoch, its data could count as stale.
     this.#checkRing();
     const requests = nodes.map(requestTo);
     const responses = await Promise.all(nodes.map((id, i) => this.#call(id, requests[i]!)));

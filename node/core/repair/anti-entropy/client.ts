@@ -48,7 +48,6 @@ export interface ExchangeCounts {
   readonly bytesReceived: number;
 }
 
-/** The mutable form of the counts, used while the exchange runs. */
 export type ExchangeCounters = { -readonly [Name in keyof ExchangeCounts]: number };
 
 export function zeroCounters(): ExchangeCounters {
@@ -140,12 +139,17 @@ export class ExchangeClient {
     return this.#deps.distanceMs(this.peer);
   }
 
-  /** How many requests to keep in flight. Within a site, more than one would only take the disks from clients. */
+  /**
+   * How many requests to keep in flight. Within a site it is one, because more would only take disk time from clients.
+   */
   get depth(): number {
     return this.distanceMs > 0 ? PIPELINE_DEPTH : 1;
   }
 
-  /** `depth` for fetching records. A large one exceeds a response's 1 MiB, so the first fetch goes alone. */
+  /**
+   * `depth` for fetching records, reduced if the latest response had several MiB, which a single large record can
+   * cause. It is 1 until the first response shows the size.
+   */
   get recordsDepth(): number {
     return Math.max(1, Math.floor(this.depth / Math.max(1, this.#recordsMiB)));
   }
@@ -185,7 +189,8 @@ export class ExchangeClient {
         "the exchange timed out; the next exchange will continue the repair",
       );
     const timeoutMs = backoffMs(attempt, RESPONSE_TIMEOUT_MS, MAX_RESPONSE_TIMEOUT_MS);
-    // On a narrow link, a response waits for those before it. Retrying it then would add to the congestion.
+    // The timeout grows with the requests in flight, because on a slow link a response waits for the earlier ones. A
+    // retry would only add to the congestion.
     return Math.min((1 + this.#inFlight) * timeoutMs * this.#deps.timeoutScale, remainingMs);
   }
 

@@ -29,7 +29,6 @@ export function differingLeaves(ours: readonly LeafHash[], theirs: readonly Leaf
   return differing;
 }
 
-/** The intersection of two sorted lists, also sorted. */
 export function intersect(first: readonly number[], second: readonly number[]): number[] {
   const known = new Set(second);
   return first.filter((each) => known.has(each));
@@ -104,7 +103,6 @@ export function peerReplicas(ring: RingView, self: NodeId): NodeId[] {
   return [...found].sort();
 }
 
-/** The partition that contains a leaf, given the number of partitions. */
 export function partitionOfLeaf(leaf: number, partitions: number): number {
   return Math.floor(leaf / (LEAF_COUNT / partitions));
 }

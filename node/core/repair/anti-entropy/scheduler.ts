@@ -237,7 +237,9 @@ export class AntiEntropy {
       reports.set(peer, failedReport(peer, "the client that requested this exchange disconnected"));
   }
 
-  /** Resolves to undefined soon after the caller has given up, even behind an exchange that takes hours. */
+  /**
+   * Resolves to undefined soon after the caller has given up, even if the exchange is still queued behind a long one.
+   */
   #exchangeWhileWanted(peer: NodeId, limits: RunLimits): Promise<ExchangeReport | undefined> {
     return new Promise((resolve) => {
       const check = (): void => {
@@ -252,7 +254,6 @@ export class AntiEntropy {
     });
   }
 
-  /** Sets the timer for the peer that is due next. */
   #scheduleNext(): void {
     this.#cancelTimer();
     if (this.#activeExchange !== undefined) return;
@@ -278,7 +279,10 @@ export class AntiEntropy {
     });
   }
 
-  /** In a refill, the first exchange moves the data. So a nearer peer that awaits its turn goes before the due one. */
+  /**
+   * Returns the peer for the next exchange. During a refill, the first exchange moves the data, so the nearest peer
+   * that is waiting for its first exchange goes before the peer that is due.
+   */
   #nearestSource(due: NodeId): NodeId {
     const { ring, self, isReachable, distanceMs, lacksOwnedData } = this.#deps;
     if (!lacksOwnedData()) return due;
@@ -422,7 +426,6 @@ export class ExchangeSchedule {
     this.#peers.set(peer, { dueMs: at.nowMs + waitMs, status, streak });
   }
 
-  /** Returns the peer that is due first and its due time, or undefined if there are no peers. */
   first(peers: readonly NodeId[]): { readonly peer: NodeId; readonly dueMs: number } | undefined {
     let first: { peer: NodeId; dueMs: number } | undefined;
     for (const peer of peers) {
@@ -433,7 +436,6 @@ export class ExchangeSchedule {
   }
 }
 
-/** The inputs to the delay before the next exchange, other than the result of the last one. */
 interface DelayOptions {
   readonly intervalMs: number;
   /** Uniform in [0, 1). */

@@ -12,12 +12,12 @@ import { MAX_RESPONSE_BYTES, type ResponseBodies } from "./messages.ts";
  * The prefill (prefill.ts) of a node that lacks most of a peer's rows. Looking up digests would save little, so the
  * peer sends pages of records in file order, and this node fetches the next page while it merges one.
  *
- * The writer thread never reorders its commands, so a client's write waits for all that it has been given. It
- * therefore gets a page in small batches, and only one batch at a time from all streams together.
+ * The writer thread never reorders its commands, so a client's write waits for all earlier ones. A page is therefore
+ * stored in small batches, and only one batch from all streams together is at the writer at a time.
  *
  * Invariant: a record waits here no longer than a client's request can last, which is what the grace period of
- * tombstone GC allows for (gc-protocol.ts). For example, a key could otherwise be deleted and purged between two
- * batches on a slow disk, and a later batch would bring its value back.
+ * tombstone GC allows for (gc-protocol.ts). Otherwise, on a slow disk, a key could be deleted and purged between two
+ * batches, and a later batch would bring its value back.
  */
 
 export interface StreamDeps extends Pick<Runtime, "clock" | "timers" | "hash"> {
@@ -28,21 +28,21 @@ export interface StreamDeps extends Pick<Runtime, "clock" | "timers" | "hash"> {
 
 /** The times are on the monotonic clock. */
 type Page = ResponseBodies["file_records"] & {
-  /** Until then, its records may be passed to the writer. */
+  /** The page's records may be passed to the writer only until this time. */
   readonly expiresMs: number;
-  /** The throttle's pause lasts until then, which leaves the peer half of its time. */
+  /** The end of the throttle's pause. Fetching no earlier leaves the peer half of its time for clients. */
   readonly nextFetchMs: number;
 };
 
 /** A batch ends with the record that reaches one of these limits. */
 export const MAX_BATCH_ROWS = { withClients: 64, idle: 256 } as const;
 const MAX_BATCH_BYTES = 256 * 1024;
-/** After this, a batch no longer waits for earlier writes, so that its timeout reports a hung disk. */
+/** How long a batch waits for earlier writes. It is then submitted anyway, so that its timeout reports a hung disk. */
 const MAX_YIELD_MS = 1_000;
 
 export class RecordStreams {
   readonly #deps: StreamDeps;
-  /** Resolves when the last batch in line has been committed, or has failed. Each stream has at most one in line. */
+  /** Resolves when the last queued batch has been committed or has failed. Each stream queues at most one. */
   #lastBatch: Promise<unknown> = Promise.resolve();
 
   constructor(deps: StreamDeps) {
@@ -64,13 +64,14 @@ export class RecordStreams {
     let prefetched: Promise<Page> | undefined;
     for (let endId = Infinity; afterId < endId;) {
       const page = await client.extendDeadlineBy(() => prefetched ?? fetch());
-      // Rows that arrive later are also sent to this node, and following them might never end.
+      // Stop at the row that was last when the pass began. Later rows are replicated to this node anyway, and the pass
+      // might never catch up with them.
       endId = Math.min(endId, page.lastId);
       if (page.nextId <= afterId && afterId < endId)
         throw new ExchangeAborted("failed", "the peer's row cursor did not advance");
       check(page.rows);
       ({ nextId: afterId, nextFetchMs } = page);
-      // A record that exceeds the size of a page can have many megabytes, so only one is in memory.
+      // Do not prefetch after an oversized record. It can have many megabytes, so only one should be in memory.
       const isOversized = page.rows.some(({ record }) => record.length > MAX_RESPONSE_BYTES);
       prefetched = afterId < endId && !isOversized ? awaitedLater(fetch()) : undefined;
       for (const batch of splitIntoBatches(page.rows, this.#deps.throttle)) {
@@ -101,7 +102,10 @@ export class RecordStreams {
     };
   }
 
-  /** The writes that have waited for the previous batch must not share a commit with the next one. */
+  /**
+   * Waits for the writes that were queued behind the previous batch, so that they are not committed together with the
+   * next batch and delayed by it too.
+   */
   async #yieldToEarlierWrites(): Promise<void> {
     const { store, clock, timers } = this.#deps;
     const startMs = clock.monotonicMs();

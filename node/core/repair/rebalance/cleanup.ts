@@ -164,8 +164,8 @@ export class MisplacedCleanup {
   /** The non-empty partitions that this node owns neither before nor after a change. Undefined on failure. */
   async #findMisplaced(partitions: number): Promise<readonly number[] | undefined> {
     const ring = this.#ring;
-    // A write waits for a stalled disk, and this node leaves the ring. Readers see only what is committed, so it would
-    // report that it holds nothing, and be released before the write lands. So flush the writer first.
+    // Wait for the queued writes first, because readers see only what is committed. Otherwise a node that has left the
+    // ring could report that it holds nothing, and be released, while a write is still waiting for its stalled disk.
     if ((await withWriteTimeout(this.#deps.store.dropRows([]), this.#deps.timers)).kind === "failed")
       return undefined;
     const read = await this.#deps.merkle.partitionRoots(partitions);
@@ -292,9 +292,9 @@ export class MisplacedCleanup {
   async #drop(rows: readonly DroppedRow[], ring: Ring): Promise<boolean> {
     const { clock, store, timers, throttle } = this.#deps;
     for (let at = 0; at < rows.length;) {
-      // A new ring gives the partition back to this node, and its transfer finds these rows in place. Deleting them
-      // after that would lose them here. A transfer waits only for submitted deletes, so nothing may yield between this
-      // check and the command.
+      // Nothing may yield between this check and submitting the delete, because a transfer waits only for deletes that
+      // have been submitted. Otherwise a new ring could give the partition back to this node, and the rows would be
+      // deleted after its transfer had found them in place.
       if (!this.#isCurrent(ring)) return false;
       const startMs = clock.monotonicMs();
       const step = rows.slice(at, at + this.#rowsPerDrop);
@@ -411,8 +411,9 @@ async function sendPage(
   } catch (error) {
     if (!(error instanceof ExchangeAborted)) throw error;
     deps.observer.event({ kind: "misplaced_handoff_failed", peerId: client.peer, reason: error.message });
-    // The rows that the owner already has must not wait for the others. For example, two nodes with full disks each lack
-    // a row of the other's page, and neither has room for it before it has deleted the rest of its own.
+    // Return a result, so that the rows that the owner already has can be deleted without waiting for the rest.
+    // Otherwise two nodes with full disks could deadlock: each must hand off a row to the other, and neither has room
+    // for it until it has deleted its own misplaced rows.
     return { rejected: [], unreadable: [], unsent: [...lacking, ...localUnreadable] };
   }
 }
@@ -423,7 +424,7 @@ export interface SendPageResult {
   readonly rejected: readonly Uint8Array[];
   /** Rows that were unreadable locally and therefore not sent. */
   readonly unreadable: readonly Uint8Array[];
-  /** If the owner cannot store rows right now, those that it may lack. */
+  /** Set if the owner cannot store rows right now: the rows that it may lack. */
   readonly unsent?: readonly Uint8Array[];
 }
 

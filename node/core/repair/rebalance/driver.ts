@@ -71,8 +71,9 @@ interface ActiveChange {
   /** By gaining node. */
   readonly movesOfNode: ReadonlyMap<NodeId, readonly PartitionMove[]>;
   /**
-   * If too few owners of some partition survive, other nodes may have the only copies of its rows, from an earlier or a
-   * canceled change. The cutover then waits until all of these nodes have offered their misplaced rows to the new owners.
+   * The nodes that must offer their misplaced rows to the new owners before the cutover. It is empty unless too few
+   * owners of some partition survive, in which case other nodes may have the only copies of its rows, left over from an
+   * earlier or a canceled change.
    */
   readonly mustOffer: readonly NodeId[];
 }
@@ -179,7 +180,10 @@ export class ChangeDriver {
     this.#isPolling = false;
   }
 
-  /** A node rejects requests once it has left, so load balancers must first see that it is not ready. */
+  /**
+   * Whether the next step must wait for `leaveDelayMs`. A node rejects requests once it has left, so load balancers
+   * need time to see that it is not ready.
+   */
   #areClientsMoving(ring: Ring): boolean {
     const { clock, settings, isHealthy } = this.#deps;
     return (

@@ -216,8 +216,8 @@ export class Transfer {
  * nothing is missing.
  *
  * Invariant: every entry describes this node's current data and was made after the current change began. A change that
- * is restarted with the same ID counts as a different one: this node syncs, the change is canceled, and writes go to
- * the old owners alone. When it begins again, the old entries would vouch for those writes.
+ * is canceled and restarted with the same ID counts as a different change. Otherwise its earlier entries would claim
+ * that this node has the writes that went only to the old owners in between.
  */
 class TransferLedger {
   #change = "";
@@ -249,7 +249,6 @@ class TransferLedger {
 
 const NO_SOURCES: ReadonlySet<NodeId> = new Set();
 
-/** The source and partitions of the next exchange. */
 export interface NextTransfer {
   readonly source: NodeId;
   /** Sorted. */
@@ -277,8 +276,8 @@ export interface TransferView {
 }
 
 /**
- * Several exchanges spread the load over the sources and report completed partitions early. But each one's
- * prefill passes over its source's entire file, so there are only about this many.
+ * The gained partitions are split into about this many groups, one per exchange. Having several spreads the load over
+ * the sources and completes some partitions early, but the prefill of each exchange reads its source's entire file.
  */
 const TRANSFERS_PER_CHANGE = 4;
 const MIN_PARTITIONS_PER_TRANSFER = 4;
@@ -298,7 +297,7 @@ export function nextTransfer(view: TransferView): NextTransfer | undefined {
 function chooseSource(moves: readonly PartitionMove[], view: TransferView): NextTransfer | undefined {
   const wanted = new Map<NodeId, number[]>();
   for (const move of moves) {
-    // The first source sends the data, and the others only confirm it.
+    // Prefer the nearest sources, because the first exchange transfers the data and later ones only confirm it.
     const sources = remainingSources(move, view);
     const nearestMs = Math.min(...sources.map(view.distanceMs));
     for (const source of sources.filter((id) => view.distanceMs(id) === nearestMs)) {

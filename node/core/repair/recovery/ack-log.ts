@@ -88,7 +88,10 @@ function isSameIncarnation(a: CommitPoint, b: CommitPoint): boolean {
   return a.runId === b.runId && a.storeId === b.storeId;
 }
 
-/** Picks a point that another of the same store implies, or else the oldest. Never picks the last one. */
+/**
+ * Picks a point that is redundant because the same store has one at least as high, or else the oldest. Never picks the
+ * last point.
+ */
 function findEvictionIndex(points: readonly RememberedPoint[]): number {
   const redundant = points.findIndex((point, i) =>
     points.some((other, j) => i !== j && other.storeId === point.storeId && other.sequence >= point.sequence),

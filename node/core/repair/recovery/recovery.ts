@@ -36,7 +36,7 @@ const SAVE_INTERVAL_MS = 1_000;
 const reportSchema = Type.Object({
   // A GcEpochReport. It is validated separately, because an invalid one must close the stale-data gate.
   gc: Type.Optional(Type.Unknown()),
-  // The highest that the node has promised.
+  // The highest ballot that the node has promised.
   ballot: Type.Object({ generation: integer(0), epoch: integer(0), counter: integer(0), member: integer(0) }),
   // See `PersistedIdentity`.
   lostRows: Type.Optional(Type.Enum(["some", "all"])),
@@ -199,7 +199,8 @@ export class Recovery {
     request: Infer<typeof checkAcksRequestSchema>,
     from: NodeId,
   ): Infer<typeof checkAcksResponseSchema> {
-    // Data is lost only between incarnations, so a correct peer already knows of it at the first contact.
+    // Check only the first request from each peer. Data is lost only between incarnations, so the first request already
+    // reveals any loss that the peer can detect.
     if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, "peer");
     this.#checkedPeers.add(from);
     this.#onReport(from, request);
@@ -235,9 +236,10 @@ export class Recovery {
 
   #onReport(peer: NodeId, { gc, ballot, lostRows }: Report): void {
     this.#peersLostRows.set(peer, lostRows);
-    // This node promises B's ballot and loses its disk, after which it would accept a lower one. But B has promised
-    // that ballot to itself first, and reports it here. A recovery needs every other owner, so by its end the floor
-    // covers every ballot that this node may have forgotten.
+    // Promise the highest ballot of each peer, because this node may have lost its own promises with its disk, and
+    // could then accept a lower ballot. A proposer promises its ballot to itself first, so its report covers that
+    // ballot. A recovery needs every other owner, so by its end the floor covers every ballot that this node may have
+    // forgotten.
     if (!this.#reportedPeers.has(peer)) this.#deps.promises.raiseFloor(ballot);
     this.#reportedPeers.add(peer);
     const report = parseGcEpochReport(gc);
@@ -249,8 +251,8 @@ export class Recovery {
   }
 
   /**
-   * Drops earlier incarnations only once data.db is durably marked as recovered; it could be lost again
-   * before.
+   * Drops the points of this node's earlier incarnations, but only once data.db is durably marked as recovered. Until
+   * then, a restart needs them to detect the loss again.
    */
   #pruneOwnPoints(sent: readonly CommitPoint[]): void {
     const { self, store, timers } = this.#deps;

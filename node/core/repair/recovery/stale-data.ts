@@ -100,7 +100,7 @@ const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
 export class StaleDataDetector {
-  /** Set once data.db waits for its salvage. Until the restart, this node cannot refill another. */
+  /** Set while data.db waits for its salvage. Until it restarts, this node cannot refill another node. */
   isDataCorrupt = false;
   readonly #deps: StaleDataDetectorDeps;
   /** The last report from each peer, including peers that have since disconnected. */
@@ -281,13 +281,15 @@ export class StaleDataDetector {
   }
 
   /**
-   * Follows the witnesses, because rounds do not advance non-members and a member may have missed an update.
+   * Adopts the epochs of the witnesses: the latest round that two of them have passed, and the rounds that they have
+   * reached. This is needed because rounds do not advance non-members, and a member may have missed an update.
    */
   #acceptCorroborated(): void {
     const clocks = this.#witnessEpochs().filter((clock) => isLater(clock, this.#accepted));
     const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
     if (second >= this.#accepted.passed) this.#acceptPassed(second);
-    // A witness that is not ahead has purged nothing that this node missed, up to the round that it reached.
+    // If this node has reached every round that a witness has passed, it has missed no purge that the witness knows of,
+    // and can adopt the witness's `reached`.
     for (const clock of clocks)
       if (!this.#isBehind(clock))
         this.#accepted = maxGcEpoch(this.#accepted, { reached: clock.reached, passed: 0 });
@@ -382,7 +384,10 @@ export class StaleDataDetector {
     if (this.isStale) quarantine([...this.#staleDatabases, ...ring]);
   }
 
-  /** Hints are not refilled, but one may be a copy of an acknowledged write, so a single claim does not suffice. */
+  /**
+   * Whether the quarantine must wait for other replicas to confirm. That always holds for data.db. It holds for
+   * hints.db only if a single peer claims the missed round, because a hint may be a copy of an acknowledged write.
+   */
   #needsConfirmation(): boolean {
     const isSingleClaim = this.#missedRound > this.#accepted.passed;
     return this.#staleDatabases.includes("data") || (this.isStale && isSingleClaim);
