@@ -181,7 +181,6 @@ export class CorruptRingFileError extends Error {
   }
 }
 
-/** Stores the ring state in a file. */
 export class FileRingStore implements RingStore {
   readonly #path: string;
   readonly #file: ChecksummedFile;

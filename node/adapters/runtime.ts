@@ -6,7 +6,6 @@ import type { ClusterSecret } from "./secret.ts";
 
 /** The production implementations of the core's runtime ports: random numbers, hashes, timers and clocks. */
 
-/** Cryptographically secure random numbers. */
 export class CryptoRandom implements Random {
   bytes(length: number): Uint8Array {
     return randomFillSync(new Uint8Array(length));

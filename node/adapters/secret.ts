@@ -36,7 +36,6 @@ export class ClusterSecret {
     return this.#current;
   }
 
-  /** All keys in the file. */
   get keys(): readonly SecretKey[] {
     return this.#keys;
   }

@@ -51,7 +51,7 @@ import { startStorage, type Storage, type StorageOptions } from "./sqlite/thread
 export class Volume {
   readonly #dataDir: string;
   #isIdentityLost = false;
-  /** The databases that the running node has found corrupt, each with what becomes of it. */
+  /** The databases that the running node has found corrupt, each with a description of what happens next. */
   readonly #corrupt = new Map<DatabaseName, string>();
   readonly #failedSalvages = new Map<DatabaseName, Error>();
   #corruptRows: readonly Uint8Array[] = [];
@@ -210,9 +210,12 @@ export class Volume {
   }
 
   /**
-   * A new ring store has another ID, so this node has no vote until the other members readmit it. If the node still has
-   * its data, the store starts with the ring of the copy, because the peers may have lost their ring.json too, and
-   * nothing else tells which node has which partitions. The votes in the copy are not used, since it may lack the latest.
+   * Opens ring.json, and replaces it with a new ring store if it is missing or corrupt. A new store has another ID, so
+   * this node has no vote until the other members readmit it.
+   *
+   * If the node still has its data, the new store starts with the ring from ring-copy.json, because the peers may have
+   * lost their ring.json too, and nothing else records which node has which partitions. The Paxos votes in the copy are
+   * not used, because the copy may lack the latest ones.
    */
   async #openRingStore(hasData: boolean, log: Log): Promise<RingStore> {
     const { ring, ringCopy } = storageFiles(this.#dataDir);
@@ -301,7 +304,7 @@ export class Volume {
 
 const DATABASES = ["data", "hints"] as const;
 const SALVAGE_POLL_MS = 1_000;
-/** The node serves nothing during an attempt. */
+/** The delay after a failed salvage. It is long because the node serves nothing during an attempt. */
 const SALVAGE_RETRY_MS = 3_600_000;
 /** Enough for the shared-memory files and the first commits of both databases. */
 const MIN_STARTUP_BYTES = 1024 * 1024;

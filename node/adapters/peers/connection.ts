@@ -267,7 +267,6 @@ export interface PeerLimits {
   readonly maxPeers: number;
   /** A non-member that has been disconnected for this long is evicted and no longer dialed. */
   readonly evictAfterMs: number;
-  /** Maximum addresses to dial. */
   readonly maxAddresses: number;
   readonly pingIntervalMs: number;
   /** A connection that receives nothing for this long is closed. */
@@ -298,9 +297,9 @@ export const defaultPeerLimits: PeerLimits = {
 };
 
 /**
- * The timeouts of a node with this `timeoutScale`. The ping interval is among them, so that the idle timeout has
- * the same number of ticks, each of which a short stall can delay. A peer with a shorter idle timeout still gets
- * responses to its own pings.
+ * The timeouts of a node with this `timeoutScale`. The ping interval is scaled too, so that the idle timeout keeps its
+ * number of ticks. A peer with a shorter idle timeout does not disconnect, because it still gets responses to its own
+ * pings.
  */
 export function scaledPeerTimeouts(timeoutScale: number): Partial<PeerLimits> {
   return {

@@ -25,7 +25,7 @@ export interface StorageFiles {
   readonly hints: string;
   /** The ring document, and this node's Paxos state for the next one. */
   readonly ring: string;
-  /** A second copy of that file, so that the ring outlasts its loss on all nodes (../volume.ts). */
+  /** A copy of ring.json, so that the ring survives even if every node loses that file (../volume.ts). */
   readonly ringCopy: string;
   /** The ACL. Does not exist until one is configured. */
   readonly access: string;
@@ -51,7 +51,6 @@ export function storageFiles(dataDir: string): StorageFiles {
   };
 }
 
-/** The path of a database's write-ahead log. */
 export function walPath(database: string): string {
   return `${database}-wal`;
 }
@@ -164,8 +163,8 @@ const MIN_CORRUPT_INTERVAL_MS = 3_600_000;
  * because a failing disk would otherwise fill up with copies.
  *
  * A crash midway leaves some files in place for the next call to move. That can leave a database without its
- * WAL, but never a WAL without its database. The ring moves first, because only the databases would reveal
- * again that it is stale.
+ * WAL, but never a WAL without its database. The ring moves first, because after a crash only the stale databases could
+ * reveal that the ring is stale too.
  */
 export function quarantineFiles(
   dataDir: string,

@@ -5,8 +5,8 @@ import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
 
 /**
  * Makes the node read-only before its disk fills up, and writable again when space is available. Free space
- * is polled every second, or sooner if writes could pass the watermark by much. A commit that fails for lack of space
- * takes effect immediately.
+ * is polled every second, or sooner if the writes since the last poll could have used much of it. A commit that fails
+ * for lack of space takes effect immediately.
  *
  * A read-only node still accepts deletes, whose tombstones may use a part of the space below the watermark
  * (core/storage/writer/full-disk.ts).
@@ -48,7 +48,10 @@ const RESUME_FACTOR = 1.25;
  */
 const MIN_VOLUME_RATIO = 0.25;
 const RESUME_VOLUME_RATIO = 0.5;
-/** The fraction of the watermark that tombstones leave free. Less could keep the node from becoming writable again. */
+/**
+ * The reserve is exhausted when less than this fraction of the watermark is free. If tombstones used more space, the
+ * node might never become writable again.
+ */
 const RESERVE_RATIO = 0.75;
 
 export class DiskWatermark {
@@ -88,7 +91,10 @@ export class DiskWatermark {
     void this.#enterReadOnly(`disk full: ${message}`);
   }
 
-  /** In one second, a fast disk can fill more than the watermark, and data.db would never give that space back. */
+  /**
+   * Polls early after many writes. Within one interval, a fast disk could use up the space below the watermark, and
+   * data.db would never return it to the volume.
+   */
   reportWritten(bytes: number): void {
     this.#bytesUntilPoll -= bytes;
     if (this.#bytesUntilPoll <= 0 && this.#cancel !== undefined) this.#pollNow();
@@ -125,7 +131,7 @@ export class DiskWatermark {
     const hasCooledDown = clock.monotonicMs() - this.#lastFullMs >= COOLDOWN_MS;
     const availableBytes = this.#availableBytes(free - ballastBytes, RESUME_VOLUME_RATIO);
     if (hasCooledDown && availableBytes >= minFreeBytes * RESUME_FACTOR) await this.#enterReadWrite();
-    // Deletes free pages in data.db, but a burst of them enlarges its log, which may be all that is in the way.
+    // Deletes free pages in data.db, but a burst of them enlarges its WAL, which alone may keep the node read-only.
     else if (reusableBytes() >= RESUME_VOLUME_RATIO * minFreeBytes) truncateLogs();
   }
 

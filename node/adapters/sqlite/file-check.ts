@@ -22,7 +22,10 @@ export class FileCheck {
     this.#path = path;
   }
 
-  /** Whether a recent check found no corruption. Checks and repairs read the entire file, so they wait. */
+  /**
+   * Whether a recent check found no corruption. Further checks and repairs wait meanwhile, because each reads the
+   * entire file.
+   */
   get isPaused(): boolean {
     return performance.now() < this.#pausedUntilMs;
   }

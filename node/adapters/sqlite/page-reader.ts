@@ -33,7 +33,8 @@ const [MAX_BAD_PAGES, MAX_BAD_SHARE] = [8, 0.01];
  * a file that is truncated or has lost its schema. See https://sqlite.org/fileformat.html. The process must have no
  * connection to the file.
  *
- * A page that is missing or on a bad sector reads as zeros. Methods throw if too many reads fail for that.
+ * A page that is missing or on a bad sector reads as zeros. Methods throw if so many reads fail that the volume is
+ * probably down.
  */
 export class PageReader {
   /** Pages are numbered from 1. */
@@ -102,7 +103,8 @@ export class PageReader {
         if (type === TABLE_INTERIOR) continue;
         const size = cell.varint();
         const rowId = type === TABLE_LEAF ? cell.varint() : undefined;
-        // The entries of the position index never overflow, and no other index is of use.
+        // Index entries are read without overflow pages. Those of the position index have none, and the other indexes
+        // are not needed.
         const payload = type === TABLE_LEAF ? this.#readPayload(cell, size) : cell.take(size);
         page.cells.push({ rowId, columns: parseColumns(payload) });
       } catch (error) {
@@ -114,7 +116,7 @@ export class PageReader {
     return page;
   }
 
-  /** Throws if a page whose read failed is readable now, because its rows were then skipped without need. */
+  /** Throws if a page whose read failed is readable now, because the salvage would then lose intact rows. */
   confirmBadPages(): void {
     const pages = [...this.#badPages];
     this.#badPages.clear();

@@ -17,7 +17,7 @@ import { IDENTITY_COPY_ID, IDENTITY_SEQ, isPosition, restoreIdentity, toRow } fr
 const RECORD_ROOTS: Readonly<Record<DatabaseName, number>> = { data: 2, hints: 3 };
 const [SCHEMA_ROOT, RECORD_COLUMNS] = [1, 8];
 const CACHE_BYTES = 16 * 1024 * 1024;
-/** For the WAL of the new file. */
+/** Free space for the WAL of the new file. */
 const SPARE_BYTES = 32 * 1024 * 1024;
 const [STEP_MS, PROGRESS_INTERVAL_MS] = [20, 5_000];
 
@@ -64,7 +64,7 @@ export async function salvageDatabase(dataDir: string, name: DatabaseName, log: 
         log({ level: "info", event: "salvage_progress", message: `salvaging ${name}.db: ${progress}` }),
     );
     const result = salvage.finish(identity, isComplete);
-    // The commit has just shown that the volume works.
+    // Retry the bad pages now, when the commit has just shown that the volume works.
     pages.confirmBadPages();
     target.close();
     if (existsSync(walPath(partial))) throw new Error(`cannot checkpoint ${partial}. Check the disk.`);
@@ -128,8 +128,9 @@ function* copyRows(
     yield `step 2 of 4, read ${table.rows} of at least ${Math.max(index.rows, table.rows)} rows`;
   }
 
-  // Rows below a damaged page can only be found by trying every other page. That brings no deleted row back, because
-  // a page is zeroed when it is freed (`secure_delete`). Free pages are skipped in case the disk has lost that write.
+  // Rows below a damaged page can only be found by trying every other page. That brings no deleted row back, because a
+  // page is zeroed when it is freed (`secure_delete`). Pages on the freelist are still skipped, in case the disk has
+  // lost the write of those zeros.
   const isTableComplete = table.covers(index);
   for (const number of pages.freePages()) isDone[number] = 1;
   for (let number = 1; number <= pages.pageCount; number++) {
@@ -137,7 +138,8 @@ function* copyRows(
     yield `step 3 of 4, searched ${number} of ${pages.pageCount} pages`;
   }
 
-  // The position in a corrupt row may be damaged too, and would then name a key that never existed.
+  // Take the positions from the index alone if it is complete. The position in a corrupt row may be damaged too, and
+  // would then name a key that never existed.
   const isIndexComplete = index.covers(table);
   let checked = 0;
   for (const root of isIndexComplete ? [indexRoot] : [indexRoot, tableRoot])
@@ -177,7 +179,10 @@ class Census {
     }
   }
 
-  /** Whether it lists every row. A page with a wrong number of cells shows only in the comparison. */
+  /**
+   * Whether this B-tree lists every row. It is compared with the other one, because nothing else reveals a page whose
+   * cell count is too low.
+   */
   covers(other: Census): boolean {
     return !this.#isDamaged && this.rows >= other.rows;
   }

@@ -214,7 +214,7 @@ export function salvageRequestPath(database: string): string {
   return `${database}.salvage-v${SCHEMA_VERSION}`;
 }
 
-/** The end of a sentence, for a database that the node does not salvage without being asked. */
+/** Advice for a database that the node salvages only on request. It is phrased as the end of a sentence. */
 export function salvageAdvice(database: string): string {
   return `create the empty file ${salvageRequestPath(database)} and start the node, which then salvages the intact rows.`;
 }
@@ -255,7 +255,6 @@ export function checkWriteVersion(path: string): void {
   if (version[0]! > WAL_WRITE_VERSION) throw corruptFileError(path, "the header");
 }
 
-/** Options for `openConnection`. */
 export interface ConnectionOptions {
   readonly path: string;
   /** "write" creates the file if it is missing. The other roles require an existing file. */

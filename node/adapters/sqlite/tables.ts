@@ -448,7 +448,7 @@ export const IDENTITY_SEQ = Number.MAX_SAFE_INTEGER;
 
 export const IDENTITY_COPY_ID = 0;
 
-/** What the copy of the identity must keep up with. These fields change rarely. */
+/** The copy of the identity is rewritten only when one of these fields changes, which is rare. */
 const COPIED_FIELDS = ["storeId", "isNew", "lostRows", "gcEpoch", "ballotBound", "rankFloor"] as const;
 
 /**
@@ -461,8 +461,9 @@ export function restoreIdentity(stored: unknown): StoreIdentity | undefined {
 }
 
 /**
- * Rows without a GC epoch count as stale, so one damaged page would cost them all. The identity therefore has a copy
- * near the start of the file. A copy in another file would not do, because this one may be from an older snapshot.
+ * Stores the identity, and a copy of it on another page near the start of the file. Without the copy, one damaged page
+ * could lose the GC epoch, and all rows would then count as stale. The copy must be in the same file, because a
+ * database that is restored from an older snapshot must keep its older epoch.
  */
 export class SqliteIdentity {
   readonly #copyTable: SideTable;

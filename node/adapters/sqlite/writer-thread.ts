@@ -26,7 +26,9 @@ const RESTART_WAIT_MS = 20;
 
 const { dataDir, cacheBytes, maxFileBytes, limits, shared, port } = workerData as WriterThreadData;
 
-/** An unreadable tree must not prevent the start, because the running node decides what becomes of the file. */
+/**
+ * Returns 0 if the tree is unreadable. That must not prevent the start, because the running node schedules the salvage.
+ */
 function countRowsInTree(data: SqliteDatabase): number {
   try {
     return new TreeReader(data.tree).rowCount();
