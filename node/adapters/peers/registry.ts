@@ -112,9 +112,9 @@ export class PeerRegistry {
    * Evicts non-members that have been disconnected for longer than `afterMs`, to make room for other peers.
    */
   evictStale(afterMs: number, isMember: (id: NodeId) => boolean): void {
-    const nowMs = performance.now();
+    const monotonicMs = performance.now();
     for (const { id, foreground, lastSeenMs } of this.#peers.values()) {
-      if (foreground !== undefined || nowMs - lastSeenMs <= afterMs || isMember(id)) continue;
+      if (foreground !== undefined || monotonicMs - lastSeenMs <= afterMs || isMember(id)) continue;
       this.#peers.delete(id);
       this.invalidateDescriptions();
     }

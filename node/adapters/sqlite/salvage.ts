@@ -87,12 +87,12 @@ async function runSteps<T>(steps: Generator<string, T>, report: (progress: strin
   for (let pauseAtMs = 0, reportAtMs = 0; ;) {
     const step = steps.next();
     if (step.done === true) return step.value;
-    const nowMs = performance.now();
-    if (nowMs < pauseAtMs) continue;
-    pauseAtMs = nowMs + STEP_MS;
+    const monotonicMs = performance.now();
+    if (monotonicMs < pauseAtMs) continue;
+    pauseAtMs = monotonicMs + STEP_MS;
     await setImmediate();
-    if (nowMs < reportAtMs) continue;
-    reportAtMs = nowMs + PROGRESS_INTERVAL_MS;
+    if (monotonicMs < reportAtMs) continue;
+    reportAtMs = monotonicMs + PROGRESS_INTERVAL_MS;
     report(step.value);
   }
 }

@@ -1,6 +1,5 @@
 import type { NodeId } from "../node-id.ts";
 
-
 /**
  * The priority of a message. "control" (gossip and ring messages) never waits behind data, "foreground"
  * carries client requests, and "bulk" carries repair and handoff on a separate connection.

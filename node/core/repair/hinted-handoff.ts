@@ -143,9 +143,9 @@ export class HintedHandoff {
 
   /** By owner: every hint that is older than this many milliseconds has been delivered. */
   handoffAgesMs(): Record<string, number> {
-    const nowMs = this.#deps.clock.monotonicMs();
+    const monotonicMs = this.#deps.clock.monotonicMs();
     const ages = [...this.#owners].flatMap(([owner, { deliveredUpToMs }]) =>
-      deliveredUpToMs === undefined ? [] : [[owner, Math.ceil(nowMs - deliveredUpToMs)] as const],
+      deliveredUpToMs === undefined ? [] : [[owner, Math.ceil(monotonicMs - deliveredUpToMs)] as const],
     );
     return Object.fromEntries(ages);
   }

@@ -98,12 +98,12 @@ export class TombstoneGc {
   lastRound(): LastRound | undefined {
     if (this.#last === undefined) return undefined;
     const { endedMs, ...result } = this.#last;
-    return { ...result, ageMs: this.#nowMs() - endedMs };
+    return { ...result, ageMs: this.#monotonicMs() - endedMs };
   }
 
   /** For how long this node has had something to collect while its rounds did not complete; normally 0. */
   blockedMs(): number {
-    return this.#blockedSinceMs === undefined ? 0 : this.#nowMs() - this.#blockedSinceMs;
+    return this.#blockedSinceMs === undefined ? 0 : this.#monotonicMs() - this.#blockedSinceMs;
   }
 
   /** The intervals are randomized so that nodes that started together drift apart. */
@@ -119,9 +119,9 @@ export class TombstoneGc {
   async #scan(): Promise<void> {
     const { ring, throttle, observer } = this.#deps;
     const digest = ring.hash();
-    const throttledUntilMs = this.#nowMs() + THROTTLED_FOR_MS;
+    const throttledUntilMs = this.#monotonicMs() + THROTTLED_FOR_MS;
     const afterStep = async (startMs: number, travelMs?: number): Promise<void> => {
-      if (this.#nowMs() < throttledUntilMs) await throttle.afterStep(startMs, travelMs);
+      if (this.#monotonicMs() < throttledUntilMs) await throttle.afterStep(startMs, travelMs);
     };
     const deps = { ...this.#deps, throttle: { afterStep } };
     const scan = new CollectableScan(deps, deps.expiredBeforeMs());
@@ -130,9 +130,9 @@ export class TombstoneGc {
     while ((await scan.hasNext()) && ring.hash() === digest) {
       const result = await new Round(deps, this.#server).run(scan);
       const { status, node = "", candidates, collected } = result;
-      this.#last = { ...result, endedMs: this.#nowMs() };
+      this.#last = { ...result, endedMs: this.#monotonicMs() };
       isBlocked ||= status !== "completed";
-      this.#blockedSinceMs = isBlocked ? (this.#blockedSinceMs ?? this.#nowMs()) : undefined;
+      this.#blockedSinceMs = isBlocked ? (this.#blockedSinceMs ?? this.#monotonicMs()) : undefined;
       observer.event({
         kind: "tombstone_gc_round_finished",
         result: status,
@@ -145,7 +145,7 @@ export class TombstoneGc {
     }
   }
 
-  #nowMs(): number {
+  #monotonicMs(): number {
     return this.#deps.clock.monotonicMs();
   }
 }

@@ -131,7 +131,7 @@ export class AntiEntropy {
    * Schedules an exchange with this peer within two seconds, or as soon as it is a connected peer replica.
    */
   compareSoon(peer: NodeId): void {
-    this.#schedule.scheduleBy(peer, this.#nowMs() + this.#deps.random.below(SOON_MS));
+    this.#schedule.scheduleBy(peer, this.#monotonicMs() + this.#deps.random.below(SOON_MS));
     this.#scheduleNext();
   }
 
@@ -166,16 +166,16 @@ export class AntiEntropy {
 
   /** Sorted by peer. Omits peers without an exchange. */
   lastExchanges(): LastExchange[] {
-    const nowMs = this.#nowMs();
+    const monotonicMs = this.#monotonicMs();
     return [...this.#last]
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([peer, { endedMs, status, reason, recordsMoved, inSyncAtMs }]) => ({
         peer,
-        ageMs: nowMs - endedMs,
+        ageMs: monotonicMs - endedMs,
         status,
         reason,
         recordsMoved,
-        lastSyncAgeMs: inSyncAtMs === undefined ? undefined : nowMs - inSyncAtMs,
+        lastSyncAgeMs: inSyncAtMs === undefined ? undefined : monotonicMs - inSyncAtMs,
       }));
   }
 
@@ -189,7 +189,7 @@ export class AntiEntropy {
     partitions: readonly number[],
     limits: ExchangeLimits,
   ): Promise<ExchangeReport> {
-    const sinceMs = this.#nowMs();
+    const sinceMs = this.#monotonicMs();
     const report = await new Exchange(peer, limits, this.#exchangeDeps, partitions).run();
     this.#notifyCompared(peer, report.partitionsSynced, sinceMs);
     return report;
@@ -216,8 +216,8 @@ export class AntiEntropy {
       const pauseMs = backoffMs(attempt, DEFERRED_BACKOFF_MS, MAX_DEFERRED_BACKOFF_MS);
       for (const peer of peers) await this.#compareWith(peer, limits, reports);
       peers = peers.filter((peer) => reports.get(peer)?.status === "deferred");
-      retryUntilMs ??= this.#nowMs() + timeoutMs;
-      if (peers.length === 0 || !isWanted() || retryUntilMs - this.#nowMs() <= pauseMs) break;
+      retryUntilMs ??= this.#monotonicMs() + timeoutMs;
+      if (peers.length === 0 || !isWanted() || retryUntilMs - this.#monotonicMs() <= pauseMs) break;
       this.#retryPeers = peers;
       this.#scheduleNext();
       await sleep(pauseMs, this.#deps.timers);
@@ -268,7 +268,7 @@ export class AntiEntropy {
       this.#cancelTimer = timers.after(settings.antiEntropyIntervalMs, () => this.#scheduleNext());
       return;
     }
-    this.#cancelTimer = timers.after(Math.max(0, first.dueMs - this.#nowMs()), () => {
+    this.#cancelTimer = timers.after(Math.max(0, first.dueMs - this.#monotonicMs()), () => {
       // The exchange in progress resets the timer when it finishes.
       if (this.#activeExchange !== undefined) return;
       if (!isReachable(first.peer)) return this.#scheduleNext();
@@ -299,11 +299,11 @@ export class AntiEntropy {
       const recheckMs = this.#deps.lacksOwnedData() ? undefined : this.#deps.settings.antiEntropyRecheckMs;
       const exchange = new Exchange(
         peer,
-        { deadlineMs: this.#nowMs() + timeoutMs, isWanted, recheckMs },
+        { deadlineMs: this.#monotonicMs() + timeoutMs, isWanted, recheckMs },
         this.#exchangeDeps,
       );
       this.#activeExchange = exchange;
-      this.#activeSinceMs = this.#nowMs();
+      this.#activeSinceMs = this.#monotonicMs();
       try {
         return this.#recordResult(await exchange.run());
       } finally {
@@ -318,15 +318,15 @@ export class AntiEntropy {
   #recordResult(report: ExchangeReport): ExchangeReport {
     const { peer, status, reason, partitionsSynced } = report;
     const { random, observer } = this.#deps;
-    const nowMs = this.#nowMs();
-    this.#schedule.recordResult(peer, status, { nowMs, jitter: random.below(1_000) / 1_000 });
+    const monotonicMs = this.#monotonicMs();
+    this.#schedule.recordResult(peer, status, { monotonicMs, jitter: random.below(1_000) / 1_000 });
     if (status !== "deferred") {
       this.#last.set(peer, {
-        endedMs: nowMs,
+        endedMs: monotonicMs,
         status,
         reason,
         recordsMoved: report.recordsPulled + report.recordsPushed,
-        inSyncAtMs: status === "in_sync" ? nowMs : this.#last.get(peer)?.inSyncAtMs,
+        inSyncAtMs: status === "in_sync" ? monotonicMs : this.#last.get(peer)?.inSyncAtMs,
       });
     }
     observer.event({ kind: "anti_entropy_exchange_finished", ...report, result: status, peerId: peer });
@@ -335,14 +335,17 @@ export class AntiEntropy {
   }
 
   #onPeerInSync(peer: NodeId, partitions: readonly number[]): void {
-    const nowMs = this.#nowMs();
-    this.#schedule.recordResult(peer, "in_sync", { nowMs, jitter: this.#deps.random.below(1_000) / 1_000 });
+    const monotonicMs = this.#monotonicMs();
+    this.#schedule.recordResult(peer, "in_sync", {
+      monotonicMs,
+      jitter: this.#deps.random.below(1_000) / 1_000,
+    });
     this.#last.set(peer, {
-      endedMs: nowMs,
+      endedMs: monotonicMs,
       status: "in_sync",
       reason: "",
       recordsMoved: 0,
-      inSyncAtMs: nowMs,
+      inSyncAtMs: monotonicMs,
     });
     this.#notifyCompared(peer, partitions, -Infinity);
     this.#scheduleNext();
@@ -361,7 +364,7 @@ export class AntiEntropy {
   }
 
   #mayServe(peer: NodeId): boolean {
-    const sinceMs = this.#deferredSinceMs.get(peer) ?? this.#nowMs();
+    const sinceMs = this.#deferredSinceMs.get(peer) ?? this.#monotonicMs();
     const isStarving = this.#activeSinceMs - sinceMs >= MAX_DEFERRAL_MS;
     const mayServe = isStarving || !this.#conflictsWithOwnExchange(peer);
     if (mayServe) this.#deferredSinceMs.delete(peer);
@@ -376,7 +379,7 @@ export class AntiEntropy {
     return own.hasFoundDifferences || (own.peer === peer && peer > this.#deps.self);
   }
 
-  #nowMs(): number {
+  #monotonicMs(): number {
     return this.#deps.clock.monotonicMs();
   }
 }
@@ -416,14 +419,18 @@ export class ExchangeSchedule {
   }
 
   /** `jitter` is uniform in [0, 1). */
-  recordResult(peer: NodeId, status: ExchangeReport["status"], at: { nowMs: number; jitter: number }): void {
+  recordResult(
+    peer: NodeId,
+    status: ExchangeReport["status"],
+    at: { monotonicMs: number; jitter: number },
+  ): void {
     const before = this.#peers.get(peer);
     const streak = before?.status === status ? before.streak + 1 : 1;
     const waitMs = nextExchangeDelayMs(
       { status, streak },
       { intervalMs: this.#intervalMs, jitter: at.jitter },
     );
-    this.#peers.set(peer, { dueMs: at.nowMs + waitMs, status, streak });
+    this.#peers.set(peer, { dueMs: at.monotonicMs + waitMs, status, streak });
   }
 
   first(peers: readonly NodeId[]): { readonly peer: NodeId; readonly dueMs: number } | undefined {

@@ -94,11 +94,11 @@ export class RecordStreams {
     if (pauseMs > 0) await sleep(pauseMs, timers);
     const startMs = clock.monotonicMs();
     const page = await client.send({ kind: "file_records", partitions, afterId });
-    const nowMs = clock.monotonicMs();
+    const monotonicMs = clock.monotonicMs();
     return {
       ...page,
-      expiresMs: nowMs + settings.maxRequestTimeoutMs,
-      nextFetchMs: nowMs + throttle.pauseMs(startMs),
+      expiresMs: monotonicMs + settings.maxRequestTimeoutMs,
+      nextFetchMs: monotonicMs + throttle.pauseMs(startMs),
     };
   }
 

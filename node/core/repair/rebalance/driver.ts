@@ -144,13 +144,13 @@ export class ChangeDriver {
 
   #isDue(): boolean {
     const { clock } = this.#deps;
-    const nowMs = clock.monotonicMs();
+    const monotonicMs = clock.monotonicMs();
     if (this.#isPolling || this.#change === undefined) return false;
-    const isWatched = nowMs - this.#watchedMs <= WATCHED_MS;
+    const isWatched = monotonicMs - this.#watchedMs <= WATCHED_MS;
     const waitMs = isWatched
       ? POLL_INTERVAL_MS
       : POLL_INTERVAL_MS * (1 + RANK_FACTOR * this.#rank(this.#change.ring));
-    return nowMs - this.#lastPollMs >= waitMs;
+    return monotonicMs - this.#lastPollMs >= waitMs;
   }
 
   /** Healthy voters rank first, by ID. */

@@ -61,9 +61,9 @@ export class HintChanges {
    * one rebuild fixes them all; anything still wrong afterwards is reported again.
    */
   #mayRebuild(): boolean {
-    const nowMs = this.#deps.clock.monotonicMs();
-    if (nowMs < this.#rebuildNotBeforeMs) return false;
-    this.#rebuildNotBeforeMs = nowMs + MIN_REBUILD_INTERVAL_MS;
+    const monotonicMs = this.#deps.clock.monotonicMs();
+    if (monotonicMs < this.#rebuildNotBeforeMs) return false;
+    this.#rebuildNotBeforeMs = monotonicMs + MIN_REBUILD_INTERVAL_MS;
     return true;
   }
 }

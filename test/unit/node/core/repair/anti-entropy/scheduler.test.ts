@@ -343,8 +343,8 @@ const jitter = 0.5;
 describe("exchange schedule", () => {
   it("picks a peer that was never synced first, then the one that is due earliest", () => {
     const schedule = new ExchangeSchedule(60_000);
-    schedule.recordResult(a, "in_sync", { nowMs: 0, jitter });
-    schedule.recordResult(b, "failed", { nowMs: 0, jitter });
+    schedule.recordResult(a, "in_sync", { monotonicMs: 0, jitter });
+    schedule.recordResult(b, "failed", { monotonicMs: 0, jitter });
     expect(schedule.first([a, b, c])).to.deep.equal({ peer: c, dueMs: 0 });
     expect(schedule.first([a, b])).to.deep.equal({ peer: b, dueMs: 1_000 });
     expect(schedule.first([a])).to.deep.equal({ peer: a, dueMs: 60_000 });
@@ -353,12 +353,12 @@ describe("exchange schedule", () => {
 
   it("resets the backoff of a peer that has reconnected, and never delays an earlier due time", () => {
     const schedule = new ExchangeSchedule(60_000);
-    for (let n = 0; n < 5; n++) schedule.recordResult(a, "failed", { nowMs: 0, jitter });
+    for (let n = 0; n < 5; n++) schedule.recordResult(a, "failed", { monotonicMs: 0, jitter });
     expect(schedule.first([a])?.dueMs).to.equal(16_000);
     schedule.scheduleBy(a, 1_000);
     schedule.scheduleBy(a, 9_000);
     expect(schedule.first([a])?.dueMs).to.equal(1_000);
-    schedule.recordResult(a, "failed", { nowMs: 1_000, jitter });
+    schedule.recordResult(a, "failed", { monotonicMs: 1_000, jitter });
     expect(schedule.first([a])?.dueMs).to.equal(2_000);
   });
 });

@@ -32,7 +32,7 @@ const ringId = { epoch: 1, digest: "ring" };
 class ServerHarness {
   readonly pendingReads: ((read: LeavesRead) => void)[] = [];
   mayBegin = true;
-  nowMs = 0;
+  monotonicMs = 0;
   readonly inSync: NodeId[] = [];
   readonly budget = new MemoryBudget(1_000);
   records: Awaited<ReturnType<MerkleStore["recordsAt"]>> = readError("disk");
@@ -58,7 +58,7 @@ class ServerHarness {
         preferenceList: (partition) => routes[partition]!.read,
         routes: (partition) => routes[partition]!,
       },
-      clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
+      clock: { monotonicMs: () => this.monotonicMs, wallMs: () => 0 },
       merkle: merkle as MerkleStore,
       observer: { event: () => undefined },
       mayBegin: () => this.mayBegin,
