@@ -32,10 +32,10 @@ export class ClusterClock {
 
   /** Call this when a response with the time arrives. `sentMs` is the `performance.now()` of its request. */
   record(clusterMs: number, sentMs: number): void {
-    const nowMs = performance.now();
-    this.#offsetMs = Math.min(Math.max(this.#offsetMs, clusterMs - nowMs), clusterMs + 1 - sentMs);
-    this.#isConfirmed = this.#isFresh || nowMs - sentMs <= MAX_ERROR_MS;
-    [this.#sampledMs, this.#sampledWallMs] = [nowMs, Date.now()];
+    const monotonicMs = performance.now();
+    this.#offsetMs = Math.min(Math.max(this.#offsetMs, clusterMs - monotonicMs), clusterMs + 1 - sentMs);
+    this.#isConfirmed = this.#isFresh || monotonicMs - sentMs <= MAX_ERROR_MS;
+    [this.#sampledMs, this.#sampledWallMs] = [monotonicMs, Date.now()];
   }
 
   /** The monotonic clock stands still while the machine is suspended, which only the wall clock reveals. */

@@ -54,20 +54,20 @@ export class EndpointPool {
   }
 
   /** @param tried the endpoints that this call has already tried, oldest first */
-  pick(preferred: readonly string[], tried: readonly string[], nowMs: number): string {
+  pick(preferred: readonly string[], tried: readonly string[], monotonicMs: number): string {
     const candidates = [...preferred, ...this.#rotated().filter((endpoint) => !preferred.includes(endpoint))];
-    if (candidates.length > 1) for (const endpoint of candidates) this.#probeIfDue(endpoint, nowMs);
+    if (candidates.length > 1) for (const endpoint of candidates) this.#probeIfDue(endpoint, monotonicMs);
     const untried = candidates.filter((endpoint) => !tried.includes(endpoint));
     const picked =
-      untried.find((endpoint) => this.#isAvailable(endpoint, nowMs)) ??
+      untried.find((endpoint) => this.#isAvailable(endpoint, monotonicMs)) ??
       untried.find((endpoint) => !this.#healthOf(endpoint).isSilent) ??
       // Another attempt on a node that has responded is more promising than the first on a silent one.
-      tried.find((endpoint) => candidates.includes(endpoint) && this.#isAvailable(endpoint, nowMs)) ??
+      tried.find((endpoint) => candidates.includes(endpoint) && this.#isAvailable(endpoint, monotonicMs)) ??
       untried[0] ??
       tried.find((endpoint) => candidates.includes(endpoint)) ??
       candidates[0]!;
     const health = this.#healthOf(picked);
-    if (health.failures > 0) health.cooldownUntilMs = Math.max(health.cooldownUntilMs, nowMs + TRIAL_MS);
+    if (health.failures > 0) health.cooldownUntilMs = Math.max(health.cooldownUntilMs, monotonicMs + TRIAL_MS);
     return picked;
   }
 
@@ -91,10 +91,10 @@ export class EndpointPool {
     });
   }
 
-  markDown(endpoint: string, nowMs: number, isSilent = false): void {
+  markDown(endpoint: string, monotonicMs: number, isSilent = false): void {
     const health = this.#healthOf(endpoint);
     health.cooldownUntilMs =
-      nowMs + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS * 2 ** (isSilent ? 0 : health.failures));
+      monotonicMs + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS * 2 ** (isSilent ? 0 : health.failures));
     health.failures += 1;
     health.isSilent = isSilent;
   }
@@ -109,11 +109,11 @@ export class EndpointPool {
     { preferred, tried }: { readonly preferred: readonly string[]; readonly tried: readonly string[] },
     quietMs: number,
   ): Promise<boolean> {
-    const [health, nowMs] = [this.#healthOf(endpoint), performance.now()];
+    const [health, monotonicMs] = [this.#healthOf(endpoint), performance.now()];
     const other = [...preferred, ...this.#configured].find(
-      (each) => each !== endpoint && !tried.includes(each) && this.#isAvailable(each, nowMs),
+      (each) => each !== endpoint && !tried.includes(each) && this.#isAvailable(each, monotonicMs),
     );
-    if (other === undefined || nowMs - health.respondedMs < quietMs) return false;
+    if (other === undefined || monotonicMs - health.respondedMs < quietMs) return false;
     health.isFrozen ??= this.#compare(endpoint, other).finally(() => (health.isFrozen = undefined));
     return health.isFrozen;
   }
@@ -130,10 +130,10 @@ export class EndpointPool {
     return this.#healthOf(suspect).respondedMs < suspectedMs;
   }
 
-  #probeIfDue(endpoint: string, nowMs: number): void {
+  #probeIfDue(endpoint: string, monotonicMs: number): void {
     const health = this.#healthOf(endpoint);
-    if (!health.isSilent || nowMs < health.cooldownUntilMs) return;
-    health.cooldownUntilMs = nowMs + 2 * MAX_PROBE_MS;
+    if (!health.isSilent || monotonicMs < health.cooldownUntilMs) return;
+    health.cooldownUntilMs = monotonicMs + 2 * MAX_PROBE_MS;
     void this.#responds(endpoint, MAX_PROBE_MS);
   }
 
@@ -149,9 +149,9 @@ export class EndpointPool {
     });
   }
 
-  #isAvailable(endpoint: string, nowMs: number): boolean {
+  #isAvailable(endpoint: string, monotonicMs: number): boolean {
     const { isSilent, cooldownUntilMs } = this.#healthOf(endpoint);
-    return !isSilent && nowMs >= cooldownUntilMs;
+    return !isSilent && monotonicMs >= cooldownUntilMs;
   }
 
   #healthOf(endpoint: string): Health {
@@ -229,8 +229,8 @@ export class RoutingTableCache {
    * table. Those in a zone of the configured endpoints are first, except for a conditional request, which every node
    * would forward to the first owner.
    */
-  ownersOf(bucket: Uint8Array, key: Uint8Array, isConditional: boolean, nowMs: number): readonly string[] {
-    if (nowMs >= this.#loadAtMs && !this.#loading) void this.#refresh(nowMs);
+  ownersOf(bucket: Uint8Array, key: Uint8Array, isConditional: boolean, monotonicMs: number): readonly string[] {
+    if (monotonicMs >= this.#loadAtMs && !this.#loading) void this.#refresh(monotonicMs);
     const table = this.#table;
     if (table === undefined) return [];
     const partition = partitionOf(positionOf(bucket, key), table.partitions);
@@ -243,21 +243,21 @@ export class RoutingTableCache {
   }
 
   /** Marks the table as possibly stale, so that a later call refreshes it, at most once per second. */
-  invalidate(nowMs: number): void {
-    this.#loadAtMs = Math.min(this.#loadAtMs, nowMs + MIN_REFRESH_MS);
+  invalidate(monotonicMs: number): void {
+    this.#loadAtMs = Math.min(this.#loadAtMs, monotonicMs + MIN_REFRESH_MS);
   }
 
-  async #refresh(nowMs: number): Promise<void> {
+  async #refresh(monotonicMs: number): Promise<void> {
     this.#loading = true;
     try {
       this.#table = await this.#load();
       const listed = this.#table.members.filter(({ address }) => this.#hosts.includes(address));
       this.#zones = [this.#table, ...listed].map(({ zone }) => zone);
-      this.#loadAtMs = nowMs + MAX_REFRESH_MS;
+      this.#loadAtMs = monotonicMs + MAX_REFRESH_MS;
     } catch {
       // The old table, or any endpoint, still works. If something is really wrong, the call itself reports
       // it.
-      this.#loadAtMs = nowMs + MIN_REFRESH_MS;
+      this.#loadAtMs = monotonicMs + MIN_REFRESH_MS;
     } finally {
       this.#loading = false;
     }

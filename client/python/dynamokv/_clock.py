@@ -34,10 +34,10 @@ class ClusterClock:
 
     def record(self, cluster_ms: int, sent_at: float) -> None:
         """Call this when a response with the time arrives. `sent_at` is the `time.monotonic()` of its request."""
-        now = time.monotonic()
-        self._offset_ms = min(max(self._offset_ms, cluster_ms - 1000 * now), cluster_ms + 1 - 1000 * sent_at)
-        self._is_confirmed = self._is_fresh() or now - sent_at <= _MAX_ERROR_S
-        self._sampled_at = (now, time.time())
+        monotonic_s = time.monotonic()
+        self._offset_ms = min(max(self._offset_ms, cluster_ms - 1000 * monotonic_s), cluster_ms + 1 - 1000 * sent_at)
+        self._is_confirmed = self._is_fresh() or monotonic_s - sent_at <= _MAX_ERROR_S
+        self._sampled_at = (monotonic_s, time.time())
 
     def _is_fresh(self) -> bool:
         """The monotonic clock stands still while the machine is suspended, which only the wall clock reveals."""

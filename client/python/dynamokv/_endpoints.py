@@ -62,10 +62,10 @@ class EndpointPool:
 
     def pick(self, preferred: Endpoint | None, tried: Sequence[Endpoint]) -> Endpoint:
         """Any endpoint is used if no better one is left, so a call never fails because of this bookkeeping."""
-        now = time.monotonic()
+        monotonic_s = time.monotonic()
         for endpoint in self.endpoints:
-            if endpoint.is_silent and now >= endpoint.cooldown_until and len(self.endpoints) > 1:
-                endpoint.cooldown_until = now + 2 * _MAX_PROBE_S
+            if endpoint.is_silent and monotonic_s >= endpoint.cooldown_until and len(self.endpoints) > 1:
+                endpoint.cooldown_until = monotonic_s + 2 * _MAX_PROBE_S
                 self._runtime.spawn(self._responds(endpoint, _MAX_PROBE_S))
 
         def rank(endpoint: Endpoint) -> tuple[int, bool, bool]:
@@ -76,7 +76,7 @@ class EndpointPool:
         start = next(self._round_robin) % len(self.endpoints)
         picked = min(self.endpoints[start:] + self.endpoints[:start], key=rank)
         if picked.failures > 0:
-            picked.cooldown_until = max(picked.cooldown_until, now + _TRIAL_S)
+            picked.cooldown_until = max(picked.cooldown_until, monotonic_s + _TRIAL_S)
         return picked
 
     def is_last_responsive(self, endpoint: Endpoint) -> bool:

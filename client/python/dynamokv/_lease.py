@@ -76,9 +76,9 @@ class AsyncLease:
         if not await self._runtime.shield(self._delete()):
             self._loss = self._lost_error("it was deleted or taken over")
             await self._report_loss()
-        now = time.monotonic()
-        recent = {name: until for name, until in _just_released.items() if until > now}
-        _just_released = recent | {self._name: now + min(self._since_claimed(), _YIELD_STEPS * _YIELD_STEP_S)}
+        monotonic_s = time.monotonic()
+        recent = {name: until for name, until in _just_released.items() if until > monotonic_s}
+        _just_released = recent | {self._name: monotonic_s + min(self._since_claimed(), _YIELD_STEPS * _YIELD_STEP_S)}
         return not self.lost
 
     async def __aenter__(self) -> AsyncLease:

@@ -112,12 +112,12 @@ export class ClusterClock {
    * but cannot destroy data.
    */
   isReliable(): boolean {
-    const nowMs = this.#deps.clock.monotonicMs();
-    this.#measure(nowMs);
+    const monotonicMs = this.#deps.clock.monotonicMs();
+    this.#measure(monotonicMs);
     const hasJumped = this.#history.some(
       ({ differenceMs }) => Math.abs(differenceMs - this.#differenceMs) > MAX_JUMP_MS,
     );
-    return this.#hasEnoughSamples(nowMs) && !hasJumped;
+    return this.#hasEnoughSamples(monotonicMs) && !hasJumped;
   }
 
   #measure(monotonicMs: number): void {
@@ -143,15 +143,15 @@ export class ClusterClock {
    * Whether recent samples show that the clocks of a majority of the members have about reached cluster time. The median
    * of only some clocks can be one of a wrong minority. In a large cluster, 50 clocks are enough.
    */
-  #hasEnoughSamples(nowMs: number): boolean {
+  #hasEnoughSamples(monotonicMs: number): boolean {
     const others = this.#others();
     const recent = others.flatMap((id) => {
       const sample = this.#samples.get(id);
-      return sample !== undefined && nowMs - sample.receivedAtMs <= MAX_SAMPLE_AGE_MS
+      return sample !== undefined && monotonicMs - sample.receivedAtMs <= MAX_SAMPLE_AGE_MS
         ? sample.differenceMs
         : [];
     });
-    const own = this.#deps.clock.wallMs() - nowMs;
+    const own = this.#deps.clock.wallMs() - monotonicMs;
     const reached = [own, ...recent].filter(
       (differenceMs) => differenceMs >= this.#differenceMs - MAX_JUMP_MS,
     );

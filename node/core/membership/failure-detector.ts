@@ -99,8 +99,7 @@ interface Peer {
 const NONE = -1;
 
 interface DetectorDeps {
-  /** Monotonic. */
-  readonly nowMs: () => number;
+  readonly monotonicMs: () => number;
   readonly timeoutScale: number;
   /** The age of the oldest write that waits for this node's own disk. */
   readonly oldestWriteAgeMs: () => number;
@@ -187,7 +186,7 @@ export class FailureDetector implements CallObserver {
 
   /** The first tick is expected `tickMs` from now, so a stall before it is detected too. */
   start(): void {
-    this.#startedMs = this.#deps.nowMs();
+    this.#startedMs = this.#deps.monotonicMs();
     this.#lastTickMs = this.#startedMs;
   }
 
@@ -196,11 +195,11 @@ export class FailureDetector implements CallObserver {
    * (normally 0).
    */
   tick(): { probe: NodeId[]; stalledMs: number } {
-    const nowMs = this.#deps.nowMs();
-    const lateMs = nowMs - (this.#lastTickMs ?? nowMs) - DETECTOR.tickMs;
-    this.#lastTickMs = nowMs;
+    const monotonicMs = this.#deps.monotonicMs();
+    const lateMs = monotonicMs - (this.#lastTickMs ?? monotonicMs) - DETECTOR.tickMs;
+    this.#lastTickMs = monotonicMs;
     if (lateMs > DETECTOR.stallMs * this.#deps.timeoutScale) {
-      this.#stallEndMs = nowMs;
+      this.#stallEndMs = monotonicMs;
       this.#stalledMs += lateMs + DETECTOR.tickMs;
       return { probe: [], stalledMs: lateMs };
     }
@@ -224,17 +223,17 @@ export class FailureDetector implements CallObserver {
    * the previous tick, so the entire time since then is included.
    */
   stalledMs(): number {
-    const sinceTickMs = this.#deps.nowMs() - (this.#lastTickMs ?? Infinity);
+    const sinceTickMs = this.#deps.monotonicMs() - (this.#lastTickMs ?? Infinity);
     const isStalled = sinceTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale;
     return this.#stalledMs + (isStalled ? sinceTickMs : 0);
   }
 
   /** How long this node has run without a stall, counting one that no tick has seen yet. 0 before `start`. */
   stallFreeMs(): number {
-    const nowMs = this.#deps.nowMs();
+    const monotonicMs = this.#deps.monotonicMs();
     if (this.#startedMs === undefined || this.#lastTickMs === undefined) return 0;
-    if (nowMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale) return 0;
-    return nowMs - Math.max(this.#startedMs, this.#stallEndMs);
+    if (monotonicMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale) return 0;
+    return monotonicMs - Math.max(this.#startedMs, this.#stallEndMs);
   }
 
   /** The reason is "never_connected" for a peer that this process has never been connected to. */
@@ -249,7 +248,7 @@ export class FailureDetector implements CallObserver {
 
   /** How long ago the peer was last marked down, or 0 if it is down. */
   healthyMs(id: NodeId): number {
-    return this.isHealthy(id) ? this.#deps.nowMs() - this.#peers.get(id)!.healthySinceMs : 0;
+    return this.isHealthy(id) ? this.#deps.monotonicMs() - this.#peers.get(id)!.healthySinceMs : 0;
   }
 
   isSlow(id: NodeId): boolean {
@@ -327,7 +326,7 @@ export class FailureDetector implements CallObserver {
   #setStatus(id: NodeId, peer: Peer, status: PeerHealth["status"], reason: PeerStatusReason): void {
     const before = peer.health;
     if (before.status === status && before.reason === reason) return;
-    peer.health = { status, reason, sinceMs: this.#deps.nowMs() };
+    peer.health = { status, reason, sinceMs: this.#deps.monotonicMs() };
     if (before.status === "down") peer.healthySinceMs = peer.health.sinceMs;
     peer.probes = 0;
     if (status === "down") peer.probeTick = this.#tick;

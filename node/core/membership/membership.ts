@@ -332,7 +332,7 @@ export class HealthMonitor {
   constructor(deps: HealthMonitorDeps) {
     this.#deps = deps;
     this.detector = new FailureDetector({
-      nowMs: () => deps.clock.monotonicMs(),
+      monotonicMs: () => deps.clock.monotonicMs(),
       timeoutScale: deps.timeoutScale,
       oldestWriteAgeMs: deps.oldestWriteAgeMs,
       onChange: (change) => this.#onStatusChange(change),

@@ -33,7 +33,7 @@ describe("EndpointPool", () => {
   it("increases the cooldown with each consecutive failure, up to ten seconds", () => {
     const pool = new EndpointPool([a, b], 0, neverAnswers);
     for (let i = 0; i < 20; i++) pool.markDown(a, 0);
-    const picks = (nowMs: number): string[] => [1, 2].map(() => pool.pick([], [], nowMs));
+    const picks = (monotonicMs: number): string[] => [1, 2].map(() => pool.pick([], [], monotonicMs));
     expect(picks(9_999)).to.deep.equal([b, b]);
     expect(picks(10_000)).to.include(a);
   });

@@ -16,7 +16,7 @@ class DetectorHarness {
   readonly changes: PeerStatusChange[] = [];
   readonly probes: { atMs: number; peer: string }[] = [];
   readonly detector: FailureDetector;
-  nowMs = 0;
+  monotonicMs = 0;
   stalls = 0;
   /**
    * Whether a peer responds to probes. The response is immediate and is reported like that of any other call.
@@ -27,7 +27,7 @@ class DetectorHarness {
     this.detector = new FailureDetector({
       timeoutScale,
       oldestWriteAgeMs: () => 0,
-      nowMs: () => this.nowMs,
+      monotonicMs: () => this.monotonicMs,
       onChange: (change) => void this.changes.push(change),
     });
     this.detector.start();
@@ -37,17 +37,17 @@ class DetectorHarness {
 
   /** Runs the node for `ms`, calling `during` every 50 ms between the ticks. */
   run(ms: number, during: () => void = () => undefined): void {
-    const endMs = this.nowMs + ms;
-    while (this.nowMs < endMs) {
-      this.nowMs += 50;
+    const endMs = this.monotonicMs + ms;
+    while (this.monotonicMs < endMs) {
+      this.monotonicMs += 50;
       during();
-      if (this.nowMs % DETECTOR.tickMs === 0) this.#tick();
+      if (this.monotonicMs % DETECTOR.tickMs === 0) this.#tick();
     }
   }
 
   /** Stalls the node for `ms`, then runs its next tick. */
   stall(ms: number): void {
-    this.nowMs += ms;
+    this.monotonicMs += ms;
     this.#tick();
   }
 
@@ -64,7 +64,7 @@ class DetectorHarness {
     const { probe, stalledMs } = this.detector.tick();
     if (stalledMs > 0) this.stalls += 1;
     for (const each of probe) {
-      this.probes.push({ atMs: this.nowMs, peer: each });
+      this.probes.push({ atMs: this.monotonicMs, peer: each });
       this.detector.sent(each);
       if (this.responds(each)) this.respond(each);
     }
@@ -74,7 +74,7 @@ class DetectorHarness {
 describe("failure detector", () => {
   it("treats a peer as down until it first connects, and again after it disconnects", () => {
     const detector = new FailureDetector({
-      nowMs: () => 7,
+      monotonicMs: () => 7,
       timeoutScale: 1,
       oldestWriteAgeMs: () => 0,
       onChange: () => undefined,
@@ -92,7 +92,7 @@ describe("failure detector", () => {
     for (let phase = 0; phase < DETECTOR.tickMs; phase += 50) {
       const harness = new DetectorHarness();
       harness.run(phase);
-      const sentMs = harness.nowMs;
+      const sentMs = harness.monotonicMs;
       harness.detector.sent(peer);
       harness.run(550);
       expect(harness.detector.isHealthy(peer), `after 550 ms, phase ${phase}`).to.equal(true);
@@ -182,7 +182,7 @@ describe("failure detector", () => {
 
   it("detects a frozen peer within 3 seconds even without traffic", () => {
     const harness = new DetectorHarness();
-    harness.responds = (each) => each !== peer || harness.nowMs < 5_000;
+    harness.responds = (each) => each !== peer || harness.monotonicMs < 5_000;
     harness.run(20_000);
     const [change] = harness.changes;
     expect(harness.reasons()).to.deep.equal(["down timeout"]);

@@ -15,13 +15,13 @@ const self = nodeId(0);
 function createMembership(
   { ring }: { ring: Ring | undefined } = { ring: makeRing({ members: makeMembers(4) }) },
 ) {
-  const state: { condition: MemberCondition; holdsData: boolean; ring: Ring | undefined; nowMs: number } = {
+  const state: { condition: MemberCondition; holdsData: boolean; ring: Ring | undefined; monotonicMs: number } = {
     condition: "serving",
     holdsData: true,
     ring,
-    nowMs: 1_000,
+    monotonicMs: 1_000,
   };
-  const clock = { monotonicMs: () => state.nowMs, wallMs: () => 1_700_000_000_000 };
+  const clock = { monotonicMs: () => state.monotonicMs, wallMs: () => 1_700_000_000_000 };
   const timers = { after: () => () => undefined, soon: (run: () => void) => run() };
   const observer = { event: () => undefined };
   const health = new HealthMonitor({ ...idleRuntime, clock, timers, observer, oldestWriteAgeMs: () => 0 });
@@ -125,12 +125,12 @@ describe("membership", () => {
   it("tracks how long each peer has been down, counting from startup if it never connected", () => {
     const { members, health, state, pushEntries } = createMembership();
     pushEntries(makeEntry(2, { down: [nodeId(1), nodeId(3)] }));
-    state.nowMs = 5_000;
+    state.monotonicMs = 5_000;
     health.detector.connected(nodeId(1));
-    state.nowMs = 7_000;
+    state.monotonicMs = 7_000;
     health.detector.disconnected(nodeId(1));
     health.detector.connected(nodeId(2));
-    state.nowMs = 10_000;
+    state.monotonicMs = 10_000;
     expect([0, 1, 2, 3].map((n) => members.downMs(nodeId(n)))).to.deep.equal([0, 3_000, 0, 9_000]);
   });
 
@@ -139,7 +139,7 @@ describe("membership", () => {
     const ring = { ...makeRing({ members: makeMembers(3) }), departed };
     const { members, health, state, pushEntries, ownEntry } = createMembership({ ring });
     for (const n of [1, 2]) health.detector.connected(nodeId(n));
-    state.nowMs = 10_000;
+    state.monotonicMs = 10_000;
     pushEntries(makeEntry(1, { down: departed }));
     expect(members.downMs(nodeId(3))).to.equal(0);
     pushEntries(makeEntry(2, { down: departed }));
@@ -156,12 +156,12 @@ function createMonitor() {
   const events: CoreEvent[] = [];
   const probes: string[] = [];
   const recovered: string[] = [];
-  let nowMs = 0;
+  let monotonicMs = 0;
   let tick: () => void = () => undefined;
   const monitor = new HealthMonitor({
     oldestWriteAgeMs: () => 0,
     ...idleRuntime,
-    clock: { monotonicMs: () => nowMs, wallMs: () => 1_000_000 + nowMs },
+    clock: { monotonicMs: () => monotonicMs, wallMs: () => 1_000_000 + monotonicMs },
     timers: {
       after: (_delayMs, run) => {
         tick = run;
@@ -180,7 +180,7 @@ function createMonitor() {
     }),
   );
   const advance = (ms: number): void => {
-    nowMs += ms;
+    monotonicMs += ms;
     tick();
   };
   advance(200);

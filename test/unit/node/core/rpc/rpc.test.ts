@@ -171,10 +171,10 @@ describe("RPC calls", () => {
   });
 
   it("do not blame the peer for the time in which this node was stalled", () => {
-    let nowMs = 0;
-    const { node, log } = observedNode({ clock: { monotonicMs: () => nowMs, wallMs: () => 0 } });
+    let monotonicMs = 0;
+    const { node, log } = observedNode({ clock: { monotonicMs: () => monotonicMs, wallMs: () => 0 } });
     void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000 });
-    nowMs += 400;
+    monotonicMs += 400;
     node.respond(0, 1);
     expect(log.at(-1)).to.deep.equal(["responded", "read", 400, 380]);
   });
