@@ -1,6 +1,6 @@
 /**
- * Error handling in the core: components return expected errors as values. Apart from programming errors, throwing
- * is for leaving a decoder, a database call or a round of repair, as with `MalformedBytes` and `DatabaseError`.
+ * Error handling in the core: components return expected errors as values. They throw only for a programming error, or
+ * to abort a decoder, a database call or a round of repair, as with `MalformedBytes` and `DatabaseError`.
  */
 
 /**

@@ -10,7 +10,8 @@ const OTHER_USERS_SHARE = 1 / 4;
  * them, and responses that have not been sent yet. Bytes that are already in memory are always counted, even
  * if they exceed the budget, so that the next request finds it exhausted.
  *
- * One user cannot exhaust it for the others, who may then exceed it by a quarter. Peers count as the user undefined.
+ * One user cannot exhaust the budget for the others: together they can always use a quarter of it, even if the total
+ * then exceeds the budget. Requests from peers count as one user, `undefined`.
  */
 export class MemoryBudget {
   readonly maxBytes: number;

@@ -27,13 +27,13 @@ const DEFAULTS = {
    */
   maxSiblings: 100,
   /**
-   * Like `maxSiblings`, for the size of the entire record, which every write hashes, copies and sends. It has room
-   * for the four values that concurrent writes can leave if the last write wins.
+   * Like `maxSiblings`, for the size of the entire record, which every write hashes, copies and sends. It has room for
+   * the four siblings that a write can leave in a last-write-wins bucket.
    */
   maxRecordBytes: 5 * 1024 * 1024,
   /**
-   * The total size of the large records that this node writes at once as a coordinator. A record is large above a
-   * 32nd of this (coordinator/quorum/large-writes.ts). Only tests change it.
+   * The total size of the large records that this node writes at once as a coordinator. A record counts as large if it
+   * exceeds 1/32 of this (coordinator/quorum/large-writes.ts). Only tests change it.
    */
   maxLargeWriteBytes: 4 * 1024 * 1024,
   /** An update cannot grow the paths and values of a document beyond this size. */
@@ -42,7 +42,10 @@ const DEFAULTS = {
   maxLoggedRequests: 128,
   /** An acceptor remembers the promises for at least this many keys, and at most twice as many. */
   maxPromises: 8_192,
-  /** How many ballots an acceptor can promise before it writes to its disk again (coordinator/conditional/acceptor.ts). */
+  /**
+   * How far an acceptor raises its persisted ballot bound at a time, so that most promises need no disk write
+   * (coordinator/conditional/acceptor.ts).
+   */
   ballotBoundStep: 1_000_000,
   /**
    * The age at which a document forgets a request and compacts a counter cell. It must be the same on all nodes,
@@ -80,7 +83,7 @@ const DEFAULTS = {
   /** The scrub verifies every local row once per interval. */
   scrubIntervalMs: 86_400_000,
   /**
-   * Background work on fewer rows than this reads them by position, and not in a pass over the file
+   * Background work on fewer rows than this looks them up by position, instead of reading the file sequentially
    * (storage/reader/listing.ts). Only tests change it.
    */
   minFileOrderKeys: 10_000,

@@ -25,11 +25,11 @@ import {
  * The replicated form of the ACL. Any node may update it without a majority, so documents are merged rather
  * than chosen between.
  *
- * Each setting that can be changed separately is a multi-value register: the anonymous permission, and each
- * user's existence, passwords and permissions. An update replaces the writes that it has seen, so a register holds
- * several only if they are concurrent, and the rules then allow only what all of them allow. The exception is a
- * new password, which the other authors cannot have revoked. A write that one document lacks although its
- * vector covers it was replaced or removed, so no tombstones are needed.
+ * Each setting that can be changed separately is a multi-value register: the anonymous permission, and each user's
+ * existence, passwords and permissions. An update replaces the writes that it has seen, so a register holds several
+ * only if they are concurrent, and the rules then allow only what all of them allow. The exception is a new password,
+ * which is kept because the authors of concurrent writes cannot have revoked it. No tombstones are needed: if a
+ * document lacks a write that its `vector` covers, the write was replaced or removed.
  *
  * Invariant: a revocation is never undone by a change whose author had not seen it, and concurrent changes to
  * different settings all take effect.
@@ -42,7 +42,7 @@ export interface AclDocument {
 }
 
 interface UserRegisters {
-  /** Written only when the user is added, so that a change to the others cannot undo a removal. */
+  /** Written only when the user is added, so that a concurrent change to the other registers cannot undo a removal. */
   readonly exists: Register<true>;
   readonly passwords: Register<AccessUser["passwords"]>;
   /** The write that added each password (`additionOf`). It remains until an update removes that password. */
@@ -73,8 +73,8 @@ export const EMPTY_ACL: AclDocument = { vector: {}, anonymous: [], users: {} };
 const NO_USER: UserRegisters = { exists: [], passwords: [], additions: [], buckets: [] };
 
 /**
- * Returns the document whose rules are `rules`, which must be in canonical form. Only the settings that differ
- * are written. `actor` must never have updated a document that this one does not include.
+ * Returns the document whose rules are `rules`, which must be in canonical form. Only the settings that differ are
+ * written. `document` must include all earlier updates of `actor`.
  */
 export function updateDocument(document: AclDocument, rules: AccessRules, actor: string): AclDocument {
   const counter = (document.vector[actor] ?? 0) + 1;
@@ -185,7 +185,7 @@ function resolveUser(registers: UserRegisters): AccessUser | undefined {
 }
 
 /**
- * Of concurrent lists, a password remains if all of them have it, or if the others lack it only because their
+ * Merges concurrent lists of passwords. A password remains if all lists have it, or if some lack it only because their
  * authors had not seen it. It gets its earliest expiry, and the passwords that last longest come first.
  */
 function resolvePasswords({ exists, passwords, additions }: UserRegisters): readonly AccessPassword[] {
@@ -206,7 +206,7 @@ function additionOf(sha256: string, exists: Register<true>): string {
   return [sha256, ...exists.map(({ actor, counter }) => `${actor}.${counter}`)].join(" ");
 }
 
-/** What both lists allow. Two patterns overlap only if one contains the other, so no new one is needed. */
+/** What both lists allow. Two patterns overlap only if one contains the other, so no new pattern is needed. */
 function intersectBuckets(
   a: readonly BucketPermissions[],
   b: readonly BucketPermissions[],
@@ -223,7 +223,7 @@ function intersectBuckets(
   return buckets.filter(({ permissions }) => permissions.length > 0).slice(0, MAX_BUCKET_PATTERNS);
 }
 
-/** "constructor" is a valid user name. */
+/** Ignores inherited properties, because "constructor" is a valid user name. */
 function registersOf({ users }: AclDocument, name: string): UserRegisters {
   return Object.hasOwn(users, name) ? users[name]! : NO_USER;
 }

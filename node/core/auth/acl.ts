@@ -35,8 +35,8 @@ export interface AccessPassword {
 
 export interface BucketPermissions {
   /**
-   * A bucket name, or a prefix followed by `*`. A prefix is compared with a name without its kind suffix, because
-   * `carts.doc` is the bucket `carts`, and is not among `carts.*`.
+   * A bucket name, or a prefix followed by `*`. A prefix is compared with the bucket's name without its kind suffix.
+   * For example, `carts.doc` counts as `carts`, so `carts.*` does not match it.
    */
   readonly name: string;
   readonly permissions: readonly Permission[];

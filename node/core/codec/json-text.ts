@@ -125,7 +125,7 @@ class Compactor {
   }
 }
 
-/** The compact texts in a compact array, or undefined if there are more than `max`. */
+/** Returns the text of each element of a compact array, or undefined if there are more than `max`. */
 export function splitArray(json: string, max: number): string[] | undefined {
   const parts: string[] = [];
   for (let at = 1, start = 1, depth = 0; json.length > 2 && at < json.length; at++) {
@@ -141,7 +141,7 @@ export function splitArray(json: string, max: number): string[] | undefined {
   return parts;
 }
 
-/** The same for the fields of a compact object. Of those with one name, the last counts. */
+/** Like `splitArray`, for the fields of a compact object. If a name occurs twice, the last field counts. */
 export function splitObject(json: string, max: number): Map<string, string> | undefined {
   const fields = splitArray(json, max)?.map((field): [string, string] => {
     const colon = endOfString(field, 0) + 1;
@@ -157,7 +157,7 @@ function endOfString(json: string, start: number): number {
   return at;
 }
 
-/** The string that a compact text in quotes stands for. */
+/** Decodes a JSON string literal, given with its quotes. */
 export function parseString(json: string): string {
   return json.includes("\\") ? (JSON.parse(json) as string) : json.slice(1, -1);
 }
@@ -181,7 +181,7 @@ const ASCII_BYTES = Uint8Array.from(
   (_, code) => JSON.stringify(String.fromCharCode(code)).length - 2,
 );
 
-/** The plain digits of an integer that is written like 5.0 or -0. Any other JSON text stays no integer. */
+/** Turns an integer that is written like 5.0 or -0 into plain digits. No other JSON text becomes an integer. */
 export function withoutZeroFraction(number: string): string {
   return number.replace(/\.0+$/, "").replace(/^-0$/, "0");
 }

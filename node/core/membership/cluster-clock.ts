@@ -56,7 +56,8 @@ export class ClusterClock {
     const differenceMs = wallMs - receivedAtMs;
     this.#samples.set(node, { differenceMs, receivedAtMs });
     this.#measuredMs = Number.NEGATIVE_INFINITY;
-    // A node that only stores what others coordinate rarely reads the time, but must notice that it has gone back.
+    // Measure at once if cluster time may have gone back. A node that coordinates no requests rarely reads the time,
+    // but `onMeasured` must still run promptly.
     if (differenceMs < this.#differenceMs - MAX_JUMP_MS) this.#measure(receivedAtMs);
   }
 
@@ -140,8 +141,9 @@ export class ClusterClock {
   }
 
   /**
-   * Whether recent samples show that the clocks of a majority of the members have about reached cluster time. The median
-   * of only some clocks can be one of a wrong minority. In a large cluster, 50 clocks are enough.
+   * Whether recent samples show that a majority of the members' clocks are at most `MAX_JUMP_MS` behind cluster time.
+   * This is checked because, while samples are missing, the median can come from a minority of wrong clocks. In a large
+   * cluster, 50 clocks are enough.
    */
   #hasEnoughSamples(monotonicMs: number): boolean {
     const others = this.#others();

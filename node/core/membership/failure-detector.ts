@@ -83,9 +83,7 @@ interface Peer {
   connected: boolean;
   health: PeerHealth;
   healthySinceMs: number;
-  /**
-   * The tick of the first call since the peer's last message (or response, below); NONE if there was none.
-   */
+  /** The ticks of the first call since the peer's last message, and since its last response. NONE if there was none. */
   awaitingMessageSince: number;
   awaitingResponseSince: number;
   lastMessageTick: number;
@@ -232,7 +230,8 @@ export class FailureDetector implements CallObserver {
   stallFreeMs(): number {
     const monotonicMs = this.#deps.monotonicMs();
     if (this.#startedMs === undefined || this.#lastTickMs === undefined) return 0;
-    if (monotonicMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale) return 0;
+    if (monotonicMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale)
+      return 0;
     return monotonicMs - Math.max(this.#startedMs, this.#stallEndMs);
   }
 
@@ -246,7 +245,7 @@ export class FailureDetector implements CallObserver {
     return peer !== undefined && peer.health.status !== "down";
   }
 
-  /** How long ago the peer was last marked down, or 0 if it is down. */
+  /** How long the peer has been healthy without interruption, or 0 if it is down. */
   healthyMs(id: NodeId): number {
     return this.isHealthy(id) ? this.#deps.monotonicMs() - this.#peers.get(id)!.healthySinceMs : 0;
   }

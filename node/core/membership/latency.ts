@@ -2,14 +2,14 @@ import type { NodeId } from "../node-id.ts";
 import { MEASURED_KINDS, type MeasuredKind, type Wait } from "../rpc/rpc.ts";
 
 /**
- * Measures how long peers take to respond, and decides which are slow. Slow means slower than the others, so a
- * cluster on slow disks has no slow node, and neither has one that is overloaded everywhere.
+ * Measures how long peers take to respond, and decides which are slow. Slow means slower than the others, so no node is
+ * slow if all disks are slow or all nodes are overloaded.
  *
  * - A peer's *round trip* is its fastest recent response. It says nothing about health.
  * - Its *distance* is the round trip without the noise, so that the peers of one site compare as equal.
  * - Its *delay* is what a call takes beyond the round trip: a moving average of the worst call in each tick of the
  *   failure detector. Pings, reads and writes each have their own, because peers get different mixes of them.
- * - The *typical* delay is the median over the peers, so a sick minority does not raise it.
+ * - The *typical* delay is the median over the peers, so a slow minority does not raise it.
  * - A call is *late* beyond 40 ms plus four times the typical delay.
  *
  * Forwarded requests are not measured, because their time depends on third nodes.
@@ -20,18 +20,21 @@ import { MEASURED_KINDS, type MeasuredKind, type Wait } from "../rpc/rpc.ts";
 export const LATENCY = {
   lateMs: 40,
   lateFactor: 4,
-  /** A call that is still pending this long after it became late counts at once. A silent peer is down by then. */
+  /**
+   * A call that is still pending this long after it became late makes its peer slow at once. A peer that sends nothing
+   * at all has been marked down by then.
+   */
   stuckMs: 1_000,
   /** The moving average spans about this many ticks with calls, and needs `minSamples` to make a peer slow. */
   samples: 8,
   minSamples: 3,
-  /** Delays and verdicts expire after this many ticks (10 s) without new evidence. */
+  /** Each `Delay` and `Verdict` expires after this many ticks (10 s) without new evidence. */
   memoryTicks: 50,
-  /** A verdict is reported to other nodes after this many ticks with evidence, which a single pause does not reach. */
+  /** A verdict is gossiped only after this many ticks with evidence, which a single pause does not reach. */
   lastingTicks: 10,
   /** The round trip is the minimum over one to two such windows (5 minutes). */
   roundTripTicks: 1_500,
-  /** About the longest on Earth. It limits the error while a new connection has had only slow responses. */
+  /** About the longest round trip on Earth. It limits the error while a new connection has had only slow responses. */
   maxRoundTripMs: 300,
   /** Round trips that differ by no more than this are the same distance. */
   distanceGapMs: 10,
@@ -45,7 +48,7 @@ interface Delay {
   sampleTick: number;
   /** The slowest response in the current tick, or -1 if there was none. */
   worstMs: number;
-  /** The same without this node's own stalls, for which the peer must not be blamed. */
+  /** Like `worstMs`, but without this node's own stalls, for which the peer must not be blamed. */
   worstOfPeerMs: number;
 }
 
@@ -98,7 +101,7 @@ export class PeerLatencies {
     if (kind !== undefined) this.recordDelay(id, kind, wait);
   }
 
-  /** Also for a call that has timed out, or a peer that is later than every timeout would never be measured. */
+  /** Also takes calls that time out. Otherwise a peer that misses every timeout would never be measured. */
   recordDelay(id: NodeId, kind: MeasuredKind, { elapsedMs, stalledMs }: Wait): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
@@ -108,18 +111,22 @@ export class PeerLatencies {
     delay.worstOfPeerMs = Math.max(delay.worstOfPeerMs, delayMs - stalledMs);
   }
 
-  /** Pending calls stay out of the averages, or a network partition would postpone the hedges that get around it. */
+  /**
+   * A pending call can make its peer slow, but does not enter the averages. Otherwise a network partition would raise
+   * the typical delay, and so postpone the hedges to reachable nodes.
+   */
   recordPending(id: NodeId, kind: MeasuredKind, { elapsedMs, stalledMs }: Wait): void {
     if (elapsedMs - stalledMs > this.lateMs(kind) + LATENCY.stuckMs * this.#timeoutScale)
       this.#peers.get(id)?.slow.confirm(this.#tick);
   }
 
-  /** Ends a tick. `oldestWriteAgeMs` is that of this node's own disk. */
+  /** Ends a tick. `oldestWriteAgeMs` is the age of the oldest write that waits for this node's own disk. */
   tick(oldestWriteAgeMs: number): void {
     this.#tick += 1;
     for (const kind of MEASURED_KINDS) this.#compare(kind);
     if (oldestWriteAgeMs > this.lateMs("replicate")) this.#slowDisk.confirm(this.#tick);
-    // A node with a slow disk coordinates no writes, so it would not notice that the other disks are as slow.
+    // This node's own disk counts as evidence of overload too. A node with a slow disk coordinates no writes, so it
+    // cannot measure whether the other disks are just as slow.
     if (oldestWriteAgeMs > LATENCY.overloadMs.replicate * this.#timeoutScale)
       this.#overload.confirm(this.#tick);
     if (this.#tick % LATENCY.roundTripTicks !== 0) return;
@@ -138,7 +145,10 @@ export class PeerLatencies {
     return (this.#distancesMs ??= this.#groupByDistance()).get(id) ?? 0;
   }
 
-  /** A group ends at a gap. Fixed steps would separate 29.9 from 30.1 ms, and one of the two would get all reads. */
+  /**
+   * Starts a new group wherever the sorted round trips have a gap. Fixed boundaries could separate a peer at 29.9 ms
+   * from one at 30.1 ms, and the first would get all reads.
+   */
   #groupByDistance(): Map<NodeId, number> {
     const distancesMs = new Map<NodeId, number>();
     let [distanceMs, previousMs] = [0, 0];
@@ -192,7 +202,7 @@ export class PeerLatencies {
     const [lateMs, overloadMs] = [this.lateMs(kind), LATENCY.overloadMs[kind] * this.#timeoutScale];
     for (const { delays, slow } of this.#peers.values()) {
       const delay = delays[kind];
-      // An average takes long to come down, so it is evidence only together with a call that confirms it.
+      // The average falls slowly after a peer has recovered, so it counts only if a call in this tick was late too.
       if (delay.samples >= LATENCY.minSamples && Math.min(delay.averageMs, delay.worstOfPeerMs) > lateMs)
         slow.confirm(this.#tick);
       if (Math.min(typicalMs, delay.worstMs) > overloadMs) this.#overload.confirm(this.#tick);

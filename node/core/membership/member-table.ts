@@ -45,7 +45,7 @@ export interface MemberEntry {
   readonly down: readonly NodeId[];
   /**
    * The first `MAX_DOWN` nodes that it has found slow for some time, sorted by ID (latency.ts). It lists itself if its
-   * own disk is. Absent if there are none.
+   * own disk is slow. Absent if there are none.
    */
   readonly slow?: readonly NodeId[] | undefined;
   /** Present if a write has waited for its disk for seconds. */
@@ -81,7 +81,8 @@ export const MAX_DOWN = 32;
 /** Measured as JSON. 200 entries of this size do not fit in one message; see gossip.ts. */
 const MAX_ENTRY_BYTES = 4_096;
 /**
- * Unreachable through restarts. A higher value must come from a faulty node, and could never be superseded.
+ * The limit on incarnations and versions, which restarts cannot reach. A higher value must come from a faulty node, and
+ * could never be superseded.
  */
 const MAX_NUMBER = 2 ** 52;
 

@@ -34,10 +34,10 @@ import {
  * This node's view of the members: what each reports about itself (gossip) and whether it responds (failure
  * detector).
  *
- * Invariant: marking a member down is a local decision that affects only request routing and never changes
- * the ring. Other nodes' suspicions are displayed to administrators but do not affect routing here, so a
- * false positive does not spread. Reports of slow nodes do, once several nodes agree, because they only change the
- * order in which nodes are tried.
+ * Invariant: marking a member down is a local decision that affects only request routing and never changes the ring.
+ * Other nodes' suspicions are displayed to administrators but do not affect routing here, so a false positive does not
+ * spread. Reports of slow nodes do affect it once several nodes agree, because they only change the order in which
+ * nodes are tried.
  */
 
 interface MembershipDeps extends Runtime {
@@ -58,7 +58,7 @@ interface MembershipDeps extends Runtime {
   readonly settings: NodeSettings;
 }
 
-/** "responses" means that only its peers notice, as with a lack of CPU or a bad link. */
+/** "responses" means that only the node's peers find it slow, as with a lack of CPU or a bad link. */
 type Slowness = "stuck_disk" | "disk" | "responses";
 
 /** What this node knows about another node. */
@@ -111,7 +111,6 @@ export class Membership {
     this.#gossip.start();
   }
 
-  /** Pings the node now. */
   probe(id: NodeId): void {
     this.#deps.health.probe(id, this.#deps.rpc);
   }
@@ -150,8 +149,8 @@ export class Membership {
   }
 
   /**
-   * Whether the node should be tried last, because it is slow or reports that it is draining or recovering. This
-   * node is slow if the others say so, and for as long as a write to its own disk is late by their standard.
+   * Whether the node should be tried last, because it is slow or reports that it is draining or recovering. This node
+   * itself is slow if the other members agree that it is, or while its disk is late (`isDiskLate`).
    */
   isSlow(id: NodeId): boolean {
     const { self, health } = this.#deps;
@@ -251,9 +250,9 @@ export class Membership {
   }
 
   /**
-   * One node's word is not enough, because the fault may be its own. It takes most of the other healthy members, or
-   * one of them and the node itself: a slow disk shows only to the nodes that write to it. A stuck disk
-   * needs no comparison.
+   * A single report does not make a node slow, because the fault may be the reporter's. Most of the other healthy
+   * members must agree. If the node reports its own disk as slow, one of them is enough, because only the nodes that
+   * write to that disk can notice. A node that reports a stuck disk needs no confirmation.
    */
   #updateAgreedSlow(): void {
     const members = this.#table.entries().filter(({ id }) => this.isMember(id) && this.isHealthy(id));

@@ -52,7 +52,7 @@ export interface ForgetRequest extends RingVersion {
   readonly dryRun?: boolean | undefined;
 }
 
-/** The counts are the lengths of the lists of a `DataLoss`, without what earlier requests have reported. */
+/** The counts are the lengths of the lists of a `DataLoss`, before it is merged with the ring's earlier `loss`. */
 export interface ForgetEffect {
   readonly lostPartitions: number;
   readonly incompletePartitions: number;
@@ -123,7 +123,7 @@ export class Forgetting {
     const found = forgetsMember ? this.#assessLoss(next) : NO_LOSS;
     const effect = toEffect(found, next.change === null ? (ring.change?.changeId ?? null) : null);
     if (request.dryRun === true) return { ...unchanged, effect };
-    // With the time of an interrupted attempt, this one proposes the same ring again.
+    // Reuse the time of an interrupted attempt, so that this attempt proposes the same ring again.
     const declaredMs = active.acceptor.recovery?.ring.loss?.declaredMs ?? clusterTimeMs();
     const loss = mergeLosses(ring.loss, found, declaredMs);
     const result = hasMajority
@@ -134,7 +134,7 @@ export class Forgetting {
 
   /**
    * Admits the members' new ring stores in a new generation, for when so many have lost theirs that no epoch can be
-   * decided. No node is given up, so this needs no administrator. Does nothing unless all members respond.
+   * decided. No node is forgotten, so this needs no administrator. Does nothing unless all members respond.
    */
   async readmitAll(): Promise<void> {
     const active = this.#deps.serving();
@@ -146,7 +146,7 @@ export class Forgetting {
     await this.#startGeneration(active, { ...ring, epoch, minAcceptedEpoch: epoch }, survivors);
   }
 
-  /** A node that runs may have writes that no other node has, and can hand them over by an ordinary leave. */
+  /** Rejects a running node, because it may have writes that no other node has. An ordinary leave hands those off. */
   #checkDown(ring: Ring, nodes: readonly NodeId[]): CoreError<"node_running"> | undefined {
     const running = nodes.find((id) => !isEvicted(ring, id) && this.#deps.getReport(id)?.downMs === 0);
     if (running === undefined) return undefined;
@@ -165,7 +165,7 @@ export class Forgetting {
     });
   }
 
-  /** A write is lost if all W owners that acknowledged it are gone. An owner that is being refilled is as good as gone. */
+  /** A write is lost if all W owners that acknowledged it are gone. An owner that is being refilled counts as gone. */
   #assessLoss(ring: Ring): LossOfOwners {
     const { writeQuorum, hasPartition } = this.#deps;
     const loss = { lostPartitions: [] as number[], incompletePartitions: [] as number[] };

@@ -153,7 +153,8 @@ function checkMembers(
   if (unknown !== undefined)
     return coreError("unknown_node", `${nodeName(unknown)} is not a member of this ring`);
   const remaining = members.length - leaving.length;
-  // Removing a forgotten member takes no replica away, and may be the only way to a majority of the owners.
+  // Forgotten members may leave even if fewer than N members remain. They hold no replica, and their partitions may be
+  // unable to reach a majority of owners until they have left.
   const removesReplicas = leaving.some((id) => !isForgotten({ members }, id));
   if (leaving.length > joining.length && remaining < replicas && removesReplicas) {
     return coreError(

@@ -102,7 +102,7 @@ export class RingChanges {
     return this.#submissions.submit(change);
   }
 
-  /** Gives up nodes that are permanently lost, with or without a surviving majority (forget.ts). */
+  /** Forgets nodes that are permanently lost, with or without a surviving majority (forget.ts). */
   forget(request: ForgetRequest): Promise<ForgetResult> {
     return this.#forgetting.forget(request);
   }

@@ -183,7 +183,7 @@ export class RingManager implements PlanningRing {
     return this.#exchange.catchUp(peer, ring);
   }
 
-  /** Resolves once this node has any later ring of the peers that are connected now. Takes at most 6 s. */
+  /** Resolves once this node has fetched any later ring that a connected peer has. Takes at most 6 s. */
   async synced(): Promise<void> {
     await this.#exchange.settled();
   }
@@ -208,8 +208,9 @@ export class RingManager implements PlanningRing {
       const decision = decideActivation(this.#stored.ringState, ring, self);
       if (decision.kind !== "install") return this.#handleNotInstalled(decision, ring, from);
       const { next } = decision;
-      // A member loses its volume, creates an empty data.db, persists the ring and crashes. The next process finds both
-      // files, and concludes that nothing was lost. So any loss must be recorded first (repair/recovery/data-loss.ts).
+      // Any data loss must be recorded before the ring is persisted (repair/recovery/data-loss.ts). Example: a member
+      // loses its volume, creates an empty data.db, persists the ring and crashes. Without that record, the next
+      // process would find both files and conclude that nothing was lost.
       const isFirst = this.#stored.ringState.state !== "serving";
       const isLoss = showsLoss(this.#stored.ringState, next, self);
       const mayPersist = !(isFirst || isLoss) || (await beforeFirstRing(isLoss));
@@ -370,8 +371,7 @@ class RingExchange {
   /** Waits for any exchange in flight, and starts another if this node is still behind `ring`. */
   async catchUp(peer: NodeId, ring: RingVersion): Promise<void> {
     if (this.#hasRing(ring)) return;
-    // The peer answers an exchange with epoch 4, and then moves to 5. A caller that needs 5 and only shared that
-    // exchange would still be behind, so it may take a second one.
+    // Sharing the exchange in flight is not enough, because the peer may have responded before it had `ring`.
     await this.#inFlight.get(peer);
     if (!this.#hasRing(ring)) await this.syncWith(peer);
   }

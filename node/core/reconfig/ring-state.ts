@@ -145,7 +145,7 @@ function decideRecovery(
   return { kind: "save", next: serving({ ...ringState.acceptor, recovery: { ring, digest } }) };
 }
 
-/** Describes both ways out, because only an administrator knows whether the other proposal was a mistake. */
+/** Describes both remedies, because only an administrator knows whether the other proposal was a mistake. */
 export function conflictMessage(node: NodeId, accepted: Ring): string {
   const members = accepted.members.map(({ id }) => nodeName(id)).join(", ");
   return (
@@ -219,8 +219,8 @@ export function toActivationError(
 }
 
 /**
- * Whether the next ring reveals that this node has lost its ring store, and possibly more, by listing the
- * node with a different store. A node that was already a member knows this already.
+ * Whether the next ring reveals that this node has lost its ring store, and possibly more, by listing the node with a
+ * different store. False for a node that was a member before, because it already knows.
  */
 export function showsLoss(ringState: RingState, { ring }: RingWithDigest, self: NodeId): boolean {
   if (ringState.state === "serving" && findMember(ringState.ring, self) !== undefined) return false;

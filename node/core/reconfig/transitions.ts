@@ -40,7 +40,7 @@ export type Step =
   | { readonly kind: "admit"; readonly node: NodeId; readonly ringStore: string }
   /** Removes a departed node that has no data left or has been down for too long (ring/ring.ts). */
   | { readonly kind: "release"; readonly node: NodeId }
-  /** Gives up members and departed nodes (forget.ts). `loss` replaces the ring's. */
+  /** Forgets members and departed nodes (forget.ts). `loss` replaces the ring's `loss`. */
   | { readonly kind: "forget"; readonly nodes: readonly NodeId[]; readonly loss: DataLoss | undefined }
   /** Adds to the ring's `loss`. */
   | { readonly kind: "report"; readonly loss: DataLoss | undefined }
@@ -140,7 +140,10 @@ function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beg
   return result.kind === "failed" ? result : (checkForgottenGainNothing(result.ring) ?? result);
 }
 
-/** A replica that moves to a forgotten member is lost, and the old owner's copy would no longer be read. */
+/**
+ * Rejects a change that moves a replica to a forgotten member. That replica would be lost, because the previous owner's
+ * copy would no longer be read.
+ */
 function checkForgottenGainNothing(ring: Ring): CoreError<"forgotten_members"> | undefined {
   if (!movesToForgotten(ring)) return undefined;
   const forgotten = ring.members.filter((member) => member.forgotten).map(({ id }) => id);
@@ -201,7 +204,8 @@ function advanceChange(
 
 /**
  * Reverts to the previous owners. Joining nodes are listed as departed, so that they take part in tombstone GC.
- * Example: one has copied a key, which is then deleted and purged without it. By joining again, it would bring it back.
+ * Otherwise a key that such a node has copied could be deleted and purged without it, and would be resurrected if the
+ * node joined again.
  */
 function withoutChange(ring: Ring): Ring {
   return withDeparted(ringAt(ring, "before"), idsInState(ring, "joining"));
@@ -226,9 +230,9 @@ function forget(ring: Ring, { nodes, loss }: Extract<Step, { kind: "forget" }>):
 }
 
 /**
- * A change is canceled if it has yet to move replicas to forgotten members, or if only leaving members survive. The
- * latter is safe even after the cutover, because every write still goes to the previous owners too. A change that only
- * joining members survive must go on.
+ * A change is canceled if it has not cut over and would move replicas to forgotten members, or if all survivors are
+ * leaving. The latter is safe even after the cutover, because every write still goes to the previous owners too. If all
+ * survivors are joining, the change must continue.
  */
 function mustCancel(ring: Ring): boolean {
   const states = survivorsOf(ring).map(({ state }) => state);

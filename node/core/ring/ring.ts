@@ -13,8 +13,8 @@ export interface Ring {
   readonly format: 1;
   readonly clusterId: string;
   /**
-   * Incremented only when the members go on without a majority (reconfig/forget.ts). A higher generation fences every
-   * epoch of a lower one.
+   * Incremented only when the members continue without a majority (reconfig/forget.ts). A higher generation fences
+   * every epoch of a lower one.
    */
   readonly generation: number;
   /** 1 for the first ring, and incremented by each step (reconfig/transitions.ts). */
@@ -57,7 +57,10 @@ export interface DataLoss extends AffectedPartitions {
   readonly declaredMs: number;
 }
 
-/** Keeps the time at which partitions first lost data, because only a backup from before it has everything. */
+/**
+ * Adds `found` to an earlier loss. `declaredMs` stays the time at which partitions first lost data, because only a
+ * backup from before then is complete.
+ */
 export function mergeLosses(
   earlier: DataLoss | undefined,
   found: Partial<AffectedPartitions>,
@@ -230,12 +233,13 @@ export function hasVotingMajority(
 /**
  * Whether a node may acknowledge writes even though the ring does not list its ring store (`isAdmitted`).
  *
- * Normally it must wait for an epoch that lists its new store. Otherwise: it learns that a change has begun, and a new
- * owner copies its rows. It loses its ring store, gets the earlier ring from a peer that lags, and acknowledges a write
- * that goes to the old owners alone. The epoch that lists the new store is later than every ring that it had before.
+ * Normally it must wait for an epoch that lists its new store, because only that epoch is known to be later than every
+ * ring that the node has had. Example: a node learns that a change has begun, and a new owner copies its rows. The node
+ * then loses its ring store, and gets the earlier ring from a peer that lags. If it acknowledged a write that goes to
+ * the previous owners alone, the new owner would miss that write.
  *
- * If too many voters have lost their stores, it takes all members to list the new ones (reconfig/forget.ts). The node
- * then stops waiting so that writes remain available.
+ * If too many voters have lost their stores, such an epoch needs the consent of all members (reconfig/forget.ts). The
+ * node then stops waiting so that writes remain available.
  *
  * @param isLost whether a member reports a ring store other than the listed one
  */
@@ -257,7 +261,7 @@ export function isAdmitted(ring: Pick<Ring, "members">, self: NodeId, store: str
   return ring.members.some(({ id, ringStore }) => id === self && ringStore === store);
 }
 
-/** This node's membership state. A node that has "left" rejects client requests. So it is with a forgotten member. */
+/** This node's membership state. A node that has "left", which includes a forgotten member, rejects client requests. */
 export function membershipStateOf(ring: Pick<Ring, "members">, self: NodeId): RingMember["state"] | "left" {
   return survivorsOf(ring).find(({ id }) => id === self)?.state ?? "left";
 }

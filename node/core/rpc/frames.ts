@@ -242,7 +242,10 @@ function fits(queued: number, cost: number, window: number): boolean {
   return queued === 0 || queued + cost <= window;
 }
 
-/** A long queue takes copies, or a peer that stops reading could hold far more memory than its window. */
+/**
+ * Once the queue is long, it copies messages out of their slabs. Otherwise each could keep a whole slab alive, and a
+ * peer that stops reading would tie up far more memory than its window.
+ */
 function enqueue(messages: FrameFifo<SmallMessage>, priority: Priority, bytes: Uint8Array): void {
   const isCopied = messages.length >= MAX_POOLED_MESSAGES && bytes.length <= MAX_POOLED_BYTES;
   messages.push({ priority, bytes: isCopied ? new Uint8Array(bytes) : bytes });

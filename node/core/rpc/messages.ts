@@ -10,9 +10,9 @@ import { type BodyCodec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
  *     response: u8 0           · u32 call · rank floor · body
  *     error:    u8 255         · u32 call · reason (text)
  *
- * A response or error repeats the call number of its request. The deadline is relative, because clocks
- * differ. Only requests to control endpoints carry the sender's clocks. The rank floor (version/rank.ts) is in every
- * response, so that it reaches whoever has read from the node, has had its vote or takes over its data.
+ * A response or error repeats the call number of its request. The deadline is relative, because clocks differ. Only
+ * requests to control endpoints carry the sender's clocks. The rank floor (version/rank.ts) is in every response, so
+ * that it reaches every node that reads from the responder, gets its vote or takes over its data.
  */
 
 /** The first byte of a message. */

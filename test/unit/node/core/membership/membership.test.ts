@@ -15,7 +15,12 @@ const self = nodeId(0);
 function createMembership(
   { ring }: { ring: Ring | undefined } = { ring: makeRing({ members: makeMembers(4) }) },
 ) {
-  const state: { condition: MemberCondition; holdsData: boolean; ring: Ring | undefined; monotonicMs: number } = {
+  const state: {
+    condition: MemberCondition;
+    holdsData: boolean;
+    ring: Ring | undefined;
+    monotonicMs: number;
+  } = {
     condition: "serving",
     holdsData: true,
     ring,
