@@ -35,7 +35,7 @@ interface AdminRequest extends RouteRequest {
   /** Status codes that count as success. Default: 200. */
   readonly expected?: readonly number[];
   readonly headers?: Readonly<Record<string, string>>;
-  /** Without TLS credentials could be intercepted, so they are omitted from a request that anyone may send. */
+  /** Whether anyone may send this request. If so, credentials are omitted unless TLS protects them. */
   readonly isPublic: boolean;
 }
 
@@ -76,8 +76,8 @@ export interface AdminClient extends Omit<
 > {}
 
 /**
- * Has one method for each route of common/api/routes.ts, which describes them. The class spells out only those
- * that convert their arguments or results.
+ * Has one method for each route of common/api/routes.ts, which describes them. The class declares only the methods that
+ * convert their arguments or results.
  */
 export class AdminClient {
   static {

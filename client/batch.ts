@@ -45,10 +45,11 @@ export function buildBatchCall(
 /** Throws DynamoError invalid_argument if a name or value cannot be stored. */
 function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
   const encoded = operations.map((operation) => {
-    // The node refuses a condition in a batch, but it would not see an undefined one.
+    // The node refuses a condition in a batch, but JSON would drop an undefined one, so check for that here.
     assertDefined("an operation in a batch", operation, ["ifMatch", "ifAbsent"]);
     const context = "context" in operation ? contextOf(operation) : undefined;
-    // A context is valid only for its own key or item. Without one, nothing else limits a delete.
+    // With an undefined `sort`, this would delete the key instead of an item. A context prevents that mistake, because
+    // it is valid only for its own key or item.
     if (operation.op === "delete" && context === undefined)
       assertDefined("a delete in a batch", operation, ["sort"]);
     const { bucket, key, sort } = targetOf(operation);

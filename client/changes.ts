@@ -9,7 +9,7 @@ import type { Watch, Watcher, WatchResult } from "./watch.ts";
 export interface ChangePage<R = Entry> extends Omissions {
   /** The current state of keys and items that have changed. One that is deleted or expired has `exists: false`. */
   readonly records: readonly R[];
-  /** The cursor behind this page. Store it together with the effect of the records, and pass it as `after`. */
+  /** The cursor after this page. Store it together with the effect of the records, and pass it as `after`. */
   readonly next: string;
   /** False if the existing keys have been reported, and the nodes that responded had no further changes. */
   readonly more: boolean;
@@ -56,13 +56,13 @@ export function followChanges(
 }
 
 /**
- * A generator does nothing until it is iterated. But the first request defines "now", so a feed that waited for its loop
- * would miss the changes until then.
+ * Sends the first request at once, because that request defines "now". A generator does nothing until it is iterated,
+ * so the feed would otherwise miss the changes made before the application's loop starts.
  */
 function prefetchFirst<T>(feed: Watch<T>): Watch<T> {
   const next = feed.next.bind(feed);
   const prefetched = [next()];
-  // The loop gets the error. Without one, an unhandled rejection would end the process.
+  // The application's loop gets the error. If it never starts, an unhandled rejection must not end the process.
   prefetched[0]!.catch(() => {});
   return Object.assign(feed, { next: () => prefetched.pop() ?? next() });
 }

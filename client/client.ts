@@ -86,7 +86,7 @@ import { type Watch, Watcher } from "./watch.ts";
  * The DynamoKV client (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP. This is the entry
  * point of the `dynamokv` package, so it re-exports everything that an application needs.
  *
- * - A put by name overwrites. Entries carry the causal context, so the put of an entry spares concurrent writes.
+ * - A put by name overwrites. Entries carry the causal context, so putting an entry keeps concurrent writes.
  * - Documents merge by themselves. The update of any other value is atomic.
  * - A write can have a condition instead, which is checked by a majority of the key's owners.
  * - Retries within a deadline mask failures of individual nodes. A retried put keeps its request ID, so it is
@@ -179,7 +179,7 @@ export class DynamoClient extends ForeignNames {
   readonly #getHeaders: RetryingCallerDeps["getHeaders"];
   readonly #connections: HttpConnections;
   readonly #caller: RetryingCaller;
-  /** Watches bypass the queue and have their own connections and retry budget, to take nothing from other calls. */
+  /** Watches bypass the queue and have their own connections and retry budget, so they cannot starve other calls. */
   readonly #watchConnections: HttpConnections;
   readonly #watcher: Watcher;
   readonly #queue: CallQueue;
@@ -257,7 +257,7 @@ export class DynamoClient extends ForeignNames {
   }
 
   /**
-   * Given a bucket and key, overwrites the current values, and of two such puts at once, the later wins. Given an
+   * Given a bucket and key, overwrites the current values. Of two such concurrent puts, the later one wins. Given an
    * entry, replaces the values that it was read with, and keeps those written concurrently as siblings. Returns the
    * entry as written, which can be passed to another put unless it is a document.
    *
@@ -499,9 +499,9 @@ export class DynamoClient extends ForeignNames {
   }
 
   /**
-   * Iterates over the live keys of a bucket, each exactly once and in no particular order. A full iteration
-   * reads every key in the store from R replicas, regardless of bucket and prefix. If a key may be missing because it
-   * has no intact copy, the iteration throws key_lost after the last of the others.
+   * Iterates over the live keys of a bucket, each exactly once and in no particular order. A full iteration reads every
+   * key in the store from R replicas, regardless of bucket and prefix. If a key may be missing because it has no intact
+   * copy, the iteration throws key_lost after it has yielded all the other keys.
    */
   keys(bucket: Name, options: KeysOptions = {}): AsyncGenerator<Name, void, undefined> {
     return this.#scanner.keys(bucket, options);
@@ -604,7 +604,10 @@ export class DynamoClient extends ForeignNames {
     return this.#queue.run(() => this.#caller.call(call), call);
   }
 
-  /** Any response shows that the endpoint is running. Unlike those of calls, these connections are never all in use. */
+  /**
+   * Any response shows that the endpoint is running. Probes use the connections of watches, which have no limit, so
+   * they never wait for a free one.
+   */
   async #probe(endpoint: string, timeoutMs: number): Promise<boolean> {
     try {
       const { headers } = this.#getHeaders();
@@ -785,7 +788,10 @@ abstract class View<K extends Key> extends ForeignNames {
     return updateValue(bucket, { get, put: (...args) => client.put(...args) }, change, all, isMaxAgeDefault);
   }
 
-  /** `archive.put(entry, entry.value)` looks like a copy, but would write to where the entry came from. */
+  /**
+   * Rejects an entry from outside this view. `archive.put(entry, entry.value)` looks like a copy, but would write to
+   * where the entry came from.
+   */
   #own(target: Target): Target {
     const here = toBucketKey(this.#bucket, this.resolveKey(target.sort ?? target.key));
     // A bucket also contains the items of its keys.
@@ -864,7 +870,7 @@ class Items extends View<Name> {
   }
 
   /**
-   * Deletes the items in the range as it reads them, and returns their number, without those that a failed
+   * Deletes the items in the range as it reads them, and returns their number, which omits any items that a failed
    * attempt has deleted. It is not atomic: if it rejects with `maybeApplied`, some items may be gone.
    */
   async deleteRange(options: DeleteRangeOptions): Promise<number> {
@@ -918,7 +924,10 @@ function isName(target: Target | Name): target is Name {
   return typeof target !== "object" || target === null || target instanceof Uint8Array;
 }
 
-/** A conditional write that another has already replaced gets no context, and then its entry replaces nothing. */
+/**
+ * The response to a conditional write has no context if another write has already replaced it. The entry then gets the
+ * empty context, so that putting it replaces nothing.
+ */
 function contextAfterWrite(response: HttpResponse, options: Condition): string {
   return getHeader(response, CONTEXT_HEADER) || (hasCondition(options) ? EMPTY_CONTEXT_TOKEN : "");
 }

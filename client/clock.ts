@@ -4,9 +4,9 @@ const MAX_AGE_MS = 60_000;
 const MAX_ERROR_MS = 50;
 
 /**
- * Cluster time, kept by the monotonic clock. A node reads its time between the sending of a request and the arrival of
- * the response, which bounds the offset from both sides. The estimate moves only as far as those bounds require, so a
- * slow response does not spoil it.
+ * Estimates cluster time as an offset from the monotonic clock. A node reads its time between the sending of a request
+ * and the arrival of the response, which bounds the offset from both sides. The estimate moves only as far as those
+ * bounds require, so a slow response does not spoil it.
  */
 export class ClusterClock {
   /** Cluster time minus `performance.now()`. */
@@ -20,7 +20,7 @@ export class ClusterClock {
     return this.#offsetMs === -Infinity ? undefined : Math.floor(performance.now() + this.#offsetMs);
   }
 
-  /** Converts a time of this machine's wall clock, which stays as it is before the first sample. */
+  /** Converts a time from this machine's wall clock to cluster time. Returns it unchanged before the first sample. */
   fromWallMs(wallMs: number): number {
     const nowMs = this.nowMs();
     return nowMs === undefined ? wallMs : wallMs + nowMs - Date.now();

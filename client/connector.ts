@@ -4,16 +4,16 @@ import buildConnector from "undici/lib/core/connect.js";
 /**
  * Opens connections that end with a TCP reset if their request is unanswered.
  *
- * The packets of a put are lost. The client gives up, and the application puts a newer value through another node. After
- * an ordinary close, the kernel would keep resending the first put, which would replace the newer value when the network
- * recovers. A reset discards what the kernel still holds.
+ * A reset discards the unsent data, whereas after an ordinary close the kernel keeps resending it. Example: the packets
+ * of a put are lost, the client gives up, and the application puts a newer value through another node. Without the
+ * reset, the first put would arrive when the network recovers, and replace the newer value.
  */
 export function resettingConnector(
   options: buildConnector.BuildOptions & { signal?: AbortSignal },
 ): buildConnector.connector {
   const connect = buildConnector(options);
   return (target, callback) => {
-    // Node.js would report the abort, and connect anyway.
+    // Given a signal that is already aborted, Node.js would report the abort but connect anyway.
     if (options.signal?.aborted)
       return queueMicrotask(() => callback(new Error("the client is closed"), null));
     const isTls = target.protocol === "https:";
@@ -33,7 +33,10 @@ export function resettingConnector(
   };
 }
 
-/** `socket` carries HTTP, and is `tcp` or runs on it. Node.js has no SO_LINGER, and undici ends a socket with `destroy`. */
+/**
+ * `socket` carries HTTP: it is `tcp` itself, or the TLS socket on top of it. This wraps `destroy`, with which undici
+ * ends a socket, because Node.js has no SO_LINGER.
+ */
 function resetIfUnanswered(socket: Socket, tcp: Socket): Socket {
   let answeredBytes = 0;
   const destroy = tcp.destroy.bind(tcp);

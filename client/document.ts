@@ -95,7 +95,7 @@ export class DocumentHandle<T = Untyped> {
     await this.#requests.put(bytes, { ...withDefaults("document.put", this.#options, options), contentType });
   }
 
-  /** Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` spare them. */
+  /** Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` keep them. */
   async delete(options?: ReadOptions & WriteOptions): Promise<void> {
     await this.#requests.delete(withDefaults("document.delete", this.#options, options));
   }
@@ -160,7 +160,7 @@ export class DocumentHandle<T = Untyped> {
       operations: operations.map((each) => ({
         ...each,
         path: typeof each.path === "string" ? [each.path] : each.path,
-        // A node rejects missing members, but takes null for an empty list, as Go encodes one.
+        // Omit null, so that the node rejects the operation. It would read null as Go's encoding of an empty list.
         members: ("members" in each ? each.members : undefined) ?? undefined,
       })),
     };

@@ -189,8 +189,8 @@ export class Sibling<T = Untyped> {
   }
 
   /**
-   * What was put, by its content type: parsed JSON, a string for text, or else the bytes. Throws like `json`.
-   * It is always the same object, or `entry.value.n = 2; put(entry, entry.value)` would store the old value.
+   * What was put, by its content type: parsed JSON, a string for text, or else the bytes. Throws like `json`. Parsed
+   * JSON is cached, because `entry.value.n = 2; put(entry, entry.value)` would otherwise store the old value.
    */
   get value(): T {
     if (isJsonType(this.contentType)) return (this.#value ??= this.json() as T);

@@ -1,6 +1,6 @@
 import { DynamoError } from "./errors.ts";
 
-/** The methods that clients of other stores have, by what to use instead. */
+/** Method names from the clients of other stores, keyed by what to use instead. */
 const REMEDIES = {
   "put, which takes ttlSeconds and ifAbsent as options": ["set", "setex", "setnx", "insert", "create"],
   delete: ["del", "remove"],
@@ -20,7 +20,7 @@ const REMEDIES = {
   close: ["quit", "disconnect"],
 };
 
-/** Makes those methods fail with the remedy. They are not declared, so TypeScript still rejects them. */
+/** Defines methods that throw an error naming the remedy. They are not declared, so TypeScript still rejects them. */
 export function defineRemedies(prototype: object, remedies: Record<string, readonly string[]>): void {
   for (const [remedy, names] of Object.entries(remedies))
     for (const name of names)

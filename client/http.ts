@@ -116,7 +116,7 @@ export class HttpConnections {
         throw new TransportError("aborted", error.sent, "the client was closed", error);
       // An endpoint that has answered other requests is only slow, and new connections would slow it further.
       if (error.reason === "timeout" && pool.responses === responsesBefore) this.#discard(endpoint, pool);
-      // A resolver waits longer for a DNS server that is down than a request does.
+      // If the DNS server is down, the request times out before the resolver reports an error.
       if (error.reason === "timeout" && !error.sent && this.#resolving.has(endpoint))
         throw new TransportError("timeout", false, `${error.message}: its name did not resolve`);
       throw error;
@@ -172,11 +172,11 @@ export class HttpConnections {
 }
 
 /**
- * The connections to one endpoint, of which only a few are opened at a time. A request that would need one more waits
- * for whichever is free first.
+ * The connections to one endpoint, of which only a few are opened at a time. A request that finds none free waits for
+ * the first that opens or becomes free.
  *
- * Otherwise a burst of requests starts as many TLS handshakes. They share the CPU at both ends, so all of them time out
- * together, and so do those of the retries.
+ * Otherwise each request of a burst would start a TLS handshake. The handshakes would share the CPU at both ends and
+ * all time out together, as would those of the retries.
  */
 class PacedPool {
   /** The CA that its connections trust. */
@@ -186,14 +186,14 @@ class PacedPool {
   responses = 0;
   readonly #pool: Pool;
   readonly #waiting = new Map<Attempt, Dispatcher.DispatchOptions>();
-  /** The open connections, plus those that may be opened now, less the requests in flight. */
+  /** How many more requests may start: the connections that are open or may be opened, minus the requests in flight. */
   #turns: number;
   #isClosing = false;
 
   constructor(url: URL, ca: string | undefined, options: Pool.Options & { connections: number }) {
     this.ca = ca;
     this.path = url.pathname === "/" ? "" : url.pathname;
-    // A pool that may grow larger grows faster, and that of the watches is not paced at all.
+    // A higher connection limit allows more handshakes at a time. The unlimited pool for watches is not paced.
     this.#turns = Math.max(MIN_HANDSHAKES, Math.ceil(options.connections / 16));
     this.#pool = new Pool(url.origin, options)
       .on("connect", () => this.release())
@@ -216,7 +216,7 @@ class PacedPool {
     this.#dispatch();
   }
 
-  /** Adds a turn. */
+  /** Lets one more request start. */
   release(): void {
     // undici frees a connection only in the next iteration of the event loop. Until then it would open another.
     setImmediate(() => {
@@ -239,7 +239,9 @@ class PacedPool {
 interface Resolvers {
   readonly resolve: (response: HttpResponse) => void;
   readonly reject: (error: TransportError) => void;
-  /** undici is done with the request. If that was given up during a handshake, this is when the handshake ends. */
+  /**
+   * Called when undici is done with the request. If it was abandoned during a handshake, that is after the handshake.
+   */
   readonly release: () => void;
 }
 
@@ -266,7 +268,7 @@ class Attempt implements Dispatcher.DispatchHandler {
   }
 
   onRequestStart(connection: Dispatcher.DispatchController): void {
-    // Unlike `abort`, this keeps the connection, for which an overloaded node has just made a handshake.
+    // Throwing keeps the connection, whereas `abort` would close it and cost an overloaded node another handshake.
     if (this.#isSettled) throw new Error("request abandoned before it was sent");
     this.#connection = connection;
     this.#timer.refresh();

@@ -33,10 +33,16 @@ const MAX_TIMER_MS = 2 ** 31 - 1;
 const MAX_RELEASE_ATTEMPTS = 3;
 /** With a long TTL, several short calls are more likely to get through than one long one. */
 const MAX_EXTENSION_MS = 5_000;
-/** A waiter leaves a free key to others for these steps, less one for each holder that it has waited for. */
+/**
+ * A waiter delays its claim of a free key by up to this many steps, and by one step less for each holder that it has
+ * waited for. Those that have waited longest thus tend to win.
+ */
 const [YIELD_STEPS, YIELD_STEP_MS] = [4, 30];
 const FREE = 'W/"none"';
-/** For how long to yield each lease that this process has just released. A loop would otherwise beat every waiter. */
+/**
+ * How long this process delays its claim of each lease that it has just released. Otherwise a loop that releases and
+ * acquires a lease would starve all waiters.
+ */
 const justReleased = new Map<string, number>();
 
 /** A lock that is extended in the background until it is released or lost. */
@@ -148,7 +154,10 @@ export class Lease {
     );
   }
 
-  /** A long poll that breaks late has no time left for retries. The wait ends only if a new read fails too. */
+  /**
+   * After a retriable error, reads once more before it fails, because a long poll that breaks late has no time left for
+   * its own retries.
+   */
   #watch(etag: string, waitMs: number, call: CallOptions): Promise<Entry | undefined> {
     return this.#requests.poll(etag, waitMs, call).catch(async (error: DynamoError) => {
       if (!error.retriable) throw error;
@@ -180,7 +189,10 @@ export class Lease {
     );
   }
 
-  /** The put may still be on its way, and only a retry settles it. If this fails too, the claim expires. */
+  /**
+   * Removes a claim whose put has an unknown outcome. That put may still be in flight, so a retry first settles it. If
+   * this fails too, the claim expires by itself.
+   */
   async #withdraw(put: PutOptions): Promise<void> {
     await this.#write({ ...put, attempt: 2 }, 1).catch(() => {});
     await this.#isStillOurs({})
@@ -232,7 +244,10 @@ export class Lease {
     return true;
   }
 
-  /** After a failed condition. An extension that has failed or was interrupted may have changed the ETag. */
+  /**
+   * Checks whether the key still has this claim, and if so adopts its ETag. A failed condition does not prove that the
+   * lease is lost, because an extension that failed or was interrupted may have changed the ETag.
+   */
   async #isStillOurs(options: CallOptions): Promise<boolean> {
     const entry = await this.#requests.get(options);
     if (readClaim(entry)?.["id"] !== this.#claim.id) return false;
@@ -262,7 +277,7 @@ function failure(code: DynamoError["code"], message: string): DynamoError {
   return new DynamoError(message, { code, retriable: code.startsWith("lease_") });
 }
 
-/** The monotonic clock stands still while the machine is suspended, and the wall clock can be set back. */
+/** Uses both clocks: the monotonic one stops while the machine is suspended, and the wall clock can be set back. */
 function startStopwatch(): () => number {
   const [monotonicMs, wallMs] = [performance.now(), Date.now()];
   return () => Math.max(performance.now() - monotonicMs, Date.now() - wallMs);

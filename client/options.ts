@@ -67,8 +67,9 @@ export interface WriteOptions extends CallOptions {
    */
   readonly attempt?: number;
   /**
-   * For such a retry, the `firstSentMs` of the error. Without it, the retry must come within a minute, and a busy
-   * key rejects it with outcome_unknown. So do most keys if the write is conditional, unless its `ifMatch` still holds.
+   * For such a retry, the `firstSentMs` of the error. Without it, the retry must come within a minute, and fails with
+   * outcome_unknown on a busy key. The retry of a conditional write then fails in that way on most keys, unless its
+   * `ifMatch` still holds.
    */
   readonly firstSentMs?: number | undefined;
 }
@@ -76,7 +77,7 @@ export interface WriteOptions extends CallOptions {
 /** `r` and `pr` apply to the read with which a node begins a write that has no context. */
 export interface DeleteOptions extends ReadOptions, WriteOptions, Pick<Condition, "ifMatch"> {}
 
-/** The put of a value proceeds if the node's read before it fails, unless it sets `r` or `pr`. */
+/** A node reads a value before overwriting it. If that read fails, the put proceeds, unless it sets `r` or `pr`. */
 export interface PutOptions extends ReadOptions, WriteOptions, Condition {
   /**
    * For documents only: rejects with precondition_failed if the key has a document, or has recently had one. It is
@@ -205,7 +206,7 @@ interface Bounds extends Omit<CallOptions, "requestId"> {
 export interface RangeOptions extends Bounds {
   /** Descending order. `from` and `to` keep their meaning. */
   readonly reverse?: boolean;
-  /** Starts behind this sort key, in the direction of reading. */
+  /** Starts after this sort key, in the direction of reading. */
   readonly after?: Name | undefined;
   /** The maximum number of items. Default: no limit. */
   readonly limit?: number;
@@ -365,7 +366,7 @@ export function assertDefined(call: string, fields: object, names: readonly stri
       });
 }
 
-/** Fills in what `options` leaves undefined from those of the `defaults` that apply to the call. */
+/** Returns `options`, with undefined ones taken from `defaults` if they apply to this kind of call. */
 export function withDefaults<T extends object>(
   call: CallKind,
   defaults: UpdateOptions,

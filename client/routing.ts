@@ -21,9 +21,9 @@ interface Health {
 /**
  * Picks the next endpoint to try.
  *
- * - An endpoint that failed to respond is put in cooldown, which doubles with each consecutive failure. After
- *   the cooldown, a single request tries it before others follow. After a timeout that would be expensive, so
- *   calls avoid the endpoint until it has answered a probe.
+ * - An endpoint that failed to respond is put in cooldown, which doubles with each consecutive failure. After the
+ *   cooldown, a single request tries it before others follow. If the failure was a timeout, such a trial would be
+ *   expensive, so calls avoid the endpoint until it has answered a probe.
  * - Preferred endpoints (the key's owners, see RoutingTableCache) come first, then the rest round-robin.
  * - An endpoint in cooldown is still used if no other is left, so a call never fails because of the client's
  *   own bookkeeping.
@@ -67,7 +67,8 @@ export class EndpointPool {
       tried.find((endpoint) => candidates.includes(endpoint)) ??
       candidates[0]!;
     const health = this.#healthOf(picked);
-    if (health.failures > 0) health.cooldownUntilMs = Math.max(health.cooldownUntilMs, monotonicMs + TRIAL_MS);
+    if (health.failures > 0)
+      health.cooldownUntilMs = Math.max(health.cooldownUntilMs, monotonicMs + TRIAL_MS);
     return picked;
   }
 
@@ -100,9 +101,9 @@ export class EndpointPool {
   }
 
   /**
-   * Whether a pending attempt should move on, because its endpoint has sent nothing for `quietMs` and does not answer
-   * a probe, although another one does. No fixed timeout could tell that from a slow request, a distant cluster or a stall
-   * of this process, where a retry only adds load.
+   * Whether a pending attempt should move on, because its endpoint has sent nothing for `quietMs` and does not answer a
+   * probe, although another one does. A fixed timeout could not distinguish a frozen endpoint from a slow request, a
+   * distant cluster or a stall of this process, where a retry only adds load.
    */
   async isFrozen(
     endpoint: string,
@@ -225,11 +226,16 @@ export class RoutingTableCache {
   }
 
   /**
-   * The key's owners that were reachable when the table was built, in preference order. Empty without a
-   * table. Those in a zone of the configured endpoints are first, except for a conditional request, which every node
-   * would forward to the first owner.
+   * The key's owners that were reachable when the table was built, in preference order. Empty without a table. Owners
+   * in a zone of the configured endpoints come first, except for a conditional request, which every node would forward
+   * to the first owner.
    */
-  ownersOf(bucket: Uint8Array, key: Uint8Array, isConditional: boolean, monotonicMs: number): readonly string[] {
+  ownersOf(
+    bucket: Uint8Array,
+    key: Uint8Array,
+    isConditional: boolean,
+    monotonicMs: number,
+  ): readonly string[] {
     if (monotonicMs >= this.#loadAtMs && !this.#loading) void this.#refresh(monotonicMs);
     const table = this.#table;
     if (table === undefined) return [];

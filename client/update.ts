@@ -42,7 +42,10 @@ const MAX_PLAIN_ATTEMPTS = 10;
 /** Of the atomic updates that compete for a key, only one succeeds at a time. */
 const MAX_ATOMIC_ATTEMPTS = 30;
 
-/** @param isMaxAgeDefault whether the maximum age in `options` is a handle's, which an existing value does not get */
+/**
+ * @param isMaxAgeDefault whether the maximum age in `options` is a view's default, which does not replace that of an
+ * existing value
+ */
 export async function updateValue<T>(
   bucket: Name,
   requests: UpdateRequests,
@@ -63,18 +66,18 @@ export async function updateValue<T>(
     throw invalid(
       "in a last-write-wins bucket, an update with pr: 0 could overwrite a value that it has not read: omit pr",
     );
-  // If no owner responds, the value that the read has missed becomes a sibling, which a later update merges.
+  // With `merge`, the read needs no owner: a value that it misses becomes a sibling, which a later update merges.
   const plain = keepsSiblings && options.merge !== undefined && !options.consistent ? { pr: pr ?? 0 } : {};
-  // A condition would catch a stale read, but not if the function decides on it to write nothing.
+  // An atomic update reads consistently, because after NO_CHANGE there is no put whose condition catches a stale read.
   const getOptions = withDefaults<GetOptions>("get", options, atomic ? { consistent: true } : plain);
   for (let attempts = 1; ; attempts++) {
     const entry = await requests.get(getOptions);
-    // The result would expire with the lease, or be deleted by its release.
+    // A value written over a lease would expire with it, or be deleted by its release.
     if (entry.siblings.some(({ contentType }) => contentType === LEASE_TYPE))
       throw invalid(`${nameOf(entry)} holds a lease; keep the data that it protects under another key`);
     const current = await withKeyInErrors(entry, () => currentValue(entry, options));
     const value = await change(current as T | undefined);
-    // The function may have modified the value that the entry has parsed.
+    // Return new siblings, because the function may have modified the parsed value that the old ones cache.
     if (value === NO_CHANGE) {
       const fields: EntryFields = entry;
       return new Entry({ ...fields, siblings: entry.siblings.map((each) => new Sibling(each)) });
@@ -103,9 +106,9 @@ async function currentValue(entry: Entry, { merge }: UpdateOptions): Promise<unk
 }
 
 /**
- * Encodes the function's result under the content type of the siblings, if they agree on one. A result of another
- * form is refused, because it comes from a slip such as `list => list.push(x)`, or from `+` or `...` on a value
- * that the function has mistaken for something else.
+ * Encodes the function's result under the content type of the siblings, if they agree on one. A result of another form
+ * is refused, because it comes from a mistake such as `list => list.push(x)`, or from `+` or `...` on a value that the
+ * function has mistaken for something else.
  */
 function encodeResult(
   siblings: readonly Sibling[],
@@ -115,7 +118,7 @@ function encodeResult(
 ) {
   if (value === undefined)
     throw invalid("the function returned undefined; return the new value, or NO_CHANGE");
-  // What `+` makes of undefined.
+  // Detects the result of `undefined + 1` or `undefined + "text"`.
   const isSlip = Number.isNaN(value) || (typeof value === "string" && /^undefined|undefined$/.test(value));
   if (current === undefined && given === undefined && isSlip)
     throw invalid(
@@ -160,7 +163,7 @@ function keptExpiry(
   if (siblings.every((each) => each.renewableUntil === undefined))
     return hasTtl ? {} : { expires, renewableUntil: new Date(NO_MAX_AGE) };
   if (!hasTtl) return { expires, renewableUntil };
-  // A limit 1 ms after the expiry is no maximum age there, but marks the default TTL.
+  // In a Redis database, a limit 1 ms after the expiry is not a maximum age: it marks the database's default TTL.
   const isDefaultTtl =
     isRedisDatabase(pathSegment(bucket, "bucket")) && Number(renewableUntil) - Number(expires) === 1;
   return isDefaultTtl ? {} : { renewableUntil };

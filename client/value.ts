@@ -13,8 +13,8 @@ export type Value =
   string | number | boolean | null | Uint8Array | { readonly [name: string]: unknown } | JsonObject;
 
 /**
- * A plain object, an array, or an object with a toJSON method. The type system can exclude only those others
- * that have a toStringTag, such as Map, Set, Promise and ArrayBuffer.
+ * A plain object, an array, or an object with a toJSON method. Of all other objects, the type system can exclude only
+ * those with a toStringTag, such as Map, Set, Promise and ArrayBuffer.
  */
 export type JsonObject = object & { readonly [Symbol.toStringTag]?: never };
 
@@ -55,8 +55,8 @@ export function encodeJson(value: unknown, contentType = JSON_TYPE): EncodedValu
 export const LEASE_TYPE = "application/vnd.dynamokv.lease+json";
 
 /**
- * Like JSON.stringify, which however writes NaN as null, -0 as 0 and an Error as {}. A property whose value is
- * undefined is omitted, because it also reads back as undefined.
+ * Like JSON.stringify, but lossless: it keeps -0, and rejects what would change, such as NaN or an Error. A property
+ * whose value is undefined is omitted, because it also reads back as undefined.
  *
  * @param path names the value in errors
  * @param ancestors the objects that contain the value
@@ -90,7 +90,7 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
     if (Object.keys(value).length > items.length) throw reject("an array with properties", "Use an object.");
     json = `[${items.join()}]`;
   } else if (isPlain(value)) {
-    // What `{ ...entry, field }` leaves.
+    // Detects `{ ...entry, field }`, written by mistake for `{ ...entry.value, field }`.
     if (ENTRY_FIELDS.every((field) => field in value)) throw reject("a copy of an Entry", USE_VALUE);
     const fields = Object.entries(value)
       .filter(([, field]) => field !== undefined)
@@ -107,7 +107,7 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
 
 const ENTRY_FIELDS = ["siblings", "context", "etag", "owners", "bucket", "key", "sort"];
 
-/** Node.js 20 lacks it. What JSON.rawJSON returns would otherwise pass for an object with the field rawJSON. */
+/** Undefined in Node.js 20. Without it, a result of JSON.rawJSON would pass for an object with the field rawJSON. */
 const { isRawJSON } = JSON as { isRawJSON?: (value: unknown) => boolean };
 
 function hasToJson(value: unknown): value is { toJSON(): unknown } {

@@ -48,8 +48,8 @@ export class Watcher {
   }
 
   /**
-   * Yields what `parse` makes of each response, unless that is undefined. It ends on `options.signal`, on `close`,
-   * and on its own `return`, which in a plain generator would wait for the next change.
+   * Yields what `parse` makes of each response, unless that is undefined. It ends on `options.signal`, on `close`, and
+   * on its own `return`. The `return` of a plain generator would wait for the next change.
    *
    * @param createCall Returns the next read, with a new request ID.
    */
@@ -110,8 +110,8 @@ async function* poll(
   { signal, onError }: WatchOptions,
 ): Watch<WatchResult> {
   let isFirst = true;
-  // One node keeps reading the same replicas. Another could miss a write that is still in flight, and the
-  // watch would go back to the previous value for a moment.
+  // Stay with one node, which keeps reading the same replicas. Another node could miss a write that is still in flight,
+  // and the watch would go back to the previous value for a moment.
   let lastEndpoint: string | undefined;
   for (let failures = 0; ;) {
     const call = createCall();
@@ -122,7 +122,7 @@ async function* poll(
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       if (error.code === "aborted") return;
-      // A feed that is turned on again fails with cursor_expired, on which its consumer rebuilds.
+      // Keep retrying while a feed is disabled. Once it is enabled again, cursor_expired tells the consumer to rebuild.
       if (isFirst || !(error.retriable || error.code === "changes_not_enabled")) throw error;
       onError?.(error);
       lastEndpoint = undefined;

@@ -126,8 +126,8 @@ class AsyncioRuntime:
 class _Pacer:
     """Admits as many requests to an endpoint as it has connections, and a few more, which open new ones.
 
-    Otherwise a burst of requests starts as many TLS handshakes. They share the CPU at both ends, so all of them time out
-    together, and so do those of the retries.
+    Otherwise each request of a burst would start a TLS handshake. The handshakes would share the CPU at both ends and
+    all time out together, as would those of the retries.
     """
 
     def __init__(self) -> None:
@@ -161,7 +161,7 @@ class _Pacer:
 
     def _add_turns(self, count: int) -> None:
         self._turns += count
-        # The newest goes first. The oldest has the least time left, and its timeout would end its handshake too.
+        # Wake the newest waiter first. The oldest has the least time left, so its timeout would cancel its handshake.
         while self._turns > 0 and self._waiting:
             if not (woken := self._waiting.pop()).done():
                 return woken.set_result(None)
@@ -177,7 +177,7 @@ _current_pacer: ContextVar[_Pacer] = ContextVar("pacer")
 
 
 class _AbortingResponse(aiohttp.ClientResponse):
-    """When a request is given up, aiohttp would keep its socket open to send the rest of it and to shut down TLS."""
+    """Aborts the socket of a canceled request. aiohttp would keep it open to send the rest and to shut down TLS."""
 
     async def start(self, connection: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
         transport = connection.transport
@@ -191,7 +191,7 @@ class _AbortingResponse(aiohttp.ClientResponse):
 
 
 async def _without_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
-    """After these errors, aiohttp would repeat a PUT or DELETE without marking it as a second attempt."""
+    """Hides the errors after which aiohttp would repeat a PUT or DELETE without marking it as a second attempt."""
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:

@@ -1,4 +1,4 @@
-"""The synchronous classes. Each method runs that of the asynchronous class on a runtime that never suspends it."""
+"""The synchronous classes. Each method runs its asynchronous counterpart on a runtime that blocks instead."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ class Call:
     query: Mapping[str, object]
     """Parameters that are None are omitted. The others must not need escaping."""
     options: Mapping[str, Any]
-    """Those of the application. `timeout`, `request_id`, `attempt` and `first_sent_ms` are taken from here."""
+    """The application's options. `timeout`, `request_id`, `attempt` and `first_sent_ms` are taken from here."""
     headers: Mapping[str, str] = field(default_factory=dict)
     body: bytes | None = None
     expected: tuple[int, ...] = (200,)
@@ -92,16 +92,17 @@ class Caller:
         self._pool = EndpointPool(urls, self.runtime, lambda: {**self._auth_headers()[0], **self._headers()})
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
-        # By request ID, the stamps of writes that failed before any node had told the time.
+        # By request ID, the stamps of writes that failed before any node had reported the cluster time.
         self._wall_stamps: dict[str, int] = {}
-        # When a node fails, all its watches retry at once, which must not cost the writes their retries.
+        # Watches have their own budget, because when a node fails they all retry at once, and would leave no retries
+        # for writes.
         self.budget, self._background_budget = RetryBudget(), RetryBudget()
         self._stops: weakref.WeakSet[Stop] = weakref.WeakSet()
         self._stops_lock = threading.RLock()
         self._is_closed = False
 
     def create_stop(self) -> Stop:
-        """It is also set when the client is closed."""
+        """Returns a Stop that is also set when the client is closed."""
         stop = Stop()
         with self._stops_lock:
             self._stops.add(stop)
@@ -124,8 +125,8 @@ class Caller:
     async def _call(self, call: Call, stop: Stop, budget: RetryBudget) -> Result:
         """All attempts share one request ID, so a write is applied only once.
 
-        They also share a stamp, the cluster time at which the first was sent, by which a key knows whether its log
-        reaches back far enough. The stamp may be renewed only while no node can have executed an attempt.
+        They also share a stamp, the cluster time at which the first was sent. It tells a node whether the key's request
+        log would still show an earlier attempt. The stamp may be renewed only while no node can have executed one.
         """
         attempt, first_sent_ms = call.options.get("attempt", 1), call.options.get("first_sent_ms")
         request_id = call.options.get("request_id") or str(uuid.uuid4())
@@ -170,20 +171,20 @@ class Caller:
                 if is_refused and chooses_stamp and restamps < _MAX_RESTAMPS and time.monotonic() < last_start:
                     restamps += 1
                     continue
-                # An attempt that was never sent, or was shed, leaves the next one the first.
+                # An attempt that was never sent, or was shed for overload, does not count.
                 was_admitted = error.status is not None and error.code != "overloaded"
                 if is_sent and (was_admitted or error.maybe_applied):
                     attempt += 1
-                # Every attempt has the same size, and a failed condition is final even for those still in flight.
-                # That does not hold for `if_new`, which each node checks on its own, and whose error has no ETag.
+                # Every attempt has the same size, and a failed condition is final even for those still in flight. The
+                # exception is `if_new`, which each node checks on its own, and whose error has no ETag.
                 may_remain = error.etag is None and error.code not in ("value_too_large", "batch_too_large")
                 maybe_applied = may_remain and (maybe_applied or (error.maybe_applied and is_write and is_sent))
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
                 if not is_sent and first_sent_ms is None and len(self._wall_stamps) < _MAX_WALL_STAMPS:
-                    # A busy key could refuse a repetition without any stamp, although this call has sent nothing.
-                    # The wall clock may be far off, so the repetition converts this stamp to cluster time.
+                    # Stamp the unsent write, because a busy key could refuse a repetition without a stamp. The wall
+                    # clock may be far off, so the repetition converts this stamp to cluster time.
                     error.first_sent_ms = self._wall_stamps[request_id] = int(time.time() * 1000)
                 tried.append(endpoint)
                 if error.status is not None:
@@ -200,9 +201,9 @@ class Caller:
             await self.runtime.sleep(delay, stop)
 
     async def _learn_time(self, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float, stop: Stop) -> None:
-        """Asks the endpoint that is about to get the write, so this fails only where the write would have.
+        """Fetches the cluster time from the endpoint that is about to get the write, so it fails only if that would.
 
-        If the question is refused, as by a proxy, the write goes ahead, and its response has the time.
+        If the request is refused, as by a proxy, the write goes ahead, and its response has the time.
         """
         try:
             for _ in range(_MAX_TIME_REQUESTS):

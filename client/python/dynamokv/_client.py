@@ -77,7 +77,7 @@ class AsyncDynamoClient(ForeignNames):
     def changes(self, bucket: Name, **options: Unpack[ChangesOptions]) -> AsyncWatch[ChangePage]:
         """Yields every page of the bucket's change feed, including empty ones, and waits while there is nothing to read.
 
-        It begins behind the cursor `after`, at the present with `start="now"`, or else with all existing keys. A page
+        It begins after the cursor `after`, at the present with `start="now"`, or else with all existing keys. A page
         has up to `limit` records, at most 1,000. With `values=False`, reading a value raises `invalid_argument`.
         It fails, retries and ends like `watch`. Raises `changes_not_enabled` if the bucket has no feed at first, and
         `cursor_expired` if changes may have been missed: then start again without `after`.
@@ -178,8 +178,8 @@ class AsyncDynamoClient(ForeignNames):
         """Sends up to 100 operations in one request, and returns their results in order. A key may appear only once.
 
         A batch is not a transaction, so its operations succeed or fail independently. Those that a node has rejected
-        for overload or for their stamp are retried. That needs a new request ID, so a caller that passes its own must
-        retry them itself.
+        for overload or for their stamp are retried in a new batch, in which they keep their IDs. A caller that passes
+        its own request ID must retry them itself.
         """
         return await run_batch(self._caller, list(operations), check_options("batch", WriteOptions, options))
 
@@ -188,7 +188,7 @@ class AsyncDynamoClient(ForeignNames):
 
         A key is returned as str, or as bytes if it is not UTF-8. A complete iteration reads every key in the cluster
         on `r` replicas, regardless of the bucket and prefix. `timeout` applies to each page.
-        If a key may be missing because it has no intact copy, it raises `key_lost` after the last of the others.
+        If a key may be missing because it has no intact copy, it raises `key_lost` after yielding all the other keys.
         """
         checked = check_options("keys", KeysOptions, options)
         prefix = encode_segment(checked["prefix"], "prefix") if checked.get("prefix") else None
@@ -270,7 +270,8 @@ class AsyncDynamoClient(ForeignNames):
         result = await self._send(Call(method, key_path(bucket, key), to_query(options), options, headers, body, (204,)))
         expires = parse_time(result.headers.get("x-dynamo-expires"))
         siblings = () if content is None else (Sibling(*content, expires=expires),)
-        # A conditional write that another has already replaced gets no context, and then its entry replaces nothing.
+        # The response to a conditional write has no context if another write has already replaced it. The entry then
+        # gets the empty context, so that putting it replaces nothing.
         context = result.headers.get("x-dynamo-context", "" if holds_documents(bucket) else EMPTY_CONTEXT)
         return Entry(bucket, *split_key(key), siblings, context, result.headers.get("etag", ""))
 
@@ -326,7 +327,7 @@ class AsyncView(ForeignNames):
         return self._bucket, key
 
     def _own(self, entry: Entry) -> Entry:
-        """`archive.put(entry, entry.value)` looks like a copy, but would write to where the entry came from."""
+        """Rejects an entry from elsewhere. `archive.put(entry, entry.value)` would write to its source, not copy it."""
         bucket, key = self._name(entry.sort or entry.key)
         # A bucket also contains the items of its keys.
         if key_path(bucket, key if isinstance(key, tuple) else key_of(entry)) != key_path(entry.bucket, key_of(entry)):
@@ -378,7 +379,7 @@ class AsyncItems(AsyncView):
         self._key, self._path = key, range_path(bucket, key)
 
     def range(self, **options: Unpack[RangeOptions]) -> AsyncIterator[Entry]:
-        """Yields up to `limit` items in order, beginning behind `after` in the direction of reading.
+        """Yields up to `limit` items in order, beginning after the sort key `after` in the direction of reading.
 
         An item that exists throughout is returned exactly once, but the result is not a snapshot.
         """
@@ -406,7 +407,7 @@ class AsyncItems(AsyncView):
     async def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
         """Deletes the items in the range as it reads them. Without a bound, it requires `all=True`.
 
-        Returns their number, without those that a failed attempt has deleted. It is not atomic: if it raises an
+        Returns their number, which omits any items that a failed attempt has deleted. It is not atomic: if it raises an
         error with `maybe_applied`, some items may be gone.
         """
         checked = self._options("delete_range", DeleteRangeOptions, options)

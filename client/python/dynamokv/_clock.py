@@ -1,4 +1,4 @@
-"""Cluster time, kept by the monotonic clock."""
+"""Estimates cluster time as an offset from the monotonic clock."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class ClusterClock:
         return None if self._offset_ms == -math.inf else int(1000 * time.monotonic() + self._offset_ms)
 
     def from_wall_ms(self, wall_ms: int) -> int:
-        """Converts a time of this machine's wall clock, which stays as it is before the first sample."""
+        """Converts a local wall-clock time to cluster time. Returns it unchanged before the first sample."""
         now_ms = self.now_ms()
         return wall_ms if now_ms is None else wall_ms + now_ms - int(1000 * time.time())
 

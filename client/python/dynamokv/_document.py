@@ -68,7 +68,7 @@ class AsyncDocument(ForeignDocumentNames, Generic[T]):
         await self._caller.call(self._call("PUT", PutDocumentOptions, options, _JSON, encode_json(value)))
 
     async def delete(self, **options: Unpack[WriteOptions]) -> None:
-        """Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` spare them."""
+        """Deletes the whole document. Concurrent updates of it are lost too; `take` and `unset` keep them."""
         await self._caller.call(self._call("DELETE", WriteOptions, options, {}))
 
     async def set(self, path: str | Sequence[str], value: Any, **options: Unpack[ApplyOptions]) -> T:
@@ -127,7 +127,7 @@ def _to_json(operation: Mapping[str, Any]) -> dict[str, Any]:
         fields["path"] = [fields["path"]]
     if isinstance(fields.get("members"), Collection) and not isinstance(fields["members"], str):
         fields["members"] = list(fields["members"])
-    # A node rejects missing members, but takes null for an empty list, as Go encodes one.
+    # Omit None, so that the node rejects the operation. It would read null as Go's encoding of an empty list.
     if fields.get("members") is None:
         fields.pop("members", None)
     return fields

@@ -36,7 +36,7 @@ class Endpoint:
         self.is_frozen = False
         self.responded_at = float("-inf")
         self.checking_until = 0.0
-        """A time instead of a flag, which would stay set in the child of a fork."""
+        """Until when `is_frozen` is being checked. A flag would stay set forever in the child of a fork."""
 
     def is_available(self) -> bool:
         return not self.is_silent and time.monotonic() >= self.cooldown_until
@@ -83,10 +83,10 @@ class EndpointPool:
         return len(self.endpoints) > 1 and all(each.is_silent for each in self.endpoints if each is not endpoint)
 
     async def is_frozen(self, suspect: Endpoint, tried: Sequence[Endpoint], quiet: float) -> bool:
-        """Whether `suspect` has been quiet for that long and does not answer a probe, although another endpoint does.
+        """Whether `suspect` has been silent for `quiet` seconds and ignores a probe, although another endpoint answers.
 
-        No fixed timeout could tell that from a slow request, a distant cluster or a stall of this process, where a
-        retry only adds load. All pending requests share one check.
+        A fixed timeout could not distinguish a frozen endpoint from a slow request, a distant cluster or a stall of
+        this process, where a retry only adds load. All pending requests share one check.
         """
         others = [each for each in self.endpoints if each is not suspect and each not in tried and each.is_available()]
         suspected_at = time.monotonic()

@@ -40,7 +40,7 @@ class Sibling:
     def value(self) -> Any:
         """What was put, by its content type: parsed JSON, a str for text, or else the bytes. Raises like `json`.
 
-        It is always the same object, or `entry.value["n"] = 2; put(entry, entry.value)` would store the old value.
+        It is cached, because `entry.value["n"] = 2; put(entry, entry.value)` would otherwise store the old value.
         """
         if is_json_type(self.content_type):
             return self.json()
@@ -129,7 +129,7 @@ class Entry(BucketKey):
             return self.current and self.current.json()
 
     def __format__(self, _: str) -> NoReturn:
-        """A put would store the result."""
+        """Otherwise f"{entry}" would yield the entry's repr, and a put would store that."""
         raise invalid("an entry is neither a string nor a number; use its value, or !r to see all of it")
 
     @contextmanager

@@ -1,4 +1,4 @@
-"""A lease is a value with a TTL that is written only with conditions. That claim is the same as in the Node.js client."""
+"""A lease is a value with a TTL, the claim, that is written only with conditions. Its form is the same in Node.js."""
 
 from __future__ import annotations
 
@@ -26,10 +26,12 @@ _MAX_POLL_S = 10
 _RETRY_S = 0.05
 _MAX_EXTENSION_S = 5  # with a long TTL, several short calls are more likely to get through than one long one
 _MAX_RELEASE_ATTEMPTS = 3
-# A waiter leaves a free key to others for these steps, less one for each holder that it has waited for.
+# A waiter delays its claim of a free key by up to this many steps, and by one step less for each holder that it has
+# waited for. Those that have waited longest thus tend to win.
 _YIELD_STEPS, _YIELD_STEP_S = 4, 0.03
 _FREE = 'W/"none"'
-# Until when to yield each lease that this process has just released. A loop would otherwise beat every waiter.
+# Until when this process delays its claim of each lease that it has just released. Otherwise a loop that releases and
+# acquires a lease would starve all waiters.
 _just_released: dict[str, float] = {}
 
 
@@ -150,7 +152,7 @@ class AsyncLease:
                           retriable=True)
 
     async def _withdraw(self) -> None:
-        """The put may still be on its way, and only a retry settles it. If this fails too, the claim expires."""
+        """Removes the claim, or else lets it expire. Its put may still be in flight, so a retry first settles that."""
         self._caller = self._caller.clone()  # the client may have been closed
         with suppress(DynamoError):
             await self._put(_FREE, 1, Stop(), request_id=self._claim["id"], attempt=2)
@@ -176,7 +178,7 @@ class AsyncLease:
             await self._report_loss()
 
     async def _watch(self, etag: str, wait: float) -> Entry | None:
-        """A long poll that breaks late has no time left for retries. The wait ends only if a new read fails too."""
+        """Reads once more after a retriable error, because a long poll that breaks late has no time left to retry."""
         try:
             return await self._poll(etag, wait)
         except DynamoError as error:
@@ -213,7 +215,7 @@ class AsyncLease:
         return True
 
     async def _is_still_ours(self, stop: Stop, **options: Any) -> bool:
-        """After a failed condition. An extension that has failed or was interrupted may have changed the ETag."""
+        """Checks the claim and adopts its ETag, which an extension that failed or was interrupted may have changed."""
         result = await self._caller.call(Call("GET", self._path, {"consistent": True}, options, SIBLINGS_FORMAT), stop)
         entry = parse_read(self._key.bucket, self._key.key, result)
         if _read_claim(entry).get("id") != self._claim["id"]:
@@ -268,7 +270,7 @@ class Acquisition(Coroutine[Any, Any, AsyncLease]):
 
 
 def _start_stopwatch() -> Callable[[], float]:
-    """The monotonic clock stands still while the machine is suspended, and the wall clock can be set back."""
+    """Uses both clocks: the monotonic one stops while the machine is suspended, and the wall clock can be set back."""
     monotonic, wall = time.monotonic(), time.time()
     return lambda: max(time.monotonic() - monotonic, time.time() - wall)
 

@@ -36,9 +36,9 @@ def run(awaitable: Awaitable[T]) -> T:
 def reset_on_close(connection: socket.socket) -> socket.socket:
     """Makes the connection end with a TCP reset, even if the process is killed.
 
-    The packets of a put are lost. The client gives up, and the application puts a newer value through another node.
-    After an ordinary close, the kernel would keep resending the first put, which would replace the newer value when
-    the network recovers. A reset discards what the kernel still holds.
+    A reset discards the unsent data, whereas after an ordinary close the kernel keeps resending it. Example: the
+    packets of a put are lost, the client gives up, and the application puts a newer value through another node.
+    Without the reset, the first put would arrive when the network recovers, and replace the newer value.
     """
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     _connections.add(connection)
@@ -62,7 +62,7 @@ class Stop:
 
     def __init__(self) -> None:
         self.is_set = False
-        # Keeps `set` away from a connection that is back in the pool. It is reentrant for signal handlers.
+        # Keeps `set` from interrupting a connection that is back in the pool. Reentrant, for signal handlers.
         self._lock = threading.RLock()
         self._waiting: tuple[int, Callable[[], object]] | None = None
 
@@ -109,7 +109,7 @@ class CaFile:
 
 @dataclass(frozen=True)
 class Watchdog:
-    """Consulted at intervals while a request is pending. If it finds the endpoint frozen, that times out early."""
+    """Consulted at intervals while a request is pending. If it finds the endpoint frozen, the request times out."""
 
     interval: float
     is_frozen: Callable[[], Awaitable[bool]]
@@ -158,12 +158,12 @@ class Runtime(Protocol):
     def spawn(self, coroutine: Coroutine[Any, Any, object]) -> object: ...
 
     def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
-        """Runs it at once, and to its end if the runtime blocks. Pass the result to `resolve`."""
+        """Starts the coroutine at once. A blocking runtime also runs it to its end. Pass the result to `resolve`."""
 
     def shield(self, coroutine: Coroutine[Any, Any, object]) -> Awaitable[object]:
-        """It runs to its end even if the task that awaits it is canceled."""
+        """Runs the coroutine to its end even if the task that awaits it is canceled."""
 
     def slot(self) -> AbstractAsyncContextManager[object]:
-        """Is held during a call, and may limit their number."""
+        """Held during each call, so that a runtime can limit the number of concurrent calls."""
 
     async def close(self) -> None: ...

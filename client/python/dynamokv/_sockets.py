@@ -109,7 +109,7 @@ class _Exchange:
                     break
                 except TimeoutError:
                     self._check()
-                    # Connecting cannot be resumed, and a distant node needs more than one interval.
+                    # Connecting starts over each time, so wait longer: a distant node needs more than one interval.
                     patience *= 2
             try:
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -125,7 +125,7 @@ class _Exchange:
             raise self._request.unreachable(error) from error
 
     def round_trip(self, connection: socket.socket) -> tuple[Response, bool]:
-        """Returns the response, and whether the connection can be used again. Closes that on failure."""
+        """Returns the response, and whether the connection can be used again. Closes the connection on failure."""
         request, self._socket = self._request, connection
         protocol = http.client.HTTPConnection(request.url.hostname or "", 80)
         protocol.sock = self

@@ -36,26 +36,26 @@ _FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool
 async def update_value(bucket: Name, get: Callable[..., Awaitable[Entry]], put: Callable[..., Awaitable[Entry]],
                        runtime: Runtime, change: Callable[[Any], object], options: Mapping[str, Any],
                        is_max_age_default: bool = False) -> Entry:
-    """With `is_max_age_default`, the maximum age in `options` is a handle's, which an existing value does not get."""
+    """With `is_max_age_default`, the maximum age in `options` is a view's default, and a value keeps its own."""
     is_atomic = options.get("atomic", True)
     if not callable(change):
         raise invalid("update takes a function from the current value to the new one; to overwrite, use put")
     if is_atomic and options.keys() & {"r", "w", "pr", "pw"}:
         raise invalid("an atomic update uses a majority of the owners: omit r, w, pr and pw, or pass atomic=False")
-    # A condition would catch a stale read, but not if the function decides on it to write nothing.
+    # An atomic update reads consistently, because after NO_CHANGE there is no put whose condition catches a stale read.
     get_options = check_options("get", GetOptions, {"consistent": True} if is_atomic else {}, options)
     keeps_siblings = not encode_segment(bucket, "bucket").endswith(".lww")
     if options.get("pr") == 0 and not keeps_siblings:
         raise invalid("in a last-write-wins bucket, an update with pr=0 could overwrite a value that it has not read: "
                       "omit pr")
     if "merge" in options and keeps_siblings and not get_options.get("consistent"):
-        # If no owner responds, the value that the read has missed becomes a sibling, which a later update merges.
+        # With `merge`, the read needs no owner: a value that it misses becomes a sibling, which a later update merges.
         get_options.setdefault("pr", 0)
     conflicts = ("precondition_failed",) if is_atomic else ("too_many_siblings", "record_too_large")
     attempts = itertools.count(1)
     while True:
         entry = await get(**get_options)
-        # The result would expire with the lease, or be deleted by its release.
+        # A value written over a lease would expire with it, or be deleted by its release.
         if any(sibling.content_type == LEASE_TYPE for sibling in entry.siblings):
             raise invalid(f"{name_of(entry)} holds a lease; keep the data that it protects under another key")
         if entry.conflicted and "merge" in options:
@@ -66,7 +66,7 @@ async def update_value(bucket: Name, get: Callable[..., Awaitable[Entry]], put: 
             current = entry.value
         value = await runtime.resolve(change(current))
         if value is NO_CHANGE:
-            # The function may have modified the value that the entry has parsed.
+            # Return new siblings, because the function may have modified the parsed value that the old ones cache.
             return replace(entry, siblings=tuple(replace(sibling) for sibling in entry.siblings))
         body, content_type = _encode_result(entry.siblings, current, value, options.get("content_type"))
         kept = _kept_expiry(bucket, entry.siblings, options, is_max_age_default)
@@ -129,6 +129,6 @@ def _kept_expiry(bucket: Name, siblings: Sequence[Sibling], options: Mapping[str
         return {} if has_ttl else {"expires": expires, "renewable_until": _NO_MAX_AGE}
     if not has_ttl:
         return {"expires": expires, "renewable_until": until}
-    # A limit 1 ms after the expiry is no maximum age there, but marks the default TTL.
+    # In a Redis database, a limit 1 ms after the expiry is not a maximum age: it marks the database's default TTL.
     is_redis_database = re.fullmatch(r"redis\.\d+", encode_segment(bucket, "bucket"))
     return {} if is_redis_database and until - expires == timedelta(milliseconds=1) else {"renewable_until": until}

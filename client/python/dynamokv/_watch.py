@@ -57,8 +57,8 @@ class AsyncWatch(Generic[T]):
         if last is None:
             result = await self._caller.call(read, self._stop)
         else:
-            # One node keeps reading the same replicas. Another could miss a write that is still in flight, and the
-            # watch would go back to the previous value for a moment.
+            # Stay with one node, which keeps reading the same replicas. Another node could miss a write that is still
+            # in flight, and the watch would go back to the previous value for a moment.
             result = await self._poll(replace(_waiting(read), preferred=last.endpoint, expected=(200, 304),
                                               headers={**read.headers, "If-None-Match": last.headers["etag"]}))
         etag = result.headers.get("etag")
@@ -74,7 +74,8 @@ class AsyncWatch(Generic[T]):
             try:
                 result = await self._caller.call(call, self._stop)
             except DynamoError as error:
-                # A feed that is turned on again fails with cursor_expired, on which its consumer rebuilds.
+                # Keep retrying while a feed is disabled. Once it is enabled again, cursor_expired tells the consumer to
+                # rebuild.
                 if not error.retriable and error.code != "changes_not_enabled":
                     raise
                 if "on_error" in call.options:
@@ -108,7 +109,8 @@ class ChangeFeed(AsyncWatch[ChangePage]):
 
     def __init__(self, caller: Caller, read: Call) -> None:
         super().__init__(caller, read, self._parse_page)
-        # The first request defines "now", so a feed that waited for its loop would miss the changes until then.
+        # Send the first request at once, because it defines "now". Otherwise the feed would miss the changes made
+        # before the application's loop starts.
         self._prefetched = caller.runtime.start(self._read_first()) if read.query["start"] else None
 
     async def _read_first(self) -> Result | DynamoError:
