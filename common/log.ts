@@ -132,7 +132,7 @@ class LogOutput extends Writable {
   override _write(line: string, _encoding: BufferEncoding, done: () => void): void {
     done();
     const { writableLength } = this.#target;
-    // Clients can cause other lines, which must not displace audit entries.
+    // Audit entries get twice the buffer, so that other lines, which clients can cause, do not displace them.
     if (
       writableLength > MAX_BUFFERED_BYTES &&
       (writableLength > 2 * MAX_BUFFERED_BYTES || !line.includes('"audit":true'))

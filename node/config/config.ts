@@ -58,7 +58,7 @@ function resolve(values: SettingValues, hostName: string, memory: MemoryLimits) 
   const advertiseClient = values.advertiseClientAddress ?? { ...advertise, port: values.clientListen.port };
   const names = [...new Set([...LOOPBACK_NAMES, advertiseClient.host, ...values.tlsNames])];
   const usesTls = (certificateFile ?? keyFile ?? issuerFile) !== undefined;
-  // Only local programs are trusted.
+  // Anonymous access is the default only if no other machine can connect.
   const isLocal = [values.clientListen, values.plaintextClientListen, values.redisListen].every(
     (each) => each === undefined || isLoopback(each.host),
   );
@@ -66,7 +66,7 @@ function resolve(values: SettingValues, hostName: string, memory: MemoryLimits) 
   const settings: Omit<NodeSettings, "maxHintBytes"> = {
     ...scaledDefaults(values.timeoutScale),
     ...core,
-    // Kubernetes knows of a shutdown at once, whereas it takes failed probes to notice a leave.
+    // Kubernetes learns of a shutdown at once, but notices that a node leaves the ring only when its probes fail.
     leaveDelayMs: 2 * values.shutdownDelayMs,
     // Half, so that a restore can write the union of two sides of a network partition as one value.
     maxDocumentBytes: Math.min(MAX_DOCUMENT_BYTES, Math.floor(values.maxValueBytes / 2)),

@@ -28,7 +28,7 @@ export const MIN_MEMORY_BYTES = 384 * MEBIBYTE;
 /** Code, heaps, peer send queues, and buffers that the threads have not garbage-collected yet. */
 const FIXED_BYTES = 256 * MEBIBYTE;
 export const FULL_MEMORY_BYTES = 1024 * MEBIBYTE;
-/** To 512 MiB. Small records are mostly on the heap, which is limited to 2 GiB (common/heap.ts). */
+/** Limits the read cache to 512 MiB, because small records are mostly on the heap, which has 2 GiB (common/heap.ts). */
 const MAX_CACHE_GROWTH = 16;
 
 const FULL_LIMITS: MemoryLimits = {

@@ -381,7 +381,7 @@ export function parseContext(headers: IncomingHttpHeaders): Uint8Array | undefin
 /** `name` is the header or field, for errors. */
 export function decodeContext(text: string, name: string): Uint8Array {
   if (text === EMPTY_CONTEXT_TOKEN) return NO_CONTEXT;
-  // It is more likely an unset variable than a wish to overwrite what other clients have written.
+  // An empty context is more likely an unset variable than a wish to overwrite what other clients have written.
   if (text === "")
     throw invalidContext(
       name,
@@ -521,7 +521,7 @@ export function parseChangesTarget(
   const [token, start] = [params.get("after"), params.get("start")];
   if (start !== undefined && (start !== "now" || token !== undefined))
     throw invalid("start must be `now`, and cannot be combined with after");
-  // An empty cursor is more likely a lost one than a wish to start again, which would hide the deletes since.
+  // An empty cursor is refused, because it was probably lost, and starting over would hide the deletes since then.
   const after = token === undefined ? undefined : Buffer.from(token, "base64url");
   if (after?.toString("base64url") !== token) throw invalid(invalidCursor.message);
   return {

@@ -76,7 +76,7 @@ function parseEtags(header: string): string[] {
     throw unsupportedPrecondition(
       `If-Match must be *, or up to ${MAX_ETAGS} ETags as responses have them, including their quotes`,
     );
-  // After a 412, the client would read again, get another such tag, and never succeed.
+  // Refuse tags that no node issues. After a 412, the client would read again, get another altered tag, and loop forever.
   if (!etags.some((etag) => ISSUED_TAG.test(etag)))
     throw unsupportedPrecondition(
       `If-Match has "${etags[0]}", which is not the ETag of a key or item. Send that of a get or a write; if you did, ` +

@@ -196,7 +196,7 @@ export class RequestContext {
     const write = (): void => {
       for (let next = chunks.next(); next.done !== true; next = chunks.next()) {
         if (response.write(next.value)) continue;
-        // If the client reads fast, the event comes without an iteration of the event loop.
+        // Yield to the event loop, because "drain" can fire within the same iteration if the client reads fast.
         response.once("drain", () => setImmediate(write));
         return;
       }

@@ -80,7 +80,8 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
   switch (op) {
     case "set": {
       const value = operation.value as string;
-      // A deeper document could not be put again by a restore. A short path is covered by the depth of the body.
+      // Limit the depth of the resulting document, or a restore could not put it back. For a short path, the limit on
+      // the depth of the body already ensures this.
       const maxDepth = MAX_JSON_DEPTH - path.length;
       if (
         path.length > OPERATION_DEPTH &&

@@ -137,8 +137,8 @@ export class WatchHandler {
       this.#waiting.size >= MAX_SHARE * maxConnections ||
       (this.#waitingByUser.get(user) ?? 0) >= MAX_USER_SHARE * maxConnections
     ) {
-      // Clients that have a place take it again at once, so this one may never get one. It still reads once, and
-      // thus sees every change by retrying.
+      // Over the limit, a request reads once without waiting, so that its client still sees changes by retrying. It may
+      // never get to wait, because the clients that are waiting send their next request at once.
       interrupt();
       if (!wait.hasNews(await result)) throw ctx.shed("watches");
       return result;
@@ -157,7 +157,7 @@ export class WatchHandler {
     }
   }
 
-  /** It serves several requests, so it depends on neither the memory nor the connection of the first. */
+  /** A read that several requests share. It must not depend on the memory reservation or the connection of the first. */
   async #read(request: Read, first: Caller): Promise<Snapshot<SharedResult>> {
     const { executor, admission } = this.#deps;
     const reservation = admission.openReservation(first.principal.name);

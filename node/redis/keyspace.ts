@@ -195,7 +195,7 @@ export class Keyspace {
     return kind === "written";
   }
 
-  /** It allows for a second round on another owner, after the first has not responded. */
+  /** Leaves time for a second round on another owner, if the first owner does not respond. */
   get #conditionalTimeoutMs(): number {
     return 2 * this.node.keyTimeoutMs;
   }
@@ -304,8 +304,8 @@ type Answer<R extends Request> = Exclude<
 >;
 
 /**
- * The key as a string for a Map. Keys that are too long to exist may share one, because V8 gives all long strings of one
- * length the same hash.
+ * The key as a string for a Map. A key that is too long to exist is truncated, because V8 gives all long strings of the
+ * same length the same hash, which would make the Map slow.
  */
 export function toKeyName(key: Buffer): string {
   return key.toString("latin1", 0, MAX_KEY_BYTES + 1);

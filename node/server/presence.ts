@@ -2,17 +2,19 @@ import type { Duplex } from "node:stream";
 import { setImmediate as turn } from "node:timers/promises";
 
 /**
- * Tells whether a client still waits for its responses. One that gives up closes its connection. But so does one that
- * has only finished sending, or wants no responses, and it does that directly after its last request. So a close means
- * that the client has given up if it comes later, or if this process has stalled and cannot tell when it came.
+ * Detects that a client has given up on its responses, so that the node can skip its requests.
  *
- * A deadline would not do: the clients leave a frozen node long before their timeout, and Redis clients send none.
+ * A client that gives up closes its connection. But so does a client that has only finished sending or wants no
+ * responses, and it closes directly after its last request. So a close counts as giving up only if it comes later than
+ * that, or if this process has stalled and cannot tell when it came.
+ *
+ * A deadline would not work: our clients abandon a frozen node long before their timeout, and Redis clients send none.
  */
 
 const TICK_MS = 100;
 /**
- * Above the gaps that CPU throttling causes, and below the 450 ms after which the clients leave a frozen node. They do
- * not know the timeout scale, so this is not scaled.
+ * A longer gap is a stall. This is above the gaps that CPU throttling causes, and below the 450 ms after which our
+ * clients abandon a frozen node. They do not know the timeout scale, so this is not scaled.
  */
 const MAX_GAP_MS = 350;
 /** How long after a stall old requests may still come out of the accept queue, or be retransmitted. */
@@ -20,7 +22,7 @@ const BACKLOG_MS = 10_000;
 /** How long the requests of a client that wants no responses may still start once its connection is destroyed. */
 const CLOSE_GRACE_MS = 1_000;
 
-/** Notices when the event loop has stood still. */
+/** Detects stalls of the event loop. */
 class StallDetector {
   maxGapMs = Infinity;
   #tickedMs = 0;
@@ -49,9 +51,9 @@ class StallDetector {
 /** The process has one event loop, which all ports share. */
 export const stalls = new StallDetector();
 
-/** Returns `Caller.isGone` for the requests of a new connection. After a stall, that first polls the socket again. */
+/** Returns `Caller.isGone` for a new connection. After a stall, it waits for another poll of the socket to answer. */
 export function watchPresence(socket: Duplex): () => boolean | Promise<boolean> {
-  /** Infinity while the socket's buffer is full, because this node then delays the close itself. */
+  /** When the last bytes arrived. Infinity while the read buffer is full, because the node then sees a close late. */
   let receivedMs = performance.now();
   let isClosed = false;
   let goneAtMs = Infinity;
@@ -60,7 +62,8 @@ export function watchPresence(socket: Duplex): () => boolean | Promise<boolean> 
       goneAtMs = -Infinity;
     isClosed = true;
   };
-  // The "end" event waits until all pipelined requests have been consumed. A stream learns of its end by `push(null)`.
+  // Intercept `push(null)`, by which a stream learns of its end. The "end" event is too late, because it waits until
+  // all pipelined requests have been consumed.
   const push = socket.push.bind(socket);
   socket.push = (chunk: unknown, encoding): boolean => {
     if (chunk === null) onClosed();

@@ -49,7 +49,7 @@ const UNAVAILABLE: ReadonlySet<RequestErrorCode> = new Set([
 
 /** Per second. The line that counts the omitted ones is the tenth. */
 const MAX_LINES = 9;
-/** After this many, only a user without a line of that event gets one, so that a noisy user hides no victim. */
+/** After this many lines, each user gets at most one of each event, so that a noisy user cannot hide the others. */
 const MAX_LINES_OF_ANY_USER = 5;
 const MAX_CONCURRENT_COUNTS = 4;
 
@@ -75,8 +75,8 @@ export class RequestMonitor {
   }
 
   /**
-   * Counts a failure of this user as omitted, if that is all that `finished` would do with it. Otherwise it returns
-   * false, and the caller must describe the request.
+   * If `finished` would neither log nor count a failure of this user, records it as omitted and returns true. Otherwise
+   * the caller must parse the request, so that it reaches `finished`.
    */
   tryOmitFailure(user: string): boolean {
     const isOmitted = this.#counters.size === 0 && this.#isOverLimit(sourceOf(user, true));
@@ -245,7 +245,7 @@ class HeavyHitters {
     this.#counters = new Map(sorted.slice(0, COUNTERS));
   }
 
-  /** Reports only the requests that it has seen. */
+  /** The counts are lower bounds: they exclude the requests from before a name got its counter. */
   top(): Usage["keys"] {
     return [...this.#counters]
       .sort(([, a], [, b]) => requestsOf(b) - requestsOf(a))

@@ -119,7 +119,7 @@ export class RingAdmin {
     return { ...progress, waitingFor: knownNames(this.#deps).replaceIds(text) };
   }
 
-  /** The way out of a wait for nodes that are down, without a final period. Empty if none is down. */
+  /** Advice for a change that waits for nodes that are down, without a final period. Empty if none is down. */
   #describeDown(ring: Ring): string {
     const down = [...survivorsOf(ring).map(({ id }) => id), ...departedOf(ring)].filter(
       (id) => !this.#deps.membership.isHealthy(id),

@@ -172,8 +172,8 @@ export const NO_TTL: RequestedTimeToLive = { ttlMs: 0 };
 const LATEST_EXPIRY_MS = Date.UTC(9999, 0, 1);
 
 /**
- * Expiry at a point in cluster time. As with a relative TTL, the maximum age is twice the TTL. A delete keeps
- * its tombstone that long, so it also outlasts a copy whose TTL was refreshed on a replica that it missed.
+ * Expiry at a point in cluster time. As with a relative TTL, the maximum age is twice the TTL. A delete keeps its
+ * tombstone that long, so the tombstone outlasts a copy whose TTL was refreshed on a replica that missed the delete.
  */
 export function expiryAt(timeMs: number, nowMs: number): RequestedTimeToLive {
   const expiresAtMs = Math.max(1, Math.min(timeMs, LATEST_EXPIRY_MS));

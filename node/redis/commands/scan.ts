@@ -30,7 +30,7 @@ const STEP_TIMEOUT_MS = 5_000;
 const MAX_CONCURRENT_DELETES = 256;
 const POSITION_BYTES = 16;
 const CURSOR_LIMIT = 2n ** 53n;
-/** Set in a cursor once the iteration has passed a lost key. It then returns all other keys, and fails at its end. */
+/** Set in a cursor once the iteration has passed a lost key. The iteration still returns all other keys, then fails. */
 const GAP_FLAG = 2n ** 52n;
 
 function keysLost(consequence: string): RedisError {
@@ -281,7 +281,7 @@ export function toMatcher(pattern: Uint8Array): (name: Uint8Array) => boolean {
   const words = (pattern.length >> 5) + 1;
   /** For each byte, the elements that match it. */
   const masks = new Int32Array(256 * words);
-  /** The states that a star follows, which every byte keeps. */
+  /** The states that are followed by a star. They stay active on any byte. */
   const stars = new Int32Array(words);
   let elements = 0;
   for (let offset = 0; offset < pattern.length;) {

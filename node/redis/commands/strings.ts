@@ -165,7 +165,7 @@ function set([key, value, ...options]: readonly Buffer[], nowMs: number): Step[]
   // With a `type`, the outcome would include the old value, and might be too large for the request log.
   const reply: Step["reply"] = (outcome, atMs) =>
     (outcome.before?.type ?? "string") === "string" ? okIfApplied(outcome, atMs) : wrongTypeError();
-  // The repeat of a successful swap would report a failure. Extending a lock leaves its value as it is.
+  // Retrying a successful swap would report a failure, unless the value stays the same, as when a lock is extended.
   return [{ key: key!, operation, reply, isNonIdempotent: !ifEqual.equals(value!) }];
 }
 

@@ -96,7 +96,7 @@ export function isShortWrite(
 const WRITES_THAT_ADD_NOTHING: ReadonlySet<string> = new Set([
   ..."DEL UNLINK GETDEL DELEX DELIFEQ HDEL SREM FLUSHDB FLUSHALL".split(" "),
   ...Object.keys(EXPIRY_COMMANDS),
-  // A script fails only when it comes to a command that adds data.
+  // A script is allowed to start, and fails only if it calls a command that adds data.
   ...Object.keys(SCRIPT_COMMANDS),
 ]);
 

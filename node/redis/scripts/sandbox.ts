@@ -35,9 +35,9 @@ const MAX_CALL_ARGUMENTS = 8_000;
 
 /** The module's own stack of 64 KiB silently overflows into its data, for example on 700 nested JSON arrays. */
 const STACK_BYTES = 512 * 1024;
-/** The end of the stack must stay unused. It is larger than any frame. */
+/** Must stay unused at the end of the stack. It is larger than any frame, so that an overflow cannot skip it. */
 const STACK_GUARD = Buffer.alloc(16 * 1024);
-/** Of the field `readonly` in Redis's `struct Table`. */
+/** The offset of the field `readonly` in Redis's `struct Table`. */
 const READONLY_OFFSET = 8;
 
 /** Addresses and lengths are in bytes. A `result` is the address at which an address and a length are stored. */
@@ -168,7 +168,10 @@ export class LuaSandbox {
     return STEPS_PER_CHECK;
   }
 
-  /** Only CPU time counts, so that a script does not fail because its node was throttled. It is slower to read. */
+  /**
+   * Only CPU time counts, so that a script does not fail because its node was throttled. That clock is slow to read, so
+   * it is read only when the limit could have been reached.
+   */
   #checkTime(): void {
     const running = this.#running;
     if (running === undefined || performance.now() < running.checkAtMs) return;
