@@ -13,7 +13,7 @@ export interface AclUpdate {
 
 const MAX_ATTEMPTS = 5;
 const RETRY_DELAY_MS = 200;
-/** How long to wait for one more member to get a change. They do almost immediately unless they are down. */
+/** How long to wait for the next member to receive a change. Members that are up receive it almost immediately. */
 const PROPAGATION_TIMEOUT_MS = 5_000;
 
 /**
@@ -50,7 +50,7 @@ async function awaitPropagation(
 ): Promise<readonly string[]> {
   let deadlineMs = performance.now() + scaled(PROPAGATION_TIMEOUT_MS);
   let pendingMembers = members.filter(({ state, self }) => state !== "none" && !self);
-  // Every later document of the node that accepted the update includes it.
+  // The hashes of the ACLs that include the update. Any later ACL of the node that accepted it does too.
   const hashes = new Set([aclVersion.hash]);
   // This node cannot ask a member that it has marked down, so there is no point in waiting for one.
   const isWaiting = (): boolean => pendingMembers.some(({ reachable }) => reachable);

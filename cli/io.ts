@@ -99,7 +99,7 @@ export function reportError(error: unknown, io: CliIo, output: "text" | "json"):
   return error.code === "invalid_argument" ? EXIT.usage : EXIT.failed;
 }
 
-/** Whether an iterator of the client has ended with lost keys. The same error for a single key comes from a node. */
+/** Whether a listing has ended with lost keys. The client raises that error itself, so it has no HTTP status. */
 export function isIncompleteListing(error: unknown): boolean {
   return error instanceof DynamoError && error.code === "key_lost" && error.status === undefined;
 }

@@ -38,22 +38,23 @@ export async function withRetries<T>(
   }
 }
 
-/** The options that make several calls of the client attempts of one write. */
+/** The options that mark several calls of the client as attempts of the same write. */
 export interface Attempt {
   readonly requestId: string;
   readonly attempt: number;
   readonly firstSentMs?: number | undefined;
 }
 
-/** Until an attempt may have been applied, the next one is the first again, and gets a new stamp. */
+/** Only an attempt that may have been applied is counted. Until there is one, each try is attempt 1, with a new stamp. */
 function attemptAfter(previous: Attempt, error: unknown): Attempt {
   if (!(error instanceof DynamoError && error.maybeApplied)) return previous;
   return { ...previous, attempt: previous.attempt + 1, firstSentMs: error.firstSentMs };
 }
 
 /**
- * Like `withRetries`, for a write. Under a new ID, a delayed attempt could undo what is written after the last one. From
- * 50 seconds after the first attempt that may have been applied, the nodes can end the retries with outcome_unknown.
+ * Like `withRetries`, for a write. All attempts share one request ID, because a delayed attempt with its own ID could
+ * undo a later write. From 50 seconds after the first attempt that may have been applied, the nodes can end the retries
+ * with outcome_unknown.
  */
 export function retryWrite<T>(write: (attempt: Attempt) => Promise<T>): Promise<T> {
   let attempt: Attempt = { requestId: randomUUID(), attempt: 1 };

@@ -24,7 +24,10 @@ export function runInTerminal(args: readonly string[]): Promise<ExitCode> {
   });
 }
 
-/** The kernel would close them in the ordinary way, and could deliver a write long after Ctrl-C (client/connector.ts). */
+/**
+ * Resets the open connections when the process exits. After an ordinary close, the kernel could still deliver a write
+ * long after Ctrl-C (client/connector.ts).
+ */
 function resetConnectionsOnExit(): void {
   const sockets = new Set<Socket>();
   subscribe("undici:client:connected", (message) => {
@@ -38,7 +41,7 @@ function resetConnectionsOnExit(): void {
       // `dev` and `local run` handle the signal themselves.
       if (process.listenerCount(signal) > 0) return;
       destroyAll();
-      // A shell ends its script only if the command has died of the signal, which PID 1 of a container cannot.
+      // Die of the signal, because only then does a shell abort its script. PID 1 of a container cannot, so it exits.
       process.kill(process.pid, signal);
       process.exit(128 + constants.signals[signal]);
     });

@@ -50,7 +50,7 @@ export interface BackupOptions extends ResumeFlags {
   readonly ring: AdminRing;
   /** Undefined without the cluster secret. */
   readonly access: AccessRules | undefined;
-  /** The first one signs, and the checkpoints of all are trusted. Undefined stands for no signature. */
+  /** The first signer signs, and checkpoints by any of them are trusted. Undefined stands for no signature. */
   readonly signers: readonly (BackupSigner | undefined)[];
   readonly storage: BackupStorage;
   /** The public keys of those who can read the backup. If empty, the backup is not encrypted. */
@@ -64,7 +64,10 @@ const PAGE_KEYS = 200;
 const SEGMENTS_PER_MEMBER = 4;
 /** Fewer pages are read at a time if large records would make them exceed this. Each is copied several times. */
 const MAX_PAGE_BYTES_IN_FLIGHT = 32 * 1024 * 1024;
-/** A daily backup deletes what the previous one left behind, so that failures do not fill the location. */
+/**
+ * Less than a day, so that a daily backup deletes what a failed predecessor has left, and failures
+ * do not fill the location.
+ */
 const ABANDONED_AFTER_MS = 12 * 3_600_000;
 
 /**
@@ -117,7 +120,7 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
   try {
     await copyKeys({ pages, writer, checkpoints, parallel }, io);
     await assertUnchanged(storage, { ...name, files }).catch((error: unknown) => {
-      // Credentials that may only write cannot check, but neither can they resume or delete.
+      // Write-only credentials cannot make this check. They do not need it, because they can neither resume nor delete.
       if (resumed !== undefined || error instanceof ChangedError) throw error;
     });
     // A loss can be declared, or acknowledged, while the backup runs.
@@ -217,7 +220,10 @@ async function findResumable(
 
 class ChangedError extends Error {}
 
-/** A run that is thought to be interrupted may still be going. Either can finish the backup, or delete its files. */
+/**
+ * Throws if another process has finished this backup or deleted its files. That can happen because a run that seems
+ * interrupted may still be going.
+ */
 async function assertUnchanged(
   storage: BackupStorage,
   backup: Pick<Checkpoint, "clusterId" | "id" | "files">,
@@ -298,7 +304,7 @@ class FileWriter {
   /** See `Checkpoint`. */
   unreadable: number;
   readonly #storage: BackupStorage;
-  /** Differs for each run, so that none overwrites the files of another that it takes for interrupted. */
+  /** Differs for each run, so that a resumed run cannot overwrite the files of an earlier one that is still going. */
   readonly #prefix: string;
   readonly #cipher: BackupCipher | undefined;
   readonly #open = new Map<number, OpenFile>();

@@ -54,7 +54,7 @@ export interface Criteria {
   readonly backup?: string | undefined;
   /** Considers only backups completed by this time, in milliseconds since the Unix epoch. */
   readonly beforeMs?: number | undefined;
-  /** Passes over the backups with such a gap, because they lack all that the cluster has lost. */
+  /** Whether to skip a backup with this gap, because it lacks everything that the cluster has lost. */
   readonly skipsGap?: ((gap: Gap) => boolean) | undefined;
   /** Takes the latest backup even if it has a gap. */
   readonly acceptsGap?: boolean;
@@ -129,8 +129,9 @@ function chooseLatest(
 
   const isForeign = (backup: BackupName): boolean => backup.clusterId !== manifest.clusterId;
 
-  // A scheduled backup that runs after the data was lost is the latest one, but not the one to restore. The data
-  // may have been lost with an earlier cluster. One that still made backups after this one had begun is a neighbor.
+  // Refuse a latest backup that is much smaller than another, because it may have been taken after the data was lost.
+  // The backups of earlier clusters count too. Those of a neighbor, a cluster that still made backups after this
+  // cluster's first one, count only if the latest backup is empty.
   const oldest = backups.findLastIndex((backup) => !isForeign(backup));
   const neighbors = new Set(
     backups
@@ -149,8 +150,9 @@ function chooseLatest(
     throw invalid(`the latest backup ${size}; choose one with --backup`, [backups[index]!, ...larger]);
   }
 
-  // After a rotation of the secret, an outdated --signed-by would otherwise select a backup from before it.
-  // An unreadable backup of another cluster may be the one that a new cluster is meant to get.
+  // Refuse to skip newer backups silently. Otherwise an outdated --signed-by would select a backup from before a
+  // rotation of the secret. For a new cluster, an unreadable backup of another cluster counts too: it may be the
+  // intended one.
   const newer = backups
     .slice(0, index)
     .filter(

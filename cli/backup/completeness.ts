@@ -7,13 +7,14 @@ import { clusterViewCacheMs } from "../../common/api/deployment.ts";
 import { scaled } from "../timeout-scale.ts";
 
 /**
- * Decides whether a backup has every write that was acknowledged before it started. `bucket clear` needs the
- * same of its scan.
+ * Decides whether a backup has every write that was acknowledged before it started. `bucket clear`
+ * needs the same of its scan.
  *
- * Such a write has W copies, each on an owner or a fallback node, and a scan reads only owners. The backup has it
- * unless W members hide their copies. An owner hides its copy if the page is read without it. A member also counts
- * as hiding one, for the entire backup, if the hints that it held or that others held for it at the start were not
- * seen to be delivered. A cluster of N members has no fallback nodes, so there the pages alone decide.
+ * Such a write has W copies, each on an owner or a fallback node, and a scan reads only owners. So the backup can miss
+ * the write only if it misses the copies of W members. It misses an owner's copy if the page is read without that
+ * owner. For the entire backup, it is also assumed to miss the copy of each "unsettled" member: one that held hints at
+ * the start, or for which others did, and whose hints were not seen to be delivered. A cluster of N members has no
+ * fallback nodes, so there the pages alone decide.
  */
 
 export interface Quorums {
@@ -87,7 +88,7 @@ export async function awaitHints(
       const fewest = pending.get(id) ?? new Map(Object.entries(report.hintsByOwner));
       pending.set(id, fewest);
       for (const [owner, before] of fewest) {
-        // A busy node always has some hints, but those after a complete handoff are newer than the backup.
+        // A busy node always has some hints. They do not count if it has completed a handoff since the backup began.
         const isHandedOff = (report.handoffAgeMsByOwner[owner] ?? Infinity) <= waitedMs;
         const count = isHandedOff ? 0 : (report.hintsByOwner[owner] ?? 0);
         if (count < before) deadlineMs = performance.now() + maxWaitMs;
@@ -107,7 +108,8 @@ export async function awaitHints(
       await pause(pauseMs);
       continue;
     }
-    // Either end of a pair accounts for its hints, as when one owner's disk is full.
+    // Either the holders or the owners account for all pending hints, so take the smaller set. For example, many nodes
+    // hold hints for one owner whose disk is full.
     const holders = new Set(pairs.map(({ holder }) => holder));
     const owners = new Set(pairs.map(({ owner }) => owner));
     const unsettled = [...silent, ...(owners.size < holders.size ? owners : holders)].map(({ name }) => name);
@@ -184,7 +186,7 @@ export class PageReader<T> {
     }
   }
 
-  /** Accounts for a page that `owners` have listed. Rejects if it is worth reading again. */
+  /** Records that a page was read from this many owners. Rejects if the page should be read again. */
   async #record(owners: number, isOverdue: boolean): Promise<void> {
     const warning = this.#evidence.warnings.length === 0 ? await this.#findGap(owners) : undefined;
     if (warning !== undefined && !isOverdue)

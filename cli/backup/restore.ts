@@ -96,7 +96,7 @@ function ignoreRefusal(error: unknown): undefined {
 export class KeyRestore {
   readonly #options: RestoreOptions;
   readonly #io: CliIo;
-  /** In an order that is random but repeatable. Neighboring files have the same owners. */
+  /** Shuffled in a repeatable order, to spread the load, because neighboring files have the same owners. */
   readonly #files: readonly BackupFile[];
   /** The key of the checkpoint. */
   readonly #key: string;
@@ -136,7 +136,8 @@ export class KeyRestore {
         );
       else if (checkpoint !== undefined)
         this.#io.err("Checking every key again. An earlier restore was interrupted, but is not resumed.\n");
-      // If this run were interrupted early, resuming it would skip the files of the earlier one.
+      // Reset the checkpoint now. Otherwise, if this run is interrupted early, resuming it would skip the files that
+      // the earlier run had done.
       if (checkpoint !== undefined)
         await retryWrite((attempt) => this.#saveCheckpoint(attempt)).catch(ignoreRefusal);
       return;

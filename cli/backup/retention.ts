@@ -61,13 +61,13 @@ export async function removeFiles(
 }
 
 /**
- * Selects each backup for which there are `keep` newer ones that are at least as good. Incomplete or empty
- * backups therefore never displace complete ones that have keys, and none displaces one with a smaller gap.
- * For the last such backup of a day (UTC), the newer
- * ones must be from `keep` different days, so that a frequent schedule reaches as far back as a daily one.
+ * Selects for deletion each backup for which there are `keep` newer ones that are at least as good. So an incomplete or
+ * empty backup never displaces a complete one that has keys, and no backup displaces one with a smaller gap. For the
+ * last such backup of a day (UTC), the newer ones must be from `keep` different days, so that a frequent schedule
+ * reaches as far back as a daily one.
  *
- * The last backup before the key count fell by more than half is returned as `larger` instead. It may be the
- * only copy of lost data, however many scheduled backups have run since.
+ * The last backup before the key count fell by more than half is returned as `larger` instead. It may be the only copy
+ * of lost data, however many scheduled backups have run since.
  *
  * @param createdId the backup just created, which is retained even if a clock was once ahead
  */

@@ -84,8 +84,8 @@ async function clear(
     const fetchCluster = () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster()));
     const quorums = await fetchQuorums(ring, fetchCluster);
     const evidence = await settleHints(ring, fetchCluster, quorums);
-    // With siblings, the context makes a delete cover what only one owner has. In the other kinds of bucket, a delete
-    // without one removes everything earlier.
+    // In a bucket of values, a delete needs the scan's context to cover a version that only one owner has. In the other
+    // kinds of bucket, a delete without a context removes everything earlier, so the keys are enough.
     const scan = (page: ScanOptions): Promise<Page<Found>> =>
       bucketKind(bucket) === "values"
         ? client.scan({ ...page, bucket })

@@ -50,7 +50,8 @@ Example:
       const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
       // A read, including the node's own before a delete without a context, must not need more replicas than the write.
       const readQuorum = w === undefined ? {} : { r: w };
-      // A delete succeeds whether or not it removes anything, so only a read can tell. It may need no owner.
+      // Only a read can tell whether the key exists, because a delete succeeds either way. With `pr: 0`, it works even
+      // if no owner is reachable.
       const read = (): Promise<Entry> => client.get(bucket, name, { ...readQuorum, pr: 0 });
       try {
         if (ifMatch !== undefined) {

@@ -237,7 +237,7 @@ export function findLatentIssues(
   ].map(withSeverity);
 }
 
-/** Half of the owners count too, because the other half is no majority. */
+/** Reports each zone that has at least half of a partition's owners, because the remaining ones are no majority. */
 function checkZones(owners: readonly (readonly number[])[], nodes: readonly ClusterNode[]): UnratedIssue[] {
   const zoneLists = owners.map((indexes) => indexes.map((index) => nodes[index]!.zone));
   const zones = [...new Set(zoneLists.flat())].toSorted();

@@ -25,7 +25,10 @@ type NodeRepair =
 
 /** How long an exchange may go without progress, and how long a node waits for a busy peer. */
 const STALL_TIMEOUT_MS = 60_000;
-/** A repair can take hours, so its request has the longest timeout that a timer allows, and a separate check. */
+/**
+ * A repair can take hours, so its request has the longest timeout that a timer allows.
+ * `untilUnresponsive` detects a dead node.
+ */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 const CHECK_INTERVAL_MS = 1_000;
 const MAX_FAILED_CHECKS = 3;
@@ -60,7 +63,7 @@ continue on their own schedule. Exits with 1 unless every exchange completes.`,
       try {
         const nodes: NodeRepair[] = [];
         for (const i of admins.keys()) nodes.push(await repair(i));
-        // A peer that is far behind defers, and catches up in its own turn. Check again after that.
+        // A peer that is far behind defers the exchange, and catches up in its own turn. So repeat the deferred repairs.
         const latest = [...nodes];
         for (const [i, node] of latest.slice(0, -1).entries())
           if (isDeferred(node)) nodes.push((latest[i] = await repair(i)));

@@ -138,7 +138,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const trust = { signers: trustedSigners(options), nowMs: startedAt.getTime() };
         const checkpoint = await readRestoreCheckpoint(client, flags);
         let { backup } = flags;
-        // The latest backup may by now be one of the partly restored cluster.
+        // Resume with the same backup, because the latest one may by now be a backup of the partly restored cluster.
         if ((backup ?? flags.before) === undefined && checkpoint && mayResume(flags, checkpoint)) {
           backup = checkpoint.backup;
           io.err(`The restore of ${backup} was interrupted. To restore another backup, pass --backup.\n`);
@@ -159,7 +159,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
         const run = { backup: manifest.id, job: flags.job };
-        // Otherwise an unfinished restore is safe to repeat.
+        // Record the start only with --replace or --missing. In the default mode, an unfinished restore is safe to repeat.
         if ((flags.replace || flags.missing) && !flags.dryRun) await record?.write(run);
         // Bringing back some keys must not also bring back a TTL or a quota that was removed on purpose.
         const target = {

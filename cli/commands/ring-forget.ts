@@ -77,7 +77,8 @@ async function forget(
   dryRun: boolean,
 ): Promise<ForgetNodesResult> {
   const deadlineMs = performance.now() + scaled(SETTLE_MS);
-  // A retry keeps its ring version if it can. A node takes an unlisted ID for already forgotten only in a later ring.
+  // A retry keeps the ring version unless that is stale. If an earlier attempt has already removed an ID, a node treats
+  // it as forgotten only if its own ring is later than that of the request.
   for (let { ring } = await latestRing(admins); ;) {
     const request = { nodes, generation: ring.generation, epoch: ring.epoch, dryRun };
     try {

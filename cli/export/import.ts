@@ -132,7 +132,7 @@ interface Decision {
   readonly mayRepeat?: KeyLine | undefined;
 }
 
-/** For how long after the start of a run the nodes may still be executing the puts of one that was killed. */
+/** For this long after a run starts, the nodes may still be executing the puts of an earlier run that was killed. */
 const OVERLAP_MS = 60_000;
 
 /** How often a document is read and put before an unknown outcome counts as a rejection. */
@@ -155,7 +155,8 @@ export class BatchImporter {
     const { dryRun, onOutcome } = this.#options;
     // A get does not show the tombstone of a document. Only the refusal of its put does.
     const notNew = new Set<KeyLine>();
-    // Such a put may have been applied and replaced since, so it must not be sent again under a new ID.
+    // Puts with an unknown outcome. They may have been applied and replaced since, so they must not
+    // be resent under a new ID.
     const uncertain = new Map<KeyLine, DynamoError>();
     for (let round = 1, pending = batch; pending.length > 0; round++) {
       const readAt = new Date(this.#options.startedAt.getTime() + performance.now() - this.#startedMs);
@@ -207,7 +208,7 @@ export class BatchImporter {
       const { entry, error } = confirmed.get(get) ?? results.get(get)!;
       const line = lines[i]!;
       if (entry === undefined || !hasDefaultMaxAge(line)) return entry ?? error!;
-      // A time that the line leaves to the bucket cannot differ from it.
+      // Ignore the stored times that the line leaves to the bucket's defaults, so that they do not count as a difference.
       const siblings = entry.siblings.map(
         ({ bytes, contentType, modified, expires }) =>
           new Sibling({ bytes, contentType, modified, expires: line.hasDefaultTtl ? undefined : expires }),
@@ -265,8 +266,8 @@ export class BatchImporter {
     const isDeleted = current !== LOST && (await this.#tombstones.isDeleted(line.bucket, current));
     const outcome = this.#classify(current, isSame(line.siblings, current.siblings), isDeleted);
     if (!isWrite(outcome)) return { outcome };
-    // With the current time as its timestamp, the value would win over a client's write since the get. The
-    // context, even that of a missing key, lets a delete since then win too.
+    // Use the latest timestamp of the file and the store, not the current time, so that a client's write since the get
+    // wins. The context, even that of a missing key, lets a delete since then win too.
     const times = [...line.siblings, ...current.siblings].map(({ modified = readAt }) => modified.getTime());
     const options = { context: current.context, modified: new Date(Math.max(...times)) };
     return { outcome, puts: [buildPut(line, line.siblings[0]!, options)] };
@@ -279,8 +280,8 @@ export class BatchImporter {
     if (json === undefined)
       return misfit(`a document must be JSON, and this ${value.contentType} value is not`);
     const [stored] = current.siblings;
-    // A document without a maximum age can be renewed without end. But no renewal removes its expiry, and a plain line,
-    // which has no `modified`, is no earlier state of the key that could have been renewed since.
+    // A different expiry time is no change if a renewal can explain it. That requires an exported line (one with
+    // `modified`), which is an earlier state of the key, and a stored expiry, because a renewal never removes one.
     const mayBeRenewed = value.modified !== undefined && stored?.expires !== undefined;
     const isEqual =
       stored !== undefined &&
@@ -388,8 +389,10 @@ function misfit(problem: string): Decision {
 }
 
 /**
- * A run is killed while a node has its put of a value. The next run reads the key, finds nothing, and puts the value
- * too. Both puts are executed. Returns the puts that rewrite such a key, or none if it has any other value.
+ * Returns the puts that rewrite a key that has a value twice, or none if the key also has a value that the line lacks.
+ *
+ * Example: a run is killed while a node still has its put. The next run finds the key missing and puts the value too,
+ * and both puts are executed.
  */
 function replaceCopies(line: KeyLine, current: Current | DynamoError): Put[] {
   const values = line.siblings;
@@ -401,7 +404,7 @@ function replaceCopies(line: KeyLine, current: Current | DynamoError): Put[] {
   );
 }
 
-/** Whether the line is a plain one, which leaves the maximum age to the bucket. An exported value that names none has none. */
+/** Whether the line is a plain one, which gets the bucket's maximum age. An exported value without one stays without. */
 function hasDefaultMaxAge({ siblings }: KeyLine): boolean {
   return siblings[0]!.modified === undefined;
 }
@@ -453,8 +456,8 @@ function isSameValue(left: Sibling, right: Sibling): boolean {
 }
 
 /**
- * The put has its own request ID, which it keeps when it is resent in another batch. An ID that a later run used again
- * would make its put a retry, which the store could acknowledge without writing a value that has been lost since.
+ * The put gets its own request ID, which it keeps when it is resent in another batch. A later run must not reuse the
+ * ID: its put would count as a retry, which the store could acknowledge without rewriting a value that has been lost.
  */
 function buildPut(
   line: KeyLine,

@@ -63,7 +63,7 @@ export async function* parseFile(
     if (source !== undefined && selected !== undefined && source !== selected) return undefined;
     if (source !== undefined && selected === undefined && into !== undefined) {
       firstBucket ??= source;
-      // In a stream, the first keys would be stored before another bucket shows up.
+      // A stream always needs --bucket, because its first keys would be stored before a second bucket is noticed.
       if (isStream || source !== firstBucket)
         throw new LineError(
           `"bucket" is ${source}, but ${isStream ? "a stream may have others" : `an earlier line has ${firstBucket}`}; ` +
@@ -189,7 +189,7 @@ function parseExported(record: Fields, bucket: Name): Content {
     for (const field of ["modified", "expires", "renewableUntil"]) parseTime(fields, field, path);
     const sibling = parseSibling(fields);
     if (sibling === undefined) throw new LineError(`"${path}value" must be padded base64; ${USE_PLAIN_LINE}`);
-    // Text such as "Peru" is also valid base64. Only an export has a reason to write this field.
+    // Require `modified`, which only an export writes, to catch text that happens to be valid base64, such as "Peru".
     if (sibling.modified === undefined)
       throw new LineError(`"${path}modified" is missing; ${USE_PLAIN_LINE}`);
     return sibling;

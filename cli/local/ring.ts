@@ -264,7 +264,7 @@ class ProgressReporter {
   async report(update: RingChangeProgress): Promise<void> {
     const { admins, wait, progress } = this.#resize;
     const { phase, moved, total } = this.#farthest.update(update);
-    // Replicas complete in a few large groups, each of which can take longer than the wait.
+    // Transferred keys count as progress too, because replicas complete in large groups that can outlast the timeout.
     const statuses = await Promise.all(admins.map((admin) => admin.status()));
     const keysLeft = statuses.map(({ transfer }) => transfer && transfer.keysTotal - transfer.keysDone);
     const counts = [moved, ...keysLeft].join();

@@ -17,7 +17,7 @@ import { isPortFree, tryListen } from "./ports.ts";
 export async function localRun(command: readonly string[], size: number): Promise<number> {
   const portOffset = await reservePortOffset(size);
   const directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-run-"));
-  // It waits for the end of its input, which also comes if this process is killed, as after a CI job's timeout.
+  // The reaper wipes the cluster when its stdin closes, which also happens if this process is killed, as by a CI timeout.
   const wipe = [process.execPath, CLI_MAIN, "local", "wipe", "--dir", directory];
   const script = 'read -r line; output=$("$@" 2>&1) || echo "$output" >&2';
   const reaper = spawn("/bin/sh", ["-c", script, "sh", ...wipe], {
@@ -80,7 +80,8 @@ async function reservePortOffset(nodes: number): Promise<number> {
 function runCommand([file, ...args]: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const)
     process.on(signal, () => {
-      // A terminal sends Ctrl-C to the command too, and after a second one, test runners skip their teardown.
+      // Do not forward a terminal's Ctrl-C. The command gets it anyway, and a second one makes test
+      // runners skip their teardown.
       if (signal !== "SIGINT" || ![0, 1, 2].some(isatty)) child.kill(signal);
     });
   const child = spawn(file!, args, { env, stdio: "inherit" });
