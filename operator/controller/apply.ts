@@ -66,9 +66,8 @@ export class ObjectApplier {
 }
 
 /**
- * Makes the apply fail with a conflict if the object has changed since it was observed, or was deleted. Otherwise: one
- * reconcile scales a StatefulSet from 3 to 4, and the next still finds 3 in its cache, applies that, and removes the
- * new pod.
+ * Makes the apply fail with a conflict if the object has changed since it was observed, or was deleted. Otherwise a
+ * reconcile that still finds 3 replicas in its cache, after a scale-up to 4, would apply that and remove the new pod.
  */
 function withPreconditions(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
   const { uid = "", resourceVersion = "" } = metadata ?? {};

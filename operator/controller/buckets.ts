@@ -28,8 +28,8 @@ interface BucketReconcilerDeps {
 }
 
 /**
- * Every change of settings makes a new ring, which aborts tombstone GC and goes before scaling and rollouts. So
- * another namespace gets a burst of changes, and then one per interval.
+ * Each namespace other than the cluster's may make this many changes in a burst, and then one per interval. Every
+ * change of settings makes a new ring, which aborts tombstone GC and takes precedence over scaling and rollouts.
  */
 const BURST_CHANGES = 40;
 const CHANGE_INTERVAL_MS = 3_600_000;
@@ -40,7 +40,7 @@ const USAGE_INTERVAL_MS = 15_000;
 interface History {
   /** The nodes' settings at the last reconcile that saw a ring. */
   applied?: readonly BucketSettings[];
-  /** By bucket, the other namespace whose DynamoBucket gave it its settings. That may have been deleted since. */
+  /** By bucket, the namespace whose DynamoBucket, even a deleted one, gave it its settings. Omits the cluster's own. */
   readonly owners: Map<string, string>;
   /** By namespace, when it will have its whole burst again. */
   readonly recoveredAtMs: Map<string, number>;

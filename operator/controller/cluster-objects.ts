@@ -74,7 +74,7 @@ export class ClusterObjects {
           return false;
         },
       );
-    // First, because drains do not wait. It also counts new nodes before the next step lets them join.
+    // The budget comes first, because drains do not wait, and it must count new nodes before the next step lets them join.
     if (
       !nameConflicts.some(({ kind }) => kind === "PodDisruptionBudget") &&
       !(await attempt(() => this.budgets.reconcile(observed)))
@@ -87,7 +87,7 @@ export class ClusterObjects {
       if (isNameTaken(object, observed)) continue;
       if (object.kind === "CronJob") await attempt(() => this.#backups.apply(cluster, object, this.#applier));
       else if (object.kind !== "StatefulSet") await attempt(() => this.#applier.apply(object));
-      // The pods of a new cluster must not start without their NetworkPolicy, for example.
+      // A new cluster gets StatefulSets only if no earlier write failed, or its pods could start without a NetworkPolicy.
       else if (errors.length === 0 || wasBootstrapped(observed) || observed.statefulSets.length > 0)
         areStatefulSetsApplied =
           (await this.#applyStatefulSet(object as V1StatefulSet, observed, attempt)) &&
@@ -100,7 +100,8 @@ export class ClusterObjects {
         this.#applier.remove(cluster, RESOURCES.networkPolicies, networkPolicyName(cluster)),
       );
     for (const claim of observed.claims) {
-      // A patch would conflict with the scheduler's, which then tries again and may put two pods on one host.
+      // Skip a PVC that is being bound. A patch would conflict with the scheduler's, whose retry
+      // may put two pods on one host.
       const isBeingBound =
         isUnbound(claim) && !isPastSettling(claim.metadata?.creationTimestamp, observed.now);
       if (!isNodeClaim(claim.metadata!.name!, observed) || isBeingBound) continue;
@@ -168,13 +169,13 @@ export class ClusterObjects {
     if (isOwned === mustBeOwned && inherited === undefined) return;
     const others = owners.filter(({ kind }) => kind !== cluster.kind);
     const ownerReferences = mustBeOwned ? [...others, ownerReference(cluster)] : others;
-    // The owner goes first and alone, or a rejected label would keep a volume from being retained.
+    // Change the owner first and in a separate patch, so that a rejected label cannot keep a volume from being retained.
     const patch = { metadata: isOwned === mustBeOwned ? inherited : { ownerReferences } };
     const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
     await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
   }
 
-  /** Tells a smaller `storage.size` from a volume that was expanded by hand (`isOversized`). */
+  /** Records the largest `storage.size` so far, so that `isOversized` can tell a lowered size from a manual expansion. */
   async #recordSize({ metadata }: V1PersistentVolumeClaim, { spec }: DynamoCluster): Promise<void> {
     const size = String(spec.storage.size);
     if (parseQuantity(metadata?.annotations?.[SPEC_SIZE] ?? "0") >= parseQuantity(size)) return;

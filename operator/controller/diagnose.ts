@@ -106,7 +106,8 @@ export class VolumeHosts {
       );
       const hosts: V1Node[] = [];
       for (const { key, host } of pinned) {
-        // A label can differ from the Node's name. That of a CSI driver is missing until the driver has registered.
+        // Search by label, which can differ from the Node's name. A CSI driver's label is missing until the driver has
+        // registered, so fall back to the name.
         const labeled = await this.#client.list<V1Node>(RESOURCES.hosts, { labels: `${key}=${host}` });
         hosts.push(
           ...(labeled.length > 0 || key === HOST_NAME_LABEL ? labeled : await listNamed(this.#client, host)),
@@ -293,8 +294,8 @@ export function lastingWarning(events: readonly EventsV1Event[], now: string): s
   const latest = latestEvent(warnings);
   const hasLasted = warnings.some(({ reason, deprecatedFirstTimestamp, eventTime }) => {
     const since = deprecatedFirstTimestamp ?? eventTime;
-    // A mount fails once, its retry succeeds without an event, and the busy host then takes a while to create
-    // the sandbox. The warning is old by then, so only a later one shows that the pod is stuck.
+    // A failed mount counts only if warnings have continued since, because a successful retry leaves no event.
+    // Otherwise a pod on a busy host would look stuck while its sandbox is being created.
     const mayBeOver =
       reason === "FailedMount" &&
       secondsBetween(String(since), eventTimestamp(latest!)) < MOUNT_RETRY_SECONDS;

@@ -161,7 +161,10 @@ class ManagedSecret {
     this.#lastValid.set(clusterKey(cluster), { uid, secret });
   }
 
-  /** The owner goes first and alone, or a rejected label would keep the Secret from being retained. */
+  /**
+   * Changes the owner first and in a separate patch, so that a rejected label cannot keep the
+   * Secret from being retained.
+   */
   async updateMetadata(cluster: DynamoCluster): Promise<void> {
     const secret = this.lastValid(cluster)!;
     const isManaged = belongsToCluster(secret, cluster);

@@ -9,8 +9,8 @@ import { computeDigest } from "../resources/metadata.ts";
 const MAX_WRITES_PER_NAMESPACE = 20;
 
 /**
- * Writes the statuses that have changed. Anyone can create any number of these resources, including some whose
- * status the API server rejects, so neither may hold up the cluster or another namespace. Never rejects.
+ * Writes the statuses that have changed. Anyone can create any number of these resources, so neither their number nor a
+ * rejected status may hold up the cluster or another namespace. Never rejects.
  */
 export async function writeStatuses(
   { client, log }: { readonly client: KubeClient; readonly log: Log },

@@ -38,7 +38,8 @@ export class StepExecutor {
       await this.#assertPodsCurrent(observed);
     await this.#perform(step, observed, credentials);
     if (step.event === undefined) return;
-    // A step identifies the exact object or epoch that it acts on, except that it names pods.
+    // A step's digest identifies the object or epoch that it acts on. But steps refer to pods by
+    // name, so use the pod's UID.
     const pod = "pod" in step ? observed.pods.find(({ metadata }) => metadata?.name === step.pod) : undefined;
     const occurrence = pod?.metadata?.uid ?? computeDigest(step);
     this.#events.record(observed.cluster, { ...step.event, note: step.message }, occurrence);
@@ -114,8 +115,8 @@ export class StepExecutor {
   }
 
   /**
-   * Rejects with a conflict if the cache of pods is stale. Otherwise: the operator deletes a broken pod, the next
-   * reconcile does not see that yet, and it deletes another one for the same trial of a template.
+   * Rejects with a conflict if the cache of pods is stale. Otherwise a reconcile that does not yet see the deletion of
+   * one broken pod would delete a second one for the same trial of a template.
    */
   async #assertPodsCurrent({ cluster, pods }: ObservedState): Promise<void> {
     const live = await this.#client.list<V1Pod>(RESOURCES.pods, {
@@ -155,9 +156,9 @@ export class StepExecutor {
   }
 
   /**
-   * The first eviction uses up the cluster's budget, which keeps drains out, so the rest of a zone must be deleted.
-   * Without that budget they are evicted too, in case the user has one. If this is interrupted, the remaining pods
-   * restart once the first ones are back.
+   * Evicts the first pod and deletes the rest of its zone, because that eviction uses up the cluster's disruption
+   * budget, which also keeps drains out. Without such a budget all are evicted, in case the user has their own. If this
+   * is interrupted, the remaining pods restart once the first ones are back.
    */
   async #restartPods(step: Extract<Step, { kind: "restart_pod" }>, observed: ObservedState): Promise<void> {
     const { cluster } = observed;

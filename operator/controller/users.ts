@@ -292,7 +292,7 @@ interface AclSync {
   readonly parts: ReadonlySet<string>;
 }
 
-/** A node that is further behind counts as having no user. */
+/** How many ACL versions are remembered. A node with an older one is assumed to have none of the users. */
 const MAX_SYNCS = 16;
 
 /**

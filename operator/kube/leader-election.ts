@@ -99,8 +99,8 @@ export class LeaderElection {
     if (this.#stopped) return;
     if (isHolder) {
       const isFirstRenewal = this.#renewedMs === undefined;
-      // The API server stores the renewal, a standby sees it and starts counting, and the response arrives here seconds
-      // later. Counting from then, this operator could still lead when the standby takes over.
+      // Count from when the request was sent, because a standby starts counting as soon as the renewal is stored. If
+      // this operator counted from a late response, it could still lead when the standby takes over.
       this.#renewedMs = startedMs;
       this.#setRenewDeadline(startedMs + RENEW_DEADLINE_MS);
       if (isFirstRenewal) this.#options.onLeading();

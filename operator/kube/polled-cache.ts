@@ -153,7 +153,7 @@ export class PolledCache {
   async #refresh(key: string, entry: Entry): Promise<void> {
     if (this.#options.clock.nowMs() - entry.usedMs > UNUSED_MS) return void this.#entries.delete(key);
     const object = await this.#fetch(entry.resource, entry.name);
-    // The poll reads version 1, a reconcile writes and caches version 2, and then the poll's response arrives.
+    // Discard the response if a reconcile has written the object during the poll, because it may be the older version.
     if (this.#entries.get(key) !== entry) return;
     if (object?.metadata?.resourceVersion === entry.object?.metadata?.resourceVersion) return;
     this.#entries.set(key, withObject(entry, object));

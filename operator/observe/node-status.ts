@@ -5,10 +5,10 @@ import type { AdminStatus } from "../../common/api/admin.ts";
  * lack fields or have unknown ones.
  */
 
-/** Any guess at these could make a volume look empty or a member look lost. */
+/** These have no default, because a guess could make a volume look empty or a member look lost. */
 const REQUIRED = ["node.id", "state", "ring.hash", "storage.keys", "hints.count", "hints.pending"];
 
-/** A default reports no problem, but is never the evidence that a step waits for. */
+/** Each default is chosen to report no problem, but never to satisfy a condition that a step waits for. */
 const DEFAULTS = {
   node: { zone: "", version: "unknown" },
   stateReason: "",

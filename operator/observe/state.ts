@@ -128,7 +128,10 @@ export interface DeclaredBuckets {
   readonly isDeferred: boolean;
 }
 
-/** `kind` concerns the spec and the cluster's own namespace, so that no other can keep it from being Ready. */
+/**
+ * `kind` covers only the spec and the cluster's own namespace, so that no other namespace can keep
+ * the cluster from being Ready.
+ */
 export type UsersState = (
   { readonly kind: "synced" | "pending" } | { readonly kind: "failed"; readonly message: string }
 ) & {
@@ -286,7 +289,7 @@ export function runningSince(pod: V1Pod | undefined): string | undefined {
   return running === undefined ? undefined : ((running.startedAt as string | undefined) ?? "");
 }
 
-/** A pod in which the node container runs, preferably a ready one. That on a dead host only appears to. */
+/** A pod in which the node container runs, preferably a ready one. Skips pods on dead hosts, which only appear to run. */
 export function findRunningPod(pods: readonly V1Pod[]): V1Pod | undefined {
   return (
     pods.find(isPodReady) ?? pods.find((pod) => runningSince(pod) !== undefined && adviseOnHost(pod) === "")

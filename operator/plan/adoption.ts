@@ -47,8 +47,8 @@ export function findClaimMismatch(
     metadata?.ownerReferences?.some(({ uid }) => uid === cluster.metadata.uid),
   );
   if (hasStarted || wasBootstrapped(observed)) return undefined;
-  // A StatefulSet is deleted to be recreated, which orphans its pods. The cluster is deleted just then, so they keep
-  // running. A new cluster of that name would adopt them, and with them the old ring.
+  // Refuse to adopt the orphaned pods of a deleted cluster, which still have its ring. They keep running if that
+  // cluster was deleted while its StatefulSet was being recreated.
   const leftover = pods.find(
     ({ metadata: { name, ownerReferences = [], deletionTimestamp } = {} }) =>
       ownerReferences.length === 0 &&
@@ -112,7 +112,8 @@ function compareClaim(claim: V1PersistentVolumeClaim, cluster: DynamoCluster): D
   const storage = desiredStorage(cluster);
   const zone = zoneOfClaim(claim, cluster)!;
   const differences = compareLayout(cluster, recordedLayout(claim));
-  // The nodes move out of a zone that the spec lacks, if its exact name is known and no other zone needs their pods' names.
+  // A zone that the spec lacks is no mismatch, because its nodes can move out. That requires its exact name to be
+  // known, and no zone of the spec to need the same pod names.
   const labeled = claim.metadata?.labels?.[ZONE_LABEL] ?? (zone === "" ? "" : undefined);
   const listed = zones.find((each) => zoneInName(each) === zone);
   if (listed === undefined ? labeled === undefined : (labeled ?? listed) !== listed)

@@ -12,11 +12,11 @@ import { templateHash } from "../resources/statefulset.ts";
 import { explainHeldInPlace, isLost } from "./volumes.ts";
 
 /**
- * The trial of a new pod template, which costs at most one pod until that pod, the canary, has proved it.
+ * The trial of a new pod template. Only one pod, the canary, gets the template until it has proved to work.
  *
  * Not restarting the other pods is not enough, because a StatefulSet recreates a deleted or evicted pod from its
- * current template. It therefore has the new template only while the canary is being created, and otherwise the
- * proven one, of which the ConfigMap keeps a copy.
+ * current template. So the StatefulSet has the new template only while the canary is being created. At other times it
+ * has the proven template, of which the ConfigMap keeps a copy.
  */
 
 export interface Trial {
@@ -37,8 +37,8 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
   const { provenTemplates, recentCutoff, cluster } = observed;
   if (Object.keys(provenTemplates).every((set) => provenHash(set, observed) === desiredHash(set, observed)))
     return undefined;
-  // A pod that the spec no longer has may never get a volume, as in a misspelled zone. It is removed only once members
-  // respond, and they may need the new template for that.
+  // Ignore a pod without a volume that the spec no longer has, as in a misspelled zone. It may never start, and it is
+  // removed only once members respond, for which they may need the new template.
   const isLeftover = ({ pod, claim }: NodeView): boolean =>
     claim !== undefined && isUnbound(claim) && !podNames(cluster).includes(pod);
   // A pod whose volume is lost says nothing about its template, and is about to be replaced.
@@ -57,7 +57,7 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
     ({ object }) => object === undefined || String(object.metadata?.deletionTimestamp ?? "") > recentCutoff,
   );
   const exposed = vacant.length + others.filter((node) => hasAbandonedTemplate(node, observed)).length;
-  // If pods stay missing, Kubernetes rejects the proven template too, and the new one may be the fix.
+  // If pods stay missing, Kubernetes must be rejecting the proven template too, and the new one may be the fix.
   const { progress, observedGeneration } = cluster.status ?? {};
   const isStuck =
     observedGeneration === cluster.metadata.generation &&
@@ -80,10 +80,10 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
 }
 
 /**
- * Whether a quorum may depend on this pod coming back, because another one is down, and a third shows that it can.
+ * Whether a quorum may depend on this pod coming back: of the other pods, at least one is serving and one is not.
  *
- * Such a pod must not become the canary. Otherwise: a host dies, an image is misspelled, and the rollout waits for that
- * host. A second pod crashes once, gets the image, and an outage of seconds lasts until the spec is reverted.
+ * Such a pod must not become the canary. Example: a rollout of a misspelled image is waiting for a dead host. If a
+ * second pod crashed once and got that image, an outage of seconds would last until the spec is reverted.
  */
 function isNeeded(node: NodeView, nodes: readonly NodeView[]): boolean {
   const others = nodes.filter((other) => other !== node);
@@ -103,7 +103,8 @@ function hasPassed(
 ): boolean {
   const { report, problem, isReady } = canary;
   if (report === undefined || problem !== undefined) return false;
-  // Without a working peer, even a sound template gives an isolated node. One without a ring is never ready.
+  // A fault counts against the canary only if another pod works, because without a working peer even a sound template
+  // gives an isolated node. Readiness counts only for a serving node, because a node without a ring is never ready.
   const isFaulty = describeFault(canary) !== undefined || (report.status.state === "serving" && !isReady);
   if (
     isFaulty &&
@@ -116,8 +117,8 @@ function hasPassed(
       (node) => !node.isReady && node.problem !== undefined && unreadySince(node.object!) <= recentCutoff,
     );
   const seconds = Math.min(cluster.spec.update.canarySeconds, isOutage ? OUTAGE_CANARY_SECONDS : Infinity);
-  // The old pod reports a day of uptime, and is replaced while the other nodes are being queried. The canary would pass
-  // on that report, so its own age counts too.
+  // Check the pod's age as well as the uptime, because the report may come from its predecessor, if that was replaced
+  // while the nodes were being queried.
   const isTooYoung = secondsBetween(String(canary.object!.metadata?.creationTimestamp), now) < seconds;
   return report.status.uptimeSeconds >= seconds && !isTooYoung;
 }
@@ -149,7 +150,7 @@ export function findTemplateBlocker(
     return "Another pod is down too, so it has two minutes to recover before it gets the new template";
   if (trial !== undefined && isLost(observed, node))
     return "Its volume is lost, so it cannot try the new template";
-  // A dead host would create the pod at an unknown time.
+  // A pod on a dead host cannot be the canary, because it would be recreated at an unknown time.
   const mayHostBeDead = node.problem === undefined || node.problem.reason === "HostNotReady";
   if (trial !== undefined && node.report === undefined && mayHostBeDead)
     return `It cannot be the first to get the new template: ${node.noReportReason}`;

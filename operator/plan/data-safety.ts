@@ -35,7 +35,8 @@ export function explainReplicationRisk(
   const ownId = resolveMemberships(nodes, ring).find((each) => each.node === node)!.id;
   const responding = respondingIds(nodes);
   const isMissing = (id: string): boolean => id !== ownId && !responding.has(id);
-  // No member may lose its volume before the forgotten ones are replaced, but the node that would replace one may.
+  // A forgotten member counts as missing, so that no other member loses its volume before it is replaced. This does not
+  // apply to an unidentified node, which may be the replacement.
   const members = ownId === undefined ? survivors(ring) : ring.members;
   if (members.some(({ id }) => isMissing(id))) return `all ${members.length} members must have a pod`;
   // An unidentified node may itself be the departed one.

@@ -13,8 +13,8 @@ import { explainNoSpareReplica, findRestartBlocker, nodesWithData, PARTICIPATING
 import { countBudgetedNodes } from "./scale.ts";
 
 /**
- * Decides whether the PodDisruptionBudget allows an eviction. Kubernetes counts ready pods, but a ready node may
- * be refilling, read-only or cut off from a peer, and evicting another one would then cost a quorum. So the budget
+ * Decides whether the PodDisruptionBudget allows an eviction. Kubernetes counts ready pods, but a ready node may be
+ * refilling, read-only or partitioned from a peer, and evicting another one would then cost a quorum. So the budget
  * allows no eviction unless the operator itself could restart any pod.
  */
 
@@ -25,8 +25,8 @@ export interface EvictionBlocker {
 }
 
 export function planDisruptions(observed: ObservedState): BudgetLimits {
-  // One of four nodes leaves the ring, and its pod stays ready for a few seconds. A budget for three members would
-  // require two of the four ready pods, and so allow two evictions.
+  // Count at least the ready pods, because a pod stays ready for a few seconds after its node has left the ring.
+  // Otherwise a budget for three members would require only two of four ready pods, and so allow two evictions.
   const ready = observed.pods.filter(isPodReady).length;
   const nodes = Math.max(countBudgetedNodes(observed) ?? observed.cluster.spec.size, ready);
   return {
@@ -61,8 +61,8 @@ export function findEvictionBlocker(observed: ObservedState): EvictionBlocker | 
   if (noSpare !== undefined) return { reason: "NoSpareReplica", message: noSpare };
   const message = findRestartBlocker([], nodesWithData(nodes, ring), { keepsVolume: true });
   if (message !== undefined) return { reason: "NodesNotInSync", message };
-  // A member loses its volume. When it rejoins, its pod becomes ready before it is refilled, and a drain could evict a
-  // second pod before the next reconcile. So allow no eviction while a member is missing.
+  // Allow no eviction while a member is missing. If it has lost its volume, its pod becomes ready when it rejoins,
+  // before it is refilled, and a drain could evict a second pod before the next reconcile.
   const responding = respondingIds(nodes);
   if (ring.members.every(({ id }) => responding.has(id))) return undefined;
   const empty = nodes.find(({ report }) => report?.ring === undefined);

@@ -7,8 +7,8 @@ import { PARTICIPATING_STATES } from "./rollout.ts";
 /**
  * The pods whose nodes reach too few members to coordinate a request, while another pod in the Service reaches enough.
  *
- * Such a node cannot tell whether the others are down or merely unreachable, and stays ready. Once it is told, it
- * leaves the Service. If no node has a quorum, all stay, so that clients get an error that explains the cause.
+ * Such a node cannot tell whether the others are down or merely unreachable, so it stays ready until the operator tells
+ * it. If no node has a quorum, all stay in the Service, so that clients get an error that explains the cause.
  */
 export function findCutOffPods(observed: ObservedState): readonly V1Pod[] {
   if (isPaused(observed)) return [];

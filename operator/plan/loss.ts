@@ -38,7 +38,10 @@ import { isLost, isNodeClaim, mayHaveOnlyCopy, replaceVolumeStep, revertPlacemen
 /** A member or a departed node that does not respond. Forgotten members are left out. */
 export interface AbsentNode {
   readonly id: string;
-  /** `destroyed`: no volume could be its own. `lost`: those that could all count as lost. `down`: it may come back. */
+  /**
+   * `destroyed`: no volume could be its own. `lost`: every volume that could be counts as lost.
+   * `down`: it may come back.
+   */
   readonly fate: "destroyed" | "lost" | "down";
   /** Undefined for a departed node. */
   readonly member: AdminRing["members"][number] | undefined;
@@ -78,7 +81,7 @@ export function findAbsentNodes(
   });
 }
 
-/** The pods, existing or not, whose volumes may hold data but have no node that responds and says whose it is. */
+/** The pods, existing or not, whose volumes may hold data and are not identified by a responding node. */
 function unidentifiedVolumes(observed: ObservedState, nodes: readonly NodeView[], ring: AdminRing): string[] {
   // The operator does not see a PVC that lacks its labels, or that is newer than its cache.
   const silent = nodes.filter(({ report, claim }) => report === undefined && (!claim || mayHoldData(claim)));
@@ -98,8 +101,8 @@ function unidentifiedVolumes(observed: ObservedState, nodes: readonly NodeView[]
 /**
  * Replaces the volume of a forgotten member, even if its host has come back, because its node never serves again.
  *
- * A pod that does not respond may already be the successor. So its volume must have had a ring, and no other node that
- * the ring lists may be on it.
+ * A pod that does not respond may already run the member's successor. So its volume is replaced only if it is lost or
+ * has had a ring, and if no other node that the ring lists can be on it.
  */
 export function forgottenVolumeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
@@ -117,7 +120,10 @@ export function forgottenVolumeStep(observed: ObservedState, nodes: readonly Nod
   return forgotten && replaceVolumeStep(forgotten.node, "its node was forgotten");
 }
 
-/** Rollouts, moves, tombstone GC and the next lost volume would all wait for such a node. */
+/**
+ * Forgets the departed nodes whose volumes are destroyed. Rollouts, moves and tombstone GC would
+ * otherwise wait for them.
+ */
 export function forgetDepartedStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined || ring.departed.length === 0 || !hasConfirmedRing(nodes, ring)) return undefined;
@@ -179,7 +185,7 @@ interface Situation {
   readonly ring: AdminRing;
 }
 
-/** Whether the other nodes may lack acknowledged writes that these had, or no new node could take the place of one. */
+/** Whether acknowledged writes may be lost with the `gone` nodes, or no new node could take the place of one. */
 function needsDecision(gone: readonly AbsentNode[], { observed, nodes, ring }: Situation): boolean {
   // Until the cutover, a joining node has only copies.
   const holders = gone.filter(
@@ -204,7 +210,7 @@ function refillingIds(nodes: readonly NodeView[]): string[] {
   );
 }
 
-/** What is lost depends on the members that are down, and without a majority, so does `ring forget`. */
+/** Waits for the members that are down. They determine what is lost, and without a majority `ring forget` needs them. */
 function awaitOthersStep(problem: string, down: AbsentNode | undefined, observed: ObservedState): Step {
   const node = down?.candidates.find((each) => !isLost(observed, each));
   const message = `${problem}. Before you can decide how to go on, the other members must respond`;
@@ -216,7 +222,10 @@ function awaitOthersStep(problem: string, down: AbsentNode | undefined, observed
   );
 }
 
-/** As `ring forget` counts (node/core/reconfig/forget.ts), except that only the nodes know how far a refill is. */
+/**
+ * Predicts the loss as `ring forget` does (node/core/reconfig/forget.ts), but counts a node that is being refilled as
+ * empty, because only the nodes know its progress.
+ */
 function predictLoss(ids: readonly string[], { observed, nodes, ring }: Situation): string {
   const w = Math.min(...quorumsInUse(observed, nodes).map(({ writeQuorum }) => writeQuorum));
   const [forgotten, refilling] = [[...ids, ...forgottenIds(ring)], refillingIds(nodes)];

@@ -70,7 +70,7 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
   const step: Step = forgottenVolumeStep(observed, nodes) ??
     unlessFailed(forgetDepartedStep(observed, nodes)) ??
     restorePodsStep(observed, nodes) ??
-    // A cancellation needs a majority, which may be among the losses.
+    // This precedes a cancellation, which needs a majority that may have been lost.
     lossDecisionStep(observed, nodes) ??
     cancelChangeStep(observed, nodes) ??
     preBootstrapScaleStep(observed, nodes) ??

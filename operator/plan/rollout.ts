@@ -141,7 +141,7 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
   const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || !isKnownEmpty(node);
   const outdated = outdatedNodes(observed, nodes);
   const trial = findTrial(observed, nodes);
-  // Such a pod would not come back. One that has left still has data to hand off, and is given no new volume.
+  // Whether the pod could not be scheduled again. A node that has left gets no new volume: it has data to hand off.
   const wouldStrand = (node: NodeView): boolean =>
     node.report?.status.state === "left"
       ? findStranding(observed, node) !== undefined
@@ -238,7 +238,7 @@ export function findRestartBlocker(
     if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
     const fault = isTargetWorking ? describeFault(node) : undefined;
     if (fault !== undefined) return `${pod} must be working first: ${fault}`;
-    // Its hints would show this too, but only once their last handoff is no longer recent.
+    // The hints for this node would also reveal a stuck disk, but only after RECENT_HANDOFF_MS.
     if (hasStuckDisk(node) && !(targets.length > 0 && targets.every(hasStuckDisk)))
       return `${pod} must be working first: its disk is stuck. Run \`dynamokv doctor\``;
   }

@@ -279,8 +279,8 @@ function scaleDownStep(
   scalingNodes: readonly ScalingNode[],
   { members }: AdminRing,
 ): Step | undefined {
-  // A member loses its volume, and all nodes restart and forget its address. Its pod then looks as if it had never
-  // started, but the member needs that pod to rejoin and leave.
+  // Remove no pod unless every member is accounted for. If a member loses its volume and all nodes restart and forget
+  // its address, its pod looks as if it had never started, but the member needs it to rejoin and leave.
   const located = scalingNodes.filter(
     ({ membership, mayHoldData }) => membership === "member" || (membership === "unknown" && mayHoldData),
   );
@@ -338,8 +338,8 @@ function deleteUnusedClaimStep(
   { ring, nodes }: RingView,
 ): Step | undefined {
   if (cluster.spec.storage.whenScaled !== "Delete") return undefined;
-  // A node leaves, its PVC is annotated, and it joins again. If only nodes that have missed the join respond, their
-  // ring omits it, and a member's volume would be deleted. So a majority must confirm the ring.
+  // A majority must confirm the ring. Example: a node leaves, its PVC is annotated, and it joins again. If only nodes
+  // that have missed the join respond, their ring omits it, and a member's volume would be deleted.
   if (!hasConfirmedRing(nodes, ring)) return undefined;
   const ringPods = unresponsiveRingPods(ring, nodes);
   for (const claim of claims) {
@@ -373,7 +373,7 @@ function beginChangeStep(
   const change = planSizeChange(observed, scalingNodes, ring);
   const { replication } = observed.cluster.spec;
   if (change === undefined || !canBeginChange(scalingNodes, ring, replication)) return undefined;
-  // A template that crashes after a while must not get members this way.
+  // A canary must not join the ring before its trial ends, because its template may still crash.
   const canaries =
     findTrial(
       observed,
@@ -549,7 +549,7 @@ function planRemoval(
       return { lost, spares, awaited, lacksPods: desired.length < size };
     })
     .filter(({ lost }) => lost.length > 0);
-  // A pod that is just starting would otherwise have to wait for the whole transfer.
+  // Wait for pods that are still starting, or they could join only after the whole transfer.
   const awaited = zones.flatMap((zone) => zone.awaited);
   if (awaited.some(({ node }) => node.problem?.reason !== "PodRejected" && !isLongDown(node, observed)))
     return undefined;

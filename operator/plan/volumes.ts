@@ -59,8 +59,8 @@ export function volumeStep(observed: ObservedState, nodes: readonly NodeView[]):
       event: { type: "Normal", reason: "VolumeResizing" },
     };
   }
-  // A node that is added, or loses its volume, must not get one that the others refuse to move to. Whether they do
-  // is unknown while none responds.
+  // Keep the PVC template if the move is refused, or a new or replaced node would get a volume that the others cannot
+  // move to. While no node responds, it is unknown whether a smaller size fits.
   const isFitUnknown =
     nodes.every(({ report }) => report === undefined) && claims.some((claim) => isOversized(claim, cluster));
   if (isFitUnknown || explainRejection(observed, nodes) !== undefined) return undefined;
@@ -186,7 +186,7 @@ export function explainRejection(observed: ObservedState, nodes: readonly NodeVi
   const moving = nodesToMove(observed, nodes);
   if (moving.length === 0) return undefined;
   const { className, size } = desiredStorage(observed.cluster);
-  // A template with a missing value also yields an empty name, which must not cost a replica.
+  // An empty class name can also come from a missing value in a manifest's template, which must not cost a replica.
   if (className === "")
     return "nothing would provision a new volume. Revert the change, or restore a backup into a new cluster";
   if (observed.isClassMissing === true)
@@ -240,7 +240,10 @@ export function explainHeldInPlace(
   );
 }
 
-/** Pods that fit on fewer hosts make no autoscaler add one, and their new volumes would then pin them together. */
+/**
+ * Refuses a move to fewer hosts. No autoscaler would add a host while the pods fit, and their new volumes would pin
+ * several replicas to the same host.
+ */
 function explainHostShortage({ acceptingHosts, currentHosts }: Stranding): string | undefined {
   if (acceptingHosts >= currentHosts) return undefined;
   const cause =

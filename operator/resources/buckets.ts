@@ -66,7 +66,8 @@ export function planBuckets(
     const hasWon = unbeaten.length === 1 && unbeaten[0] === bucket;
     return hasWon || findChangedBuckets(current, [settingsOf(bucket)]).length === 0;
   };
-  // A quota that is being changed still counts, unlike the one that a bucket has only to be measured.
+  // A quota that is being changed still counts as enforced. NO_QUOTA, which only makes the nodes
+  // measure a bucket, does not.
   const isEnforced = (name: string, quotaBytes: number): boolean => {
     const current = appliedQuotas.get(name) ?? Infinity;
     return applied === undefined || current === quotaBytes || current < NO_QUOTA;
@@ -130,7 +131,7 @@ function allotQuotas(
     if (!covers(unlimited, name)) freeBytes -= addedBytes;
     allotted.set(name, bytes);
   };
-  // The nodes' quota may be another declaration's, and must then not displace a bucket that works.
+  // Working buckets go first, because the quota that the nodes have for another bucket may come from another declaration.
   const fixed = new Set(cluster.spec.buckets?.map(({ name }) => name));
   const holders = preferring(
     preferring(buckets, (each) => reports(each, "Applied")),

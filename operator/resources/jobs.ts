@@ -173,7 +173,8 @@ function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec 
   const { imagePullSecrets = [] } = cluster.spec;
   const inherited = cluster.spec.pod as unknown as JobOverrides;
   const overrides = (cluster.spec.jobPod ?? {}) as JobOverrides;
-  // The nodes' affinity often keeps pods off their hosts, and their volumes may allow only one host.
+  // These are not inherited: the nodes' affinity often keeps pods off their hosts, and their
+  // volumes may allow only one host.
   const { affinity, initContainers, volumes = [] } = overrides;
   const optional = {
     ...pickFields({ ...inherited, ...overrides }, sharedPodFields),
@@ -363,7 +364,8 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
     spec: {
       backoffLimit: MAX_RETRIES,
       activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-      // A restore that ended with rejected keys starts over, which would replace what clients have written since.
+      // In mode Replace, do not retry after rejected keys. The retry would start over, and replace
+      // what clients have written since.
       podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [
         ...(mode === "Replace" ? [EXIT_FAILED] : []),
         EXIT_USAGE,

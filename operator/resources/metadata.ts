@@ -45,7 +45,8 @@ export function certificateNames(cluster: DynamoCluster): readonly string[] {
   const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
   const serviceNames = services.flatMap((service) => domains.map((domain) => service + domain));
   const names = [...serviceNames, ...(cluster.spec.tls.names ?? [])];
-  // A CA that may sign for both `shop` and `shop.shop` cannot be kept from signing for all of `.shop`.
+  // Omit the bare Service name if another name ends in it. A CA that may sign for both `shop` and
+  // `shop.shop` could sign for all of `.shop`.
   const service = clientServiceName(cluster);
   return names.some((name) => name.endsWith(`.${service}`))
     ? names.filter((name) => name !== service)

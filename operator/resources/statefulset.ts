@@ -134,8 +134,8 @@ export function saveTemplates(templates: ProvenTemplates): Labels {
 /**
  * If the ConfigMap has no copy, a StatefulSet's template counts as proven once a pod that has it is ready.
  *
- * Pods can outlive both: their StatefulSet is being recreated, the cluster is deleted, and is then applied again. The
- * template of the oldest ready one then counts, because a younger one may be a canary.
+ * If the StatefulSet is gone too, the template of the oldest ready pod counts, because a younger pod may be a canary.
+ * That happens if the cluster is deleted and applied again while its StatefulSet is being recreated.
  */
 export function readProvenTemplates(
   configMap: V1ConfigMap | undefined,

@@ -329,7 +329,10 @@ function patternsWith(permission: "read" | "write", buckets: readonly BucketPerm
   return buckets.flatMap(({ name, permissions }) => (permissions.includes(permission) ? name : []));
 }
 
-/** A granted pattern stays whole if a part of it is wanted, because the list of those parts may be what does not fit. */
+/**
+ * What the user has and still asks for. A pattern is kept whole if any part of it is wanted, because listing the parts
+ * may be what exceeds the limit.
+ */
 function stillWanted(current: AccessUser, desired: ClusterUser): BucketPermissions[] {
   return toPermissions((permission) => {
     const wanted = patternsWith(permission, desired.buckets);

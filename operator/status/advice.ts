@@ -18,7 +18,7 @@ export function collectAdvice(summary: ClusterSummary): readonly Advice[] {
 function checkQuorums({ observed, nodes, ring }: ClusterSummary): Advice | undefined {
   const { factor, readQuorum, writeQuorum } = observed.cluster.spec.replication;
   const n = ring?.parameters.replicas ?? factor;
-  // One node may coordinate the write, and another the read.
+  // Take the lowest R and the lowest W of any node, because different nodes may coordinate the write and the read.
   const inUse = quorumsInUse(observed, nodes);
   const sum =
     Math.min(...inUse.map((each) => each.readQuorum)) + Math.min(...inUse.map((each) => each.writeQuorum));

@@ -353,7 +353,7 @@ function degraded(summary: ClusterSummary): ConditionResult {
   const message = `${down.length} of ${summary.serving.length} nodes are not serving${describeFirst(down)}`;
   // The scheduler's wording differs between versions of Kubernetes.
   const isPinned = /volume('s)? node affinity/i.test(down[0]!.problem?.message ?? "");
-  // A drain or a reboot looks the same.
+  // The offer is conditional, because a drain or a reboot gives the same message.
   const offer = isPinned ? offerNewVolume(down[0]!, summary, "the pod's host or disk is gone for good") : "";
   return yes("Degraded", "NodesDown", offer === "" ? message : message.replace(/\.$/, "") + offer);
 }

@@ -23,8 +23,9 @@ const BUCKET_PATTERN = {
 export const NAMESPACE_VARIABLE = "$(NAMESPACE)";
 
 /**
- * The variable must be a whole segment between dots, which namespace names cannot contain. With `$(NAMESPACE)-*`,
- * the namespace shop would get the buckets of shop-eu, and with `carts.$(NAMESPACE)`, doc would get carts.doc.
+ * The variable must be a whole segment between dots, which namespace names cannot contain. Otherwise `$(NAMESPACE)-*`
+ * would give the namespace `shop` the buckets of `shop-eu`, and `carts.$(NAMESPACE)` would give `doc` the bucket
+ * `carts.doc`.
  */
 const GRANTED_PATTERN = {
   description:
@@ -49,7 +50,7 @@ export const bucketPermissionsSchema = (description: string, names = BUCKET_PATT
           ...names,
           minLength: 1,
           maxLength: 255,
-          // Otherwise the nodes would reject the entire ACL, including the changes of all other users.
+          // `maxLength` counts characters. A name with too many bytes would make the nodes reject the ACL of all users.
           "x-kubernetes-validations": [
             {
               rule: "size(bytes(self)) <= 255",

@@ -17,7 +17,7 @@ export interface DynamoBucket extends Pick<DynamoUser, "apiVersion" | "metadata"
   readonly status?: DynamoBucketStatus;
 }
 
-/** Otherwise an old resource could be pointed at any bucket, and would displace the one that declares it. */
+/** If the target could change, an old resource could be pointed at any bucket and displace the one that declares it. */
 const WHY_IMMUTABLE = "the oldest DynamoBucket for a bucket takes precedence";
 
 export const bucketSpecSchema = {
