@@ -98,7 +98,6 @@ export class KeyRestore {
   readonly #io: CliIo;
   /** Shuffled in a repeatable order, to spread the load, because neighboring files have the same owners. */
   readonly #files: readonly BackupFile[];
-  /** The key of the checkpoint. */
   readonly #key: string;
   readonly #done = new Set<number>();
   readonly #running = new Map<number, ImportProgress>();

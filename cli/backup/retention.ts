@@ -46,7 +46,6 @@ export async function pruneBackups(
   return { untrusted, larger: selected.larger.map(({ id }) => id) };
 }
 
-/** Deletes the files of the backups whose IDs are selected. */
 export async function removeFiles(
   storage: BackupStorage,
   clusterId: string,

@@ -124,7 +124,6 @@ export function contextOption(description: string): Option {
   });
 }
 
-/** Formats the output of put and delete. */
 export function formatWriteResult(
   verb: "stored" | "deleted",
   { context, etag }: Entry,

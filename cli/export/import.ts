@@ -487,7 +487,6 @@ export type Counts = Record<
   number
 >;
 
-/** Counts the results of an import. */
 export class ImportProgress {
   readonly counts: Counts = {
     stored: 0,

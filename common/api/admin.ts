@@ -118,7 +118,6 @@ export const AdminQuotas = Type.Object(
 );
 export type AdminQuotas = Infer<typeof AdminQuotas>;
 
-/** The last tombstone GC round. */
 export const AdminTombstoneGcRound = Type.Object(
   {
     ageMs: Type.Number(),

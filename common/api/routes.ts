@@ -407,7 +407,6 @@ type Routes = typeof ROUTES;
 export type RouteName = keyof Routes;
 export const ROUTE_NAMES = Object.keys(ROUTES) as readonly RouteName[];
 
-/** The routes that take the `node` parameter. */
 export type ForwardableRoute = {
   [Name in RouteName]: Routes[Name] extends { query: { node: object } } ? Name : never;
 }[RouteName];

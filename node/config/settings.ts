@@ -260,7 +260,6 @@ const ROWS = {
 
 export type SettingName = keyof typeof ROWS;
 
-/** The parsed value of every setting. */
 export type SettingValues = { readonly [Name in SettingName]: ValueOf<(typeof ROWS)[Name]> };
 
 type ValueOf<R extends Row> =

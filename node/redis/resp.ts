@@ -21,7 +21,6 @@ export const CLIENT_LIMITS: CommandLimits = {
 /** The input is not a valid command, so the start of the next one is unknown. */
 export class ProtocolError extends Error {}
 
-/** The command exceeds its `CommandLimits`. */
 export class CommandTooLargeError extends ProtocolError {}
 
 /** The input is an HTTP request. Any web page can send one, so no line of its body may run as a command. */

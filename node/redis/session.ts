@@ -283,7 +283,6 @@ function toUtf8(argument: Buffer | undefined): string {
 const WRONG_PASSWORD = new RedisError("WRONGPASS", "invalid username-password pair or user is disabled.");
 const AUTH_REQUIRED = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
 
-/** The commands that are allowed before authentication. */
 export const PRE_AUTH_COMMANDS: ReadonlySet<string> = new Set(["HELLO", "AUTH", "QUIT", "RESET"]);
 
 /** Validates a session command before it is queued in a transaction. Throws if its arity is wrong. */

@@ -4,7 +4,6 @@
  */
 
 const BINARY_SUFFIXES = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-/** Decimal suffixes and their powers of ten. */
 const DECIMAL_SUFFIXES: Readonly<Record<string, number>> = {
   n: -9,
   u: -6,
@@ -16,7 +15,6 @@ const DECIMAL_SUFFIXES: Readonly<Record<string, number>> = {
   P: 15,
   E: 18,
 };
-/** The largest exponent that a quantity can have. */
 const MAX_EXPONENT = 24;
 
 /**

@@ -368,7 +368,6 @@ function assertValidNow({ subject, validFrom, validTo }: X509Certificate): void 
     throw new Error(`the certificate ${subject} is valid only from ${validFrom} to ${validTo}`);
 }
 
-/** Returns the message of the error that `check` throws, if any. */
 function findProblem(check: () => void): string | undefined {
   try {
     check();

@@ -24,7 +24,6 @@ export interface HealthSources {
   /** Undefined unless this operator is the leader. */
   readonly staleMs: () => number | undefined;
   readonly queueDepth: () => number;
-  /** The clusters that this operator manages. */
   readonly clusters: () => readonly ObservedCluster[];
   readonly requestsSent: () => ReadonlyMap<string, number>;
   readonly logLinesDropped: () => number;

@@ -67,7 +67,6 @@ export class KubeClient {
     return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY_CONTENT_TYPE });
   }
 
-  /** Applies the status subresource. */
   applyStatus<T extends KubernetesObject>(object: T): Promise<T> {
     const path = `${objectPath(findResourceKind(object), nameOf(object))}/status?fieldManager=${STATUS_MANAGER}&force=true`;
     return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY_CONTENT_TYPE });

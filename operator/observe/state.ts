@@ -177,7 +177,6 @@ export type NodeReport =
   | {
       readonly pod: string;
       readonly responded: false;
-      /** A human-readable cause. */
       readonly reason: string;
       /** The node accepted the connection, but its certificate failed verification. */
       readonly isUntrusted?: boolean;

@@ -278,7 +278,6 @@ function isDisplaced(observed: ObservedState, node: NodeView): boolean {
   return isEmpty || explainRejection(observed, nodes) === undefined;
 }
 
-/** The name of a StorageClass, for a message. */
 export function formatClass(className = "unset"): string {
   return className === "" ? '""' : className;
 }

@@ -45,10 +45,8 @@ import { pickFields, podSecurity, secretVolume, withDefaultResources } from "./p
 
 type Backup = NonNullable<DynamoClusterSpec["backup"]>;
 
-/** The parameters of a backup or restore pod. */
 export interface JobOptions {
   readonly image: string;
-  /** Name of the container. */
   readonly name: string;
   readonly labels: Labels;
   /** Arguments to `dynamokv`. */
@@ -168,7 +166,6 @@ type JobOverrides = Pick<V1PodSpec, "affinity" | "volumes" | "initContainers"> &
     readonly annotations?: Labels;
   };
 
-/** The pod template of a backup or restore Job. */
 function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec {
   const { imagePullSecrets = [] } = cluster.spec;
   const inherited = cluster.spec.pod as unknown as JobOverrides;

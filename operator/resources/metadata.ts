@@ -16,12 +16,10 @@ import { DATA_VOLUME } from "../api/v1beta1/pod.ts";
  * because users and other tools look the objects up by name.
  */
 
-/** The Service that clients connect to. */
 export function clientServiceName(cluster: DynamoCluster): string {
   return cluster.metadata.name;
 }
 
-/** The DNS name of the client Service. */
 export function clientHost(cluster: DynamoCluster): string {
   return `${clientServiceName(cluster)}.${cluster.metadata.namespace}.svc`;
 }
@@ -75,7 +73,6 @@ export function appSecretName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-app`;
 }
 
-/** The container name in backup pods. */
 export const BACKUP_CONTAINER = "backup";
 
 export function backupJobName(cluster: DynamoCluster): string {
@@ -86,7 +83,6 @@ export function networkPolicyName(cluster: DynamoCluster): string {
   return cluster.metadata.name;
 }
 
-/** The container name in restore pods. */
 export const RESTORE_CONTAINER = "restore";
 
 /** The DynamoRestore that is created for `spec.restoreFrom`. */

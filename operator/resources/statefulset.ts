@@ -42,7 +42,6 @@ import { podTemplate, type PodTemplateInput } from "./pod.ts";
 export interface StatefulSetInput {
   readonly share: ZoneShare;
   readonly template: SpecTemplate;
-  /** The existing StatefulSet. */
   readonly live: V1StatefulSet | undefined;
   /** Number of pods that a deleted StatefulSet had. They may include members, whatever the current size is. */
   readonly orphanedPods?: number;

@@ -389,7 +389,6 @@ export const COMPARE = "compare";
 /** Followed by a number of seconds. */
 const COUNT = "count/";
 
-/** Creates the handler for admin queries about this node. */
 export function createQueryHandler(
   status: Pick<NodeStatus, ForwardableRoute>,
   runAntiEntropy: () => void,
