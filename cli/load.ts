@@ -52,13 +52,13 @@ export async function runLoad(client: DynamoClient, options: LoadOptions): Promi
   const deadlineMs = startMs + options.seconds * 1_000;
   const runWorker = async (worker: number): Promise<void> => {
     const workerEntries = entries[worker]!;
-    for (let nowMs = performance.now(); nowMs < deadlineMs; nowMs = performance.now()) {
+    for (let monotonicMs = performance.now(); monotonicMs < deadlineMs; monotonicMs = performance.now()) {
       const index = Math.floor(Math.random() * KEYS_PER_WORKER);
       const isGet = Math.random() < options.readRatio;
       try {
         if (isGet) await client.get(BUCKET, workerEntries[index]!.key);
         else workerEntries[index] = await client.put(workerEntries[index]!, value, writeOptions);
-        (isGet ? gets : puts).add(performance.now() - nowMs);
+        (isGet ? gets : puts).add(performance.now() - monotonicMs);
       } catch (error) {
         if (!(error instanceof DynamoError)) throw error;
         errors.set(error.code, (errors.get(error.code) ?? 0) + 1);

@@ -78,14 +78,14 @@ export class ScanProgress {
    * @param fraction undefined if the total is unknown
    */
   show(fraction: number | undefined, note: () => string): void {
-    const nowMs = performance.now();
-    if (nowMs < this.#nextMs) return;
-    this.#nextMs = nowMs + REDRAW_MS;
+    const monotonicMs = performance.now();
+    if (monotonicMs < this.#nextMs) return;
+    this.#nextMs = monotonicMs + REDRAW_MS;
     if (fraction === undefined) return this.#bar.showCount(`${this.#label}: ${note()}`);
     const remaining = formatTimeLeft({
       before: this.#initialFraction,
       now: fraction,
-      elapsedMs: nowMs - this.#startMs,
+      elapsedMs: monotonicMs - this.#startMs,
     });
     this.#bar.show({ label: this.#label, done: fraction, note: `${note()}${remaining}` });
   }

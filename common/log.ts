@@ -82,11 +82,11 @@ export class LogThrottle {
   shouldDrop({ event, throttleBy }: LogLine): boolean {
     if (throttleBy === undefined) return false;
     const key = `${event} ${throttleBy}`;
-    const nowMs = performance.now();
+    const monotonicMs = performance.now();
     const lastMs = this.#lastMs.get(key);
-    if (lastMs !== undefined && nowMs - lastMs < THROTTLE_WINDOW_MS) return true;
+    if (lastMs !== undefined && monotonicMs - lastMs < THROTTLE_WINDOW_MS) return true;
     if (this.#lastMs.size >= MAX_KEYS) this.#lastMs.clear();
-    this.#lastMs.set(key, nowMs);
+    this.#lastMs.set(key, monotonicMs);
     return false;
   }
 }

@@ -123,7 +123,7 @@ export function createNodeStatus(
     secret: () => ({ signingKeyId: secret.current.id, acceptedKeyIds: secret.accepted.map(({ id }) => id) }),
     storage: () => storageStatus(storage, volume),
     startedMs: performance.now(),
-    nowMs: () => performance.now(),
+    monotonicMs: () => performance.now(),
   });
 }
 
@@ -161,7 +161,7 @@ export function createClusterView(
     queries: node.adminQueries,
     handleQuery,
     timeoutScale: settings.timeoutScale,
-    nowMs: () => performance.now(),
+    monotonicMs: () => performance.now(),
   });
 }
 

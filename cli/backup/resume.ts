@@ -77,9 +77,10 @@ export class CheckpointTimer {
         this.#io.err(`Cannot save a checkpoint to resume from: ${(error as Error).message}\n`);
       this.#hasFailed = true;
     }
-    const nowMs = performance.now();
+    const monotonicMs = performance.now();
     this.#dueMs =
-      nowMs + Math.min(MAX_INTERVAL_MS, Math.max(MIN_INTERVAL_MS, (nowMs - this.#startedMs) / 10));
+      monotonicMs +
+      Math.min(MAX_INTERVAL_MS, Math.max(MIN_INTERVAL_MS, (monotonicMs - this.#startedMs) / 10));
     return this.#savedFiles > 0;
   }
 }

@@ -41,10 +41,10 @@ class StallDetector {
 
   /** After a stall, a request can run before the timer does, so every call is a tick. */
   hasRecentlyStalled(): boolean {
-    const nowMs = performance.now();
-    if (nowMs - this.#tickedMs > this.maxGapMs) this.#stalledMs = nowMs;
-    this.#tickedMs = nowMs;
-    return nowMs - this.#stalledMs < BACKLOG_MS;
+    const monotonicMs = performance.now();
+    if (monotonicMs - this.#tickedMs > this.maxGapMs) this.#stalledMs = monotonicMs;
+    this.#tickedMs = monotonicMs;
+    return monotonicMs - this.#stalledMs < BACKLOG_MS;
   }
 }
 

@@ -363,26 +363,26 @@ export class UnsupportedCommands {
   readonly #entries = new Map<string, { summary: string; loggedAtMs: number; lastSeenMs: number }>();
 
   /** Records an occurrence. Returns whether to log it, which is at most once an hour. */
-  record({ message, summary }: { message: string; summary: string }, nowMs: number): boolean {
+  record({ message, summary }: { message: string; summary: string }, monotonicMs: number): boolean {
     const entry = this.#entries.get(message);
-    if (entry !== undefined && nowMs - entry.loggedAtMs < HOUR_MS) {
-      entry.lastSeenMs = nowMs;
+    if (entry !== undefined && monotonicMs - entry.loggedAtMs < HOUR_MS) {
+      entry.lastSeenMs = monotonicMs;
       return false;
     }
-    this.#expire(nowMs);
+    this.#expire(monotonicMs);
     if (entry === undefined && this.#entries.size >= MAX_UNSUPPORTED_COMMANDS) return false;
-    this.#entries.set(message, { summary, loggedAtMs: nowMs, lastSeenMs: nowMs });
+    this.#entries.set(message, { summary, loggedAtMs: monotonicMs, lastSeenMs: monotonicMs });
     return true;
   }
 
   /** Returns the distinct summaries. */
-  recent(nowMs: number): string[] {
-    this.#expire(nowMs);
+  recent(monotonicMs: number): string[] {
+    this.#expire(monotonicMs);
     return [...new Set([...this.#entries.values()].map(({ summary }) => summary))];
   }
 
-  #expire(nowMs: number): void {
+  #expire(monotonicMs: number): void {
     for (const [message, { lastSeenMs }] of this.#entries)
-      if (nowMs - lastSeenMs >= HOUR_MS) this.#entries.delete(message);
+      if (monotonicMs - lastSeenMs >= HOUR_MS) this.#entries.delete(message);
   }
 }

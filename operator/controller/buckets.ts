@@ -62,14 +62,14 @@ export class BucketReconciler {
     const key = clusterKey(cluster);
     const history = this.#historyOf(key);
     const { owners, recoveredAtMs } = history;
-    const nowMs = this.#deps.clock.nowMs();
+    const monotonicMs = this.#deps.clock.nowMs();
     const applied = latestRing(buildNodeViews(observed, expectedPods(observed)))?.buckets ?? history.applied;
     const changed = findChangedBuckets(history.applied ?? applied ?? [], applied ?? []);
     for (const namespace of new Set(changed.flatMap((name) => owners.get(name) ?? []))) {
-      const debtMs = Math.max(0, (recoveredAtMs.get(namespace) ?? 0) - nowMs) + CHANGE_INTERVAL_MS;
-      recoveredAtMs.set(namespace, nowMs + Math.min(debtMs, BURST_CHANGES * CHANGE_INTERVAL_MS));
+      const debtMs = Math.max(0, (recoveredAtMs.get(namespace) ?? 0) - monotonicMs) + CHANGE_INTERVAL_MS;
+      recoveredAtMs.set(namespace, monotonicMs + Math.min(debtMs, BURST_CHANGES * CHANGE_INTERVAL_MS));
     }
-    for (const [namespace, atMs] of recoveredAtMs) if (atMs <= nowMs) recoveredAtMs.delete(namespace);
+    for (const [namespace, atMs] of recoveredAtMs) if (atMs <= monotonicMs) recoveredAtMs.delete(namespace);
     if (applied !== undefined) history.applied = applied;
     const plan = planBuckets(cluster, this.#list(key), applied);
     for (const name of owners.keys()) if (!applied?.some((each) => each.name === name)) owners.delete(name);
@@ -81,7 +81,7 @@ export class BucketReconciler {
     const pending = findChangedBuckets(applied ?? [], [...specBuckets(cluster), ...settings]);
     const isThrottled = (name: string): boolean => {
       const owner = owners.get(name) ?? "";
-      const debtMs = (recoveredAtMs.get(owner) ?? 0) - nowMs;
+      const debtMs = (recoveredAtMs.get(owner) ?? 0) - monotonicMs;
       // Taking a grant away is not the team's change, and must not wait.
       return (
         debtMs > (BURST_CHANGES - 1) * CHANGE_INTERVAL_MS && covers(grantOf(cluster, owner).writable, name)

@@ -36,10 +36,10 @@ export class EventRecorder {
   record(object: InvolvedObject, event: ClusterEvent, occurrence = ""): void {
     const { namespace, name, uid } = object.metadata;
     const key = `${uid} ${occurrence} ${event.reason} ${event.note}`;
-    const nowMs = performance.now();
-    if (nowMs - (this.#lastRecordedMs.get(key) ?? -Infinity) < DEDUPLICATION_WINDOW_MS) return;
+    const monotonicMs = performance.now();
+    if (monotonicMs - (this.#lastRecordedMs.get(key) ?? -Infinity) < DEDUPLICATION_WINDOW_MS) return;
     if (this.#lastRecordedMs.size >= MAX_TRACKED_EVENTS) this.#lastRecordedMs.clear();
-    this.#lastRecordedMs.set(key, nowMs);
+    this.#lastRecordedMs.set(key, monotonicMs);
     const body = {
       apiVersion: RESOURCES.events.apiVersion,
       kind: RESOURCES.events.kind,

@@ -165,9 +165,9 @@ export class LeaderElection {
     if (spec?.holderIdentity === undefined || spec.holderIdentity === "") return true;
     if (this.#options.hasExited?.(spec.holderIdentity) === true) return true;
     const record = `${spec.holderIdentity} ${spec.renewTime} ${spec.leaseTransitions}`;
-    const nowMs = this.#clock.nowMs();
-    if (this.#observedRecord?.record !== record) this.#observedRecord = { record, atMs: nowMs };
-    return nowMs - this.#observedRecord.atMs > (spec.leaseDurationSeconds ?? LEASE_SECONDS) * 1_000;
+    const monotonicMs = this.#clock.nowMs();
+    if (this.#observedRecord?.record !== record) this.#observedRecord = { record, atMs: monotonicMs };
+    return monotonicMs - this.#observedRecord.atMs > (spec.leaseDurationSeconds ?? LEASE_SECONDS) * 1_000;
   }
 
   #buildSpec(ownSpec: Lease["spec"], previousSpec?: Lease["spec"]): NonNullable<Lease["spec"]> {

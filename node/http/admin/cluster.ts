@@ -40,7 +40,7 @@ interface ClusterViewDeps {
   readonly queries: AdminQueryRelay;
   /** Handles a query that is addressed to this node. */
   readonly handleQuery: AdminQueryHandler;
-  readonly nowMs: () => number;
+  readonly monotonicMs: () => number;
   readonly timeoutScale: number;
 }
 
@@ -137,8 +137,8 @@ export class ClusterView {
   }
 
   #getSnapshot(): Promise<Snapshot> {
-    const { nowMs } = this.#deps;
-    const startedMs = nowMs();
+    const { monotonicMs } = this.#deps;
+    const startedMs = monotonicMs();
     if (this.#cached !== undefined) {
       const cacheTtlMs = clusterViewCacheMs(this.#cached.nodes);
       if (startedMs - this.#cached.startedMs < cacheTtlMs) return this.#cached.snapshot;

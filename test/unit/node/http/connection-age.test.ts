@@ -44,11 +44,11 @@ describe("the maximum age of a connection", () => {
   it("differs between connections by up to a quarter", async () => {
     node.limits.maxConnectionAgeMs = 40_000;
     await node.start();
-    let nowMs = 0;
-    mock.method(performance, "now", () => nowMs);
+    let monotonicMs = 0;
+    mock.method(performance, "now", () => monotonicMs);
     let open = Array.from({ length: 40 }, () => new RawConnection(node));
     const counts = [];
-    for (nowMs of [0, 29_999, 40_000, 50_000]) {
+    for (monotonicMs of [0, 29_999, 40_000, 50_000]) {
       for (const connection of open) connection.write(get);
       const dispositions = await Promise.all(open.map(nextDisposition));
       open = open.filter((_, i) => dispositions[i] !== "close");

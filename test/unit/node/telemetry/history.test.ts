@@ -6,8 +6,8 @@ import { History } from "../../../../node/telemetry/history.ts";
 const TIMERS = { after: () => () => undefined, soon: () => undefined };
 
 describe("History", () => {
-  let nowMs = 0;
-  const clock = { monotonicMs: () => nowMs, wallMs: () => 1_000_000 + nowMs };
+  let monotonicMs = 0;
+  const clock = { monotonicMs: () => monotonicMs, wallMs: () => 1_000_000 + monotonicMs };
 
   it("records the rates of each step, and latency quantiles as Prometheus computes them", async () => {
     const registry = new Registry();
@@ -27,9 +27,9 @@ describe("History", () => {
       responses.inc({ method: "GET", status: i === 0 ? 503 : 200 });
       durations.observe({ method: i % 2 === 0 ? "GET" : "PUT" }, i < 50 ? 0.005 : 0.015);
     }
-    nowMs += 10_000;
+    monotonicMs += 10_000;
     await history.step();
-    nowMs += 10_000;
+    monotonicMs += 10_000;
     await history.step();
     expect(history.read()).to.deep.include({
       timestampsMs: [1_010_000, 1_020_000],

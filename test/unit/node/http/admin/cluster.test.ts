@@ -10,7 +10,7 @@ describe("ClusterView", () => {
   const admin = new ScriptedAdmin();
   const report = buildSelfReport(admin.status(), admin.history());
   let queried: string[] = [];
-  let nowMs = 0;
+  let monotonicMs = 0;
   let ringMembers = 3;
 
   function member(n: number, overrides: Partial<AdminMember> = {}): AdminMember {
@@ -56,13 +56,13 @@ describe("ClusterView", () => {
         },
       },
       handleQuery: () => Promise.resolve(report),
-      nowMs: () => nowMs,
+      monotonicMs: () => monotonicMs,
     });
   }
 
   beforeEach(() => {
     queried = [];
-    nowMs = 1_000;
+    monotonicMs = 1_000;
     ringMembers = 3;
   });
 
@@ -94,7 +94,7 @@ describe("ClusterView", () => {
     expect(queried).to.deep.equal([nodeId(1)]);
     expect(snapshot[0]!.nodes.map(({ responded }) => responded)).to.deep.equal([true, true, false]);
     expect(snapshot[0]!.health.issues[0]).to.include({ code: "node_down" });
-    nowMs += 1_000;
+    monotonicMs += 1_000;
     await view.read({ owners: false });
     expect(queried).to.have.length(2);
   });

@@ -35,7 +35,7 @@ describe("NodeStatus with a hung disk", () => {
 
 describe("NodeStatus of an isolated node", () => {
   it("is not ready only while it lacks a quorum and has a valid report that others have one", () => {
-    let [nowMs, connected] = [0, false];
+    let [monotonicMs, connected] = [0, false];
     const status = new NodeStatus({
       self: { id: nodeId(0) },
       ring: {
@@ -50,14 +50,14 @@ describe("NodeStatus of an isolated node", () => {
       quorums: { readQuorum: 2, writeQuorum: 2 },
       isDraining: () => false,
       isReadOnly: () => false,
-      nowMs: () => nowMs,
+      monotonicMs: () => monotonicMs,
     } as unknown as StatusDeps);
     expect(status.ready().ready, "no report").to.equal(true);
     status.reportQuorum({ validMs: 1_000 });
     expect(status.ready().ready, "reported").to.equal(false);
     connected = true;
     expect(status.ready().ready, "reconnected").to.equal(true);
-    [nowMs, connected] = [1_000, false];
+    [monotonicMs, connected] = [1_000, false];
     expect(status.ready().ready, "expired").to.equal(true);
   });
 });
