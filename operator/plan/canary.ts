@@ -37,8 +37,8 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
   const { provenTemplates, recentCutoff, cluster } = observed;
   if (Object.keys(provenTemplates).every((set) => provenHash(set, observed) === desiredHash(set, observed)))
     return undefined;
-  // Ignore a pod without a volume that the spec no longer has, as in a misspelled zone. It may never start, and it is
-  // removed only once members respond, for which they may need the new template.
+  // Ignore a pod that the spec no longer has and whose PVC is unbound, as in a misspelled zone. It may never start, and
+  // it is removed only once members respond, for which they may need the new template.
   const isLeftover = ({ pod, claim }: NodeView): boolean =>
     claim !== undefined && isUnbound(claim) && !podNames(cluster).includes(pod);
   // A pod whose volume is lost says nothing about its template, and is about to be replaced.
