@@ -338,9 +338,10 @@ function sortCells(cells: Cell[]): Cell[] {
 }
 
 /**
- * The executions of each request that was executed more than once. An execution is omitted if another has read the
- * put or delete that ended its history. Its cells are then missing because of that earlier write, which must not make
- * duplicates of the other execution's cells. See `DocumentView` for `deletedMs`.
+ * Returns the executions of each request that was executed more than once. An execution is omitted if a put or delete
+ * has ended its history, and another execution has read that put or delete. Otherwise the missing cells of the omitted
+ * execution would look removed by a later write, and those of the other execution would be dropped as duplicates. See
+ * `DocumentView` for `deletedMs`.
  */
 function findRetried(
   requests: readonly LoggedRequest[],

@@ -5,23 +5,27 @@ import { MAX_CLOCK_SKEW_MS } from "./lifetime.ts";
  * Ranks order the writes without a context in a bucket of values. coordinator/prepare-write.ts describes the whole
  * rule, and docs/contributing/decisions/0037-plain-writes.md gives the reasons.
  *
- * A write ranks above its *floor*, so that clocks order only writes that have missed each other. The floor is the
- * highest of the ranks that the write has read, and of the records that the nodes which it read from have removed
- * (`StoreClient.rankFloor`). Without the second part: a key is deleted, A and B purge the tombstone, and the clocks
- * are set back. A put reads A and B, finds nothing, and is acknowledged. Then C's copy of the tombstone outranks it.
+ * A plain write ranks above its *floor*, so that clocks order only writes that have missed each other. The floor is
+ * the higher of two ranks: the highest that the write has read, and the rank floor of the node that received it
+ * (`StoreClient.rankFloor`). The rank floor covers the records that this node has removed, and those that its peers
+ * had removed when they last responded. Otherwise a removed record could return and hide a later write.
+ * Example: a key is deleted, A and B purge the tombstone, and the clocks are set back. A put reads A and B, finds
+ * nothing, and is acknowledged. Without the rank floor, C's copy of the tombstone would outrank it.
  */
 
 /** Compared field by field. */
 export interface Rank {
   /**
-   * Rises when cluster time has gone back. Otherwise one clock in the year 2100 would end the order by time for good.
+   * The era rises when cluster time has gone back, and `ms` then starts again from the current time. Otherwise, after
+   * cluster time had once been in the year 2100, all later ranks would be raised to that year, and time would no
+   * longer order them.
    */
   readonly era: number;
   /** Cluster time, in Unix milliseconds. */
   readonly ms: number;
   /** 32 bits that order the requests of one millisecond. */
   readonly tieBreak: number;
-  /** How many conditional writes have followed. 0 for a plain write. */
+  /** A plain write has step 0. A conditional write adds 1 to the step of the rank that it builds on (`nextStep`). */
   readonly step: number;
 }
 
@@ -37,7 +41,10 @@ export function plainRank(floor: Rank, sentMs: number, tieBreak: number): Rank {
   return { era: floor.era, ms: Math.max(sentMs, floor.ms + 1), tieBreak, step: 0 };
 }
 
-/** The next era, if cluster time has fallen behind a node's floor. All keys then move to it, and stay there. */
+/**
+ * Returns the start of the next era if a node's rank floor is more than `MAX_CLOCK_SKEW_MS` ahead of cluster time. The
+ * node makes that its rank floor, which never falls, so its later plain writes of all keys are at least in that era.
+ */
 export function eraAfterSetBack({ era, ms }: Rank, nowMs: number): Rank | undefined {
   return ms > nowMs + MAX_CLOCK_SKEW_MS ? { ...NO_RANK, era: era + 1 } : undefined;
 }

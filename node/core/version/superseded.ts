@@ -19,9 +19,10 @@ import { sameDot } from "./vector-clock.ts";
  * waits for one response. Each owner instead logs the replaced writes of all keys in a table
  * (storage/superseded-log.ts), and fallback nodes carry them to the owners in hints.
  *
- * A retry whose read finds its first attempt there adds nothing to `attempts`, where it would crowd out the retries
- * that were executed. If a retry was executed nevertheless, a node that finds it among the siblings copies the first
- * attempt into `attempts`. One node is enough, because the others merge that record.
+ * A retry whose read finds its first attempt in that log adds nothing to `attempts`. Otherwise such retries would crowd
+ * out those that were executed. If the read has missed the first attempt, the retry becomes a sibling. A node that
+ * receives this sibling and has logged the first attempt copies that attempt into `attempts`, so that reads can hide
+ * the sibling as a duplicate. One such node is enough, because the others merge its record.
  */
 
 /** A client's retry, as a replica looks it up. */

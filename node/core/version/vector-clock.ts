@@ -21,7 +21,7 @@ export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
 export const MAX_EPOCH = 0xffff_ffff;
-/** The log of replaced writes stores a counter in 32 bits. A key gets a new actor when its counter reaches this. */
+/** The log of superseded writes stores a counter in 32 bits. A key gets a new actor when its counter reaches this. */
 export const MAX_COUNTER = 0xffff_ffff;
 
 /**

@@ -152,8 +152,8 @@ export class Acceptor {
   }
 
   /**
-   * Refuses lower ballots for the key from now on. Resolves to a refusal, or to undefined once the promise is
-   * durable.
+   * Refuses lower ballots for the key from now on. Resolves to a refusal, or to undefined once the bound in data.db is
+   * above the ballot. The promise itself is only in memory, but the bound keeps it in force after a restart.
    */
   async promise({ ballot, position, intent }: Prepare): Promise<Vote | undefined> {
     const refusal = this.#promise(ballot, toLatin1(position));
@@ -170,8 +170,8 @@ export class Acceptor {
     const refusal = await this.promise(request);
     if (refusal !== undefined) return refusal;
     await this.#accepting.get(toLatin1(position));
-    // Check for open rounds before the read. Otherwise a pass could bring a peer's proposal and close its round after
-    // the read, and the row would be called complete although it was read without that proposal.
+    // Check for open rounds before the read. Otherwise anti-entropy could bring a peer's proposal after the read, and
+    // its round could be closed (open-rounds.ts). The vote would then call a row "complete" that lacks the proposal.
     const replica = this.#deps.openRounds.hasOther(toLatin1(position), ballot) ? "replica" : "complete";
     const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
     if (read.kind === "failed") return ABSTAINED;

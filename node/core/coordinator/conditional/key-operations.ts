@@ -187,7 +187,7 @@ export function isScript(operation: KeyOperation<unknown>): operation is ScriptO
 }
 
 /**
- * Omits the values that the operation does not return, so that most outcomes fit in the request log. Only an
+ * Omits the values that the operation does not return, so that most outcomes fit in the decision log. Only an
  * increment returns the new string.
  */
 export function toBriefOutcome(operation: KeyOperation, outcome: Outcome): Outcome {

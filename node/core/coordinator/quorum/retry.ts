@@ -13,13 +13,14 @@ import { requestError } from "./plan.ts";
  *
  * For a put or delete of a value without a condition:
  *
- * 1. A retry always reads the key first (prepare-write.ts). An earlier attempt that is still current is among the
- *    siblings. One that has been replaced is in the record's `attempts` if it was itself a retry, and otherwise in the
- *    owner's log of replaced writes (version/superseded.ts).
+ * 1. A retry reads the key first, even if it has a context (prepare-write.ts). An earlier attempt that is still current
+ *    is among the siblings. One that has been replaced is in the record's `attempts` if it was itself a retry, and
+ *    otherwise in the owner's log of superseded writes (version/superseded.ts).
  * 2. If the read finds an attempt, the retry writes no new version. It replicates that record, and succeeds.
  * 3. Otherwise the retry is executed like a new request, under a new dot, so it may replace a write that followed the
  *    attempt it has missed. There are two exceptions. It writes nothing if the coordinator's own record has an attempt
- *    by then (storage/writer/apply.ts). It fails with `outcome_unknown` if its stamp is too old to order it by.
+ *    by then (storage/writer/apply.ts). It fails with `outcome_unknown` if its stamp is older than `MAX_STAMP_AGE_MS`,
+ *    unless it has a context and is in a bucket of values, where no time orders it.
  * 4. Two attempts that have missed each other are thus two versions with one hash. A read shows only one, and once
  *    either has been replaced, normally hides the other as a duplicate (`withoutDuplicates` in version/record.ts).
  *
@@ -28,9 +29,11 @@ import { requestError } from "./plan.ts";
  * For a write of a document (update.ts) or a conditional write (conditional/conditional-request.ts), the record has a
  * bounded log of recent requests, and a failover counts as a retry:
  *
- * 1. A request that is in the log is not applied again. A conditional write returns its logged result.
- * 2. Any other request is applied only if its stamp shows that the log cannot have dropped it (`checkStamp`).
- *    Otherwise a retry fails with `outcome_unknown`.
+ * 1. A request that is in the log is not applied again. A conditional write returns its logged result, or
+ *    `outcome_unknown` if the log has none for it.
+ * 2. Any other request is applied only if its stamp is plausible and shows that the log cannot have dropped it
+ *    (`checkStamp`). A retry that fails this check normally gets `outcome_unknown`. A conditional write without a stamp
+ *    skips the check if the key still has the one version that it requires (`hasVersionFor`).
  * 3. Two attempts of a document's write can still miss each other. A read then counts only one (version/cells.ts).
  */
 

@@ -126,9 +126,11 @@ export function checkDisk(
 }
 
 /**
- * Returns an error if this node cannot date a write that is ordered by its timestamp. Otherwise: a key is deleted, and
- * A and B sweep the tombstone while C is down. B's clock jumps back, and A restarts and takes that time, since it hears
- * no other. It acknowledges a put, which C's tombstone later hides.
+ * Refuses a write of a document or a last-write-wins value if cluster time has fallen behind this node's rank floor,
+ * unless a majority of the members' clocks confirm that. Otherwise the write could get a timestamp before that of a
+ * swept record, which would hide it on its return. A bucket of values needs no check, because its ranks are raised.
+ * Example: a key is deleted, and A and B sweep the tombstone while C is down. B's clock jumps back, and A restarts and
+ * takes that time, since it hears no other. If A acknowledged a put, C's tombstone would later hide it.
  */
 export function checkClock(
   name: BucketKey,
