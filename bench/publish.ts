@@ -5,6 +5,8 @@ import { bulkReport, type BulkResult } from "./bulk/report.ts";
 import type { Comparison } from "./comparison.ts";
 import { failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
+import { overloadChart } from "./overload/chart.ts";
+import { overloadOverview, type OverloadResults } from "./overload/report.ts";
 import { markdownOverview, markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
 import { ROOT } from "./system.ts";
 
@@ -12,6 +14,7 @@ import { ROOT } from "./system.ts";
 
 export const RESULTS = "bench/results.json";
 export const BULK_RESULTS = "bench/bulk/results.json";
+export const OVERLOAD_RESULTS = "bench/overload/results.json";
 export const PAGE = "docs/concepts/benchmarks.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
 export const FAILOVER_PAGE = "docs/concepts/benchmarks-failover.md";
@@ -43,6 +46,14 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
   [BULK_RESULTS]: (json) => [
     { path: PAGE, section: "bulk", text: bulkReport(JSON.parse(json) as BulkResult) },
   ],
+  [OVERLOAD_RESULTS]: (json) => {
+    const results = JSON.parse(json) as OverloadResults;
+    const picture = "![Offered load and goodput during an overload and after it](../pictures/benchmark-overload.svg)";
+    return [
+      { path: PAGE, section: "overload", text: `${picture}\n\n${overloadOverview(results)}` },
+      { path: "docs/pictures/benchmark-overload.svg", text: overloadChart(results) },
+    ];
+  },
 };
 
 /** A whole file, or a generated section of a page. */
@@ -55,7 +66,7 @@ interface Output {
 /** Replaces a whole file of results, so that no chart or table mixes runs, and regenerates those. */
 export async function publish(
   file: string,
-  results: Comparison | FailoverResults | BulkResult,
+  results: Comparison | FailoverResults | BulkResult | OverloadResults,
 ): Promise<void> {
   write(file, await formatFile(file, JSON.stringify(results)));
   await writeGeneratedFiles([file]);

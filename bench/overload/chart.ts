@@ -1,15 +1,5 @@
 import { CHART_STYLE, svgText as text } from "../report.ts";
-
-/** The requests that were due in one second, and those of them that succeeded, as multiples of the capacity. */
-export interface Second {
-  readonly offered: number;
-  readonly served: number;
-}
-
-interface Run {
-  readonly title: string;
-  readonly timeline: readonly Second[];
-}
+import { describeConditions, type OverloadResults } from "./report.ts";
 
 const COLUMNS = 3;
 /** In pixels. */
@@ -29,8 +19,9 @@ const STYLE = `${CHART_STYLE}
     .served { fill: none; stroke: #0969da; stroke-width: 1.5; stroke-linejoin: round }
     @media (prefers-color-scheme: dark) { .served { stroke: #58a6ff } }`;
 
-/** Draws a panel for each title, with a line for each of its runs. */
-export function overloadChart(runs: readonly Run[], note: string): string {
+/** Draws a panel for each scenario that must recover, with a line for each of its runs. */
+export function overloadChart(results: OverloadResults): string {
+  const runs = results.runs.filter(({ recoverySeconds }) => recoverySeconds !== undefined);
   const { width, left, top, plotWidth, plotHeight, columnWidth, rowHeight } = CHART;
   const titles = [...new Set(runs.map(({ title }) => title))];
   const height = top + Math.ceil(titles.length / COLUMNS) * rowHeight;
@@ -71,7 +62,7 @@ export function overloadChart(runs: readonly Run[], note: string): string {
     `<path class="served" d="M146 47h18"/>`,
     text(170, 51, "goodput of each run"),
     ...panels,
-    text(16, height - 12, note, 'class="note"'),
+    text(16, height - 12, describeConditions(results), 'class="note"'),
   ];
   const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${elements.join("\n  ")}\n</svg>\n`;

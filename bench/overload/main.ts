@@ -14,9 +14,11 @@ import {
   runLoad,
   type SentRequest,
 } from "../generator.ts";
-import { formatInteger, markdownTable } from "../report.ts";
+import { assertImageNodeVersion, OVERLOAD_RESULTS, publish } from "../publish.ts";
+import { formatInteger } from "../report.ts";
 import { BENCH_DIRECTORY, describeMachine, type StartSystem, withSystems } from "../system.ts";
-import { overloadChart, type Second } from "./chart.ts";
+import { overloadChart } from "./chart.ts";
+import { formatRecovery, overloadReport, type OverloadResults, type Run, type Second, type Summary } from "./report.ts";
 import { redis, type Scenario, SCENARIOS } from "./scenarios.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
@@ -26,13 +28,13 @@ interface Options {
   readonly load: number;
   readonly loadAfter: number;
   readonly runs: number;
-  readonly chart: string;
   readonly seconds: number;
   readonly warmup: number;
   readonly deadlineMs: number;
   readonly valueBytes: number;
   readonly commit?: string;
   readonly output: "text" | "json";
+  readonly publish?: true;
 }
 
 const STORED_KEYS = 2_000;
@@ -42,10 +44,14 @@ const OPEN_LOOP_CONNECTIONS = 1_024;
 const BYSTANDER_RATE = 40;
 const NEW_CLIENT_RATE = 20;
 const STRANGER_RATE = 300;
+/** The closed loop before each run. V8 optimizes the scenario's own code paths during the warm-up. */
+const CAPACITY_SECONDS = { warmup: 10, measured: 15 };
 /** Unmeasured seconds before a half load, in percent of the capacity. */
 const RAMP = [5, 15, 30];
 /** This share of each second's requests must succeed, from at most this long after the load has fallen. */
 const RECOVERY = { share: 0.95, maxSeconds: 10, observedSeconds: 12 };
+const PUBLISHED_SCENARIOS = ["http-gets", "tls-gets", "redis-gets", "step"];
+const CHART = join(BENCH_DIRECTORY, "overload.svg");
 
 const positive = (text: string): number => parseCount(text, { min: 1, max: 10_000_000 });
 
@@ -53,7 +59,7 @@ const program = new Command("npm run bench:overload --")
   .description(
     "Overloads a three-node cluster in several ways, each after measuring its capacity in a closed loop, with clients " +
       "that never back off. Requires Linux and Go. The load generator gets the last core and the nodes the others. " +
-      "A large send lag shows the limit of the generator. Fails unless, from ten seconds after a load has fallen, 95 % of " +
+      "A send lag above 250 ms means that the generator was overloaded too. Fails unless, from ten seconds after a load has fallen, 95 % of " +
       "each second's requests succeed.",
   )
   .addOption(new Option("--only <scenario...>", "run only these").choices(Object.keys(SCENARIOS)))
@@ -69,63 +75,40 @@ const program = new Command("npm run bench:overload --")
     1_000,
   )
   .option("--value-bytes <n>", "size of values", positive, 1_024)
-  .option("--chart <file>", "where to draw the recoveries, as SVG", join(BENCH_DIRECTORY, "overload.svg"))
   .option("--commit <revision>", "measure this commit instead of the working tree")
-  .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"));
+  .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"))
+  .addOption(
+    new Option("--publish", `run ${PUBLISHED_SCENARIOS.join(", ")}, write ${OVERLOAD_RESULTS}, and update the chart and the table`)
+      .conflicts(["only", "load", "loadAfter", "seconds", "warmup", "deadlineMs", "valueBytes", "commit"]),
+  );
 
 async function main(options: Options): Promise<void> {
+  if (options.publish) assertImageNodeVersion();
   await buildGenerator();
   const checkout = await prepareCheckout(options.commit);
   const start: StartSystem<Cluster> = (directory) =>
     startCluster(join(directory, "nodes"), { name: "DynamoKV", checkout, portOffset: BENCH_PORT_OFFSET });
-  const report = await withSystems([start], ([cluster], interrupted) =>
+  const results = await withSystems([start], ([cluster], interrupted) =>
     measure(cluster!, options, interrupted),
   );
   process.stdout.write(
     options.output === "json"
-      ? `${JSON.stringify(report)}\n`
-      : await format(formatReport(report, options), { parser: "markdown" }),
+      ? `${JSON.stringify(results)}\n`
+      : await format(overloadReport(results), { parser: "markdown" }),
   );
-  const recoveries = report.results.filter(({ recoverySeconds }) => recoverySeconds !== undefined);
-  if (recoveries.length === 0) return;
-  writeFileSync(options.chart, overloadChart(recoveries, describeRun(report, options)));
-  console.error(`wrote ${options.chart}`);
-  const failed = recoveries
+  if (options.publish) await publish(OVERLOAD_RESULTS, results);
+  else if (results.runs.some(({ recoverySeconds }) => recoverySeconds !== undefined)) {
+    writeFileSync(CHART, overloadChart(results));
+    console.error(`wrote ${CHART}`);
+  }
+  const failed = results.runs
     .filter(({ recoverySeconds }) => recoverySeconds === null)
     .map(({ title }) => title);
   if (failed.length > 0) throw new Error(`no recovery within ${RECOVERY.maxSeconds} s: ${failed.join("; ")}`);
 }
 
-interface Report {
-  readonly version: string;
-  readonly machine: string;
-  readonly results: readonly Result[];
-}
-
-interface Result extends Summary {
-  readonly title: string;
-  /** Successful requests per second, and their share of the capacity. */
-  readonly goodput: number;
-  readonly share: number | undefined;
-  readonly bystander: Summary | undefined;
-  /** After the load has dropped below the capacity. Null if it took too long. */
-  readonly recoverySeconds: number | null | undefined;
-  readonly timeline: readonly Second[];
-  readonly failedLivenessProbes: number;
-}
-
-/** A rejected request got a 503 or LOADING in time. A failed one timed out, or got another error such as UNCERTAIN. */
-interface Summary {
-  readonly requests: number;
-  readonly rejected: number;
-  readonly failed: number;
-  /** Of the successful requests. */
-  readonly p99Ms: number;
-  readonly sendLagP99Ms: number;
-}
-
-async function measure(cluster: Cluster, options: Options, interrupted: AbortSignal): Promise<Report> {
-  const { seconds, only = Object.keys(SCENARIOS) } = options;
+async function measure(cluster: Cluster, options: Options, interrupted: AbortSignal): Promise<OverloadResults> {
+  const { seconds, only = options.publish ? PUBLISHED_SCENARIOS : Object.keys(SCENARIOS) } = options;
   const machine = describeMachine();
   const common = {
     keys: STORED_KEYS,
@@ -153,7 +136,7 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
   const openLoop = (rates: readonly number[]) =>
     ({ rates: rates.join(" "), seconds: 1, connections: OPEN_LOOP_CONNECTIONS, deadline }) as const;
 
-  const run = async (scenario: Scenario): Promise<Result> => {
+  const run = async (scenario: Scenario): Promise<Run> => {
     const { title, load, capacity, isHalfLoad, isStep, bystander, stranger, isCold, recovers } = scenario;
     const target = scenario.target?.(cluster) ?? cluster;
     const firstNode = { ...target, endpoints: target.endpoints.slice(0, 1) };
@@ -161,11 +144,11 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     if (hasOwnKeys && load.mode !== "increment")
       await runGenerator(cluster, { ...common, ...load, mode: "fill" }, interrupted);
     await sleep(PAUSE_MS);
-    // It is measured for each run, because the speed of a virtual machine can double within a minute. The first
-    // second goes to connecting.
+    // The capacity is measured for each run, because the speed of a virtual machine varies from minute to minute.
+    const { warmup, measured } = CAPACITY_SECONDS;
     const closedLoop =
-      capacity && (await send({ ...(!hasOwnKeys && load), mode: capacity, seconds: 3 }, target));
-    const full = closedLoop && closedLoop.filter((each) => isGood(each) && each.dueUs >= 1e6).length / 2;
+      capacity && (await send({ ...(!hasOwnKeys && load), mode: capacity, seconds: warmup + measured }, target));
+    const full = closedLoop && closedLoop.filter((each) => isGood(each) && each.dueUs >= warmup * 1e6).length / measured;
     if (full === 0) throw new Error(`cannot measure the capacity for "${title}": no request succeeded`);
     if (isCold) pinNodes(await cluster.restartWithTls(interrupted));
     const ramp = isHalfLoad ? RAMP : [];
@@ -202,29 +185,31 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     const isOpen = latecomers.filter(isGood).length >= RECOVERY.share * latecomers.length;
     const elapsedSeconds =
       load.requests === undefined ? measuredSeconds : percentileMs(requests, 100) / 1_000;
-    const goodput = requests.filter(isGood).length / elapsedSeconds;
     const timeline = full ? bySecond(all, percents.length, full) : [];
     return {
       title,
       ...summarize(requests),
-      goodput,
-      share: full && goodput / full,
+      capacity: full,
+      offered: requests.length / elapsedSeconds,
+      goodput: requests.filter(isGood).length / elapsedSeconds,
       bystander: beside && summarize(beside.filter(isMeasured)),
       recoverySeconds: recovers && (isOpen ? secondsToRecover(timeline.slice(firstSeconds)) : null),
       timeline,
       failedLivenessProbes: probesMs.filter((ms) => ms === Infinity).length,
     };
   };
-  const results: Result[] = [];
+  const runs: Run[] = [];
   const names = only.flatMap((name) => Array<string>(options.runs).fill(name));
   for (const name of names) {
     const result = await run(SCENARIOS[name]!);
     const recovery = formatRecovery(result) && `, recovery: ${formatRecovery(result)}`;
     console.error(
-      `${results.push(result)} of ${names.length}, ${name}: served ${formatInteger(result.goodput)}/s${recovery}`,
+      `${runs.push(result)} of ${names.length}, ${name}: served ${formatInteger(result.goodput)}/s${recovery}`,
     );
   }
-  return { version: cluster.version, machine, results };
+  const { load, loadAfter, deadlineMs } = options;
+  const date = new Date().toISOString().slice(0, 10);
+  return { date, machine, version: cluster.version, load, loadAfter, deadlineMs, runs };
 }
 
 /** Lets the nodes finish the previous scenario's work. */
@@ -242,36 +227,6 @@ function summarize(requests: readonly SentRequest[]): Summary {
     p99Ms: percentileMs(requests.filter(isGood), 99),
     sendLagP99Ms: percentileMs(requests, 99, "sendLagUs"),
   };
-}
-
-const formatRecovery = ({ recoverySeconds: seconds }: Result): string =>
-  seconds === undefined ? "" : seconds === null ? "none" : `${seconds} s`;
-
-const describeRun = ({ version, machine }: Report, { load, loadAfter, deadlineMs }: Options): string =>
-  `${version} on ${machine}, at ${load} % of the capacity and then ${loadAfter} %, with a deadline of ${deadlineMs} ms.`;
-
-function formatReport(report: Report, options: Options): string {
-  const { results } = report;
-  const percent = (part: number, whole: number): string => `${((100 * part) / whole).toFixed(1)} %`;
-  const rows = results.map(({ title, goodput, share, requests, rejected, failed, p99Ms, bystander }, i) => [
-    title,
-    formatInteger(goodput),
-    share === undefined ? "" : `${Math.round(100 * share)} %`,
-    percent(rejected, requests),
-    percent(failed, requests),
-    formatInteger(p99Ms),
-    formatRecovery(results[i]!),
-    bystander ? percent(bystander.rejected + bystander.failed, bystander.requests) : "",
-    bystander ? formatInteger(bystander.p99Ms) : "",
-    formatInteger(results[i]!.sendLagP99Ms),
-  ]);
-  const headings = ["Scenario", "Served/s", "Of capacity", "Rejected", "Failed", "p99 ms", "Recovery"];
-  return [
-    markdownTable([...headings, "Bystander: not served", "p99 ms", "Send lag, p99 ms"], rows, 1),
-    "",
-    `- ${describeRun(report, options)}`,
-    `- Failed liveness probes: ${results.reduce((sum, each) => sum + each.failedLivenessProbes, 0)}.`,
-  ].join("\n");
 }
 
 function bySecond(requests: readonly SentRequest[], length: number, capacity: number): Second[] {
