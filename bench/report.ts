@@ -182,7 +182,7 @@ export const svgText = (x: number, y: number, content: string, attributes = ""):
 
 export const formatInteger = (value: number): string => Math.round(value).toLocaleString("en-US");
 
-export const markdownRow = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
+const markdownRow = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
 
 /** The columns after the first `textColumns` are aligned to the right. */
 export function markdownTable(

@@ -31,11 +31,8 @@ export interface ExplorationSummary {
   readonly events: number;
   /** The seeds that violated an invariant. */
   readonly violated: readonly number[];
-  /** The seeds that violated one at `commit` but pass at a later one. `violated` omits them. */
-  readonly rechecked?: { readonly commit: string; readonly seeds: readonly number[] };
   readonly marksNeverHit: readonly Mark[];
   readonly pairsNeverCombined: readonly Pair[];
-  readonly verdicts: VerdictCounts;
 }
 
 export function summarize(
@@ -55,7 +52,6 @@ export function summarize(
     violated: result.failed.map(({ seed }) => seed).toSorted((a, b) => a - b),
     marksNeverHit: missingMarks(result, [...REQUIRED_MARKS, ...RARE_MARKS]),
     pairsNeverCombined: ALL_PAIRS.filter((pair) => result.pairs[pair] === undefined),
-    verdicts: Object.fromEntries(Object.entries(result.verdicts).sort(([a], [b]) => (a < b ? -1 : 1))),
   };
 }
 

@@ -12,7 +12,6 @@ import {
   wasInterrupted,
   SEEDS_FOR_MARKS,
   listFailures,
-  readSummary,
   summaryLine,
   summarize,
   writeSummary,
@@ -45,7 +44,6 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
       [--with A,B]                      only seeds that have these workloads, phases, faults or traits
       [--from N] [--jobs J]             first seed (a random one, which is printed), number of processes (1)
       [--write]                         save the summary in test/simulator/exploration.json
-  npm run sim -- --recheck            run the failed seeds of exploration.json again, and record those that pass
   npm run sim -- --mutants            apply each mutant to a copy of the sources; all must be detected
       [--seeds COUNT] [--only A,B]      maximum seeds per mutant (1000), only these mutants
       [--jobs J]                        number of mutants to run in parallel (1)
@@ -92,7 +90,6 @@ const { values } = parseArgs({
     shrink: { type: "string" },
     out: { type: "string" },
     replay: { type: "string" },
-    recheck: { type: "boolean" },
     mutants: { type: "boolean" },
     write: { type: "boolean" },
     quiet: { type: "boolean" },
@@ -122,7 +119,6 @@ async function main(): Promise<number> {
       write: values.write === true,
       signal: stopSignal(),
     });
-  if (values.recheck === true) return recheck();
   if (values.shrink !== undefined) return shrinkSeed(integerOption("shrink", 1));
   if (values.replay !== undefined) return replay(readRegression(values.replay).schedule);
   if (values.seed !== undefined) return replay(generateScenario(integerOption("seed", 1), selection));
@@ -214,25 +210,6 @@ async function runExploration(): Promise<number> {
   else printReport(result, summary, performance.now() - startedMs);
   if (values.write === true) saveSummary(summary);
   return listFailures(summary).length === 0 ? 0 : 1;
-}
-
-/** Spares a whole exploration after a fix. The summary keeps its commit, and names that of the recheck too. */
-async function recheck(): Promise<number> {
-  const summary = readSummary(EXPLORATION);
-  const violated: number[] = [];
-  for (const seed of summary.violated) {
-    const { violations } = await simulate(seed);
-    process.stdout.write(
-      violations.length === 0 ? `seed ${seed} passes\n` : `${formatFailure({ seed, violations })}\n`,
-    );
-    if (violations.length > 0) violated.push(seed);
-  }
-  const fixed = summary.violated.filter((seed) => !violated.includes(seed));
-  if (fixed.length > 0) {
-    const rechecked = { commit: treeCommit(ROOT), seeds: [...(summary.rechecked?.seeds ?? []), ...fixed] };
-    writeSummary(EXPLORATION, { ...summary, violated, rechecked });
-  }
-  return violated.length === 0 ? 0 : 1;
 }
 
 /** An interrupted exploration is not saved, because the stored summary may cover more seeds. */

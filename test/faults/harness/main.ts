@@ -1,33 +1,30 @@
-import { spawnSync } from "node:child_process";
-import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { enterPrivateNetwork } from "../../private-network.ts";
-import { readSummary } from "../../simulator/exploration-summary.ts";
-import { readDetections } from "../../simulator/mutants/detection.ts";
-import { readSuites } from "../../suites.ts";
 import { treeCommit } from "../../tree-commit.ts";
 import { allScenarios, allFaults, type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
 import { runScenario } from "./fault-run.ts";
 import { runMixed } from "./mixed-run.ts";
 import { quantileMs } from "./operation-log.ts";
-import { ResultsFile, type StoredResult, totals, updateResultsTable } from "./results.ts";
+import { writeReliabilityPage } from "./reliability-page.ts";
+import { ResultsFile, type StoredResult, totals, writeFaultSummary } from "./results.ts";
 import { SeededRandom } from "./seeded-random.ts";
 
 const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP | --mixed] [--seed N] [--fresh] [--page-only] [--output json]
 
-Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/concepts/reliability.md
-from all stored results. Requires Linux, nft, cc, and either root or user namespaces.
+Runs the fault tests repeatedly in a private network namespace, and adds each run to .local/faults/results.jsonl. Then
+it summarizes all runs of that kind in test/faults/results.json, and updates the table in docs/concepts/reliability.md.
+Requires Linux, nft, cc, and either root or user namespaces.
 
   --hours N           how long to run; the last run is completed (default 1)
   --scenarios REGEXP  run only the matching scenarios, such as 'kill.*W=2' or 'ring changes'
   --mixed             instead, make one long run that uses all features at once on one cluster, under all faults
                       except power loss; it lasts until it has met each, and the final checks take a few more minutes
   --seed N            determines the order of the runs and the fault durations (default: from the clock)
-  --fresh             archive the stored results first
-  --page-only         only update the table
+  --fresh             archive the earlier runs first, so that the summary covers only the new ones
+  --page-only         only update the table, from the result files of the fault tests, the simulator and the mutants
   --output NAME       text (default) or json: one line per run
 
 Exits with 1 if a run failed, and with 2 if it could not start.
@@ -36,8 +33,6 @@ Faults:
 ${allFaults.map(({ name, description }) => `  ${name}: ${description}`).join("\n")}`;
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
-const PAGE = path.join(ROOT, "docs/concepts/reliability.md");
-const EXPLORATION = path.join(ROOT, "test/simulator/exploration.json");
 const HOUR_MS = 3_600_000;
 const MAX_CONVERGE_MS = 60_000;
 /** Longer, because the change in progress must finish and misplaced data must then be handed off. */
@@ -95,20 +90,16 @@ async function main(args: readonly string[]): Promise<void> {
     process.stdout.write(`${HELP}\n`);
     return;
   }
+  if (options.pageOnly) return writeReliabilityPage();
   const file = new ResultsFile(path.join(ROOT, ".local/faults/results.jsonl"));
-  if (!options.pageOnly) {
-    await enterPrivateNetwork();
-    const archivePath = options.fresh ? file.archive() : undefined;
-    if (archivePath !== undefined) print(options, `archived the earlier results in ${archivePath}`);
-    const failed = await (options.mixed ? runMixedOnce : runFor)(options, file);
-    process.exitCode = failed === 0 ? 0 : 1;
-  }
+  await enterPrivateNetwork();
+  const archivePath = options.fresh ? file.archive() : undefined;
+  if (archivePath !== undefined) print(options, `archived the earlier results in ${archivePath}`);
+  const failed = await (options.mixed ? runMixedOnce : runFor)(options, file);
+  process.exitCode = failed === 0 ? 0 : 1;
   const results = file.read();
-  writePage(results);
-  if (results.length === 0) {
-    print(options, `no results in ${file.path}: the rows of the fault tests are unchanged`);
-    return;
-  }
+  writeFaultSummary(options.mixed ? "mixedRun" : "faultTests", results);
+  await writeReliabilityPage();
   const counts = totals(results);
   if (options.json) process.stdout.write(`${JSON.stringify(counts)}\n`);
   const { runs, failedRuns, operations, lost, resurrected, corrupt } = counts;
@@ -243,17 +234,6 @@ function printResult(options: Options, number: string, result: StoredResult): vo
 
 function print(options: Options, line: string): void {
   (options.json ? process.stderr : process.stdout).write(`${line}\n`);
-}
-
-function writePage(results: readonly StoredResult[]): void {
-  const page = readFileSync(PAGE, "utf8");
-  writeFileSync(
-    PAGE,
-    updateResultsTable(page, results, readSummary(EXPLORATION), readDetections(), readSuites()),
-  );
-  spawnSync(path.join(ROOT, "node_modules/.bin/prettier"), ["--write", "--log-level", "warn", PAGE], {
-    stdio: "inherit",
-  });
 }
 
 try {

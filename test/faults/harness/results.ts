@@ -1,11 +1,6 @@
-/** Stores the results of `make faults` and generates the table in docs/concepts/reliability.md. */
-import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
+/** Stores the results of `make faults`: every run on this machine, and a summary of them in the repository. */
+import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { markdownRow, replaceGeneratedSection } from "../../../bench/report.ts";
-import { DATA_WORKLOADS, type DataWorkload, FORGERIES } from "../../simulator/checkers/verdicts.ts";
-import { type ExplorationSummary, listFailures } from "../../simulator/exploration-summary.ts";
-import type { Detection } from "../../simulator/mutants/detection.ts";
-import type { SuiteRun } from "../../suites.ts";
 import type { RunResult, WorkloadResult } from "./fault-run.ts";
 
 export interface StoredResult extends RunResult {
@@ -15,7 +10,6 @@ export interface StoredResult extends RunResult {
 
 /**
  * Appends one JSON line per run, so results accumulate across invocations and an interruption loses nothing.
- * The file is under `.local/` because measurements from one machine do not belong in the repository.
  */
 export class ResultsFile {
   readonly path: string;
@@ -64,117 +58,44 @@ export function totals(results: readonly RunResult[]) {
   };
 }
 
-/**
- * Returns the page with an updated results table. Fault results exist only on the machine that produced them,
- * so an existing row is kept if `results` has no run of its kind. Throws if the page has no section for the
- * table.
- */
-export function updateResultsTable(
-  page: string,
-  results: readonly StoredResult[],
-  exploration: ExplorationSummary,
-  detections: readonly Detection[],
-  suites: Readonly<Record<string, SuiteRun>>,
-): string {
-  const rowOf = (title: string, runs: readonly StoredResult[]): string[] =>
-    runs.length > 0 ? [faultsRow(title, runs)] : (page.match(new RegExp(`^\\| ${title} .*`, "m")) ?? []);
-  const rows = [
-    "| Test | Measured on | Size | Result |",
-    "| --- | --- | --- | --- |",
-    ...rowOf(
-      "Fault tests",
-      results.filter(({ coverage }) => coverage === undefined),
-    ),
-    ...rowOf(
-      "Mixed run",
-      results.filter(({ coverage }) => coverage !== undefined),
-    ),
-    simulatorRow(exploration),
-    doctoringRow(exploration),
-    mutantsRow(detections),
-    ...Object.entries(suites).map(([name, run]) => suiteRow(name, run)),
-  ];
-  return replaceGeneratedSection(page, "results", rows.join("\n"));
+/** The totals of all runs of one kind. */
+export interface FaultSummary extends Omit<ReturnType<typeof totals>, "staleReads"> {
+  readonly commits: readonly string[];
+  /** Of the last run. */
+  readonly date: string;
+  readonly nodeVersions: readonly string[];
+  readonly minutes: number;
+  /** Only a mixed run counts these. */
+  readonly coverage?: Readonly<Record<"faults" | "ringChanges" | "backups", number>>;
 }
 
-function faultsRow(title: string, results: readonly StoredResult[]): string {
-  const { runs, failedRuns, operations, lost, resurrected, corrupt, wrong } = totals(results);
-  const versions = distinct(results.map(({ nodeVersion }) => nodeVersion));
-  const minutes = Math.round(results.reduce((sum, { wallMs }) => sum + wallMs, 0) / 60_000);
-  const size = runs === 1 ? "1 run" : `${runs} runs`;
-  return markdownRow([
-    title,
-    `${commits(results)}, ${results.at(-1)!.at.slice(0, 10)}, Node.js ${versions}`,
-    `${size}, ${minutes} minutes, ${operations} operations${summarizeCoverage(results)}`,
-    `${failedRuns} runs failed; ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong`,
-  ]);
-}
+type FaultSummaries = Readonly<Record<"faultTests" | "mixedRun", FaultSummary>>;
 
-function summarizeCoverage(results: readonly StoredResult[]): string {
+const SUMMARIES = path.join(import.meta.dirname, "../results.json");
+
+export const readFaultSummaries = (): FaultSummaries =>
+  JSON.parse(readFileSync(SUMMARIES, "utf8")) as FaultSummaries;
+
+/** Replaces the summary of one kind of run with that of `results`, unless they include no run of that kind. */
+export function writeFaultSummary(kind: keyof FaultSummaries, results: readonly StoredResult[]): void {
+  const isMixed = kind === "mixedRun";
+  const runs = results.filter(({ coverage }) => (coverage !== undefined) === isMixed);
+  if (runs.length === 0) return;
   const sum = (subject: string, name: string): number =>
-    results.reduce((total, { coverage }) => total + (coverage?.[subject]?.[name] ?? 0), 0);
-  if (results[0]!.coverage === undefined) return "";
-  const [faults, changes] = [sum("faults", "injected"), sum("ring", "changes completed")];
-  return `, ${faults} faults, ${changes} ring changes, ${sum("backups", "checked")} backups`;
-}
-
-function simulatorRow(exploration: ExplorationSummary): string {
-  const { at, seeds, operations, rechecked } = exploration;
-  const outcomes = listFailures(exploration).concat(
-    rechecked === undefined ? [] : `${rechecked.seeds.length} failed, and passed on ${commits([rechecked])}`,
-  );
-  return markdownRow([
-    "Simulator",
-    `${commits([exploration])}, ${at.slice(0, 10)}`,
-    `${seeds} seeds, ${operations} operations`,
-    outcomes.join("; ") || "no violations",
-  ]);
-}
-
-function doctoringRow(exploration: ExplorationSummary): string {
-  const sum = (outcome: "tried" | "caught", workloads: readonly DataWorkload[]): number =>
-    workloads
-      .flatMap((workload) =>
-        FORGERIES.map((each) => exploration.verdicts[`${outcome} ${each} in ${workload}`]),
-      )
-      .reduce((total: number, count = 0) => total + count, 0);
-  const shares = DATA_WORKLOADS.map(
-    (each) =>
-      `${each.replaceAll("_", " ")} ${Math.floor((100 * sum("caught", [each])) / sum("tried", [each]))} %`,
-  );
-  const size = `${sum("tried", DATA_WORKLOADS)} responses`;
-  return markdownRow(["Forgeries", commits([exploration]), size, `caught: ${shares.join(", ")}`]);
-}
-
-function mutantsRow(detections: readonly Detection[]): string {
-  const missed = detections.filter(({ caughtBy }) => caughtBy === "").map(({ name }) => `\`${name}\``);
-  const bySeed = detections.filter(({ seed }) => seed !== null).length;
-  const bySchedule = detections.length - bySeed - missed.length;
-  const result =
-    `${bySeed} caught by a seed, ${bySchedule} by a saved schedule or a scenario` +
-    (missed.length === 0 ? "" : `; not caught: ${missed.join(", ")}`);
-  return markdownRow(["Mutants", commits(detections), `${detections.length} mutants`, result]);
-}
-
-function suiteRow(name: string, run: SuiteRun): string {
-  const { date, tests, minutes, hasPassed, failedFiles, repeated } = run;
-  const outcomes = failedFiles.map(
-    (file) =>
-      `\`${path.basename(file)}\` failed${file in repeated ? `, and passes on \`${repeated[file]}\`` : ""}`,
-  );
-  const result = hasPassed ? "passed" : outcomes.join("; ") || "failed";
-  return markdownRow([
-    `\`make ${name}\``,
-    `${commits([run])}, ${date}`,
-    `${tests} tests, ${minutes} minute${minutes === 1 ? "" : "s"}`,
-    result,
-  ]);
-}
-
-function commits(results: readonly { readonly commit: string }[]): string {
-  return distinct(results.map(({ commit }) => `\`${commit}\``));
-}
-
-function distinct(values: readonly string[]): string {
-  return [...new Set(values)].join(", ");
+    runs.reduce((total, { coverage }) => total + (coverage?.[subject]?.[name] ?? 0), 0);
+  const summary: FaultSummary = {
+    commits: [...new Set(runs.map(({ commit }) => commit))],
+    date: runs.at(-1)!.at.slice(0, 10),
+    nodeVersions: [...new Set(runs.map(({ nodeVersion }) => nodeVersion))],
+    minutes: Math.round(runs.reduce((total, { wallMs }) => total + wallMs, 0) / 60_000),
+    ...totals(runs),
+    ...(isMixed && {
+      coverage: {
+        faults: sum("faults", "injected"),
+        ringChanges: sum("ring", "changes completed"),
+        backups: sum("backups", "checked"),
+      },
+    }),
+  };
+  writeFileSync(SUMMARIES, `${JSON.stringify({ ...readFaultSummaries(), [kind]: summary }, undefined, 2)}\n`);
 }
