@@ -94,7 +94,7 @@ function listConditions(comparison: Comparison): string[] {
     `Measured on ${date} with Node.js ${nodeVersion} on ${machine}, in ${plan.rounds} rounds of ${plan.seconds} s per figure`,
     ...systems.map(({ name, version, settings, preloadedKeys = plan.keys }) => {
       const disturbances = describeDisturbances(rows.filter(({ system }) => system === name));
-      return `${name} (\`${version}\`): ${settings}; ${formatInteger(preloadedKeys)} keys. ${disturbances}`;
+      return `${name} \`${version}\` stored ${formatInteger(preloadedKeys)} keys. Settings: ${settings}. ${disturbances}`;
     }),
     ...jitWarmups.map(({ system, seconds, shares }) => {
       const cold = plan.workloads.filter((workload) => (shares[workload] ?? 1) >= WARM_SHARE);
@@ -110,12 +110,12 @@ function describeDisturbances(rows: readonly Row[]): string {
   const repeated = rounds.filter((attempts) => attempts.length > 1).length;
   const causes = rounds.flat().flatMap(disturbancesOf);
   const counts = [...new Set(causes)]
-    .map((name) => `${name}: ${causes.filter((cause) => cause === name).length}`)
+    .map((name) => `${causes.filter((cause) => cause === name).length} by ${name}`)
     .join(", ");
   const others = median(rounds.flat().map(({ othersSeconds, coreSeconds }) => othersSeconds / coreSeconds));
   return (
-    `${repeated} of its ${rounds.length} rounds were repeated${counts && ` (attempts disturbed by ${counts})`}. ` +
-    `The waiting systems typically took ${formatInteger(100 * others)} % of the cores`
+    `Of its ${rounds.length} rounds, ${repeated} had to be repeated${counts && ` (disturbed attempts: ${counts})`}. ` +
+    `During its rounds, the other systems typically used ${formatInteger(100 * others)} % of the cores`
   );
 }
 
@@ -170,7 +170,7 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
     `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
     `<text x="16" y="26" font-weight="600">Requests per second that three nodes on one machine served (higher is better)</text>`,
     ...groups,
-    `<text class="note" x="16" y="${height - 27}">All sync a put to disk before they answer, which Cassandra by default does not.</text>`,
+    `<text class="note" x="16" y="${height - 27}">Every system syncs a put to disk before it answers. Cassandra was configured to do so.</text>`,
     `<text class="note" x="16" y="${height - 12}">Median and range of the rounds. ${machine}, ${date}.</text>`,
   ];
   const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;

@@ -43,44 +43,50 @@ const lastAttempts = (measurements: readonly Measurement[]): Measurement[] => [
 ];
 
 export function failoverReport(results: FailoverResults): string {
-  const rows = rowsOf(results).map(({ system, level, views }) => [
-    `${system} \`${level}\``,
-    ...VIEW_NAMES.map((view) => (views[view] ? describeFailures(views[view]) : "")),
-  ]);
-  const table = markdownTable(
-    ["Failures (slowest success)", "Kill", "Freeze", "Cut, majority", "Cut, minority"],
-    rows,
-    5,
-  );
+  const headings = ["System, level", "Node killed", "Node frozen", "Network partition, majority side", "Network partition, minority side"];
+  const table = (describe: (summary: Summary) => string): string => {
+    const rows = rowsOf(results).map(({ system, level, views }) => [
+      `${system} \`${level}\``,
+      ...VIEW_NAMES.map((view) => (views[view] ? describe(views[view]) : "")),
+    ]);
+    return markdownTable(headings, rows, headings.length);
+  };
   const notes = [...new Set(results.measurements.map(({ system }) => system))].map((system) => {
     const all = results.measurements.filter((measurement) => measurement.system === system);
     const counted = lastAttempts(all);
     const most = (figure: "cores" | "compilerCores"): number =>
       Math.max(...counted.map((one) => one[figure]));
-    const compiling = most("compilerCores") > 0 ? ` (${most("compilerCores")} compiling)` : "";
+    const compiling = most("compilerCores") > 0 ? `, and up to ${most("compilerCores")} for JIT compilation alone` : "";
     const warmup = Math.min(...counted.map(({ warmupSeconds }) => warmupSeconds));
     const disturbed = counted
       .filter(isDisturbed)
       .map(
         ({ fault, stolenPercent }) =>
-          ` **The ${fault} stayed disturbed** (${Math.round(stolenPercent)} % stolen).`,
+          ` **Every attempt to measure the ${fault} was disturbed.** In the last one, the hypervisor stole ${Math.round(stolenPercent)} % of the CPU time.`,
       );
+    const repeats = all.length - counted.length;
+    const repeated = repeats === 0 ? "" : ` ${repeats} ${repeats === 1 ? "measurement was" : "measurements were"} repeated.`;
     return (
-      `- ${system} \`${all[0]!.version}\`: ${warmup} s of warm-up, up to ${most("cores")} cores busy${compiling}, ` +
-      `repeats: ${all.length - counted.length}.${disturbed.join("")}`
+      `- ${system} \`${all[0]!.version}\` was warmed up for ${warmup} s. Its nodes used up to ${most("cores")} cores${compiling}.` +
+      `${repeated}${disturbed.join("")}`
     );
   });
-  return `${table}\n\n${notes.join("\n")}\n`;
+  return [
+    "These requests failed:",
+    table(describeFailures),
+    "The slowest successful request took this long:",
+    table(({ slowestMs }) => `${formatInteger(Math.max(...slowestMs))} ms`),
+    `Measured on ${results.date} on ${results.machine}.`,
+    notes.join("\n"),
+  ].join("\n\n");
 }
 
-function describeFailures({ failed, slowestMs }: Summary): string {
-  const parts = Object.entries(failed).flatMap(([requests, kinds]) => {
-    const counts = Object.keys(kinds)
-      .sort()
-      .map((kind) => `${formatInteger(kinds[kind]!)}× ${kind}`);
-    return counts.length === 0 ? [] : `${requests}: ${counts.join(", ")}`;
+function describeFailures({ requests, failed }: Summary): string {
+  const parts = Object.entries(failed).flatMap(([operation, kinds]) => {
+    const total = Object.values(kinds).reduce((sum, count) => sum + count, 0);
+    return total === 0 ? [] : `${formatInteger(total)} ${operation}`;
   });
-  return `${parts.join("; ") || "none"} (${formatInteger(Math.max(...slowestMs))} ms)`;
+  return parts.length === 0 ? "none" : `${parts.join(" and ")}, of ${formatInteger(requests)} requests`;
 }
 
 /** In pixels. A panel has a line for its label, then the plot. */

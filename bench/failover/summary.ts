@@ -13,8 +13,8 @@ export const INTERVAL_MS = 1_000;
 export const VIEWS = {
   kill: ["One node is killed", "clients of the other four"],
   freeze: ["One node freezes", "clients of the other four"],
-  majority: ["Two nodes are cut off", "clients of the other three"],
-  minority: ["Two nodes are cut off", "clients of those two"],
+  majority: ["Network partition", "clients of the majority (3 nodes)"],
+  minority: ["Network partition", "clients of the minority (2 nodes)"],
 } as const;
 
 export type View = keyof typeof VIEWS;

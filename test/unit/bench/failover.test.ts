@@ -51,8 +51,8 @@ describe("the summary of a failover", () => {
     const report = (...measurements: Measurement[]): string =>
       failoverReport({ date: "", machine: "", faultSeconds: 1, measurements });
     expect(report(attempt(3, 10), attempt(2, 70)))
-      .to.include("(70 ms)")
-      .and.include("repeats: 1")
+      .to.include("70 ms")
+      .and.include("1 measurement was repeated")
       .and.not.include("disturbed");
     expect(report(attempt(3, 10))).to.include("disturbed");
   });
