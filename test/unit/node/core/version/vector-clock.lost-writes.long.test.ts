@@ -5,9 +5,9 @@ import { scaled } from "../../../../property-defaults.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { type Rules, Schedule, productionRules, type Step } from "./schedule.ts";
 
-// Computes the table in docs/contributing/decisions/0001 by running random schedules on five replicas, with
+// Tests the rules of docs/contributing/decisions/0001 by running random schedules on five replicas, with
 // the production rules and with plausible but incorrect ones. The seeds are fixed, so the figures are
-// reproducible. Set `PROPERTY_SCALE=4 PRINT_TABLE=1` to print the table.
+// reproducible. Set `PROPERTY_SCALE=4 PRINT_TABLE=1` to print them.
 const REPLICAS = 5;
 const CLIENTS = 4;
 const STEPS = 40;
