@@ -25,7 +25,7 @@ export interface Usage {
 const RULES: Readonly<Record<string, (usage: Usage) => boolean>> = {
   "stolen time": ({ stolenSeconds, coreSeconds }) => stolenSeconds > 0.07 * coreSeconds,
   "page faults": ({ majorFaults, seconds }) => majorFaults > 20 * seconds,
-  compiler: ({ compilerSeconds, cpuSeconds }) => compilerSeconds > 0.1 * cpuSeconds,
+  compilation: ({ compilerSeconds, cpuSeconds }) => compilerSeconds > 0.1 * cpuSeconds,
   "other systems": ({ othersSeconds, coreSeconds }) => othersSeconds > 0.2 * coreSeconds,
 };
 

@@ -48,7 +48,8 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
   ],
   [OVERLOAD_RESULTS]: (json) => {
     const results = JSON.parse(json) as OverloadResults;
-    const picture = "![Offered load and goodput during an overload and after it](../pictures/benchmark-overload.svg)";
+    const picture =
+      "![Offered load and goodput during an overload and after it](../pictures/benchmark-overload.svg)";
     return [
       { path: PAGE, section: "overload", text: `${picture}\n\n${overloadOverview(results)}` },
       { path: "docs/pictures/benchmark-overload.svg", text: overloadChart(results) },

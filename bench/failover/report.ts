@@ -43,7 +43,13 @@ const lastAttempts = (measurements: readonly Measurement[]): Measurement[] => [
 ];
 
 export function failoverReport(results: FailoverResults): string {
-  const headings = ["System, level", "Node killed", "Node frozen", "Network partition, majority side", "Network partition, minority side"];
+  const headings = [
+    "System, level",
+    "Node killed",
+    "Node frozen",
+    "Network partition, majority side",
+    "Network partition, minority side",
+  ];
   const table = (describe: (summary: Summary) => string): string => {
     const rows = rowsOf(results).map(({ system, level, views }) => [
       `${system} \`${level}\``,
@@ -56,7 +62,8 @@ export function failoverReport(results: FailoverResults): string {
     const counted = lastAttempts(all);
     const most = (figure: "cores" | "compilerCores"): number =>
       Math.max(...counted.map((one) => one[figure]));
-    const compiling = most("compilerCores") > 0 ? `, and up to ${most("compilerCores")} for JIT compilation alone` : "";
+    const compiling =
+      most("compilerCores") > 0 ? `, and up to ${most("compilerCores")} for JIT compilation alone` : "";
     const warmup = Math.min(...counted.map(({ warmupSeconds }) => warmupSeconds));
     const disturbed = counted
       .filter(isDisturbed)
@@ -65,7 +72,8 @@ export function failoverReport(results: FailoverResults): string {
           ` **Every attempt to measure the ${fault} was disturbed.** In the last one, the hypervisor stole ${Math.round(stolenPercent)} % of the CPU time.`,
       );
     const repeats = all.length - counted.length;
-    const repeated = repeats === 0 ? "" : ` ${repeats} ${repeats === 1 ? "measurement was" : "measurements were"} repeated.`;
+    const repeated =
+      repeats === 0 ? "" : ` ${repeats} ${repeats === 1 ? "measurement was" : "measurements were"} repeated.`;
     return (
       `- ${system} \`${all[0]!.version}\` was warmed up for ${warmup} s. Its nodes used up to ${most("cores")} cores${compiling}.` +
       `${repeated}${disturbed.join("")}`

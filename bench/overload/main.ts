@@ -18,7 +18,14 @@ import { assertImageNodeVersion, OVERLOAD_RESULTS, publish } from "../publish.ts
 import { formatInteger } from "../report.ts";
 import { BENCH_DIRECTORY, describeMachine, type StartSystem, withSystems } from "../system.ts";
 import { overloadChart } from "./chart.ts";
-import { formatRecovery, overloadReport, type OverloadResults, type Run, type Second, type Summary } from "./report.ts";
+import {
+  formatRecovery,
+  overloadReport,
+  type OverloadResults,
+  type Run,
+  type Second,
+  type Summary,
+} from "./report.ts";
 import { redis, type Scenario, SCENARIOS } from "./scenarios.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
@@ -78,8 +85,10 @@ const program = new Command("npm run bench:overload --")
   .option("--commit <revision>", "measure this commit instead of the working tree")
   .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"))
   .addOption(
-    new Option("--publish", `run ${PUBLISHED_SCENARIOS.join(", ")}, write ${OVERLOAD_RESULTS}, and update the chart and the table`)
-      .conflicts(["only", "load", "loadAfter", "seconds", "warmup", "deadlineMs", "valueBytes", "commit"]),
+    new Option(
+      "--publish",
+      `run ${PUBLISHED_SCENARIOS.join(", ")}, write ${OVERLOAD_RESULTS}, and update the chart and the table`,
+    ).conflicts(["only", "load", "loadAfter", "seconds", "warmup", "deadlineMs", "valueBytes", "commit"]),
   );
 
 async function main(options: Options): Promise<void> {
@@ -107,7 +116,11 @@ async function main(options: Options): Promise<void> {
   if (failed.length > 0) throw new Error(`no recovery within ${RECOVERY.maxSeconds} s: ${failed.join("; ")}`);
 }
 
-async function measure(cluster: Cluster, options: Options, interrupted: AbortSignal): Promise<OverloadResults> {
+async function measure(
+  cluster: Cluster,
+  options: Options,
+  interrupted: AbortSignal,
+): Promise<OverloadResults> {
   const { seconds, only = options.publish ? PUBLISHED_SCENARIOS : Object.keys(SCENARIOS) } = options;
   const machine = describeMachine();
   const common = {
@@ -147,8 +160,10 @@ async function measure(cluster: Cluster, options: Options, interrupted: AbortSig
     // The capacity is measured for each run, because the speed of a virtual machine varies from minute to minute.
     const { warmup, measured } = CAPACITY_SECONDS;
     const closedLoop =
-      capacity && (await send({ ...(!hasOwnKeys && load), mode: capacity, seconds: warmup + measured }, target));
-    const full = closedLoop && closedLoop.filter((each) => isGood(each) && each.dueUs >= warmup * 1e6).length / measured;
+      capacity &&
+      (await send({ ...(!hasOwnKeys && load), mode: capacity, seconds: warmup + measured }, target));
+    const full =
+      closedLoop && closedLoop.filter((each) => isGood(each) && each.dueUs >= warmup * 1e6).length / measured;
     if (full === 0) throw new Error(`cannot measure the capacity for "${title}": no request succeeded`);
     if (isCold) pinNodes(await cluster.restartWithTls(interrupted));
     const ramp = isHalfLoad ? RAMP : [];

@@ -76,7 +76,12 @@ export function overloadOverview(results: OverloadResults): string {
       ({ title, sendLagP99Ms }) =>
         `In "${title}", the load generator was overloaded too, and sent 1 % of the requests at least ${formatInteger(sendLagP99Ms)} ms late.`,
     );
-  return [markdownTable(HEADINGS, results.runs.map(cellsOf), 1), "", describeConditions(results), ...caveats].join("\n");
+  return [
+    markdownTable(HEADINGS, results.runs.map(cellsOf), 1),
+    "",
+    describeConditions(results),
+    ...caveats,
+  ].join("\n");
 }
 
 /** The table that the benchmark prints. */

@@ -29,7 +29,11 @@ export async function writeReliabilityPage(): Promise<void> {
     simulatorRow(readSummary(EXPLORATION)),
     mutantsRow(readDetections()),
   ];
-  const table = markdownTable(["Test", "Tested version", "Size", "Result"], rows.map(({ cells }) => cells), 4);
+  const table = markdownTable(
+    ["Test", "Tested version", "Size", "Result"],
+    rows.map(({ cells }) => cells),
+    4,
+  );
   const explanations = rows.flatMap(({ why }) => {
     if (why === false) return [];
     const existing = page.split("\n").find((line) => line.startsWith(`**${why}.**`));
@@ -43,7 +47,11 @@ function faultsRow(title: string, summary: FaultSummary): Row {
   const { commits, date, runs, failedRuns, coverage, lost, resurrected, corrupt, wrong } = summary;
   const size = [count(runs, "run"), count(summary.minutes, "minute"), count(summary.operations, "operation")];
   if (coverage !== undefined)
-    size.push(count(coverage.faults, "fault"), count(coverage.ringChanges, "ring change"), count(coverage.backups, "backup"));
+    size.push(
+      count(coverage.faults, "fault"),
+      count(coverage.ringChanges, "ring change"),
+      count(coverage.backups, "backup"),
+    );
   const outcome = failedRuns === 0 ? "passed" : `${failedRuns} of ${count(runs, "run")} failed`;
   return {
     cells: [
@@ -59,7 +67,10 @@ function faultsRow(title: string, summary: FaultSummary): Row {
 function simulatorRow(exploration: ExplorationSummary): Row {
   const { commit, at, seeds, operations, violated, firstSeed } = exploration;
   const failures = listFailures(exploration);
-  const subject = violated.length === 0 ? `the run from seed ${firstSeed}` : new Intl.ListFormat("en").format(violated.map((seed) => `seed ${seed}`));
+  const subject =
+    violated.length === 0
+      ? `the run from seed ${firstSeed}`
+      : new Intl.ListFormat("en").format(violated.map((seed) => `seed ${seed}`));
   return {
     cells: [
       "Simulator",
@@ -88,4 +99,5 @@ function mutantsRow(detections: readonly Detection[]): Row {
 
 const count = (n: number, noun: string): string => `${formatInteger(n)} ${noun}${n === 1 ? "" : "s"}`;
 
-const codeList = (names: readonly string[]): string => [...new Set(names)].map((name) => `\`${name}\``).join(", ");
+const codeList = (names: readonly string[]): string =>
+  [...new Set(names)].map((name) => `\`${name}\``).join(", ");

@@ -83,7 +83,7 @@ describe("disturbed benchmark rounds", () => {
       [],
       ["stolen time"],
       ["page faults"],
-      ["compiler"],
+      ["compilation"],
       ["other systems"],
     ]);
   });
