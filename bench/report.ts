@@ -109,12 +109,15 @@ function describeDisturbances(rows: readonly Row[]): string {
   const rounds = rows.flatMap(({ saturated, fixedRate }) => [...saturated, ...fixedRate]);
   const repeated = rounds.filter((attempts) => attempts.length > 1).length;
   const causes = rounds.flat().flatMap(disturbancesOf);
-  const counts = [...new Set(causes)]
-    .map((name) => `${causes.filter((cause) => cause === name).length} by ${name}`)
-    .join(", ");
+  const reasons = new Intl.ListFormat("en").format(
+    [...new Set(causes)].map((name) => {
+      const count = causes.filter((cause) => cause === name).length;
+      return `${name} disturbed ${count} ${count === 1 ? "attempt" : "attempts"}`;
+    }),
+  );
   const others = median(rounds.flat().map(({ othersSeconds, coreSeconds }) => othersSeconds / coreSeconds));
   return (
-    `Of its ${rounds.length} rounds, ${repeated} had to be repeated${counts && ` (disturbed attempts: ${counts})`}. ` +
+    `Of its ${rounds.length} rounds, ${repeated} had to be repeated${reasons && `, because ${reasons}`}. ` +
     `During its rounds, the other systems typically used ${formatInteger(100 * others)} % of the cores`
   );
 }

@@ -73,7 +73,9 @@ export function failoverReport(results: FailoverResults): string {
       );
     const repeats = all.length - counted.length;
     const repeated =
-      repeats === 0 ? "" : ` ${repeats} ${repeats === 1 ? "measurement was" : "measurements were"} repeated.`;
+      repeats === 0
+        ? ""
+        : ` ${repeats} ${repeats === 1 ? "attempt was" : "attempts were"} discarded and repeated.`;
     return (
       `- ${system} \`${all[0]!.version}\` was warmed up for ${warmup} s. Its nodes used up to ${most("cores")} cores${compiling}.` +
       `${repeated}${disturbed.join("")}`

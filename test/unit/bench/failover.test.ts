@@ -52,7 +52,7 @@ describe("the summary of a failover", () => {
       failoverReport({ date: "", machine: "", faultSeconds: 1, measurements });
     expect(report(attempt(3, 10), attempt(2, 70)))
       .to.include("70 ms")
-      .and.include("1 measurement was repeated")
+      .and.include("1 attempt was discarded and repeated")
       .and.not.include("disturbed");
     expect(report(attempt(3, 10))).to.include("disturbed");
   });

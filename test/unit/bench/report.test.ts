@@ -51,7 +51,9 @@ describe("benchmark report", () => {
   it("takes figures from undisturbed attempts, and failures and repeats from all", () => {
     const report = markdownReport(comparisonOf(own, own));
     expect(report).to.include("| 1,000 (700–1,500) | 2 (2–2) | 1 (1–1) | 9 (9–9) | 7 |");
-    expect(report).to.include("Of its 4 rounds, 1 had to be repeated (disturbed attempts: 1 by stolen time)");
+    expect(report).to.include(
+      "Of its 4 rounds, 1 had to be repeated, because stolen time disturbed 1 attempt",
+    );
   });
 
   it("gives no figure if a round stayed disturbed or a step failed", () => {
