@@ -121,6 +121,8 @@ export class RecordStreams {
       throw new ExchangeAborted("failed", "a record from the peer does not match its digest");
     const writes = batch.map(({ position, record }) => store.store({ position, record, hintFor: [] }));
     const committed = Promise.all(writes).then((results): StoreResult => {
+      // A stream compares nothing, so every record counts as differing.
+      counters.rowsDiffering += results.length;
       counters.recordsPulled += results.filter(({ kind }) => kind === "ok").length;
       return results.find((result) => toSendStatus(result) === "failed") ?? { kind: "ok" };
     });

@@ -60,6 +60,7 @@ describe("the prefill of an exchange", () => {
       it("copies the rows in file order, and none by position", async () => {
         const [report] = await compareNow(cluster, a);
         expect(report).to.include({ status: "repaired", recordsPulled: KEYS.length });
+        expect(report).to.include({ rowsDiffering: KEYS.length });
         expect(cursors).to.deep.equal([0, 50, 100]);
         expect(requestsServed(kind)).to.equal(3);
         expect(requestsServed("rows")).to.equal(0);
