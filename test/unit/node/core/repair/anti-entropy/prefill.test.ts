@@ -99,8 +99,10 @@ describe("the prefill of an exchange", () => {
 
       it("starts over in partitions that this node has stopped storing in between", async () => {
         const reconnect = interrupt();
-        await compareNow(cluster, a);
-        reconnect();
+        // The first rows are still waiting for the disk when the ring changes.
+        const resume = a.stallWriter();
+        const interrupted = a.core.antiEntropy.compareNow(30_000);
+        expect(await cluster.until(() => a.store.pending >= ROWS_PER_STEP, 10_000)).to.equal(true);
         const ring = cluster.options.ring!;
         await cluster.install(
           {
@@ -109,6 +111,9 @@ describe("the prefill of an exchange", () => {
           },
           [a],
         );
+        resume();
+        await cluster.run(interrupted);
+        reconnect();
         await cluster.install({ ...ring, epoch: ring.epoch + 2 });
         cursors = [];
         await compareNow(cluster, a);
