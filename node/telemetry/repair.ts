@@ -53,7 +53,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
   prefill_failed: {
     log: ({ peerId, reason }) => ({
       level: "warn",
-      message: `${nodeName(peerId)} could not stream its records: ${reason}; fetching the rest by key, which is slower`,
+      message: `${nodeName(peerId)} could not stream its records: ${reason}; comparing the rest first, which is slower`,
       action: `check the disk of ${nodeName(peerId)}`,
       throttleBy: peerId,
     }),

@@ -145,7 +145,7 @@ export type AntiEntropyEvent =
     }
   /** A step of a prefill copied this many of a peer's rows, or compared them and repaired those that differed. */
   | { readonly kind: "rows_prefilled"; readonly peerId: string; readonly rows: number }
-  /** The peer could not read its file in order, so the exchange continues with the comparison of leaves. */
+  /** The peer could not read a page of a stream, so the prefill continues with digests. */
   | { readonly kind: "prefill_failed"; readonly peerId: string; readonly reason: string }
   /** The scrub verified a batch of rows against their digests and the Merkle tree. */
   | {

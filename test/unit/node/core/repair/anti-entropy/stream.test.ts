@@ -99,15 +99,21 @@ describe("the stream of records to an empty node", () => {
     expect(report.partitionsUnreadable).not.to.be.empty;
   });
 
-  it("gives way to the comparison of leaves if the source cannot read a page", async () => {
-    await b.put(KEYS, "value");
-    const fileRecords = b.store.fileRecords.bind(b.store);
-    b.store.fileRecords = (query) =>
-      query.afterId > 0 ? Promise.resolve(readError("bad page")) : fileRecords({ ...query, maxRows: 50 });
-    expect(await cluster.run(exchange())).to.include({ status: "repaired", recordsPulled: KEYS.length });
-    expect(a.eventsOf("prefill_failed").map(({ reason }) => reason)).to.deep.equal(["bad page"]);
-    expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-  });
+  for (const [title, isListable] of [
+    ["continues with digests if the source cannot read a record", true],
+    ["gives way to the comparison of leaves if the source cannot list its rows either", false],
+  ] as const)
+    it(title, async () => {
+      await b.put(KEYS, "value");
+      const fileRecords = b.store.fileRecords.bind(b.store);
+      b.store.fileRecords = (query) =>
+        query.afterId > 0 ? Promise.resolve(readError("bad page")) : fileRecords({ ...query, maxRows: 50 });
+      if (!isListable) b.store.fileRows = () => Promise.resolve(readError("bad page"));
+      expect(await cluster.run(exchange())).to.include({ status: "repaired", recordsPulled: KEYS.length });
+      expect(a.eventsOf("prefill_failed").map(({ reason }) => reason)).to.deep.equal(["bad page"]);
+      expect(rowsStreamed()).to.equal(isListable ? KEYS.length : 50);
+      expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
+    });
 
   for (const [reason, damage] of [
     ["does not match its digest", { digest: new Uint8Array(16) }],
