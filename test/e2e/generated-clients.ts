@@ -204,6 +204,9 @@ describe("the guides for Go and Java, with a binding and TLS", function () {
           ]);
           expect(await ask(`send ${method} /wrong/v1/kv/guides/missing W/"x"`)).to.match(/^error.*404/);
         }
+        // A static error page has an ETag, like a missing key.
+        handle = (_, response) => response.writeHead(404, { etag: '"5f3a-99"' }).end();
+        expect(await ask(`send HEAD /v1/kv/guides/${key} W/"x"`)).to.match(/^error.*404/);
       });
 
       it("keeps a connection for each parallel request", async () => {
