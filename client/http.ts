@@ -431,13 +431,12 @@ export interface RequestMeta {
 }
 
 /**
- * Converts an error response. 429, 5xx and a refused stamp are retriable. A 5xx without a DynamoKV error body may have come
+ * Converts an error response. 429, 5xx and a refused stamp are retriable. A 5xx without `maybeApplied` may have come
  * from a proxy after the node accepted the write.
  */
 export function errorFromResponse(response: HttpResponse, meta: RequestMeta): DynamoError {
   const body = parseErrorBody(response.body);
   const status = response.status;
-  const hasErrorBody = body !== undefined;
   const code = body?.code ?? (status >= 500 ? "server_error" : "invalid_response");
   const message =
     body?.message ??
@@ -445,7 +444,7 @@ export function errorFromResponse(response: HttpResponse, meta: RequestMeta): Dy
   return new DynamoError(message, {
     code,
     status,
-    maybeApplied: meta.writes && (body?.maybeApplied ?? (status >= 500 && !(hasErrorBody && status === 503))),
+    maybeApplied: meta.writes && (body?.maybeApplied ?? status >= 500),
     requestId: body?.requestId || getHeader(response, REQUEST_ID_HEADER) || meta.requestId,
     retriable: status === 429 || status >= 500 || code === "stamp_refused",
     context: getHeader(response, CONTEXT_HEADER) || undefined,

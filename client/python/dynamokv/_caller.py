@@ -280,15 +280,15 @@ class Caller:
 
 def _parse_error(response: Response, endpoint: Endpoint) -> DynamoError:
     status, headers = response.status, response.headers
+    # A proxy may have returned its error after the node applied the write. Some use the same JSON, without maybeApplied.
+    maybe_applied = status >= 500
     try:
         fields = json.loads(response.body)["error"]
         message, code = str(fields["message"]), str(fields["code"])
-        maybe_applied = bool(fields.get("maybeApplied", False))
+        maybe_applied = bool(fields.get("maybeApplied", maybe_applied))
     except (ValueError, LookupError, TypeError):
         message = f"{endpoint.url.geturl()} returned status {status} without an error body; is it a DynamoKV node?"
         code = "server_error" if status >= 500 else "invalid_response"
-        # A proxy may have returned this error after the node applied the write.
-        maybe_applied = status >= 500
     header = headers.get("retry-after", "")
     retry_after = float(header) if header.isdecimal() else 0
     retriable = status == 429 or status >= 500 or code == "stamp_refused"

@@ -180,6 +180,17 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       ]);
     });
 
+    for (const status of [503, 504])
+      it(`a write may have been applied after a gateway's ${status} whose JSON resembles that of a node`, async () => {
+        const gateway = await ScriptedServer.start(() => errorResponse(status, { code: "NoResponse" }));
+        const steps = [
+          { do: "putBlind", key: "k", value: "v", fails: "NoResponse", maybeApplied: true },
+        ] as const;
+        await runner
+          .run({ bucket: "b", endpoints: [gateway.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+          .finally(() => void gateway.stop());
+      });
+
     it("watches that have used up their retries leave those of a write", async () => {
       const document = {
         siblings: [{ value: btoa("1"), contentType: "application/json" }],
