@@ -11,6 +11,7 @@ import { setChangeRetention } from "../integration/change-retention.ts";
 import { describeClientCases, describeClientFailover } from "../integration/clients/client-suite.ts";
 import { reservePorts } from "../integration/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { ScriptedServer, written } from "../unit/client/scripted-server.ts";
 import { HttpHarness } from "../unit/node/http/http-harness.ts";
 import { until } from "../unit/until.ts";
 import { PYTHON, PythonRunner } from "./python-runner.ts";
@@ -177,6 +178,21 @@ with client.lease("leases", "traced", ttl=9):
     const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
     const { stdout, stderr } = spawnSync(PYTHON, ["-B", "-c", program, endpoint], { env, encoding: "utf8" });
     expect(stdout, stderr).to.equal("1 True\n");
+  });
+
+  it("keeps a connection with threads, but not for so long that the node would close it as idle", async () => {
+    const program = `import sys, time
+from dynamokv import DynamoClient
+client, monotonic = DynamoClient(sys.argv[1], timeout=20, retries=0), time.monotonic
+for elapsed in 0, 30, 60, 119:
+    time.monotonic = lambda: monotonic() + elapsed
+    client.delete("bucket", "key")`;
+    const node = await ScriptedServer.start(() => written);
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    await promisify(execFile)(PYTHON, ["-B", "-c", program, node.endpoint], { env }).finally(() =>
+      node.stop(),
+    );
+    expect(node.connections).to.equal(2);
   });
 
   it("opens four connections at a time with asyncio, and all that its calls need in the end", () => {

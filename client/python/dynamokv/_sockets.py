@@ -21,12 +21,15 @@ from ._runtime import CaFile, Request, Response, Stop, reset_on_close, run
 
 T = TypeVar("T")
 
+_MAX_IDLE_S = 50  # a node closes an idle connection after 60 seconds, and a request on it would then fail
+_Idle = list[tuple[socket.socket, float]]  # each connection with the time of its last response, newest last
+
 
 class BlockingRuntime:
     def __init__(self, ca: CaFile | None) -> None:
         self._tls_context = cache(ssl.create_default_context) if ca is None else ca.context
         # Pools are per process, because a forked child sharing a connection could read its parent's responses.
-        self._idle: dict[tuple[int, str], list[socket.socket]] = {}
+        self._idle: dict[tuple[int, str], _Idle] = {}
         self._responded_at: dict[str, float] = {}
         self._is_closed = False
 
@@ -36,10 +39,7 @@ class BlockingRuntime:
         idle = self._idle.setdefault((os.getpid(), endpoint), [])
         exchange = _Exchange(request)
         try:
-            try:
-                connection = idle.pop()
-            except IndexError:
-                connection = exchange.connect(self._tls_context)
+            connection = _take_recent(idle) or exchange.connect(self._tls_context)
             response, is_reusable = exchange.round_trip(connection)
         except DynamoError as error:
             # An endpoint that has answered other requests is only slow, and new connections would slow it further.
@@ -49,7 +49,7 @@ class BlockingRuntime:
             raise
         self._responded_at[endpoint] = time.monotonic()
         if is_reusable and not self._is_closed:
-            idle.append(connection)
+            idle.append((connection, time.monotonic()))
         else:
             connection.close()
         return response
@@ -84,10 +84,20 @@ class BlockingRuntime:
             _close_all(idle)
 
 
-def _close_all(idle: list[socket.socket]) -> None:
+def _take_recent(idle: _Idle) -> socket.socket | None:
     with suppress(IndexError):
         while True:
-            idle.pop().close()
+            connection, used_at = idle.pop()
+            if time.monotonic() - used_at < _MAX_IDLE_S:
+                return connection
+            connection.close()
+    return None
+
+
+def _close_all(idle: _Idle) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop()[0].close()
 
 
 class _Exchange:
