@@ -1,0 +1,29 @@
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { expect } from "chai";
+import { readBlocks } from "../shell-blocks.ts";
+import { type ScriptedResponse, ScriptedServer, written } from "../unit/client/scripted-server.ts";
+import { PYTHON } from "./python-runner.ts";
+
+describe("the HTTP reference's example for Python's requests", () => {
+  const program = `import json, requests, sys, uuid
+session, url, merge = requests.Session(), sys.argv[1], list
+${readBlocks("docs/reference/http-api.md", "python")[0]!}`;
+
+  /** Resolves with whether the example has ended without an error. */
+  async function succeeds(responseToPut: ScriptedResponse): Promise<boolean> {
+    const read = { status: 200, body: JSON.stringify({ siblings: [], context: "none" }) };
+    const proxy = await ScriptedServer.start(({ method }) => (method === "PUT" ? responseToPut : read));
+    return promisify(execFile)(PYTHON, ["-B", "-c", program, proxy.endpoint])
+      .then(
+        () => true,
+        () => false,
+      )
+      .finally(() => proxy.stop());
+  }
+
+  it("does not take a proxy's redirect to a login page for a successful put", async () => {
+    expect(await succeeds(written)).to.equal(true);
+    expect(await succeeds({ status: 302, headers: { Location: "/login" } })).to.equal(false);
+  });
+});
