@@ -28,7 +28,8 @@ describe("a key without an intact copy", () => {
 
   async function start(bucket: string, { nodes = 3, sort = "" } = {}): Promise<void> {
     const first = makeRing({ members: makeMembers(nodes), partitions: PARTITIONS });
-    cluster = await startCluster({ nodes, ring: first, tasks: ["membership", "rebalance", "antiEntropy"] });
+    const tasks = ["membership", "rebalance", "antiEntropy", "tombstoneGc"] as const;
+    cluster = await startCluster({ nodes, ring: first, tasks });
     await cluster.advance(10_000);
     name = toStoredName({
       bucket: encodeUtf8(bucket),
@@ -54,13 +55,17 @@ describe("a key without an intact copy", () => {
     });
   }
 
-  /** A get makes the nodes notice the damage. */
-  async function corrupt(nodes = owners): Promise<void> {
+  async function damage(nodes: TestNode[], change = (record: Uint8Array) => record.with(3, 0)) {
     for (const node of nodes) {
       const row = node.disk.data.rows.get(toRowKey(position))!;
-      await node.restart(() => node.disk.data.putRow({ ...row, record: row.record.with(3, 0) }));
+      await node.restart(() => node.disk.data.putRow({ ...row, record: change(row.record) }));
     }
     await cluster.advance(2_000);
+  }
+
+  /** A get makes the nodes notice the damage. */
+  async function corrupt(nodes = owners): Promise<void> {
+    await damage(nodes);
     await send(GET);
     await cluster.advance(10_000);
   }
@@ -113,6 +118,24 @@ describe("a key without an intact copy", () => {
       await send(put("2"));
       await send(restore);
       expect(await send(GET)).to.deep.equal(["2"]);
+    });
+
+  for (const [title, bucket, request] of [
+    ["a value", "carts", DELETE],
+    ["a last-write-wins value", "carts.lww", DELETE],
+    ["a document", "carts.doc", DELETE],
+    ["a Redis key", "carts.lww", redis({ kind: "delete" })],
+  ] as const)
+    it(`${title} stays deleted when an owner that has missed the delete returns`, async () => {
+      await start(bucket);
+      await corrupt();
+      owners[2]!.crash();
+      await cluster.advance(10_000);
+      expect((await send(request))[0]).to.be.oneOf(["written", "applied"]);
+      await cluster.advance(900_000);
+      await owners[2]!.restart();
+      await cluster.advance(120_000);
+      expect(await send(GET)).to.deep.equal([""]);
     });
 
   it("refuses only the requests that precede the overwrite in a batch", async () => {
