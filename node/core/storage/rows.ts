@@ -119,6 +119,14 @@ function lossRecord(position: Uint8Array): Uint8Array {
 
 const LOSS_MARK = encodeUtf8("lost:");
 
+/**
+ * Whether this is a corrupt row of which only the position is known, as a salvage leaves it. Like a loss marker, it has no
+ * bucket or key, so the item index does not list it.
+ */
+export function isPlaceholder({ record }: Pick<StoredRow, "record">): boolean {
+  return record.length === UNREADABLE_RECORD.length;
+}
+
 /** `isTombstone` for an encoded record. False for a hint marker and for undecodable bytes. */
 export function isTombstoneRecord(record: Uint8Array): boolean {
   return record.length > 0 && tryDecode(() => isTombstone(decodeRecord(record))) === true;

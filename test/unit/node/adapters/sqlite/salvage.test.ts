@@ -135,7 +135,11 @@ describe("salvageDatabase", () => {
   it("turns the rows of damaged pages into corrupt rows, and needs no recovery", async () => {
     const corrupt = [LARGE, ...keysOnPage(offsetOf("record"))];
     for (const type of ["leaf", "overflow"]) zero("record", type);
-    expect(await salvage()).to.deep.include({ corrupt, absent: [], identity });
+    const salvaged = await salvage();
+    expect(salvaged).to.deep.include({ corrupt, absent: [], identity });
+    const all = [new Uint8Array(0), new Uint8Array(17).fill(0xff), KEYS.length] as const;
+    expect(salvaged.data.placeholders(...all)).to.have.length(corrupt.length);
+    expect(salvaged.data.lossMarkers(...all)).to.deep.equal([]);
   });
 
   it("notices the rows whose page was overwritten with a fuller one", async () => {

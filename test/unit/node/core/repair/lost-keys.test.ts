@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import { UNREADABLE_RECORD } from "../../../../../node/core/ports/database.ts";
 import type { Request } from "../../../../../node/core/requests/operations.ts";
 import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
@@ -137,6 +138,23 @@ describe("a key without an intact copy", () => {
       await cluster.advance(120_000);
       expect(await send(GET)).to.deep.equal([""]);
     });
+
+  it("is not silently left out of a range after a salvage, while it is not marked yet", async () => {
+    await start("carts", { sort: "1" });
+    owners[2]!.crash();
+    await damage(owners.slice(0, 2), () => UNREADABLE_RECORD);
+    const range = async (): Promise<string | number> => {
+      const request = { bucket: encodeUtf8("carts"), key: encodeUtf8("k"), limit: 10, options: noOptions };
+      const page = await cluster.run(
+        execute(owners[0]!.core, { op: "range", ...request, isReverse: false, projection: "records" }),
+      );
+      return page.kind === "failed" ? page.code : page.items.length;
+    };
+    expect(await range()).to.equal("quorum_unreachable");
+    await owners[2]!.restart();
+    await cluster.advance(10_000);
+    expect(await range()).to.equal(1);
+  });
 
   it("refuses only the requests that precede the overwrite in a batch", async () => {
     await start("carts.lww");
