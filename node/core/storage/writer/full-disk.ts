@@ -18,6 +18,9 @@ import type { CoordinateResult, IncomingResult } from "./apply.ts";
  * it replaces, and there may be no value to replace. Such growth uses the _reserve_, a part of the free space below the
  * disk watermark. Once the reserve is exhausted, deletes that would enlarge a row are refused too, until tombstone GC
  * or the sweep has made room.
+ *
+ * The repair of a corrupt row uses the reserve too. Otherwise the join that would free space could wait for that row
+ * forever.
  */
 export function checkReserve(
   reserve: Reserve,
@@ -27,7 +30,8 @@ export function checkReserve(
   if (applied.kind === "failed" || applied.row === undefined) return undefined;
   const [oldData, oldBytes] =
     before.state === "valid" ? [dataLength(before.record), before.row.record.length] : [0, 0];
-  if (dataLength(applied.after) > oldData && !isDeleted(applied.after)) return diskFull;
+  const addsData = dataLength(applied.after) > oldData && !isDeleted(applied.after);
+  if (addsData && before.state !== "corrupt") return diskFull;
   // A proposal is stored in addition to the current record, so count the size that the row will have after the commit.
   const { proposal, log } = applied.after.consensus ?? {};
   const newBytes =

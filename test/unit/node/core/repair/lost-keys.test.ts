@@ -156,6 +156,16 @@ describe("a key without an intact copy", () => {
     expect(await range()).to.equal(1);
   });
 
+  it("is repaired from its last copy although all disks are full", async () => {
+    await start("carts");
+    await damage(owners.slice(0, 2));
+    for (const { store } of owners)
+      store.rejectWrites({ kind: "failed", code: "read_only", message: "full" });
+    await send(GET);
+    await cluster.advance(30_000);
+    expect(await send(GET)).to.deep.equal(["1"]);
+  });
+
   it("refuses only the requests that precede the overwrite in a batch", async () => {
     await start("carts.lww");
     await corrupt();
