@@ -12,7 +12,9 @@ import { type Listing, type OwnerList, type PageDeps, queryOwner, type RowOrder 
  * another owner's list may omit it because its copy belongs to another bucket. So all owners are asked for that position.
  *
  * Invariant: a page passes a damaged row only if it knows the row's name or counts it as unreadable. A row is unreadable
- * if no owner has an intact copy. While an owner is silent, only a loss marker is evidence of that.
+ * if no owner has an intact copy. While an owner is silent, only a loss marker is evidence of that. The exception is
+ * a request with `r=1`, which settles for the owners that respond. Otherwise one corrupt row would prevent the backup of
+ * a last survivor.
  */
 
 export type OwnerRead = Extract<PageRead, { kind: "read" }>;
@@ -53,7 +55,8 @@ export async function resolveDamage(
 
   const marked = byPosition([...reads, ...answers].flatMap(({ lost }) => lost));
   const unanswered = byPosition(results.flatMap((result) => result.unanswered));
-  if ([...unnamed.keys()].some((id) => unanswered.has(id) && !marked.has(id))) return undefined;
+  const mayHaveCopy = [...unnamed.keys()].some((id) => unanswered.has(id) && !marked.has(id));
+  if (mayHaveCopy && plan.options.r !== 1) return undefined;
   const found: OwnerList = {
     rows: [...copies.values()]
       .filter(matches)

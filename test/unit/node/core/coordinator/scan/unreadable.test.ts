@@ -62,9 +62,10 @@ describe("a scan that meets a corrupt row", () => {
     expect(await scan("sessions")).to.deep.equal([0, 0]);
   });
 
-  it("fails while the owner that may have it is down", async () => {
+  it("fails while the owner that may have it is down, unless it settles for one owner", async () => {
     await start(3, 2);
     cluster.nodes[2]!.crash();
     expect(await scan()).to.equal("quorum_unreachable");
+    expect(await scan("carts", 1)).to.deep.equal([1, 1]);
   });
 });
