@@ -184,6 +184,12 @@ function describeSuccess(summary: RestoreSummary): string {
 function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary | undefined): string {
   if (summary === undefined) return message.replaceAll(/--[a-z-]+/g, (flag) => SPEC_FIELDS[flag] ?? flag);
   const { rejected, corrupt } = summary;
+  // With a complete backup, this is the only other reason for which the command fails after its summary.
+  if (rejected + corrupt === 0)
+    return (
+      `restored ${summary.stored} keys, but others are still lost. Name another \`backup\` in a new ` +
+      "DynamoRestore, write them again, or give them up by acknowledging the loss"
+    );
   return (
     `${rejected} keys were rejected and ${corrupt} are in corrupt files; the rest were restored. For ` +
     `details, run \`kubectl logs ${pod}\``

@@ -3,6 +3,7 @@ import { API_GROUP, API_VERSION } from "../api/v1beta1/cluster.ts";
 import { RESTORE_KIND } from "../api/v1beta1/restore.ts";
 import { execCommand } from "../plan/data-safety.ts";
 import { pickMember } from "../plan/loss.ts";
+import { computeDigest } from "../resources/metadata.ts";
 import type { ClusterSummary } from "./cluster-summary.ts";
 
 /**
@@ -18,8 +19,8 @@ export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): str
   const restore = {
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: RESTORE_KIND,
-    // The nodes run each restore only once, so every loss needs another name.
-    metadata: { name: `${metadata.name}-lost-${ring.loss.declaredMs.toString(36)}` },
+    // The nodes run each restore only once, so every loss needs another name, as does a report that has grown.
+    metadata: { name: `${metadata.name}-lost-${computeDigest(ring.loss).slice(0, 8)}` },
     spec: { cluster: { name: metadata.name }, mode: "Lost" },
   };
   const command = `\`echo '${JSON.stringify(restore)}' | kubectl -n ${metadata.namespace} apply -f -\``;

@@ -201,6 +201,17 @@ describe("operator: a loss that the ring records", () => {
     expect(statusOf(observe("...", { loss: incomplete, spec })).message).to.not.include("DynamoRestore");
   });
 
+  it("offers another restore once more keys are found lost, because the first does not run again", () => {
+    const spec = {
+      backup: { schedule: "0 3 * * *", retentionCount: 7, destination: { volumeClaim: "nas" } },
+    };
+    const [first, second] = [[4], [4, 5]].map((damagedPartitions) => {
+      const { message } = statusOf(observe("...", { loss: { ...loss, damagedPartitions }, spec }));
+      return /demo-lost-\w+/.exec(message!)![0];
+    });
+    expect(second).to.not.equal(first);
+  });
+
   it("stays in the status while no node responds, or the operator is blocked", () => {
     const cluster = { ...observe("...").cluster, status: reported };
     const blocked = buildBlockedStatus(cluster, { reason: "Forbidden", message: "denied" }, "");

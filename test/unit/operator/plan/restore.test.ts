@@ -136,6 +136,10 @@ describe("operator: planRestore", () => {
     const done = plan({ job: jobWith("Failed"), finishedPods: [finishedPod(summary)] });
     expect(done.status.phase).to.equal("Succeeded");
     expect(done.status.message).to.include("is incomplete").and.to.include("2 buckets");
+    const stillLost = JSON.stringify({ ...counts, rejected: 0, corrupt: 0, complete: true });
+    const { status } = plan({ job: jobWith("Failed"), finishedPods: [finishedPod(stillLost)] });
+    expect(status.phase).to.equal("Failed");
+    expect(status.message).to.include("still lost");
     const failed = plan({ job: jobWith("Failed"), finishedPods: [finishedPod("pass --signed-by")] });
     expect(failed.status.message).to.equal("pass `signedBy`");
   });
