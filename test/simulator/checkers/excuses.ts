@@ -13,7 +13,7 @@ export const EXCUSES = {
   "lost nodes": "a disaster left no owner with the write, and the ring said so or W owners never had it",
   "two lost disks": "an owner lost its data before another had recovered",
   "undetected rollback": "a node served from an old snapshot before a peer told it",
-  "damaged row": "a row vanished, or was corrupt while another copy was lost",
+  "damaged row": "a row vanished, or was corrupt and every other copy of its writes was lost too",
 } as const;
 
 export type Excuse = keyof typeof EXCUSES;

@@ -1,7 +1,11 @@
+import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
+import { encodeRecord } from "../../../node/core/version/codec.ts";
+import { merge } from "../../../node/core/version/record.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { rowKeyFor } from "./durable-records.ts";
 import type { Excuse } from "./excuses.ts";
+import { decodeValidRecord } from "./valid-record.ts";
 
 /** The events after which a read can miss a write although their quorums overlap (docs/reference/guarantees.md). */
 type Exemption = Extract<Excuse, "two lost disks" | "undetected rollback" | "damaged row">;
@@ -9,6 +13,8 @@ type Exemption = Extract<Excuse, "two lost disks" | "undetected rollback" | "dam
 interface ExemptionsDeps {
   readonly loop: { readonly nowMs: number };
   readonly hasChangedRing: boolean;
+  readonly hosts: readonly SimulatedHost[];
+  readonly members: readonly SimulatedHost[];
   preferenceList(key: string): { readonly owners: readonly NodeId[] };
 }
 
@@ -27,6 +33,8 @@ interface RowLoss {
   readonly atMs: number;
   /** Otherwise it has vanished, which its node cannot notice. */
   readonly isCorrupt: boolean;
+  /** The other nodes that had an intact copy of everything in the row. */
+  readonly copies: readonly NodeId[];
 }
 
 /** Records those events. Each exempts only the keys that it can affect, and only from its time on. */
@@ -45,8 +53,20 @@ export class Exemptions {
     this.#losses.push({ node: id, atMs, rowKeys, detectedMs: Infinity, recoveredMs: Infinity });
   }
 
-  onRowLoss({ id }: SimulatedHost, rowKey: string, isCorrupt: boolean): void {
-    this.#rowLosses.push({ node: id, rowKey, atMs: this.#cluster.loop.nowMs, isCorrupt });
+  /** Must be called just before the row is damaged. */
+  onRowLoss(host: SimulatedHost, rowKey: string, isCorrupt: boolean): void {
+    const read = ({ disk }: SimulatedHost) => {
+      const row = disk.data.rows.get(rowKey);
+      return row && decodeValidRecord(row);
+    };
+    const record = read(host);
+    if (record === undefined && isCorrupt) return;
+    const copies = this.#cluster.hosts.flatMap((other) => {
+      const copy = other === host ? undefined : read(other);
+      const isCopy = record && copy && compareBytes(encodeRecord(merge(copy, record)), encodeRecord(copy)) === 0;
+      return isCopy ? [other.id] : [];
+    });
+    this.#rowLosses.push({ node: host.id, rowKey, atMs: this.#cluster.loop.nowMs, isCorrupt, copies });
   }
 
   onRecoveryStarted(node: NodeId): void {
@@ -64,7 +84,7 @@ export class Exemptions {
     key: string,
     requests: readonly { readonly startMs: number; readonly endMs: number }[],
   ): { readonly reason: Exemption; readonly sinceMs: number } | undefined {
-    const { hasChangedRing } = this.#cluster;
+    const { hasChangedRing, members } = this.#cluster;
     const { owners } = this.#cluster.preferenceList(key);
     const firstMs = Math.min(...requests.map(({ startMs }) => startMs));
     const losses = this.#losses.filter(
@@ -78,11 +98,16 @@ export class Exemptions {
         rowKeys.includes(rowKeyFor(key)) &&
         requests.some(({ startMs, endMs }) => startMs < detectedMs && endMs > atMs),
     );
-    // A corrupt row is covered, unless another owner loses its copy too or may be removed while it is down.
+    // A corrupt row excuses something only together with another loss or a ring change, and only if each of its copies
+    // was then damaged too, or has left the ring with its node.
     const rowLosses = this.#rowLosses.filter(({ rowKey }) => rowKey === rowKeyFor(key));
-    const damaged = rowLosses.find(({ node, isCorrupt, atMs }) => {
+    const damaged = rowLosses.find(({ node, isCorrupt, atMs, copies }) => {
+      if (!isCorrupt) return true;
       const others = [...losses.filter(({ recoveredMs }) => recoveredMs > atMs), ...rowLosses];
-      return !isCorrupt || hasChangedRing || others.some((other) => other.node !== node);
+      const isGone = (copy: NodeId): boolean =>
+        [...this.#losses, ...rowLosses].some((loss) => loss.node === copy && loss.atMs >= atMs) ||
+        !members.some(({ id }) => id === copy);
+      return (hasChangedRing || others.some((other) => other.node !== node)) && copies.every(isGone);
     });
     const found: { reason: Exemption; sinceMs: number }[] = [
       { reason: "two lost disks", sinceMs: second?.atMs ?? Infinity },
