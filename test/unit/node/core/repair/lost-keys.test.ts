@@ -14,6 +14,7 @@ const PARTITIONS = 8;
 const GET = { op: "get" };
 const DELETE = { op: "delete" };
 const put = (text: string) => ({ op: "put", value: encodeUtf8(text), contentType: "application/json" });
+const EXPIRING = { ...put("2"), timeToLive: { ttlMs: 5_000 } };
 const redis = (operation: object) => ({ op: "conditional", operations: [operation] });
 const SET = { kind: "put", value: encodeUtf8("2"), condition: "always", keepsExpiry: false };
 const INCR = redis({ kind: "increment", type: "string", amount: "1" });
@@ -126,8 +127,13 @@ describe("a key without an intact copy", () => {
     ["a last-write-wins value", "carts.lww", DELETE],
     ["a document", "carts.doc", DELETE],
     ["a Redis key", "carts.lww", redis({ kind: "delete" })],
+    ["a value with a TTL", "carts", EXPIRING],
+    ["a last-write-wins value with a TTL", "carts.lww", EXPIRING],
+    ["a document with a TTL", "carts.doc", EXPIRING],
+    ["a restored document with a TTL", "carts.doc", { ...EXPIRING, ifMissing: true }],
+    ["a Redis key with a TTL", "carts.lww", redis({ ...SET, timeToLive: EXPIRING.timeToLive })],
   ] as const)
-    it(`${title} stays deleted when an owner that has missed the delete returns`, async () => {
+    it(`${title} stays gone when an owner that has missed its deletion or its put returns`, async () => {
       await start(bucket);
       await corrupt();
       owners[2]!.crash();
