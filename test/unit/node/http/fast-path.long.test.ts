@@ -572,26 +572,27 @@ describe("FastResponse", () => {
     await stopped;
   });
 
-  it("discards later requests once it has Connection: close", async () => {
-    await start();
-    await storeLongValues();
-    const open = blockStore();
-    connection.write(get);
-    await until(() => harness.service.gets.length === 2);
-    connection.write(request("PUT", "/v1/kv/b/early", [], "v"));
-    await pause(20);
-    connection.socket.pause();
-    const stopped = harness.server.stop(600_000);
-    open();
-    await pause(50);
-    connection.write(request("PUT", "/v1/kv/b/late", [], "v"));
-    await pause(50);
-    connection.socket.resume();
-    expect((await connection.readResponse()).body.length).to.equal(VALUE_BYTES);
-    await connection.closed();
-    await stopped;
-    expect(harness.service.puts.length).to.equal(1);
-  });
+  for (const [parser, headers] of Object.entries({ "the fast path": [], "Node's parser": ["TE: trailers"] }))
+    it(`discards later requests once it has Connection: close, on ${parser}`, async () => {
+      await start();
+      await storeLongValues();
+      const open = blockStore();
+      connection.write(request("GET", "/v1/kv/b/k", headers));
+      await until(() => harness.service.gets.length === 2);
+      connection.write(request("PUT", "/v1/kv/b/early", [], "v"));
+      await pause(20);
+      connection.socket.pause();
+      const stopped = harness.server.stop(600_000);
+      open();
+      await pause(50);
+      connection.write(request("PUT", "/v1/kv/b/late", [], "v"));
+      await pause(50);
+      connection.socket.resume();
+      expect((await connection.readResponse()).body.length).to.equal(VALUE_BYTES);
+      await connection.closed();
+      await stopped;
+      expect(harness.service.puts.length).to.equal(1);
+    });
 
   it("holds its memory reservation until flushed, even when streamed", async () => {
     await start();
