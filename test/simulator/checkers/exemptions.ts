@@ -63,7 +63,8 @@ export class Exemptions {
     if (record === undefined && isCorrupt) return;
     const copies = this.#cluster.hosts.flatMap((other) => {
       const copy = other === host ? undefined : read(other);
-      const isCopy = record && copy && compareBytes(encodeRecord(merge(copy, record)), encodeRecord(copy)) === 0;
+      const isCopy =
+        record && copy && compareBytes(encodeRecord(merge(copy, record)), encodeRecord(copy)) === 0;
       return isCopy ? [other.id] : [];
     });
     this.#rowLosses.push({ node: host.id, rowKey, atMs: this.#cluster.loop.nowMs, isCorrupt, copies });

@@ -18,7 +18,12 @@ const empty = emptyRecord({ bucket: new TextEncoder().encode("sessions.lww"), ke
 function withWrite(
   record: KeyRecord,
   modifiedMs: number,
-  { tombstone = false, expiresAtMs = Infinity, originMs = modifiedMs, seenUntilMs = tombstone ? Infinity : 0 } = {},
+  {
+    tombstone = false,
+    expiresAtMs = Infinity,
+    originMs = modifiedMs,
+    seenUntilMs = tombstone ? Infinity : 0,
+  } = {},
 ): KeyRecord {
   const dot = { actor: `${String(modifiedMs).padStart(16, "0")}#1` as ActorId, n: 1 };
   const expiry = expiresAtMs === Infinity ? undefined : { expiresAtMs, renewableUntilMs: 0 };
