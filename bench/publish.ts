@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
 import { bulkReport, type BulkResult } from "./bulk/report.ts";
@@ -79,7 +79,7 @@ export async function writeGeneratedFiles(resultFiles?: readonly string[]): Prom
 
 /** What the pages and the charts must contain, given the stored results. The keys are paths in the repository. */
 export async function generateFiles(
-  resultFiles: readonly string[] = Object.keys(GENERATORS).filter((file) => existsSync(join(ROOT, file))),
+  resultFiles: readonly string[] = Object.keys(GENERATORS),
 ): Promise<Record<string, string>> {
   const files: Record<string, string> = {};
   for (const { path, section, text } of resultFiles.flatMap((file) => GENERATORS[file]!(read(file))))
