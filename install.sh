@@ -71,7 +71,7 @@ e2e() {
   python
   redis_server
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
-  commands mvn:maven javac:default-jdk-headless jq:jq
+  commands mvn:maven javac:default-jdk-headless jq:jq age:age
   # Unlike Debian's packages apache2 and caddy, these start no service.
   commands apache2:apache2-bin
   has caddy || conda="$conda caddy>=2.8"

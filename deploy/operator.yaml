@@ -614,7 +614,7 @@ spec:
                         description: A public key.
                         minLength: 1
                         maxLength: 512
-                        pattern: ^MCowBQYDK2VuAyEA[A-Za-z0-9+/]{43}=$
+                        pattern: ^age1[02-9ac-hj-np-z]{58}$
                       x-kubernetes-list-type: set
                     serviceAccountName:
                       type: string

@@ -1,6 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
+import type { Encrypter } from "age-encryption";
 import type { DynamoClient } from "../../client/client.ts";
 import type { Entry } from "../../client/entry.ts";
 import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
@@ -27,9 +28,8 @@ import {
   writeCheckpoint,
 } from "./checkpoint.ts";
 import { fetchQuorums, PageReader, settleHints } from "./completeness.ts";
-import { BackupCipher } from "./crypto.ts";
+import { createEncrypter } from "./crypto.ts";
 import {
-  ACCESS_NAME,
   type BackupFile,
   dataDirectory,
   type Gap,
@@ -76,7 +76,7 @@ const ABANDONED_AFTER_MS = 12 * 3_600_000;
  */
 export async function createBackup(options: BackupOptions, io: CliIo): Promise<Manifest> {
   const { client, fetchCluster, ring, access, signers, storage, encryptTo } = options;
-  const crypto = encryptTo.length === 0 ? undefined : BackupCipher.generate(encryptTo);
+  const encrypter = encryptTo.length === 0 ? undefined : createEncrypter(encryptTo);
   const runStartedAt = await withRetries(() => client.time());
   const runStartedMs = performance.now();
   const now = (): string => new Date(runStartedAt.getTime() + performance.now() - runStartedMs).toISOString();
@@ -93,13 +93,10 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
     evidence: await settleHints(ring, fetchCluster, quorums),
   };
   const name = { clusterId: ring.clusterId, id: start.id };
-  // The data key of an earlier run cannot be recovered without a private key, so each run adds its own.
-  const encryption = crypto && {
-    recipients: [...(resumed?.encryption?.recipients ?? []), ...crypto.encryption.recipients],
-  };
+  const encryptedTo = encrypter && encryptTo;
   const scan: DynamoClient["scan"] = (page) => client.scan({ ...page, limit: PAGE_KEYS });
   const pages = new PageReader({ scan, fetchCluster, evidence: start.evidence, ...quorums });
-  const writer = new FileWriter(storage, { ...start, ...name, cipher: crypto?.cipher });
+  const writer = new FileWriter(storage, { ...start, ...name, encrypter });
   const { files } = writer;
   const checkpoints = new CheckpointTimer(
     io,
@@ -108,7 +105,7 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
       const state = {
         cursors: writer.cursors,
         files,
-        encryption,
+        encryptedTo,
         evidence: pages.evidence,
         unreadable: writer.unreadable,
       };
@@ -136,8 +133,8 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
       keys: writer.keys,
       bytes: files.reduce((sum, file) => sum + file.bytes, 0),
       buckets: ring.buckets,
-      access: access && encodeAccess(access, crypto?.cipher),
-      encryption,
+      access: access && (await encodeAccess(access, encrypter)),
+      encryptedTo,
       files,
     };
     const manifest = await writeManifest(storage, fields, signers[0]);
@@ -188,9 +185,7 @@ async function findResumable(
   const candidates = all
     .filter(({ isSuperseded }) => !isSuperseded)
     .filter(({ members }) => ring.members.some(({ id }) => members.includes(id)))
-    .filter(
-      ({ encryption }) => sorted(encryption?.recipients.map(({ to }) => to) ?? []) === sorted(encryptTo),
-    )
+    .filter(({ encryptedTo = [] }) => sorted(encryptedTo) === sorted(encryptTo))
     .sort((a, b) => countKeys(b.files) - countKeys(a.files));
   const describe = ({ id, files }: Checkpoint): string =>
     `${id}, which started ${formatDuration(nowMs - parseBackupTime(id))} ago and has ${countKeys(files)} keys`;
@@ -271,9 +266,9 @@ async function copyKeys(
   }
 }
 
-function encodeAccess(access: AccessRules, cipher: BackupCipher | undefined): string {
+async function encodeAccess(access: AccessRules, encrypter: Encrypter | undefined): Promise<string> {
   const bytes = Buffer.from(JSON.stringify(access));
-  return Buffer.from(cipher?.encrypt(ACCESS_NAME, bytes) ?? bytes).toString("base64");
+  return Buffer.from((await encrypter?.encrypt(bytes)) ?? bytes).toString("base64");
 }
 
 function countKeys(files: readonly BackupFile[]): number {
@@ -306,7 +301,7 @@ class FileWriter {
   readonly #storage: BackupStorage;
   /** Differs for each run, so that a resumed run cannot overwrite the files of an earlier one that is still going. */
   readonly #prefix: string;
-  readonly #cipher: BackupCipher | undefined;
+  readonly #encrypter: Encrypter | undefined;
   readonly #open = new Map<number, OpenFile>();
   #fileCount = 0;
   #keys: number;
@@ -319,9 +314,9 @@ class FileWriter {
       files,
       unreadable,
       cursors,
-      cipher,
+      encrypter,
     }: Pick<Checkpoint, "clusterId" | "id" | "files" | "cursors" | "unreadable"> & {
-      cipher: BackupCipher | undefined;
+      encrypter: Encrypter | undefined;
     },
   ) {
     this.files = [...files];
@@ -329,7 +324,7 @@ class FileWriter {
     this.unreadable = unreadable;
     this.#storage = storage;
     this.#prefix = `${dataDirectory(clusterId)}${id}/${files.length === 0 ? "" : `${randomBytes(3).toString("hex")}-`}`;
-    this.#cipher = cipher;
+    this.#encrypter = encrypter;
     this.#keys = countKeys(files);
   }
 
@@ -367,10 +362,10 @@ class FileWriter {
 
   async #write({ chunks, keys, uncompressedBytes }: OpenFile): Promise<BackupFile> {
     this.#fileCount += 1;
-    const extension = this.#cipher === undefined ? "jsonl.gz" : "jsonl.gz.encrypted";
+    const extension = this.#encrypter === undefined ? "jsonl.gz" : "jsonl.gz.age";
     const name = `${this.#prefix}${String(this.#fileCount).padStart(6, "0")}.${extension}`;
     const compressed = Buffer.concat(chunks);
-    const bytes = this.#cipher?.encrypt(name, compressed) ?? compressed;
+    const bytes = (await this.#encrypter?.encrypt(compressed)) ?? compressed;
     await this.#storage.write(name, bytes);
     const sha256 = createHash("sha256").update(bytes).digest("hex");
     return { name, keys, bytes: bytes.length, uncompressedBytes, sha256 };

@@ -1,7 +1,6 @@
 import { parseJson } from "../../client/http.ts";
 import type { Cursors } from "../export/export.ts";
 import type { Evidence } from "./completeness.ts";
-import type { Encryption } from "./crypto.ts";
 import {
   type BackupFile,
   type BackupName,
@@ -28,8 +27,7 @@ export interface Checkpoint extends BackupName {
   /** For each segment, the position up to which its keys are in `files`. */
   readonly cursors: Cursors;
   readonly files: readonly BackupFile[];
-  /** Has the data key of every run so far. */
-  readonly encryption: Encryption | undefined;
+  readonly encryptedTo: readonly string[] | undefined;
   readonly evidence: Evidence;
   /** The sum of `Page.unreadable`. It can be ahead of `cursors`, so a resumed backup may count a key twice. */
   readonly unreadable: number;

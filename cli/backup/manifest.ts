@@ -1,6 +1,6 @@
 import { isObject, parseJson } from "../../client/http.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
-import type { Encryption } from "./crypto.ts";
+import { isPublicKey } from "./crypto.ts";
 import { type BackupSigner, isSigningKey, isValidSignature } from "./signature.ts";
 import type { BackupStorage } from "./storage.ts";
 
@@ -34,8 +34,8 @@ export interface Manifest {
    * the backup was made without the cluster secret.
    */
   readonly access?: string | undefined;
-  /** Absent if the files are not encrypted. */
-  readonly encryption?: Encryption | undefined;
+  /** The public keys that the files are encrypted to. Absent if they are not encrypted. */
+  readonly encryptedTo?: readonly string[] | undefined;
   readonly files: readonly BackupFile[];
 }
 
@@ -76,9 +76,6 @@ export async function writeManifest(
 function signatureName({ clusterId, id }: BackupName): string {
   return `${dataDirectory(clusterId)}${id}/manifest.sig`;
 }
-
-/** The name under which `Manifest.access` is encrypted. */
-export const ACCESS_NAME = "access";
 
 export function manifestName({ clusterId, id }: BackupName): string {
   return `${MANIFEST_PREFIX}${clusterId}/${id}.json`;
@@ -195,11 +192,12 @@ async function findProblem(
 /** The manifest is untrusted, so this also validates the fields that become file paths or are printed. */
 function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (!isObject(manifest) || manifest["format"] !== FORMAT) return false;
-  const { id, clusterId, signedBy, access, completedAt, files, buckets, warnings, keys, encryption } =
+  const { id, clusterId, signedBy, access, completedAt, files, buckets, warnings, keys, encryptedTo } =
     manifest as Partial<Manifest>;
   if (typeof completedAt !== "string" || (access !== undefined && typeof access !== "string")) return false;
   if (signedBy !== undefined && (typeof signedBy !== "string" || !isSigningKey(signedBy))) return false;
-  if (encryption !== undefined && !isEncryption(encryption)) return false;
+  if (encryptedTo !== undefined && !(Array.isArray(encryptedTo) && encryptedTo.every(isPublicKey)))
+    return false;
   if (typeof id !== "string" || typeof clusterId !== "string" || manifestName({ clusterId, id }) !== name)
     return false;
   if (![keys, manifest["bytes"]].every(Number.isSafeInteger)) return false;
@@ -213,13 +211,6 @@ function isManifest(manifest: unknown, name: string): manifest is Manifest {
   const directory = `${dataDirectory(clusterId)}${id}/`;
   const validFiles = files.filter((file): file is BackupFile => isFileIn(directory, file));
   return validFiles.length === files.length && validFiles.reduce((sum, file) => sum + file.keys, 0) === keys;
-}
-
-function isEncryption(encryption: unknown): encryption is Encryption {
-  const recipients = isObject(encryption) ? encryption["recipients"] : undefined;
-  const isRecipient = (each: unknown): boolean =>
-    isObject(each) && ["to", "from", "key"].every((name) => typeof each[name] === "string");
-  return Array.isArray(recipients) && recipients.every(isRecipient);
 }
 
 function isFileIn(directory: string, file: unknown): boolean {

@@ -1,12 +1,12 @@
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
+import type { Decrypter } from "age-encryption";
 import { parseEntry } from "../../client/entry.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
 import { type Line, splitLines } from "../export/lines.ts";
-import type { BackupCipher } from "./crypto.ts";
-import { ACCESS_NAME, type BackupFile, type Manifest } from "./manifest.ts";
+import type { BackupFile, Manifest } from "./manifest.ts";
 import type { BackupStorage } from "./storage.ts";
 
 /** Reads and verifies the files of a backup. */
@@ -15,19 +15,27 @@ import type { BackupStorage } from "./storage.ts";
 export async function* readFileLines(
   storage: BackupStorage,
   file: BackupFile,
-  cipher: BackupCipher | undefined,
+  decrypter: Decrypter | undefined,
 ): AsyncGenerator<Line, void, undefined> {
   const { name } = file;
   const stored = await readVerified(storage, file);
-  const bytes = cipher === undefined ? stored : cipher.decrypt(name, stored);
+  const bytes = await decrypt(stored, decrypter);
   if (bytes === undefined)
-    throw new CorruptFileError(`${name} cannot be decrypted: it was modified or renamed`);
+    throw new CorruptFileError(`${name} cannot be decrypted: it was modified or has another key`);
   try {
     yield* splitLines(Readable.from([bytes]).pipe(createGunzip()), { name, start: 0 });
   } catch (error) {
     if (isGzipError(error)) throw new CorruptFileError(`${name} is not valid gzip`);
     throw error;
   }
+}
+
+/** Resolves with undefined if the bytes were modified, or are encrypted to another key. */
+async function decrypt(
+  stored: Uint8Array,
+  decrypter: Decrypter | undefined,
+): Promise<Uint8Array | undefined> {
+  return decrypter === undefined ? stored : decrypter.decrypt(stored).catch(() => undefined);
 }
 
 function isGzipError(error: unknown): boolean {
@@ -42,16 +50,14 @@ async function readVerified(storage: BackupStorage, { name, sha256 }: BackupFile
   throw new CorruptFileError(`${name} is corrupt: its SHA-256 does not match the manifest`);
 }
 
-/** Returns the backup's users, if it includes them. Throws CorruptFileError if they cannot be decoded. */
-export function readAccess(
+/** Returns the backup's users, if it includes them. Rejects with CorruptFileError if they cannot be decoded. */
+export async function readAccess(
   { id, access }: Manifest,
-  cipher: BackupCipher | undefined,
-): AccessRules | undefined {
+  decrypter: Decrypter | undefined,
+): Promise<AccessRules | undefined> {
   if (access === undefined) return undefined;
   const stored = Buffer.from(access, "base64");
-  const rules = parseJson(
-    (cipher === undefined ? stored : cipher.decrypt(ACCESS_NAME, stored)) ?? new Uint8Array(),
-  );
+  const rules = parseJson((await decrypt(stored, decrypter)) ?? new Uint8Array());
   // A node validates the rest when the users are restored.
   if (isObject(rules) && isObject(rules["users"])) return rules as unknown as AccessRules;
   throw new CorruptFileError(`the manifest of ${id} is corrupt: cannot decode the users`);
@@ -65,19 +71,19 @@ export class CorruptFileError extends Error {
  * Checks all files of a backup against the manifest and returns a message for each problem. Rejects if the
  * storage cannot be read.
  *
- * @param cipher if the backup is encrypted and this is undefined, only the checksums are verified
+ * @param decrypter if the backup is encrypted and this is undefined, only the checksums are verified
  */
 export async function verifyBackup(
   storage: BackupStorage,
-  { files, encryption }: Manifest,
-  { cipher, onFile }: { cipher: BackupCipher | undefined; onFile: (file: BackupFile) => void },
+  { files, encryptedTo }: Manifest,
+  { decrypter, onFile }: { decrypter: Decrypter | undefined; onFile: (file: BackupFile) => void },
 ): Promise<string[]> {
-  const isReadable = encryption === undefined || cipher !== undefined;
+  const isReadable = encryptedTo === undefined || decrypter !== undefined;
   const problems: string[] = [];
   for (const file of files) {
     try {
       if (!isReadable) await readVerified(storage, file);
-      const problem = isReadable ? await checkRecords(storage, file, cipher) : undefined;
+      const problem = isReadable ? await checkRecords(storage, file, decrypter) : undefined;
       if (problem !== undefined) problems.push(problem);
     } catch (error) {
       if (!(error instanceof CorruptFileError)) throw error;
@@ -91,10 +97,10 @@ export async function verifyBackup(
 async function checkRecords(
   storage: BackupStorage,
   file: BackupFile,
-  cipher: BackupCipher | undefined,
+  decrypter: Decrypter | undefined,
 ): Promise<string | undefined> {
   let keys = 0;
-  for await (const { bytes } of readFileLines(storage, file, cipher)) {
+  for await (const { bytes } of readFileLines(storage, file, decrypter)) {
     if (parseEntry(parseJson(bytes)) === undefined)
       return `${file.name}: line ${keys + 1} is not a valid record`;
     keys += 1;

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import type { Decrypter } from "age-encryption";
 import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson, pathSegment } from "../../client/http.ts";
@@ -8,7 +9,6 @@ import { type ModeFlags, modeOf } from "../import-run.ts";
 import type { CliIo } from "../io.ts";
 import { startsWith } from "../names.ts";
 import { type Attempt, retryWrite, withRetries } from "../retry.ts";
-import type { BackupCipher } from "./crypto.ts";
 import type { BackupFile, Manifest } from "./manifest.ts";
 import { CorruptFileError, readFileLines } from "./read.ts";
 import { CheckpointTimer, MAX_PARALLEL, mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";
@@ -35,7 +35,7 @@ interface RestoreOptions extends Scope, ResumeFlags {
   readonly storage: BackupStorage;
   readonly manifest: Manifest;
   /** Undefined if the files are not encrypted. */
-  readonly cipher: BackupCipher | undefined;
+  readonly decrypter: Decrypter | undefined;
   readonly members: number;
   /** For `onlyLost`: returns the line to import, or undefined if its partition has lost nothing. */
   readonly select?: ((line: KeyLine) => KeyLine | undefined) | undefined;
@@ -207,14 +207,14 @@ export class KeyRestore {
   }
 
   async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<KeyLine, void, undefined> {
-    const { storage, cipher, bucket: buckets, only, prefix, select = (line) => line } = this.#options;
+    const { storage, decrypter, bucket: buckets, only, prefix, select = (line) => line } = this.#options;
     // Each line starts with its bucket (client/entry.ts), so those of other buckets need not be parsed.
     const starts = buckets?.map((name) => ({
       name,
       start: Buffer.from(`{"bucket":"${pathSegment(name, "bucket")}",`),
     }));
     const keys = new Set(only);
-    for await (const raw of readFileLines(storage, file, cipher)) {
+    for await (const raw of readFileLines(storage, file, decrypter)) {
       if (isCanceled()) throw new Error("another file has failed");
       const bucket = starts?.find(({ start }) => start.equals(raw.bytes.subarray(0, start.length)));
       if (bucket !== undefined) this.#unmatched.delete(bucketSelector(bucket.name));

@@ -1,5 +1,4 @@
 import { createPrivateKey, createPublicKey, hkdfSync, type KeyObject, sign, verify } from "node:crypto";
-import { encodePublicKey } from "./crypto.ts";
 
 /**
  * Ed25519 signatures of manifests. A manifest has the SHA-256 of each file, so its signature authenticates the
@@ -22,7 +21,9 @@ export class BackupSigner {
       type: "pkcs8",
       format: "der",
     });
-    this.publicKey = encodePublicKey(this.#privateKey);
+    this.publicKey = createPublicKey(this.#privateKey)
+      .export({ type: "spki", format: "der" })
+      .toString("base64");
   }
 
   sign(bytes: Uint8Array): Uint8Array {

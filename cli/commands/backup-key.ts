@@ -1,6 +1,7 @@
+import type { Decrypter } from "age-encryption";
 import type { Command } from "commander";
 import { DynamoError } from "../../client/errors.ts";
-import { BackupCipher, ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
+import { ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, parseFileName } from "../io.ts";
@@ -27,16 +28,20 @@ the backups cannot be read.`,
 }
 
 /**
- * Returns the cipher for a backup's files, or undefined if no key file was given. Throws DynamoError
- * invalid_argument if the key does not match, or if the backup is not encrypted although the user expects it.
+ * Resolves with undefined if no key file was given. Rejects with DynamoError invalid_argument if the key does not
+ * match, or if the backup is not encrypted although the user expects it.
  */
-export function cipherFor(
-  { id, encryption }: Manifest,
+export async function decrypterFor(
+  { id, encryptedTo }: Manifest,
   keyFile: string | undefined,
-): BackupCipher | undefined {
+): Promise<Decrypter | undefined> {
   if (keyFile === undefined) return undefined;
-  if (encryption !== undefined) return BackupCipher.of(encryption, readPrivateKey(keyFile));
-  throw new DynamoError(`backup ${id} is not encrypted; if you expect that, omit --key`, {
-    code: "invalid_argument",
-  });
+  if (encryptedTo === undefined)
+    throw new DynamoError(`backup ${id} is not encrypted; if you expect that, omit --key`, {
+      code: "invalid_argument",
+    });
+  const { decrypter, publicKey } = await readPrivateKey(keyFile);
+  if (encryptedTo.includes(publicKey)) return decrypter;
+  const message = `wrong key: the backup was encrypted for ${encryptedTo.join(" or ")}, but this private key belongs to ${publicKey}`;
+  throw new DynamoError(message, { code: "invalid_argument" });
 }

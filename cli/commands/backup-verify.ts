@@ -1,6 +1,6 @@
+import type { Decrypter } from "age-encryption";
 import type { Command } from "commander";
 import { formatBytes } from "../../common/format.ts";
-import type { BackupCipher } from "../backup/crypto.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { openStorage } from "../backup/open.ts";
@@ -9,7 +9,7 @@ import type { BackupStorage } from "../backup/storage.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
-import { cipherFor } from "./backup-key.ts";
+import { decrypterFor } from "./backup-key.ts";
 
 /** `dynamokv backup verify`: reads a backup and checks it against its manifest. */
 export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -26,10 +26,10 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
       try {
         const trust = { signers: trustedSigners(options), nowMs: Date.now() };
         const manifest = await chooseBackup(storage, { trust, backup: flags.backup, acceptsGap: true }, io);
-        const cipher = cipherFor(manifest, flags.key);
-        const errors = await verify(storage, { manifest, cipher }, io);
-        const { id, keys, complete, gap, encryption } = manifest;
-        if (encryption !== undefined && cipher === undefined)
+        const decrypter = await decrypterFor(manifest, flags.key);
+        const errors = await verify(storage, { manifest, decrypter }, io);
+        const { id, keys, complete, gap, encryptedTo } = manifest;
+        if (encryptedTo !== undefined && decrypter === undefined)
           io.err(
             "The backup is encrypted, so only checksums were verified. Pass --key to check its " +
               "contents too.\n",
@@ -49,14 +49,14 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
 
 async function verify(
   storage: BackupStorage,
-  { manifest, cipher }: { manifest: Manifest; cipher: BackupCipher | undefined },
+  { manifest, decrypter }: { manifest: Manifest; decrypter: Decrypter | undefined },
   io: CliIo,
 ): Promise<string[]> {
   const progress = new ScanProgress(io, "reading");
   let bytes = 0;
   try {
     return await verifyBackup(storage, manifest, {
-      cipher,
+      decrypter,
       onFile: (file) => {
         bytes += file.bytes;
         progress.show(bytes / manifest.bytes, () => formatBytes(bytes));

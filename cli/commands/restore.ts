@@ -5,7 +5,6 @@ import { DynamoError } from "../../client/errors.ts";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
-import { formatRecipients } from "../backup/crypto.ts";
 import type { Gap, Manifest } from "../backup/manifest.ts";
 import { readAccess } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
@@ -29,7 +28,7 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { parsePrefix } from "../names.ts";
 import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
-import { cipherFor } from "./backup-key.ts";
+import { decrypterFor } from "./backup-key.ts";
 
 interface RestoreOptions extends TrustFlags, ResumeFlags, Scope {
   readonly from: string;
@@ -156,8 +155,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           clusterId: ring.clusterId,
         };
         const manifest = await chooseBackup(storage, criteria, io);
-        const cipher = cipherFor(manifest, flags.key);
-        if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
+        const decrypter = await decrypterFor(manifest, flags.key);
+        if (manifest.encryptedTo !== undefined && decrypter === undefined) throw missingKeyError(manifest);
         const run = { backup: manifest.id, job: flags.job };
         // Record the start only with --replace or --missing. In the default mode, an unfinished restore is safe to repeat.
         if ((flags.replace || flags.missing) && !flags.dryRun) await record?.write(run);
@@ -168,7 +167,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           hasCredentials,
           bucketSettings: flags.bucketSettings && !selectsKeys && loss === undefined,
         };
-        const users = await restoreUsers(readAccess(manifest, cipher), target, io);
+        const users = await restoreUsers(await readAccess(manifest, decrypter), target, io);
         const { restoreQuotas, ...buckets } = await restoreBucketSettings(
           manifest.buckets,
           ring.buckets,
@@ -181,7 +180,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
             client,
             storage,
             manifest,
-            cipher,
+            decrypter,
             members: ring.members.length,
             select: loss && selectLost(loss, ring),
           },
@@ -244,8 +243,8 @@ function parseTime(text: string): number {
   throw new InvalidArgumentError("Expected a UTC time, such as 2030-01-31T10:00:00Z.");
 }
 
-function missingKeyError({ id, encryption }: Manifest): DynamoError {
-  const message = `${id} is encrypted; pass the private key for ${formatRecipients(encryption!)} with --key`;
+function missingKeyError({ id, encryptedTo }: Manifest): DynamoError {
+  const message = `${id} is encrypted; pass the private key for ${encryptedTo!.join(" or ")} with --key`;
   return new DynamoError(message, { code: "invalid_argument" });
 }
 

@@ -30,7 +30,7 @@ curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127
 /** The other pages under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
   "docs/how-to/audit-log.md": /"user":"cluster".*"name":"ada"/,
-  "docs/how-to/backups.md": /^\["book"\]$/,
+  "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
   "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,

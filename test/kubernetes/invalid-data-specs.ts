@@ -55,7 +55,7 @@ export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] 
       backup: {
         schedule: "@daily",
         destination: { volumeClaim: "a" },
-        encryptionRecipients: ["MC4CAQAwBQYDK2VuBCIEI"],
+        encryptionRecipients: ["AGE-SECRET-KEY-1QQPQ"],
       },
     },
     "spec.backup.encryptionRecipients[0] in body should match",

@@ -81,7 +81,7 @@ export const backupSchema = {
         "private keys. If unset, backups are not encrypted.",
       minItems: 1,
       maxItems: 8,
-      items: text("A public key.", "^MCowBQYDK2VuAyEA[A-Za-z0-9+/]{43}=$"),
+      items: text("A public key.", "^age1[02-9ac-hj-np-z]{58}$"),
       "x-kubernetes-list-type": "set",
     },
     serviceAccountName: serviceAccountSchema,

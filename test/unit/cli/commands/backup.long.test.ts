@@ -259,7 +259,10 @@ describe("dynamokv backup and restore", () => {
       publicKeys[1]!,
     );
     expect(created.code, created.err).to.equal(0);
-    for (const file of files("data")) expect(() => gunzipSync(readFileSync(file))).to.throw();
+    for (const file of files("data"))
+      expect(readFileSync(file, "latin1")).to.match(/^age-encryption\.org\/v1\n/);
+    // `age-keygen` writes such comments.
+    writeFileSync(two, `# public key: ${publicKeys[1]}\n${readFileSync(two, "utf8")}`);
 
     const noKey = await to.run("restore", "--from", location);
     expect([noKey.code, noKey.err]).to.satisfy(
@@ -285,17 +288,15 @@ describe("dynamokv backup and restore", () => {
     const publicKey = (await from.run("backup", "key", "one.key")).out.trim();
     await from.run("backup", "--to", location, "--encrypt-to", publicKey);
     const [manifest] = files("manifests");
-    const { encryption, ...rest } = JSON.parse(readFileSync(manifest!, "utf8")) as { encryption: object };
+    const { encryptedTo, ...rest } = JSON.parse(readFileSync(manifest!, "utf8")) as { encryptedTo: object };
     const restoreWith = (changed: object): ReturnType<typeof to.run> => {
       writeFileSync(manifest!, JSON.stringify({ ...rest, ...changed }));
       return to.run("restore", "--from", location, "--key", "one.key", "--unverified");
     };
     expect((await restoreWith({})).err).to.include("is not encrypted");
-    expect((await restoreWith({ encryption: { recipients: [null] } })).err).to.include(
-      "the manifest is corrupt",
-    );
+    expect((await restoreWith({ encryptedTo: [null] })).err).to.include("the manifest is corrupt");
     expect(to.store.liveValues()).to.deep.equal({});
-    expect((await restoreWith({ encryption })).code).to.equal(0);
+    expect((await restoreWith({ encryptedTo })).code).to.equal(0);
   });
 
   it("rejects an invalid key before reading anything", async () => {
@@ -304,11 +305,12 @@ describe("dynamokv backup and restore", () => {
     expect([code, err]).to.satisfy(
       ([c, e]: [number, string]) => c === 2 && e.includes("dynamokv backup key FILE"),
     );
-    writeFileSync("no.key", "nothing");
+    writeFileSync("no.key", `AGE-SECRET-KEY-1${"Q".repeat(58)}`);
     const result = await run("backup", "key", "no.key");
     expect([result.code, result.err]).to.satisfy(
       ([c, e]: [number, string]) => c === 2 && e.includes("no.key is not a private key"),
     );
+    expect(result.err, "a mistyped key is still a secret").not.to.match(/QQQ/i);
   });
 
   it("verify reports a corrupt file, and restore skips it", async () => {
