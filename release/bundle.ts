@@ -1,15 +1,17 @@
 /**
- * The last step of `npm run compile`. Bundles the compiled main thread of a node, with its packages, into
- * dist/node/bundle.js. Loading over a thousand modules one by one would take half of a node's start.
+ * The last step of `npm run compile`. Bundles the web console for the browser into dist/node/console, and the
+ * compiled main thread of a node, with its packages, into dist/node/bundle.js. Loading over a thousand modules one by
+ * one would take half of a node's start.
  */
-import { readdirSync, readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { build, type Plugin } from "esbuild";
+import { build, type BuildOptions, type Plugin } from "esbuild";
 
 const ROOT = fileURLToPath(new URL("..", import.meta.url));
 const BUNDLE = path.join(ROOT, "dist/node/bundle.js");
-/** One of these changes whenever the bundle would. */
+const CONSOLE = path.join(ROOT, "dist/node/console");
+/** One of these changes whenever the node's bundle would. */
 const INPUTS = ["dist/tsconfig.compile.tsbuildinfo", "package-lock.json", "release/bundle.ts"];
 
 /** Keeps each module's own URL, from which it finds the storage threads, the console and package.json. */
@@ -24,29 +26,44 @@ const keepModuleUrls: Plugin = {
   },
 };
 
-async function bundle(): Promise<void> {
-  const { outputFiles, metafile } = await build({
-    absWorkingDir: ROOT,
+async function bundleNode(): Promise<void> {
+  await bundle(`${BUNDLE}.LICENSES.txt`, {
     entryPoints: ["dist/node/process.js"],
     outfile: BUNDLE,
-    bundle: true,
     platform: "node",
-    format: "esm",
     // It finds its native library relative to its own files.
     external: ["better-sqlite3"],
     // CommonJS packages load Node.js's built-in modules with `require`.
     banner: { js: 'const require = process.getBuiltinModule("node:module").createRequire(import.meta.url);' },
     plugins: [keepModuleUrls],
-    legalComments: "none",
     // For debuggers. It continues the compiler's maps, so it leads to the TypeScript files.
     sourcemap: true,
     sourcesContent: false,
+  });
+}
+
+/** It is not minified, so that it can be read in the browser's debugger. */
+async function bundleConsole(): Promise<void> {
+  await bundle(path.join(CONSOLE, "console.js.LICENSES.txt"), {
+    entryPoints: ["main.tsx", "console.css"].map((name) => ({ in: `node/console/${name}`, out: "console" })),
+    outdir: CONSOLE,
+  });
+}
+
+async function bundle(licenseFile: string, options: BuildOptions): Promise<void> {
+  const { outputFiles, metafile } = await build({
+    ...options,
+    absWorkingDir: ROOT,
+    bundle: true,
+    format: "esm",
+    legalComments: "none",
     metafile: true,
     write: false,
   });
-  writeFileSync(`${BUNDLE}.LICENSES.txt`, licenses(Object.keys(metafile.inputs)));
+  mkdirSync(path.dirname(licenseFile), { recursive: true });
+  writeFileSync(licenseFile, licenses(Object.keys(metafile.inputs)));
   for (const { path: file, contents } of outputFiles) {
-    // A node may be starting at this moment.
+    // A node may be reading the file at this moment.
     const temporary = `${file}.${process.pid}`;
     writeFileSync(temporary, contents);
     renameSync(temporary, file);
@@ -70,4 +87,5 @@ function modifiedMs(file: string): number {
   return statSync(path.resolve(ROOT, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
 }
 
-if (Math.max(...INPUTS.map(modifiedMs)) >= modifiedMs(BUNDLE)) await bundle();
+await bundleConsole();
+if (Math.max(...INPUTS.map(modifiedMs)) >= modifiedMs(BUNDLE)) await bundleNode();

@@ -58,9 +58,9 @@ describe("cluster: the web console", function () {
     expect(page.url()).to.equal(`${address}/console/`);
     expect(externalUrls).to.deep.equal([]);
     const sizes = (await Promise.all(bodies)).map((body) => gzipSync(body).length);
-    expect(sizes.length).to.be.greaterThan(10);
+    expect(sizes, "the page, the script and the style sheet").to.have.length(3);
     expect(sizes.reduce((sum, size) => sum + size)).to.be.lessThan(MAX_CONSOLE_BYTES);
-    expect((await fetch(`${address}/console/node/console/none.js`)).status).to.equal(404);
+    expect((await fetch(`${address}/console/none.js`)).status).to.equal(404);
   });
 
   it("shows the owners of a key, using only the keyboard", async () => {

@@ -1,5 +1,6 @@
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
+import { fileURLToPath } from "node:url";
 import express from "express";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode, NodeReport } from "../../common/api/cluster.ts";
@@ -33,6 +34,8 @@ export async function serveFakeCluster(
 ): Promise<{ server: Server; address: string }> {
   const responses = buildResponses(options);
   const app = express();
+  // Run from source, `addConsole` would not find the bundle.
+  app.use("/console", express.static(fileURLToPath(new URL("../../dist/node/console", import.meta.url))));
   addConsole(app, 5_000);
   app.get("/admin/v1/cluster", (_request, response) => void response.json(responses.cluster));
   app.get("/admin/v1/status", ({ query }, response) => {

@@ -12,8 +12,8 @@ import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
 
-/** A text replacement applied to a console module on its way to the browser. */
-type Mutant = readonly [file: string, search: string, replacement: string];
+/** A text replacement applied to the console's script on its way to the browser. */
+type Mutant = readonly [search: string, replacement: string];
 
 const NINE_HOURS_AGO = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()-9*3600000";
 
@@ -37,7 +37,6 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
 
   it("catches a mutant that renders a value as HTML", async () => {
     const page = await open([
-      "key-view",
       '"mark", { children: text }',
       '"mark", { dangerouslySetInnerHTML: { __html: text } }',
     ]);
@@ -45,7 +44,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
   });
 
   it("catches a mutant that merges without the context", async () => {
-    const page = await open(["key-view", "query, context,", `query, "${EMPTY_CONTEXT_TOKEN}",`]);
+    const page = await open(["query, context,", `query, "${EMPTY_CONTEXT_TOKEN}",`]);
     await expectConflictShown(page, client, "blind");
     expect(await mergeConflict(page, client, "blind").catch(String)).to.include("values after the merge");
   });
@@ -94,7 +93,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
 
   it("catches a mutant that never refreshes the health status", async () => {
     const [frozen, original] = [
-      await open(["main", "setState(result)", "setState((old) => old ?? result)"]),
+      await open(["setState(result)", "setState((old) => old ?? result)"]),
       await open(),
     ];
     await terminateNodes([third], "SIGKILL");
@@ -132,10 +131,10 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
   async function open(mutant?: Mutant): Promise<Page> {
     const page = await browser.newPage();
     if (mutant !== undefined) {
-      const [file, search, replacement] = mutant;
-      const url = `http://${first.admin}/console/node/console/${file}.js`;
+      const [search, replacement] = mutant;
+      const url = `http://${first.admin}/console/console.js`;
       const text = await (await fetch(url)).text();
-      expect(text, "the search text of the mutant").to.include(search);
+      expect(text.split(search).length - 1, "occurrences of the search text").to.equal(1);
       await page.route(url, (route) =>
         route.fulfill({ contentType: "text/javascript", body: text.replace(search, replacement) }),
       );

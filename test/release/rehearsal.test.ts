@@ -109,7 +109,7 @@ describe("release: rehearsal", function () {
       expect(await shell(project, `${cli} --version`)).to.contain(version);
       expect(await shell(project, `${cli} local up --nodes 1`)).to.contain("npx dynamokv-cli local down");
       await shell(project, `${cli} put carts ada apples`);
-      for (const file of ["", "console.css", "node/console/main.js"])
+      for (const file of ["", "console.css", "console.js"])
         expect((await fetch(`http://127.0.0.1:9081/console/${file}`)).status, file).to.equal(200);
     });
 

@@ -580,10 +580,7 @@ describe("admin port", () => {
   it("returns JSON for 404, 405 and 500, without a stack trace", async () => {
     expect(errorCode(await get("/nothing"))).to.equal("not_found");
     expect(errorCode(await get("/admin/v1/%zz"))).to.equal("not_found");
-    expect(errorCode(await get("/console/constructor")), "a name inherited from Object.prototype").to.equal(
-      "not_found",
-    );
-    expect(errorCode(await get("/console/node/console/nothing.js"))).to.equal("not_found");
+    expect(errorCode(await get("/console/nothing.js"))).to.equal("not_found");
     const bootstrap405 = await get("/admin/v1/ring/bootstrap");
     expect([bootstrap405.status, bootstrap405.headers.get("allow")]).to.deep.equal([405, "POST"]);
     const remove = (...headers: string[]): Promise<RawResponse> =>
