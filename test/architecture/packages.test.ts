@@ -84,8 +84,8 @@ describe("architecture: licenses", () => {
 });
 
 describe("architecture: package versions", () => {
-  it("gives the client package and the chart the repository's version, and the client a range from the same undici", () => {
-    const { version, dependencies } = readJson("package.json") as LockedPackage;
+  it("gives the client package and the chart the repository's version", () => {
+    const { version } = readJson("package.json") as LockedPackage;
     const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
     const client = readJson("client/package.json") as LockedPackage;
     const chart = readFileSync(join(projectRoot(), "charts/dynamokv/Chart.yaml"), "utf8");
@@ -95,7 +95,12 @@ describe("architecture: package versions", () => {
       ...chart.match(/(?<=ersion: )\d+\.\d+\.\d+$/gm)!,
     ];
     expect(versions).to.deep.equal(Array(4).fill(version));
-    expect(client.dependencies).to.deep.equal({ undici: `^${dependencies!["undici"]}` });
+  });
+
+  it("pins the client to the tested undici, because the client imports private files of it", () => {
+    const { dependencies } = readJson("package.json") as LockedPackage;
+    const client = readJson("client/package.json") as LockedPackage;
+    expect(client.dependencies).to.deep.equal({ undici: dependencies!["undici"] });
   });
 
   it("gives the Python package the same version, no dependencies and a py.typed marker", () => {
