@@ -1,7 +1,10 @@
 # One image for nodes, operator and CLI.
-ARG NODE_IMAGE=docker.io/library/node:24-bookworm-slim
 
-FROM ${NODE_IMAGE} AS packages
+# A node relies on internals of Node.js (docs/contributing/architecture.md), so this is the exact version in
+# tools/node/package.json. It is not a build argument, because Dependabot does not update those.
+FROM docker.io/library/node:24.24.0-bookworm-slim AS base
+
+FROM base AS packages
 WORKDIR /app
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
@@ -9,7 +12,7 @@ RUN npm ci --ignore-scripts --no-audit --no-fund
 # The prebuilt SQLite addon commits with fsync, which also flushes the file system's journal just to record a
 # modification time. This one uses fdatasync. It takes minutes to compile, so the stage copies only the addon's own
 # sources, and stays cached when other packages change.
-FROM ${NODE_IMAGE} AS sqlite
+FROM base AS sqlite
 RUN apt-get update && apt-get install -y --no-install-recommends g++ make python3 && rm -rf /var/lib/apt/lists
 COPY --from=packages /app/node_modules/node-addon-api /node_modules/node-addon-api
 COPY --from=packages /app/node_modules/better-sqlite3 /node_modules/better-sqlite3
@@ -30,7 +33,7 @@ RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit
  && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src node_modules/better-sqlite3/prebuilds
 COPY --from=sqlite /better_sqlite3.node node_modules/better-sqlite3/build/Release/
 
-FROM ${NODE_IMAGE}
+FROM base
 # The kernel discards a signal to PID 1 unless it has a handler. A server installs its own only once it has started,
 # so as PID 1 it would miss an early SIGTERM and run until the end of the grace period.
 RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -rf /var/lib/apt/lists

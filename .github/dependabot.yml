@@ -1,7 +1,12 @@
 version: 2
+# The image and tools/node must have the same version of Node.js, so one pull request raises both.
+multi-ecosystem-groups:
+  nodejs:
+    schedule:
+      interval: weekly
 updates:
   - package-ecosystem: npm
-    directories: [/, /client, /docs, /tools/node]
+    directories: [/, /client, /docs]
     schedule:
       interval: weekly
     # Gives others time to notice a compromised version. Security updates are not delayed.
@@ -11,6 +16,24 @@ updates:
     groups:
       compatible:
         update-types: [minor, patch]
+  - package-ecosystem: npm
+    directory: /tools/node
+    multi-ecosystem-group: nodejs
+    patterns: ["*"]
+    cooldown:
+      default-days: 7
+    ignore:
+      - dependency-name: "*"
+        update-types: ["version-update:semver-major"]
+  - package-ecosystem: docker
+    directory: /
+    multi-ecosystem-group: nodejs
+    patterns: ["*"]
+    cooldown:
+      default-days: 7
+    ignore:
+      - dependency-name: "*"
+        update-types: ["version-update:semver-major"]
   - package-ecosystem: github-actions
     directory: /
     schedule:

@@ -42,7 +42,7 @@ build_options() {
   [ -f "$npmrc" ] || npmrc=$(dirname "$(dirname "$(command -v npm)")")/etc/npmrc
   echo --network host -v /etc/ssl/certs:/etc/ssl/certs:ro
   [ ! -f "$npmrc" ] || echo -v "$npmrc:/usr/local/etc/npmrc:ro"
-  echo --build-arg NODE_IMAGE=$NODE_IMAGE
+  echo --from $NODE_IMAGE
 }
 
 info() { printf 'kubernetes: %s\n' "$*" >&2; }
