@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { Writable } from "node:stream";
 import { expect } from "chai";
 import { createLog } from "../../../common/log.ts";
@@ -72,5 +73,13 @@ describe("log", () => {
     logDown("q");
     expect(lines().map(({ message }) => message)).to.deep.equal(["p is down", "q is down"]);
     expect(lines()[0]).not.to.have.property("throttleBy");
+  });
+});
+
+describe("a standard stream", () => {
+  // A terminal's handle inherits the method from the same class as a pipe's, and a test has no terminal.
+  it("has the private method with which `tolerateStreamFailures` stops a terminal from blocking", () => {
+    const args = ["--print", "typeof process.stdout._handle.setBlocking"];
+    expect(execFileSync(process.execPath, args, { encoding: "utf8" })).to.equal("function\n");
   });
 });

@@ -1,4 +1,5 @@
 import { once } from "node:events";
+import { createConnection } from "node:net";
 import { connect, createSecureContext } from "node:tls";
 import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
@@ -39,6 +40,17 @@ describe("a TLS port", () => {
     const failure = await sendRequest({ host, port }, request("GET", "/v1/kv/a/b")).catch(String);
     expect(failure).to.match(/ended after ""/);
     expect(harness.observed).to.include("rejected ERR_SSL_HTTP_REQUEST");
+  });
+
+  it("closes a connection that sends a corrupt record after the handshake, and counts it", async () => {
+    const socket = createConnection(harness.port, harness.host);
+    const secure = connect({ socket, host: harness.host, ca: harness.certificate!.ca });
+    secure.on("error", () => undefined).write(request("GET", "/v1/kv/a/b"));
+    await once(secure, "data");
+    // An application data record of 32 zeros.
+    socket.write(Buffer.concat([Buffer.from("1703030020", "hex"), Buffer.alloc(32)]));
+    await new Promise((resolve) => secure.once("close", resolve));
+    expect(harness.observed).to.include("rejected ERR_SSL_DECRYPTION_FAILED_OR_BAD_RECORD_MAC");
   });
 
   it("counts connections before the handshake, so that idle ones cannot lock out others", async () => {
