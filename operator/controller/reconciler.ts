@@ -59,8 +59,8 @@ import { UserReconciler } from "./users.ts";
 import type { WorkResult } from "./work-queue.ts";
 
 /**
- * Reconciles one DynamoCluster: observes the cluster, applies the desired objects, executes a single step and
- * updates the status.
+ * Reconciles one DynamoCluster in the four steps of operator/README.md: it observes the cluster, applies the desired
+ * objects, executes a single step and reports the status. `#reconcileCluster` shows the whole sequence.
  *
  * A reconcile can be interrupted at any point and can see stale objects, so every write is either idempotent
  * or conditional on the exact object that was observed.
@@ -80,7 +80,7 @@ export interface ReconcilerDeps {
 }
 
 const AFTER_STEP_MS = 500;
-/** Kubernetes does not notice an isolated node, so this bounds the time for which it keeps getting clients. */
+/** Requeue delay when idle. Only a reconcile notices an isolated node, so this bounds how long one still gets clients. */
 const IDLE_MS = 10_000;
 /** Requeue delay while hints are pending, so that their count in the status stays current. */
 const HINTS_PENDING_MS = 3_000;
@@ -170,273 +170,56 @@ export class Reconciler {
     return { requeueAfterMs: PERSISTENT_ERROR_MS };
   }
 
-  /** Resolves once the status is written, even if it reports a failure. */
+  /** Resolves once the status is written, even if it reports a failure. If it rejects, the caller reports that. */
   async #reconcileCluster(cluster: DynamoCluster): Promise<ReconcileResult & { observed: ObservedState }> {
-    const key = clusterKey(cluster);
-    const { nodes } = this.#deps;
-    const initialState = this.#observe(cluster, []);
-    let setupError: Error | undefined;
-    let backupBlocker: ObservedState["backupBlocker"];
-    let nameConflicts: ObservedState["nameConflicts"];
-    let hasSecrets = false;
-    try {
-      if (!isPaused(initialState)) nameConflicts = await this.#names.checkConflicts(initialState);
-      await this.#secrets.reconcile(initialState);
-      hasSecrets = true;
-      backupBlocker = await this.#findBackupBlocker(cluster);
-    } catch (error) {
-      setupError = asError(error);
-    }
+    // The Secrets come first, because the operator needs their credentials to query the nodes.
+    const cached = this.#readCaches(cluster, []);
+    const { nameConflicts, setupError } = await this.#ensureSecrets(cached);
     const credentials = this.#secrets.credentials(cluster);
-    const reports = credentials && (await nodes.fetchReports(key, ownedPods(initialState), credentials));
-    const stateWithReports = {
-      ...this.#observe(cluster, reports, initialState),
-      backupBlocker,
-      nameConflicts,
-    };
-    if (credentials !== undefined) {
-      await nodes.introduce(key, stateWithReports, credentials);
-      await nodes.reportQuorum(key, findCutOffPods(stateWithReports), credentials);
-    }
-    const observed = await this.#investigate(stateWithReports, { credentials, hasSecrets }).catch(
-      async (error: unknown) => {
-        // The caller reports the original error.
-        await this.#safeguard(stateWithReports, { isApplied: false }).catch(() => undefined);
-        throw error;
-      },
-    );
-    const mayAct = setupError === undefined && !isPaused(observed);
+
+    // 1. Observe. The nodes are told about each other in between, before a slow lookup makes their reports stale.
+    const state = { ...(await this.#observeNodes(cached, credentials)), nameConflicts };
+    await this.#informNodes(state, credentials);
+    const evidence = await this.#lookUpEvidence(state, credentials).catch(asError);
+    const { diagnoses, diagnosisError } = await this.#lookUpDiagnoses(state);
+
+    // 2. Apply access. No failure above may delay a new password or a revocation.
+    const hasValidSecrets = setupError === undefined;
+    const access = await this.#syncAccess(state, credentials, { hasValidSecrets }).catch(asError);
+    if (evidence instanceof Error) return this.#abort(state, evidence);
+    if (access instanceof Error) return this.#abort(state, access);
+    const observed = { ...state, ...evidence, ...diagnoses, ...access };
+
+    // 2 and 3. Apply the objects, then plan one step and execute it.
+    const mayAct = hasValidSecrets && !isPaused(observed);
     const result = mayAct ? await this.#act(observed, credentials!) : resultForError(setupError, observed);
     await this.#safeguard(observed, { isApplied: mayAct });
-    await this.#updateStatus(observed, result.step, result.failure);
-    return { ...result, observed };
+
+    // 4. Report.
+    const failure = result.failure ?? diagnosisError;
+    await this.#updateStatus(observed, result.step, failure);
+    return { step: result.step, failure, observed };
   }
 
-  /** What goes on even if the spec is not applied, because drains and backups go on too. Rejects with ApiError. */
-  async #safeguard(observed: ObservedState, { isApplied }: { readonly isApplied: boolean }): Promise<void> {
-    const { cluster } = observed;
-    if (!isApplied) await this.#objects.budgets.adjust(observed);
-    await this.#backups.removeIfRevoked(cluster, (account) =>
-      findAccountProblem(cluster, account, this.#deps),
-    );
-  }
-
-  /** Applies the objects and executes the first step that succeeds. Never rejects. */
-  async #act(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
-    const applied = await this.#objects.apply(observed).catch(asError);
-    if (applied instanceof Error) return resultForError(applied, observed);
-    const failed: Step["kind"][] = applied.areStatefulSetsApplied ? [] : ["replace_stateful_set"];
-    let firstFailure = applied.error;
-    for (;;) {
-      const step = nextStep(observed, failed);
-      if (!applied.areStatefulSetsApplied && step.kind === "wait" && step.operation?.type === "Rollout")
-        return resultForError(firstFailure, observed);
-      const failure = await this.#execute(step, observed, credentials);
-      if (failure === undefined && step.kind !== "none")
-        return {
-          step,
-          failure: firstFailure !== undefined && isTransient(firstFailure) ? undefined : firstFailure,
-        };
-      firstFailure ??= failure;
-      if (failure === undefined || isConflict(failure) || !INDEPENDENT_STEPS.includes(step.kind))
-        return resultForError(firstFailure, observed);
-      failed.push(step.kind);
-    }
-  }
-
-  /** Adds what takes further requests to find out, and syncs the users and the CA on the way. */
-  async #investigate(
+  /** Checks that the cluster's names are free, and then reads its Secrets or creates them. Never rejects. */
+  async #ensureSecrets(
     state: ObservedState,
-    {
-      credentials,
-      hasSecrets,
-    }: { readonly credentials: NodeCredentials | undefined; readonly hasSecrets: boolean },
-  ): Promise<ObservedState> {
-    const { cluster } = state;
-    const lostClaims = await this.#volumeHosts.findLost(state);
-    const strandedClaims = await this.#volumeHosts.findStranded(state);
-    const podCreationErrors = await this.#eventReader.findCreationErrors(state);
-    const warnings = await this.#eventReader.findNodeWarnings(state);
-    const isClassMissing = await this.#isClassMissing(state);
-    const undersizedClaims = await this.#findUndersized(state);
-    const hostZones = await this.#hostZones.find(state);
-    const backups = await this.#backups.observe(state);
-    const declaredBuckets = this.#buckets.plan(state);
-    // Neither a rejected object nor a damaged Secret may delay a new password or a revocation.
-    const canSyncUsers = credentials !== undefined && !isPaused(state);
-    const users = canSyncUsers ? await this.#users.reconcile(state, credentials, declaredBuckets) : undefined;
-    await this.#buckets.report(state, declaredBuckets, credentials);
-    const certificates =
-      users === undefined || !hasSecrets
-        ? undefined
-        : await this.#ca.reconcile({ ...state, users }, this.#secrets.caSecret(cluster)!, credentials!);
-    return this.#withPreview(
-      {
-        ...state,
-        users,
-        declaredBuckets,
-        lostClaims,
-        strandedClaims,
-        podCreationErrors,
-        certificates,
-        warnings,
-        isClassMissing,
-        undersizedClaims,
-        hostZones,
-        ...backups,
-      },
-      credentials,
-    );
-  }
-
-  /** The previous status must not stay in place, unless the API server had only a brief outage. */
-  async #reportUnexpected(cluster: DynamoCluster, error: Error): Promise<void> {
-    const mayPass = error instanceof ApiError && !isRejected(error);
-    if (mayPass && !isPersistentFailure(this.#classifyError(clusterKey(cluster), error))) return;
-    const message = `the reconcile failed and is being retried: ${String(error)}. See the operator's log`;
-    // The caller logs the original error, which matters more than this one.
-    await this.#reportBlocked(cluster, { reason: "Failed", message }).catch(() => undefined);
-  }
-
-  /** Reports that the cluster cannot be reconciled or even observed. Rejects with ApiError. */
-  async #reportBlocked(cluster: DynamoCluster, failure: PersistentFailure): Promise<void> {
-    const status = buildBlockedStatus(cluster, failure, timestamp(this.#deps.clock));
-    if (computeDigest(status) === computeDigest(cluster.status)) return;
-    const reason = failure.reason === "Failed" ? "ReconcileFailed" : failure.reason;
-    this.#deps.events.record(cluster, { type: "Warning", reason, note: failure.message });
-    await this.#writeStatus(cluster, status);
-  }
-
-  /** Must not read the spec before it has checked the CRD, because an outdated one omits defaults. */
-  #findBlocker(cluster: DynamoCluster): PersistentFailure | undefined {
-    const { crds, caches } = this.#deps;
-    if (crds.problem !== undefined) return { reason: "CRDOutdated", message: crds.problem };
-    const listError = caches.listError(cluster.metadata.namespace);
-    if (listError !== undefined) {
-      const message = `the operator cannot list what it manages. Check its Role or ClusterRole: ${listError}`;
-      return { reason: "Forbidden", message };
-    }
-    const statefulSets = filterByCluster(caches.statefulSets.list(), cluster);
-    const claims = filterByCluster(caches.claims.list(), cluster);
-    const pods = filterByCluster(caches.pods.list(), cluster);
-    const mismatch = findClaimMismatch({ cluster, statefulSets, claims, pods });
-    if (mismatch !== undefined) return { reason: "VolumesMismatch", message: mismatch };
-    if (!this.#isInOperatorNamespace(cluster)) return undefined;
-    // Abandoning a cluster that was created before this rule applied would put its data at risk.
-    const hasRun = Boolean(cluster.status?.clusterId) || statefulSets.length > 0;
-    const message =
-      "an operator that watches all namespaces does not run clusters in its own, where their pods could " +
-      "read its Secrets. Create the cluster in another namespace";
-    return hasRun ? undefined : { reason: "OperatorNamespace", message };
-  }
-
-  #isInOperatorNamespace({ metadata }: DynamoCluster): boolean {
-    const { namespace, watchNamespaces } = this.#deps.operator;
-    return watchNamespaces.length === 0 && metadata.namespace === namespace;
-  }
-
-  /** Checks the objects that `spec.backup` refers to, so that a problem shows before the next backup is due. */
-  async #findBackupBlocker(cluster: DynamoCluster): Promise<ObservedState["backupBlocker"]> {
-    const { backup } = cluster.spec;
-    const problem = await findAccountProblem(cluster, backup?.serviceAccountName, this.#deps);
-    if (problem !== undefined)
-      return { reason: "ServiceAccountNotAllowed", message: `backups are suspended: ${problem}` };
-    const { namespace } = cluster.metadata;
-    const { polled } = this.#deps;
-    const { s3, volumeClaim } = backup?.destination ?? {};
-    if (
-      volumeClaim !== undefined &&
-      !(await polled.get(cluster, RESOURCES.claims, { namespace, name: volumeClaim }))
-    ) {
-      const message = `PVC ${volumeClaim} (backup.destination.volumeClaim) does not exist. Create it`;
-      return { reason: "ClaimMissing", message };
-    }
-    for (const field of ["secretName", "caSecretName"] as const) {
-      const name = s3?.[field];
-      if (name === undefined) continue;
-      const secret = await polled.get<V1Secret>(cluster, RESOURCES.secrets, { namespace, name });
-      const subject = `Secret ${name} (backup.destination.s3.${field})`;
-      if (secret === undefined)
-        return { reason: "SecretMissing", message: `${subject} does not exist. Create it` };
-      if (field === "caSecretName" && secret.data?.[CA_FIELD] === undefined)
-        return { reason: "SecretInvalid", message: `${subject} has no key ${CA_FIELD}. Add it` };
-    }
-    return undefined;
-  }
-
-  /** A misspelled class must not cost a replica. With watchNamespaces the operator cannot check this. */
-  async #isClassMissing({ cluster, claims }: ObservedState): Promise<boolean> {
-    if (cluster.spec.storage.className === "") return false;
-    if (!claims.some((claim) => hasOtherClass(claim, cluster))) return false;
-    const name = { namespace: "", name: cluster.spec.storage.className! };
+  ): Promise<Pick<ObservedState, "nameConflicts"> & { setupError?: Error }> {
+    let nameConflicts: ObservedState["nameConflicts"];
     try {
-      return (await this.#deps.polled.get(cluster, RESOURCES.storageClasses, name)) === undefined;
+      if (!isPaused(state)) nameConflicts = await this.#names.checkConflicts(state);
+      await this.#secrets.reconcile(state);
+      return { nameConflicts };
     } catch (error) {
-      if (isRejected(error)) return false;
-      throw error;
+      return { nameConflicts, setupError: asError(error) };
     }
-  }
-
-  /** With watchNamespaces the operator cannot read the classes, so it finds nothing. */
-  async #findUndersized(state: ObservedState): Promise<readonly string[]> {
-    const undersized: string[] = [];
-    for (const { metadata, spec } of findLaggingClaims(state)) {
-      if (!spec?.storageClassName) continue;
-      const name = { namespace: "", name: spec.storageClassName };
-      try {
-        const found = await this.#deps.polled.get<V1StorageClass>(
-          state.cluster,
-          RESOURCES.storageClasses,
-          name,
-        );
-        if (found !== undefined && found.allowVolumeExpansion !== true) undersized.push(metadata!.name!);
-      } catch (error) {
-        if (!isRejected(error)) throw error;
-      }
-    }
-    return undersized;
-  }
-
-  async #execute(
-    step: Step,
-    observed: ObservedState,
-    credentials: NodeCredentials,
-  ): Promise<Error | undefined> {
-    try {
-      await this.#steps.execute(step, observed, credentials);
-      const { kind, message } = step;
-      if (kind !== "none" && kind !== "wait") {
-        const cluster = clusterKey(observed.cluster);
-        this.#deps.log({ level: "info", event: "step_executed", message, cluster, step: kind });
-      }
-      return undefined;
-    } catch (error) {
-      return asError(error);
-    }
-  }
-
-  /** If a scale-down is about to start, adds a node's estimate of the data that it would move. */
-  async #withPreview(
-    observed: ObservedState,
-    credentials: NodeCredentials | undefined,
-  ): Promise<ObservedState> {
-    const leave = leaveToPreview(observed, buildNodeViews(observed, expectedPods(observed)));
-    const pod = observed.pods.find(({ metadata }) => metadata?.name === leave?.via);
-    if (credentials === undefined || leave === undefined || pod === undefined || isPaused(observed))
-      return observed;
-    const { leaving } = leave;
-    const preview = await this.#deps.nodes.previewLeave(clusterKey(observed.cluster), pod, {
-      credentials,
-      leaving,
-    });
-    return { ...observed, preview };
   }
 
   /**
-   * `reports` is undefined if the nodes could not be queried. The desired templates are taken from `earlier`, a
-   * snapshot of the same reconcile, because building them is the most expensive part.
+   * `reports` is undefined if the nodes could not be queried. Building the desired templates is the most expensive
+   * part, so they are reused from `earlier`, a snapshot of the same reconcile.
    */
-  #observe(
+  #readCaches(
     cluster: DynamoCluster,
     reports: ObservedState["reports"] | undefined,
     earlier?: ObservedState,
@@ -482,6 +265,274 @@ export class Reconciler {
     };
   }
 
+  /** Queries the nodes, and then reads the caches again, because a query can take seconds. */
+  async #observeNodes(
+    cached: ObservedState,
+    credentials: NodeCredentials | undefined,
+  ): Promise<ObservedState> {
+    const { cluster } = cached;
+    const reports =
+      credentials &&
+      (await this.#deps.nodes.fetchReports(clusterKey(cluster), ownedPods(cached), credentials));
+    return this.#readCaches(cluster, reports, cached);
+  }
+
+  /** Gives the nodes the addresses of their peers, and tells isolated nodes that others have a quorum. Never rejects. */
+  async #informNodes(state: ObservedState, credentials: NodeCredentials | undefined): Promise<void> {
+    if (credentials === undefined) return;
+    const key = clusterKey(state.cluster);
+    await this.#deps.nodes.introduce(key, state, credentials);
+    await this.#deps.nodes.reportQuorum(key, findCutOffPods(state), credentials);
+  }
+
+  /**
+   * Looks up the facts without which no step may be planned and no status reported. Rejects with ApiError if any is
+   * unavailable, because a failed lookup must not pass for "nothing found". Example: if the check for a missing
+   * StorageClass failed unnoticed, the planner would delete a volume that it cannot replace.
+   */
+  async #lookUpEvidence(
+    state: ObservedState,
+    credentials: NodeCredentials | undefined,
+  ): Promise<Partial<ObservedState>> {
+    const evidence = {
+      lostClaims: await this.#volumeHosts.findLost(state),
+      strandedClaims: await this.#volumeHosts.findStranded(state),
+      isClassMissing: await this.#isClassMissing(state),
+      undersizedClaims: await this.#findUndersized(state),
+      backupBlocker: await this.#findBackupBlocker(state.cluster),
+      ...(await this.#backups.observe(state)),
+    };
+    return { ...evidence, preview: await this.#previewLeave({ ...state, ...evidence }, credentials) };
+  }
+
+  /**
+   * Looks up why pods and volumes are stuck, and the zones of their hosts. The planner also works without these, as it
+   * must where the operator may not read them, so a failed lookup is only reported. Never rejects.
+   */
+  async #lookUpDiagnoses(
+    state: ObservedState,
+  ): Promise<{ diagnoses: Partial<ObservedState>; diagnosisError: Error | undefined }> {
+    let diagnosisError: Error | undefined;
+    const nothingFound = (error: unknown): ReadonlyMap<string, string> => {
+      diagnosisError ??= asError(error);
+      return new Map();
+    };
+    const [podCreationErrors, warnings, hostZones] = await Promise.all([
+      this.#eventReader.findCreationErrors(state).catch(nothingFound),
+      this.#eventReader.findNodeWarnings(state).catch(nothingFound),
+      this.#hostZones.find(state).catch(nothingFound),
+    ]);
+    return { diagnoses: { podCreationErrors, warnings, hostZones }, diagnosisError };
+  }
+
+  /** Checks the objects that `spec.backup` refers to, so that a problem shows before the next backup is due. */
+  async #findBackupBlocker(cluster: DynamoCluster): Promise<ObservedState["backupBlocker"]> {
+    const { backup } = cluster.spec;
+    const problem = await findAccountProblem(cluster, backup?.serviceAccountName, this.#deps);
+    if (problem !== undefined)
+      return { reason: "ServiceAccountNotAllowed", message: `backups are suspended: ${problem}` };
+    const { namespace } = cluster.metadata;
+    const { polled } = this.#deps;
+    const { s3, volumeClaim } = backup?.destination ?? {};
+    if (
+      volumeClaim !== undefined &&
+      !(await polled.get(cluster, RESOURCES.claims, { namespace, name: volumeClaim }))
+    ) {
+      const message = `PVC ${volumeClaim} (backup.destination.volumeClaim) does not exist. Create it`;
+      return { reason: "ClaimMissing", message };
+    }
+    for (const field of ["secretName", "caSecretName"] as const) {
+      const name = s3?.[field];
+      if (name === undefined) continue;
+      const secret = await polled.get<V1Secret>(cluster, RESOURCES.secrets, { namespace, name });
+      const subject = `Secret ${name} (backup.destination.s3.${field})`;
+      if (secret === undefined)
+        return { reason: "SecretMissing", message: `${subject} does not exist. Create it` };
+      if (field === "caSecretName" && secret.data?.[CA_FIELD] === undefined)
+        return { reason: "SecretInvalid", message: `${subject} has no key ${CA_FIELD}. Add it` };
+    }
+    return undefined;
+  }
+
+  /**
+   * Whether volumes are to move to a StorageClass that does not exist, so that a misspelled name does not cost a replica.
+   * With watchNamespaces the operator cannot read the classes, and assumes that it exists.
+   */
+  async #isClassMissing({ cluster, claims }: ObservedState): Promise<boolean> {
+    if (cluster.spec.storage.className === "") return false;
+    if (!claims.some((claim) => hasOtherClass(claim, cluster))) return false;
+    const name = { namespace: "", name: cluster.spec.storage.className! };
+    try {
+      return (await this.#deps.polled.get(cluster, RESOURCES.storageClasses, name)) === undefined;
+    } catch (error) {
+      if (isRejected(error)) return false;
+      throw error;
+    }
+  }
+
+  /**
+   * Returns the PVCs that are too small and whose class does not allow expansion. With watchNamespaces the operator
+   * cannot read the classes, so it finds none.
+   */
+  async #findUndersized(state: ObservedState): Promise<readonly string[]> {
+    const undersized: string[] = [];
+    for (const { metadata, spec } of findLaggingClaims(state)) {
+      if (!spec?.storageClassName) continue;
+      const name = { namespace: "", name: spec.storageClassName };
+      try {
+        const found = await this.#deps.polled.get<V1StorageClass>(
+          state.cluster,
+          RESOURCES.storageClasses,
+          name,
+        );
+        if (found !== undefined && found.allowVolumeExpansion !== true) undersized.push(metadata!.name!);
+      } catch (error) {
+        if (!isRejected(error)) throw error;
+      }
+    }
+    return undersized;
+  }
+
+  /** If a scale-down is about to start, asks a node how much data it would move. Never rejects. */
+  async #previewLeave(
+    observed: ObservedState,
+    credentials: NodeCredentials | undefined,
+  ): Promise<ObservedState["preview"]> {
+    const leave = leaveToPreview(observed, buildNodeViews(observed, expectedPods(observed)));
+    const pod = observed.pods.find(({ metadata }) => metadata?.name === leave?.via);
+    if (credentials === undefined || leave === undefined || pod === undefined || isPaused(observed))
+      return undefined;
+    const { leaving } = leave;
+    return this.#deps.nodes.previewLeave(clusterKey(observed.cluster), pod, { credentials, leaving });
+  }
+
+  /**
+   * Syncs the users, the status of the DynamoBuckets and the CA. Each of them reports its own failure in a status, so
+   * this rejects only on an unexpected exception.
+   */
+  async #syncAccess(
+    state: ObservedState,
+    credentials: NodeCredentials | undefined,
+    { hasValidSecrets }: { readonly hasValidSecrets: boolean },
+  ): Promise<Partial<ObservedState>> {
+    const declaredBuckets = this.#buckets.plan(state);
+    const canSyncUsers = credentials !== undefined && !isPaused(state);
+    const users = canSyncUsers ? await this.#users.reconcile(state, credentials, declaredBuckets) : undefined;
+    await this.#buckets.report(state, declaredBuckets, credentials);
+    if (!canSyncUsers || !hasValidSecrets) return { declaredBuckets, users };
+    const caSecret = this.#secrets.caSecret(state.cluster)!;
+    const certificates = await this.#ca.reconcile({ ...state, users }, caSecret, credentials);
+    return { declaredBuckets, users, certificates };
+  }
+
+  /** Applies the objects and executes the first step that succeeds. Never rejects. */
+  async #act(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
+    const applied = await this.#objects.apply(observed).catch(asError);
+    if (applied instanceof Error) return resultForError(applied, observed);
+    const failed: Step["kind"][] = applied.areStatefulSetsApplied ? [] : ["replace_stateful_set"];
+    let firstFailure = applied.error;
+    for (;;) {
+      const step = nextStep(observed, failed);
+      if (!applied.areStatefulSetsApplied && step.kind === "wait" && step.operation?.type === "Rollout")
+        return resultForError(firstFailure, observed);
+      const failure = await this.#execute(step, observed, credentials);
+      if (failure === undefined && step.kind !== "none")
+        return {
+          step,
+          failure: firstFailure !== undefined && isTransient(firstFailure) ? undefined : firstFailure,
+        };
+      firstFailure ??= failure;
+      if (failure === undefined || isConflict(failure) || !INDEPENDENT_STEPS.includes(step.kind))
+        return resultForError(firstFailure, observed);
+      failed.push(step.kind);
+    }
+  }
+
+  async #execute(
+    step: Step,
+    observed: ObservedState,
+    credentials: NodeCredentials,
+  ): Promise<Error | undefined> {
+    try {
+      await this.#steps.execute(step, observed, credentials);
+      const { kind, message } = step;
+      if (kind !== "none" && kind !== "wait") {
+        const cluster = clusterKey(observed.cluster);
+        this.#deps.log({ level: "info", event: "step_executed", message, cluster, step: kind });
+      }
+      return undefined;
+    } catch (error) {
+      return asError(error);
+    }
+  }
+
+  /**
+   * Maintains the disruption budget, and stops backups whose ServiceAccount is no longer allowed. This runs even if the
+   * spec is not applied, because drains and scheduled backups do not wait for the operator. Rejects with ApiError.
+   */
+  async #safeguard(observed: ObservedState, { isApplied }: { readonly isApplied: boolean }): Promise<void> {
+    const { cluster } = observed;
+    if (!isApplied) await this.#objects.budgets.adjust(observed);
+    await this.#backups.removeIfRevoked(cluster, (account) =>
+      findAccountProblem(cluster, account, this.#deps),
+    );
+  }
+
+  /** Ends a reconcile that cannot plan a step. Rejects with `error`, which matters more than a failed safeguard. */
+  async #abort(state: ObservedState, error: Error): Promise<never> {
+    await this.#safeguard(state, { isApplied: false }).catch(() => undefined);
+    throw error;
+  }
+
+  /**
+   * Replaces the status after a reconcile has been aborted, because it may no longer be true. A brief outage of the API
+   * server leaves it in place.
+   */
+  async #reportUnexpected(cluster: DynamoCluster, error: Error): Promise<void> {
+    const mayPass = error instanceof ApiError && !isRejected(error);
+    if (mayPass && !isPersistentFailure(this.#classifyError(clusterKey(cluster), error))) return;
+    const message = `the reconcile failed and is being retried: ${String(error)}. See the operator's log`;
+    // The caller logs the original error, which matters more than this one.
+    await this.#reportBlocked(cluster, { reason: "Failed", message }).catch(() => undefined);
+  }
+
+  /** Reports that the cluster cannot be reconciled or even observed. Rejects with ApiError. */
+  async #reportBlocked(cluster: DynamoCluster, failure: PersistentFailure): Promise<void> {
+    const status = buildBlockedStatus(cluster, failure, timestamp(this.#deps.clock));
+    if (computeDigest(status) === computeDigest(cluster.status)) return;
+    const reason = failure.reason === "Failed" ? "ReconcileFailed" : failure.reason;
+    this.#deps.events.record(cluster, { type: "Warning", reason, note: failure.message });
+    await this.#writeStatus(cluster, status);
+  }
+
+  /** Why the cluster must be left alone. The CRD is checked first, because an outdated one omits defaults from the spec. */
+  #findBlocker(cluster: DynamoCluster): PersistentFailure | undefined {
+    const { crds, caches } = this.#deps;
+    if (crds.problem !== undefined) return { reason: "CRDOutdated", message: crds.problem };
+    const listError = caches.listError(cluster.metadata.namespace);
+    if (listError !== undefined) {
+      const message = `the operator cannot list what it manages. Check its Role or ClusterRole: ${listError}`;
+      return { reason: "Forbidden", message };
+    }
+    const statefulSets = filterByCluster(caches.statefulSets.list(), cluster);
+    const claims = filterByCluster(caches.claims.list(), cluster);
+    const pods = filterByCluster(caches.pods.list(), cluster);
+    const mismatch = findClaimMismatch({ cluster, statefulSets, claims, pods });
+    if (mismatch !== undefined) return { reason: "VolumesMismatch", message: mismatch };
+    if (!this.#isInOperatorNamespace(cluster)) return undefined;
+    // Abandoning a cluster that was created before this rule applied would put its data at risk.
+    const hasRun = Boolean(cluster.status?.clusterId) || statefulSets.length > 0;
+    const message =
+      "an operator that watches all namespaces does not run clusters in its own, where their pods could " +
+      "read its Secrets. Create the cluster in another namespace";
+    return hasRun ? undefined : { reason: "OperatorNamespace", message };
+  }
+
+  #isInOperatorNamespace({ metadata }: DynamoCluster): boolean {
+    const { namespace, watchNamespaces } = this.#deps.operator;
+    return watchNamespaces.length === 0 && metadata.namespace === namespace;
+  }
+
   async #updateStatus(observed: ObservedState, step: Step, failure: Error | undefined): Promise<void> {
     const { cluster } = observed;
     const reportedFailure = this.#classifyError(clusterKey(cluster), failure);
@@ -496,7 +547,8 @@ export class Reconciler {
     if (computeDigest(status) === computeDigest(cluster.status)) return;
     const version = await this.#writeStatus(cluster, status);
     if (version === undefined) return;
-    // A failing pod alternates between a few messages. Any other transition is a new occurrence.
+    // The version makes each transition a separate event. PodFailing gets none, because a failing pod keeps alternating
+    // between the same few messages.
     for (const event of deriveEvents(cluster.status, status))
       this.#deps.events.record(cluster, event, event.reason === "PodFailing" ? "" : version);
   }
@@ -505,8 +557,9 @@ export class Reconciler {
    * Resolves with the new resourceVersion, or with undefined if the cluster has changed since it was observed. Its
    * watch then triggers another reconcile.
    *
-   * Without that precondition: a cluster is deleted with its volumes and created again, the cache still has the old
-   * one, and its status lands on the new one, which then counts as bootstrapped and never gets a ring.
+   * The write is conditional, so that a status never lands on another cluster with the same name. Example: a cluster is
+   * deleted with its volumes and created again while the cache still has the old one. With the old status, the new
+   * cluster would count as bootstrapped, and would never get a ring.
    */
   async #writeStatus(cluster: DynamoCluster, status: DynamoClusterStatus): Promise<string | undefined> {
     try {

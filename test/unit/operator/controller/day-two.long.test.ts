@@ -156,4 +156,34 @@ describe("operator: a running cluster", () => {
       () => list("PodDisruptionBudget")[0]!.spec!["minAvailable"] === 3,
     );
   });
+
+  function failReadsOf(failing: string): void {
+    harness.api.beforeRead = (isWatch, kind) => {
+      if (!isWatch && kind === failing) throw new StatusError(500, "InternalError", "etcd is down");
+    };
+  }
+
+  it("reports a failed lookup of the hosts' zones, and still rolls out a change", async () => {
+    await harness.stopOperator();
+    failReadsOf("Node");
+    await harness.startOperator();
+    expect(await harness.untilReason("Reconciled", "Failed")).to.include("etcd is down");
+    harness.change({ settings: { logLevel: "debug" } });
+    await harness.until("all nodes have restarted", () => count("NodeRestarted") === 3);
+  });
+
+  it("replaces no volume while it cannot look up the new class, but still changes a password", async () => {
+    const claims = () => list("PersistentVolumeClaim").map(({ metadata }) => metadata.uid);
+    const before = claims();
+    failReadsOf("StorageClass");
+    harness.change({ storage: { className: "misspelled" } });
+    expect(await harness.untilReason("Reconciled", "Failed")).to.include("etcd is down");
+    const access = JSON.stringify(harness.pods.access);
+    harness.api.objects.mergePatch("Secret", "shop", "demo-app", {
+      data: { password: btoa("p".repeat(32)) },
+    });
+    await harness.until("the nodes have the password", () => JSON.stringify(harness.pods.access) !== access);
+    await harness.advance(600_000);
+    expect(claims()).to.deep.equal(before);
+  });
 });

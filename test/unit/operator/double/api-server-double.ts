@@ -20,7 +20,7 @@ export class ApiServerDouble {
   /** Called after each write with the write count. If it throws, the caller receives that error. */
   afterWrite: (count: number) => void = () => undefined;
   /** Called before each list, get and watch. If it throws, the caller receives that error. */
-  beforeRead: (isWatch: boolean) => void = () => undefined;
+  beforeRead: (isWatch: boolean, kind: string) => void = () => undefined;
   /** While true, watch events are buffered instead of delivered. */
   watchesPaused = false;
   /** While true, requests are accepted but get no response. */
@@ -96,7 +96,7 @@ export class ApiServerDouble {
         throw new StatusError(404, "NotFound", "the server could not find the requested resource");
       if (this.allowedNamespaces?.includes(target.namespace) === false)
         throw new StatusError(403, "Forbidden", `${url.pathname} is forbidden`);
-      if (request.method === "GET") this.beforeRead(url.searchParams.get("watch") === "true");
+      if (request.method === "GET") this.beforeRead(url.searchParams.get("watch") === "true", target.kind);
       if (request.method === "GET" && url.searchParams.get("watch") === "true") {
         this.#watch(target, Number(url.searchParams.get("resourceVersion")), response);
         return;
