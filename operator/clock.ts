@@ -1,7 +1,7 @@
 /** Time and timers. Tests substitute a virtual clock. */
 export interface Clock {
   /** Monotonic time: only differences are meaningful. */
-  readonly nowMs: () => number;
+  readonly monotonicMs: () => number;
   /** Unix time, for comparison with the timestamps of Kubernetes objects. */
   readonly wallMs: () => number;
   /** Starts a one-shot timer and returns a function that cancels it. */
@@ -9,7 +9,7 @@ export interface Clock {
 }
 
 export const processClock: Clock = {
-  nowMs: () => performance.now(),
+  monotonicMs: () => performance.now(),
   wallMs: () => Date.now(),
   after: (delayMs, callback) => {
     const timer = setTimeout(callback, delayMs);

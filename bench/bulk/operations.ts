@@ -164,13 +164,13 @@ async function untilFilled(node: LocalNode, keys: number, signal: AbortSignal): 
   for (;;) {
     const { storage, recovery } = await withAdmin(node, (admin) => admin.status());
     if (storage.keys >= keys && !recovery.recovering) return;
-    const nowMs = performance.now();
+    const monotonicMs = performance.now();
     const line = `${node.name} has ${storage.keys} keys, and ${recovery.partitionsRemaining} partitions to recover`;
-    if (line !== progress) [progress, progressMs] = [line, nowMs];
-    if (nowMs - progressMs > MAX_STALL_MS) throw new Error(`no progress for ten minutes: ${line}`);
-    if (nowMs - printedMs > PROGRESS_INTERVAL_MS) {
+    if (line !== progress) [progress, progressMs] = [line, monotonicMs];
+    if (monotonicMs - progressMs > MAX_STALL_MS) throw new Error(`no progress for ten minutes: ${line}`);
+    if (monotonicMs - printedMs > PROGRESS_INTERVAL_MS) {
       console.error(line);
-      printedMs = nowMs;
+      printedMs = monotonicMs;
     }
     await sleep(POLL_INTERVAL_MS, undefined, { signal });
   }

@@ -49,9 +49,9 @@ function measureSteps(log: string, memoryMib: number): void {
   const endStep = (): void => {
     // Node.js 24 has it, but our version of @types/node does not.
     const { user, system } = (process as unknown as { threadCpuUsage(): NodeJS.CpuUsage }).threadCpuUsage();
-    const nowMs = (user + system) / 1_000;
-    if (nowMs - startMs >= 5) appendFileSync(log, `${thread} ${Math.round(nowMs - startMs)}\n`);
-    startMs = nowMs;
+    const cpuMs = (user + system) / 1_000;
+    if (cpuMs - startMs >= 5) appendFileSync(log, `${thread} ${Math.round(cpuMs - startMs)}\n`);
+    startMs = cpuMs;
   };
   setInterval(endStep, thread === "main" ? 2 : 50).unref();
   if (thread === "main") {

@@ -62,7 +62,7 @@ export class BucketReconciler {
     const key = clusterKey(cluster);
     const history = this.#historyOf(key);
     const { owners, recoveredAtMs } = history;
-    const monotonicMs = this.#deps.clock.nowMs();
+    const monotonicMs = this.#deps.clock.monotonicMs();
     const applied = latestRing(buildNodeViews(observed, expectedPods(observed)))?.buckets ?? history.applied;
     const changed = findChangedBuckets(history.applied ?? applied ?? [], applied ?? []);
     for (const namespace of new Set(changed.flatMap((name) => owners.get(name) ?? []))) {
@@ -137,8 +137,8 @@ export class BucketReconciler {
     const history = this.#historyOf(key);
     const candidates = nodesInService(buildNodeViews(observed, expectedPods(observed)));
     const pod = candidates.find(({ report }) => report!.status.state === "serving")?.object;
-    if (pod === undefined || clock.nowMs() - history.measuredMs < USAGE_INTERVAL_MS) return;
-    history.measuredMs = clock.nowMs();
+    if (pod === undefined || clock.monotonicMs() - history.measuredMs < USAGE_INTERVAL_MS) return;
+    history.measuredMs = clock.monotonicMs();
     try {
       const { buckets } = await nodes.getClient(key, pod, credentials).quotas();
       const known = buckets.flatMap((bucket) =>

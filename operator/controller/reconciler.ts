@@ -19,7 +19,7 @@ import {
 } from "../observe/state.ts";
 import { findClaimMismatch } from "../plan/adoption.ts";
 import { findEvictionBlocker } from "../plan/disruption.ts";
-import { findCutOffPods } from "../plan/isolation.ts";
+import { findPartitionedPods } from "../plan/isolation.ts";
 import { INDEPENDENT_STEPS, isPaused, nextStep } from "../plan/next-step.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { leaveToPreview } from "../plan/scale.ts";
@@ -282,7 +282,7 @@ export class Reconciler {
     if (credentials === undefined) return;
     const key = clusterKey(state.cluster);
     await this.#deps.nodes.introduce(key, state, credentials);
-    await this.#deps.nodes.reportQuorum(key, findCutOffPods(state), credentials);
+    await this.#deps.nodes.reportQuorum(key, findPartitionedPods(state), credentials);
   }
 
   /**
@@ -580,10 +580,10 @@ export class Reconciler {
       this.#failingSinceMs.delete(key);
       return undefined;
     }
-    const nowMs = this.#deps.clock.nowMs();
-    const sinceMs = this.#failingSinceMs.get(key) ?? nowMs;
+    const monotonicMs = this.#deps.clock.monotonicMs();
+    const sinceMs = this.#failingSinceMs.get(key) ?? monotonicMs;
     this.#failingSinceMs.set(key, sinceMs);
-    return toFailure(failure, { isPersistent: nowMs - sinceMs >= PERSISTENT_ERROR_MS });
+    return toFailure(failure, { isPersistent: monotonicMs - sinceMs >= PERSISTENT_ERROR_MS });
   }
 }
 

@@ -118,7 +118,7 @@ class NamespaceWatch<T extends KubernetesObject> {
   constructor(options: InformerOptions, namespace: string) {
     this.#options = options;
     this.#namespace = namespace;
-    this.#lastContactMs = options.clock.nowMs();
+    this.#lastContactMs = options.clock.monotonicMs();
     this.synced = new Promise((resolve) => (this.#synced = resolve));
   }
 
@@ -140,7 +140,7 @@ class NamespaceWatch<T extends KubernetesObject> {
   }
 
   staleMs(): number {
-    return this.#options.clock.nowMs() - this.#lastContactMs;
+    return this.#options.clock.monotonicMs() - this.#lastContactMs;
   }
 
   async #run(): Promise<void> {
@@ -256,7 +256,7 @@ class NamespaceWatch<T extends KubernetesObject> {
   }
 
   #recordContact(): void {
-    this.#lastContactMs = this.#options.clock.nowMs();
+    this.#lastContactMs = this.#options.clock.monotonicMs();
   }
 
   /** List items omit their apiVersion and kind. */

@@ -94,7 +94,7 @@ export class LeaderElection {
 
   async #tick(): Promise<void> {
     if (this.#stopped) return;
-    const startedMs = this.#clock.nowMs();
+    const startedMs = this.#clock.monotonicMs();
     const isHolder = await this.#acquireOrRenew();
     if (this.#stopped) return;
     if (isHolder) {
@@ -112,7 +112,7 @@ export class LeaderElection {
   /** Uses a timer that is independent of the requests, so that a hung request cannot extend leadership. */
   #setRenewDeadline(atMs: number): void {
     this.#cancelDeadline();
-    this.#cancelDeadline = this.#clock.after(atMs - this.#clock.nowMs(), () => {
+    this.#cancelDeadline = this.#clock.after(atMs - this.#clock.monotonicMs(), () => {
       if (!this.isLeading) return;
       this.#stopped = true;
       this.#cancelTick();
@@ -165,7 +165,7 @@ export class LeaderElection {
     if (spec?.holderIdentity === undefined || spec.holderIdentity === "") return true;
     if (this.#options.hasExited?.(spec.holderIdentity) === true) return true;
     const record = `${spec.holderIdentity} ${spec.renewTime} ${spec.leaseTransitions}`;
-    const monotonicMs = this.#clock.nowMs();
+    const monotonicMs = this.#clock.monotonicMs();
     if (this.#observedRecord?.record !== record) this.#observedRecord = { record, atMs: monotonicMs };
     return monotonicMs - this.#observedRecord.atMs > (spec.leaseDurationSeconds ?? LEASE_SECONDS) * 1_000;
   }

@@ -80,7 +80,7 @@ export class PolledCache {
   ): Promise<T | undefined> {
     const cached = this.#entries.get(entryKey(cluster, resource, name));
     const entry = cached ?? this.#store(cluster, resource, name, await this.#fetch(resource, name));
-    entry.usedMs = this.#options.clock.nowMs();
+    entry.usedMs = this.#options.clock.monotonicMs();
     return entry.object as T | undefined;
   }
 
@@ -130,7 +130,7 @@ export class PolledCache {
 
   #store(cluster: DynamoCluster, resource: ResourceKind, name: ObjectName, object: Entry["object"]): Entry {
     const isForeign = resource.kind === "Secret" && name.namespace !== cluster.metadata.namespace;
-    const usedMs = this.#options.clock.nowMs();
+    const usedMs = this.#options.clock.monotonicMs();
     const entry = withObject({ clusterKey: keyOf(cluster), isForeign, resource, name, usedMs }, object);
     this.#entries.set(entryKey(cluster, resource, name), entry);
     return entry;
@@ -151,7 +151,7 @@ export class PolledCache {
   }
 
   async #refresh(key: string, entry: Entry): Promise<void> {
-    if (this.#options.clock.nowMs() - entry.usedMs > UNUSED_MS) return void this.#entries.delete(key);
+    if (this.#options.clock.monotonicMs() - entry.usedMs > UNUSED_MS) return void this.#entries.delete(key);
     const object = await this.#fetch(entry.resource, entry.name);
     // Discard the response if a reconcile has written the object during the poll, because it may be the older version.
     if (this.#entries.get(key) !== entry) return;

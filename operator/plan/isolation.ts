@@ -10,7 +10,7 @@ import { PARTICIPATING_STATES } from "./rollout.ts";
  * Such a node cannot tell whether the others are down or merely unreachable, so it stays ready until the operator tells
  * it. If no node has a quorum, all stay in the Service, so that clients get an error that explains the cause.
  */
-export function findCutOffPods(observed: ObservedState): readonly V1Pod[] {
+export function findPartitionedPods(observed: ObservedState): readonly V1Pod[] {
   if (isPaused(observed)) return [];
   const members = buildNodeViews(observed, expectedPods(observed)).filter(
     ({ report }) => report !== undefined && PARTICIPATING_STATES.includes(report.status.state),

@@ -11,7 +11,7 @@ describe("operator: BucketReconciler", () => {
     const reconciler = new BucketReconciler({
       caches: { buckets: { list: () => [{ metadata: { namespace: "shop", name: "prices" }, spec }] } },
       client: { applyStatus: async (object: object) => written.push(object) },
-      clock: { nowMs: () => 0, wallMs: () => 0 },
+      clock: { monotonicMs: () => 0, wallMs: () => 0 },
     } as never);
     const base = makeObservedState();
     const reports = base.reports.map((report) =>
@@ -26,7 +26,7 @@ describe("operator: BucketReconciler", () => {
     const list = () => [{ metadata: { namespace: "till", name: "prices" }, spec }];
     const reconciler = new BucketReconciler({
       caches: { buckets: { list } },
-      clock: { nowMs: () => 0 },
+      clock: { monotonicMs: () => 0 },
     } as never);
     let buckets: readonly BucketSettings[] = [];
     const reconcile = (granted: string): void => {

@@ -8,19 +8,19 @@ import type { Clock } from "../../../../operator/clock.ts";
 export class JumpingClock implements Clock {
   readonly #isBusy: () => boolean;
   readonly #timers = new Set<{ readonly atMs: number; readonly callback: () => void }>();
-  #nowMs = 0;
+  #monotonicMs = 0;
   #isPolling = false;
 
   constructor(isBusy: () => boolean = () => false) {
     this.#isBusy = isBusy;
   }
 
-  readonly nowMs = (): number => this.#nowMs;
+  readonly monotonicMs = (): number => this.#monotonicMs;
 
   readonly wallMs = (): number => Date.now();
 
   readonly after = (delayMs: number, callback: () => void): (() => void) => {
-    const timer = { atMs: this.#nowMs + delayMs, callback };
+    const timer = { atMs: this.#monotonicMs + delayMs, callback };
     this.#timers.add(timer);
     if (!this.#isPolling) this.#schedulePoll();
     return () => this.#timers.delete(timer);
@@ -43,7 +43,7 @@ export class JumpingClock implements Clock {
     const [next] = [...this.#timers].toSorted((a, b) => a.atMs - b.atMs);
     if (next === undefined) return;
     this.#timers.delete(next);
-    this.#nowMs = Math.max(this.#nowMs, next.atMs);
+    this.#monotonicMs = Math.max(this.#monotonicMs, next.atMs);
     next.callback();
   }
 }

@@ -120,8 +120,8 @@ export class OperatorHarness {
 
   /** Waits for virtual time to pass. The operator requeues an idle cluster every 10 seconds. */
   async advance(delayMs: number): Promise<void> {
-    const targetMs = this.clock.nowMs() + delayMs;
-    await this.until(`${delayMs} ms later`, () => this.clock.nowMs() >= targetMs);
+    const targetMs = this.clock.monotonicMs() + delayMs;
+    await this.until(`${delayMs} ms later`, () => this.clock.monotonicMs() >= targetMs);
   }
 
   async untilReady(): Promise<void> {

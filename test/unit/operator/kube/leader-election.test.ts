@@ -71,20 +71,20 @@ describe("operator: leader election", () => {
 
   /** Resolves with the elapsed virtual time. */
   async function until(predicate: () => boolean, limitMs = 3 * DURATION_MS): Promise<number> {
-    const startedMs = clock.nowMs();
+    const startedMs = clock.monotonicMs();
     while (!predicate()) {
-      if (clock.nowMs() - startedMs > limitMs)
+      if (clock.monotonicMs() - startedMs > limitMs)
         throw new Error(`timed out after ${limitMs} ms; leaders: ${leaders.join()}`);
       await new Promise((resolve) => setTimeout(resolve, 1));
     }
-    return clock.nowMs() - startedMs;
+    return clock.monotonicMs() - startedMs;
   }
 
   it("elects one candidate, which stays leader as long as it renews", async () => {
     candidate("a");
     candidate("b");
-    const untilMs = clock.nowMs() + 10 * DURATION_MS;
-    await until(() => clock.nowMs() >= untilMs, 11 * DURATION_MS);
+    const untilMs = clock.monotonicMs() + 10 * DURATION_MS;
+    await until(() => clock.monotonicMs() >= untilMs, 11 * DURATION_MS);
     expect(leaders).to.have.length(1);
     expect(formerLeaders).to.deep.equal([]);
   });

@@ -23,7 +23,7 @@ describe("operator: PolledCache", () => {
     };
     const cache = new PolledCache({
       client: { get },
-      clock: { nowMs: () => 0 },
+      clock: { monotonicMs: () => 0 },
     } as unknown as PolledCacheOptions);
     return { cache, fetched };
   }

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
-import { findCutOffPods } from "../../../../operator/plan/isolation.ts";
+import { findPartitionedPods } from "../../../../operator/plan/isolation.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { quorumState, summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
 import { makeObservedState } from "../observed-cluster.ts";
@@ -20,7 +20,7 @@ function isolating(...pods: string[]): ObservedState {
 
 describe("operator: isolated nodes", () => {
   const outcome = (observed: ObservedState) => ({
-    cutOff: findCutOffPods(observed).map(({ metadata }) => metadata!.name),
+    cutOff: findPartitionedPods(observed).map(({ metadata }) => metadata!.name),
     isAvailable: quorumState(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }))
       .hasQuorum,
   });

@@ -48,7 +48,7 @@ export class SimulatedOperator {
     const nodes = new NodeClients();
     nodes.getClient = (_cluster, pod) => this.#connect(pod);
     const clock: Clock = {
-      nowMs: () => model.nowMs,
+      monotonicMs: () => model.nowMs,
       wallMs: () => model.nowMs,
       after: (delayMs, callback) => {
         const timer = { atMs: model.nowMs + delayMs, callback };
