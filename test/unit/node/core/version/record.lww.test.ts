@@ -22,7 +22,7 @@ function withWrite(
     tombstone = false,
     expiresAtMs = Infinity,
     originMs = modifiedMs,
-    seenUntilMs = tombstone ? Infinity : 0,
+    seenUntilMs = Infinity,
   } = {},
 ): KeyRecord {
   const dot = { actor: `${String(modifiedMs).padStart(16, "0")}#1` as ActorId, n: 1 };
@@ -37,7 +37,8 @@ function withWrite(
     replacedMs: 0,
     expiry,
   };
-  return put(record, { seen: emptyVectorClock, seenUntilMs, dot, value, policy: lastWriteWins });
+  const seen = { seen: emptyVectorClock, seenUntilMs: tombstone ? seenUntilMs : 0 };
+  return put(record, { ...seen, dot, value, policy: lastWriteWins });
 }
 
 const timestamps = ({ siblings }: Pick<KeyRecord, "siblings">): number[] =>
