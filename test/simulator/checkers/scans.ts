@@ -1,14 +1,14 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { RangeItem } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
-import { withoutOutranked } from "../../../node/core/version/record.ts";
+import { withoutDuplicates, withoutOutranked } from "../../../node/core/version/record.ts";
 import { covers, sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, keyText } from "../workload/bucket.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { ReceivedContext } from "../workload/history.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
-import { mergeAllReplicas, rowKeyFor } from "./durable-records.ts";
+import { mergeAllReplicas, readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { checkRead, hasOwnerLostData, type ReadGuarantee, captureReadGuarantee } from "./reads.ts";
 
 /** `next` is a cursor of the checker's `PageOrder`. */
@@ -127,8 +127,13 @@ export class ScanChecker {
     const versions = union === undefined ? [] : withoutOutranked(union);
     // A restored disk can still have what GC has purged.
     const purged = cluster.tombstoneGc.vectorClockAt(rowKeyFor(key));
+    // An owner may know that a write is a duplicate, although the union has forgotten the attempt that shows it.
+    const duplicates = cluster.preferenceList(key).owners.flatMap((owner) => {
+      const record = readDurableRecords(cluster.host(owner), key).data;
+      return record?.siblings.filter((each) => !withoutDuplicates(record).includes(each)) ?? [];
+    });
     return dots
-      .filter(({ dot }) => !covers(purged, dot))
+      .filter(({ dot }) => !covers(purged, dot) && !duplicates.some((each) => sameDot(each.dot, dot)))
       .filter(({ dot, tombstone }) => !tombstone && versions.some((each) => sameDot(each.dot, dot)))
       .filter(({ writeId }) => !cluster.expiry.mayHaveExpired(writeId) && !this.#mayBeHidden(writeId))
       .map(({ writeId }) => writeId)
