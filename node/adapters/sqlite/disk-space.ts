@@ -53,11 +53,15 @@ const RESUME_VOLUME_RATIO = 0.5;
  * node might never become writable again.
  */
 const RESERVE_RATIO = 0.75;
+/** A read-only node truncates its logs once deletes have freed this fraction of the watermark. */
+const TRUNCATION_RATIO = 0.125;
 
 export class DiskWatermark {
   readonly #options: WatermarkOptions;
   #mode: StorageMode = "read_write";
   #readOnlyReason = "";
+  /** While the node is read-only, the logs are truncated from this many reusable bytes on. */
+  #truncationBytes = Infinity;
   #lastFullMs = Number.NEGATIVE_INFINITY;
   /** How much may be written before the next poll. */
   #bytesUntilPoll = Infinity;
@@ -132,7 +136,7 @@ export class DiskWatermark {
     const availableBytes = this.#availableBytes(free - ballastBytes, RESUME_VOLUME_RATIO);
     if (hasCooledDown && availableBytes >= minFreeBytes * RESUME_FACTOR) await this.#enterReadWrite();
     // Deletes free pages in data.db, but a burst of them enlarges its WAL, which alone may keep the node read-only.
-    else if (reusableBytes() >= RESUME_VOLUME_RATIO * minFreeBytes) truncateLogs();
+    else if (reusableBytes() >= this.#truncationBytes) truncateLogs();
   }
 
   /**
@@ -148,6 +152,9 @@ export class DiskWatermark {
     if (this.#mode === "read_only") return;
     this.#mode = "read_only";
     this.#readOnlyReason = reason;
+    const { minFreeBytes, reusableBytes } = this.#options;
+    const afterDeletes = reusableBytes() + TRUNCATION_RATIO * minFreeBytes;
+    this.#truncationBytes = Math.min(afterDeletes, RESUME_VOLUME_RATIO * minFreeBytes);
     this.#options.onChange("read_only", reason);
     await removeBallast(this.#options.ballastPath).catch(ignoreFileSystemError);
   }

@@ -135,12 +135,12 @@ describe("DiskWatermark", () => {
     expect(reserve).to.equal("available");
   });
 
-  it("truncates the logs if much has been deleted, and the volume is still too full", async () => {
-    free = 60_000;
+  it("truncates the logs if rows have been deleted, and the volume is still too full", async () => {
+    [free, reusable] = [60_000, 20_000];
     await watermark.start();
     await poll();
     expect(truncations).to.equal(0);
-    reusable = 1_000_000;
+    reusable = 33_000;
     await poll();
     expect([watermark.mode, truncations]).to.deep.equal(["read_only", 1]);
   });
