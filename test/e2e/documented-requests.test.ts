@@ -14,12 +14,10 @@ ${readBlocks("docs/reference/http-api.md", "python")[0]!}`;
   async function succeeds(responseToPut: ScriptedResponse): Promise<boolean> {
     const read = { status: 200, body: JSON.stringify({ siblings: [], context: "none" }) };
     const proxy = await ScriptedServer.start(({ method }) => (method === "PUT" ? responseToPut : read));
-    return promisify(execFile)(PYTHON, ["-B", "-c", program, proxy.endpoint])
-      .then(
-        () => true,
-        () => false,
-      )
-      .finally(() => proxy.stop());
+    const run = promisify(execFile)(PYTHON, ["-B", "-c", program, proxy.endpoint]);
+    const [{ status }] = await Promise.allSettled([run]);
+    await proxy.stop();
+    return status === "fulfilled";
   }
 
   it("does not take a proxy's redirect to a login page for a successful put", async () => {

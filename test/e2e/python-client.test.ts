@@ -189,9 +189,11 @@ for elapsed in 0, 30, 60, 119:
     client.delete("bucket", "key")`;
     const node = await ScriptedServer.start(() => written);
     const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
-    await promisify(execFile)(PYTHON, ["-B", "-c", program, node.endpoint], { env }).finally(() =>
-      node.stop(),
-    );
+    try {
+      await promisify(execFile)(PYTHON, ["-B", "-c", program, node.endpoint], { env });
+    } finally {
+      await node.stop();
+    }
     expect(node.connections).to.equal(2);
   });
 

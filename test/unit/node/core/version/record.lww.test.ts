@@ -18,12 +18,7 @@ const empty = emptyRecord({ bucket: new TextEncoder().encode("sessions.lww"), ke
 function withWrite(
   record: KeyRecord,
   modifiedMs: number,
-  {
-    tombstone = false,
-    expiresAtMs = Infinity,
-    originMs = modifiedMs,
-    seenUntilMs = Infinity,
-  } = {},
+  { tombstone = false, expiresAtMs = Infinity, originMs = modifiedMs, seenUntilMs = Infinity } = {},
 ): KeyRecord {
   const dot = { actor: `${String(modifiedMs).padStart(16, "0")}#1` as ActorId, n: 1 };
   const expiry = expiresAtMs === Infinity ? undefined : { expiresAtMs, renewableUntilMs: 0 };
