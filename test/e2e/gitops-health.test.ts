@@ -82,8 +82,19 @@ function restore(outcome?: "Complete" | "Failed") {
   return { ...object, status: planRestore({ ...observed, activePod: undefined }).status };
 }
 
+/** Neither the operator nor the remaining node reaches the other two nodes. */
+function withTwoNodesDown(): ObservedState {
+  const observed = makeObservedState(makeCluster(), [{}, UNRESPONSIVE, UNRESPONSIVE]);
+  const reports = observed.reports.map((report) =>
+    report.responded
+      ? { ...report, members: report.members.map((member) => ({ ...member, reachable: member.self })) }
+      : report,
+  );
+  return { ...observed, reports };
+}
+
 const ready = cluster(makeObservedState());
-const twoDown = makeObservedState(makeCluster(), [{}, UNRESPONSIVE, UNRESPONSIVE]);
+const twoDown = withTwoNodesDown();
 const outdated = [{ upToDate: false }];
 const blocked = buildBlockedStatus(makeCluster(), { reason: "VolumesMismatch", message: "other zones" }, NOW);
 
