@@ -15,6 +15,8 @@ import { until } from "./harness/until.ts";
 const NAME = "demo";
 /** Written by `make image`. */
 const LAST_IMAGE = "charts/dynamokv/last-image";
+/** For `make image`. MAKEFLAGS is cleared because it would pass on the ARGS of the make that runs these tests. */
+const IMAGE_BUILD_ENV = { MAKEFLAGS: "", ARGS: process.env["DYNAMOKV_TEST_BUILD_OPTIONS"] ?? "" };
 
 describe("kubernetes: other installation methods", function () {
   this.timeout(300_000);
@@ -69,7 +71,7 @@ describe("kubernetes: other installation methods", function () {
       expect(script).to.not.equal(commands);
       const output = await run("bash", ["-euo", "pipefail", "-c", script], {
         directory: projectFile(""),
-        env: { ARGS: process.env["DYNAMOKV_TEST_BUILD_OPTIONS"] ?? "" },
+        env: IMAGE_BUILD_ENV,
         timeoutMs: 280_000,
       });
       expect(output.trim().split("\n").at(-1)).to.equal("hello");
@@ -84,7 +86,7 @@ describe("kubernetes: other installation methods", function () {
       const shell = (commands: string): Promise<string> =>
         run("bash", ["-euo", "pipefail", "-c", commands], {
           directory: projectFile(""),
-          env: { ARGS: process.env["DYNAMOKV_TEST_BUILD_OPTIONS"] ?? "" },
+          env: IMAGE_BUILD_ENV,
           timeoutMs: 280_000,
         });
       const withoutAge = (text: string): string => text.replace(/\d\w+\n$/, "");
