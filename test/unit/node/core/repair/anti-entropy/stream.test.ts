@@ -51,7 +51,8 @@ describe("the stream of records to an empty node", () => {
     });
     const resume = a.stallWriter();
     const exchanges = Promise.all([exchange(b, [0, 1, 2, 3]), exchange(c, [4, 5, 6, 7])]);
-    await cluster.advance(200);
+    // A batch yields to earlier writes for a second. After that, only the queue of batches holds back the second stream.
+    await cluster.advance(1_500);
     resume();
     await a.put("client", "value");
     expect(KEYS.filter((name) => a.row(name) !== undefined).length).to.equal(MAX_BATCH_ROWS.withClients);
