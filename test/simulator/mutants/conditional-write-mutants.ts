@@ -276,7 +276,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     name: "script_reads_start_of_round",
     breaks: "a script does not see the earlier requests of its round",
     needs: ["scripts"],
-    edits: [requests("key.state()", "new KeyVersions(before.record, round, deps).state()")],
+    edits: [requests("key.state()", "new KeyVersions(before.record, log.lastToken, round, deps).state()")],
   },
   {
     name: "script_applied_again",

@@ -169,7 +169,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
           "    const isDead = applied.after.siblings.every(({ tombstone }) => tombstone);\n" +
           "    table.replace(row, isDead ? undefined : after, rewrite);\n" +
           '    const before = checked.state === "valid" ? checked.record : undefined;\n' +
-          "    table.recordChanged(position, before, isDead ? undefined : applied.after);\n",
+          "    if (before || !isDead) table.recordChanged(position, before, isDead ? undefined : applied.after);\n",
       },
     ],
   },

@@ -11,6 +11,13 @@ describe("simulator: mutant detection", () => {
     expect((await runMutant(mutant, 10)).seed).to.be.a("number");
   });
 
+  it("does not count a mutant as detected because it no longer fits the code", async () => {
+    const mutant = MUTANTS.find(({ name }) => name === "script_reads_start_of_round")!;
+    const edits = [{ ...mutant.edits[0]!, replace: "key.renamedMethod()" }];
+    const result = await runMutant({ ...mutant, edits }, 10).catch(String);
+    expect(result).to.include("must be updated");
+  });
+
   // Unlike a seed, a saved schedule does not depend on the scenario generator.
   const files = readdirSync(join(ROOT, "test/simulator/regressions"));
   for (const mutant of MUTANTS.filter(({ name }) => files.includes(`${name}.json`))) {

@@ -36,8 +36,11 @@ export async function runMutant(
       failed: [failed],
       seeds,
     } = await exploreInChild(build.main, range);
-    if (failed !== undefined) await assertPassesUnmodified(failed.seed, mutant);
-    return { seed: failed?.seed ?? null, caughtBy: failed?.violations[0]!.kind ?? "", seedsTried: seeds };
+    if (failed === undefined) return { seed: null, caughtBy: "", seedsTried: seeds };
+    const { kind, detail } = failed.violations[0]!;
+    assertFitsCode(detail);
+    await assertPassesUnmodified(failed.seed, mutant);
+    return { seed: failed.seed, caughtBy: kind, seedsTried: seeds };
   };
   try {
     const file = mutant.scenario ?? mutant.script;
@@ -66,7 +69,15 @@ export async function replaySchedule(name: string, build: MutatedBuild): Promise
   const child = spawn(process.execPath, [build.main, "--replay", file, "--quiet"], {
     stdio: ["ignore", "pipe", "inherit"],
   });
-  return /^VIOLATED at \S+ ms (\w+)/m.exec(await readText(child.stdout))?.[1];
+  const [, kind, detail = ""] = /^VIOLATED at \S+ ms (\w+)(.*)/m.exec(await readText(child.stdout)) ?? [];
+  assertFitsCode(detail);
+  return kind;
+}
+
+/** Mutants are not type-checked. One that no longer fits the code just throws, which shows nothing about the checkers. */
+function assertFitsCode(violation: string): void {
+  if (/\b(Type|Reference)Error\b/.test(violation))
+    throw new Error(`the mutant's replacement text must be updated for the current code: ${violation}`);
 }
 
 /** Whether a scenario or script of this file gets a wrong response from the sources in `cwd`. An exception does not count. */
