@@ -23,6 +23,15 @@ describe("a key that is never idle", () => {
     }
     for (let i = 0; i < 200; i++) await overwrite(i);
     expect(client.clockEntries()).to.equal(RESTARTS);
+
+    // The context of a read is shortened now. That of a retry must still cover the context that it was sent with.
+    const { context } = await client.get();
+    const put = { ...client.request(), text: "last", context };
+    const [first, retry] = [
+      await client.cluster.run(client.send(put)),
+      await client.cluster.run(client.send({ ...put, attempt: 2 })),
+    ];
+    expect(retry).to.deep.equal(first);
   });
 });
 
