@@ -104,12 +104,12 @@ export class Disasters {
    * others that the ring lists, it takes one to all. Nodes that it does not list are left to replace them.
    */
   #chooseVictims({ share }: Disaster, random: SeededRandom): SimulatedHost[] {
-    const { hosts, lostNodes } = this.#cluster;
+    const { hosts, lostNodes, rings } = this.#cluster;
     const ring = lostNodes.latestRing(hosts)!;
     const stays = ({ members, change }: Ring, id: NodeId): boolean =>
       members.some((each) => each.id === id && (each.state !== "leaving" || change?.phase === "transfer"));
     const [spared] = random.shuffled(hosts).filter((host) => {
-      const own = host.disk.ring && lostNodes.latestRing([host]);
+      const own = rings.isWithoutRing(host.id) ? undefined : lostNodes.latestRing([host]);
       return own !== undefined && stays(own, host.id) && stays(ring, host.id);
     });
     const others = hosts.filter((host) => host !== spared && !isEvicted(ring, host.id));
