@@ -552,7 +552,7 @@ export class Cluster {
     for (const file of [host.disk.data, host.disk.hints])
       file.onReadFailed = () => this.recordDisruption("read failed", [id]);
     host.disk.data.onSynced = (changes) => {
-      if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
+      if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, "data", changes);
       this.expiry.onDataCommit(host, changes);
       this.losses.onDataCommit(host);
       this.executions.onDataCommit(id, changes);
@@ -565,7 +565,7 @@ export class Cluster {
     };
     host.disk.hints.onSynced = (changes) => {
       markHintMarkers(host, changes, marks);
-      if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, changes);
+      if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, "hints", changes);
       this.hints.onHintsCommit(host, changes, loop.nowMs);
     };
     return host;
