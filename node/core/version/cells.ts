@@ -116,6 +116,8 @@ export interface LoggedRequest {
   /** The times in its head. */
   readonly originMs: number;
   readonly endedMs: number;
+  /** When the document that it left was to expire, or Infinity. */
+  readonly expiresAtMs: number;
   readonly increments: readonly Increment[];
 }
 
@@ -268,7 +270,7 @@ export function currentCells(
   deletedMs: number,
 ): readonly Cell[] {
   const covered = cells.filter(({ dot }) => heads.some((head) => covers(head.cells, dot)));
-  const retried = findRetried(requests, covered, deletedMs);
+  const retried = findRetried(requests, heads, covered, deletedMs);
   const joined = joinArraysToSets(covered) ?? covered;
   return retried.length === 0
     ? joined
@@ -338,24 +340,33 @@ function sortCells(cells: Cell[]): Cell[] {
 }
 
 /**
- * Returns the executions of each request that was executed more than once. An execution is omitted if a put or delete
- * has ended its history, and another execution has read that put or delete. Otherwise the missing cells of the omitted
- * execution would look removed by a later write, and those of the other execution would be dropped as duplicates. See
- * `DocumentView` for `deletedMs`.
+ * Returns the executions of each request that was executed more than once. An execution is omitted if its history had
+ * ended before that of another execution began:
+ *
+ * - A put or delete has ended it, and the other execution has read that put or delete. See `DocumentView` for `deletedMs`.
+ * - It has expired, and no head has kept it alive.
+ *
+ * Otherwise the missing cells of the omitted execution would look removed by a later write, and those of the other
+ * execution would be dropped as duplicates.
  */
 function findRetried(
   requests: readonly LoggedRequest[],
+  heads: readonly Head[],
   cells: readonly Cell[],
   deletedMs: number,
 ): LoggedRequest[][] {
   const byHash = new Map<string, LoggedRequest[]>();
   for (const each of requests) byHash.set(each.requestHash, [...(byHash.get(each.requestHash) ?? []), each]);
   if (byHash.size === requests.length) return [];
-  const isEnded = ({ dot, originMs, endedMs }: LoggedRequest, other: LoggedRequest): boolean =>
-    originMs < other.endedMs ||
-    (originMs < deletedMs &&
-      endedMs < other.endedMs &&
-      !cells.some((cell) => cell.dot.actor === dot.actor && cell.dot.n <= dot.n));
+  const firstOriginMs = Math.min(...heads.map(({ origin }) => origin.ms));
+  const isEnded = ({ dot, originMs, endedMs, expiresAtMs }: LoggedRequest, other: LoggedRequest): boolean => {
+    if (originMs < other.endedMs) return true;
+    const wasDeleted = originMs < deletedMs && endedMs < other.endedMs;
+    const hadExpired = expiresAtMs <= other.originMs && expiresAtMs <= firstOriginMs;
+    return (
+      (wasDeleted || hadExpired) && !cells.some((cell) => cell.dot.actor === dot.actor && cell.dot.n <= dot.n)
+    );
+  };
   return [...byHash.values()]
     .map((all) => all.filter((each) => !all.some((other) => isEnded(each, other))))
     .filter((executions) => executions.length > 1);

@@ -498,6 +498,7 @@ export function writeDocument(
     executedMs: modifiedMs,
     originMs: origin.ms,
     endedMs: ended.ms,
+    expiresAtMs: history?.expiresAtMs ?? Infinity,
   };
   const log = entry === undefined ? document : appendToLog(document, entry, nowMs, settings);
   const { bucket, key, unknownFields } = record;

@@ -191,8 +191,12 @@ function isLost(write: Write): boolean {
           (each.shown !== read.shown && !each.shown.has(effect.token))),
     );
   if (runs.some(isRemoved)) return false;
+  // An execution that has expired does not take one in a later document with it.
+  const hasExpired = (run: Execution): boolean =>
+    mayHaveExpired(run, write) &&
+    !runs.some((each) => past.certain.includes(each) && beganAfterExpiry(each, run, "earliestMs"));
   if (effect.kind === "signature" || runs.length > 1)
-    if (runs.some((run) => wasBuiltOnEnded(run, run, write) || mayHaveExpired(run, write))) return false;
+    if (runs.some((run) => wasBuiltOnEnded(run, run, write) || hasExpired(run))) return false;
   return (
     effect.kind === "signature" || effect.kind === "member" || !runs.some((run) => lostItsCounter(run, write))
   );
@@ -221,7 +225,7 @@ function foundIncrement(run: Execution, { effect, read }: Write): boolean {
   });
 }
 
-/** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced. */
+/** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced or has expired. */
 function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
   if (!rules.allows("repeated retry")) return false;
   const droppers = past.certain.filter((each) => hasDropped(each, other, effect));
@@ -229,9 +233,15 @@ function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other:
   const isForgotten = [run, other].some((each) => forgotAttempt(each, droppers, past.possible, rules));
   if (run.request.kind === "put" || isForgotten || forgotAttempt(other, [run], past.possible, rules))
     return true;
+  if (beganAfterExpiry(run, other, "latestMs")) return true;
   const replacedMore = (each: Execution): boolean =>
     isEnd(each) || (effect.kind === "value" && each !== run && effectAt(each, effect.path) !== undefined);
   return [...run.saw].some((each) => !other.saw.has(each) && replacedMore(each));
+}
+
+/** Whether `run` wrote to a document that was created after that of `other` was to expire. */
+function beganAfterExpiry(run: Execution, other: Execution, time: "earliestMs" | "latestMs"): boolean {
+  return run !== other && [run, ...basesOf(run)].every((each) => each[time] >= other.lifetime.expiresAtMs);
 }
 
 /** Exception 1: a document remembers only so many requests, for a day. It forgot `run` before it met any of `others`. */

@@ -164,6 +164,18 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [{ file: CELLS, search: "isEnded(each, other)", replace: "false" }],
   },
   {
+    name: "retry_expires_with_first_attempt",
+    breaks: "a retry in a new document counts as the duplicate of an execution in the expired one",
+    scenario: "retries.txt",
+    edits: [{ file: CELLS, search: "wasDeleted || hadExpired", replace: "wasDeleted" }],
+  },
+  {
+    name: "renewed_history_counts_as_expired",
+    breaks: "a retry brings back what was removed from a document that the other side has renewed",
+    scenario: "retries.txt",
+    edits: [{ file: CELLS, search: " && expiresAtMs <= firstOriginMs", replace: "" }],
+  },
+  {
     name: "ended_history_shown",
     breaks: "a put or delete removes only what it has read",
     edits: [{ file: DOCUMENT, search: " && !isOver(each.head)", replace: "" }],
