@@ -121,7 +121,7 @@ export class Cluster {
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
   });
   readonly tombstoneGc = new TombstoneGcChecker({
-    timeMs: () => this.expiry.timeMs,
+    timeMs: () => this.expiry.expiredBeforeMs,
     writeIdOf: (version) => this.registry.writeIdOf(version),
     hosts: () => this.hosts,
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),

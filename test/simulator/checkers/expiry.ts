@@ -47,6 +47,7 @@ export class ExpiryChecker {
   >();
   #lastPollMs = Number.NEGATIVE_INFINITY;
   #areClocksValid = true;
+  #latestValidTimeMs = 0;
 
   constructor(deps: ExpiryCheckerDeps) {
     this.#deps = deps;
@@ -55,6 +56,11 @@ export class ExpiryChecker {
   /** The cluster time that the nodes should agree on. */
   get timeMs(): number {
     return medianTimeMs(this.#deps.clockHosts(), this.#deps.nowMs());
+  }
+
+  /** The cluster time up to which values have expired. Setting the clocks back does not undo an expiry. */
+  get expiredBeforeMs(): number {
+    return Math.max(this.timeMs, this.#latestValidTimeMs);
   }
 
   /** False once half of the wall clocks have jumped, after which expiry guarantees do not apply. */
@@ -131,6 +137,7 @@ export class ExpiryChecker {
     const nowMs = this.#deps.nowMs();
     if (nowMs - this.#lastPollMs < POLL_INTERVAL_MS) return;
     this.#lastPollMs = nowMs;
+    if (!this.#deps.clockHosts().some(hasClockJumped)) this.#latestValidTimeMs = this.timeMs;
     for (const { disk } of this.#deps.hosts())
       for (const { rows } of [disk.data, disk.hints])
         for (const [rowKey, row] of rows) {
