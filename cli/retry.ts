@@ -1,4 +1,5 @@
 import { randomUUID } from "node:crypto";
+import { nextAttempt } from "../client/attempts.ts";
 import { type BatchOperation, type BatchOptions, type BatchResult, withRequestId } from "../client/batch.ts";
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
@@ -45,10 +46,11 @@ export interface Attempt {
   readonly firstSentMs?: number | undefined;
 }
 
-/** Only an attempt that may have been applied is counted. Until there is one, each try is attempt 1, with a new stamp. */
+/** As long as the attempt number is 1, each try gets a new stamp. */
 function attemptAfter(previous: Attempt, error: unknown): Attempt {
-  if (!(error instanceof DynamoError && error.maybeApplied)) return previous;
-  return { ...previous, attempt: previous.attempt + 1, firstSentMs: error.firstSentMs };
+  if (!(error instanceof DynamoError)) return previous;
+  const attempt = nextAttempt(previous.attempt, error);
+  return attempt === previous.attempt ? previous : { ...previous, attempt, firstSentMs: error.firstSentMs };
 }
 
 /**

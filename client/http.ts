@@ -445,7 +445,8 @@ export function errorFromResponse(response: HttpResponse, meta: RequestMeta): Dy
     code,
     status,
     maybeApplied: meta.writes && (body?.maybeApplied ?? status >= 500),
-    requestId: body?.requestId || getHeader(response, REQUEST_ID_HEADER) || meta.requestId,
+    // A gateway may report an ID of its own, with which the application could not repeat the write.
+    requestId: meta.requestId || body?.requestId || getHeader(response, REQUEST_ID_HEADER),
     retriable: status === 429 || status >= 500 || code === "stamp_refused",
     context: getHeader(response, CONTEXT_HEADER) || undefined,
     etag: code === "precondition_failed" ? getHeader(response, "etag") : undefined,

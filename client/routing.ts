@@ -21,9 +21,9 @@ interface Health {
 /**
  * Picks the next endpoint to try.
  *
- * - An endpoint that failed to respond is put in cooldown, which doubles with each consecutive failure. After the
- *   cooldown, a single request tries it before others follow. If the failure was a timeout, such a trial would be
- *   expensive, so calls avoid the endpoint until it has answered a probe.
+ * - An endpoint that failed to respond or to serve a call is put in cooldown, which doubles with each consecutive
+ *   failure. After the cooldown, a single request tries it before others follow. If the failure was a timeout, such a
+ *   trial would be expensive, so calls avoid the endpoint until it has answered a probe.
  * - Preferred endpoints (the key's owners, see RoutingTableCache) come first, then the rest round-robin.
  * - An endpoint in cooldown is still used if no other is left, so a call never fails because of the client's
  *   own bookkeeping.
@@ -90,6 +90,16 @@ export class EndpointPool {
       isSilent: false,
       respondedMs: performance.now(),
     });
+  }
+
+  /** Records a response that does not show whether the endpoint can serve a call. */
+  markResponsive(endpoint: string): void {
+    Object.assign(this.#healthOf(endpoint), { isSilent: false, respondedMs: performance.now() });
+  }
+
+  /** Whether the endpoint has been marked down since it last served a call. */
+  isSuspect(endpoint: string): boolean {
+    return this.#healthOf(endpoint).failures > 0;
   }
 
   markDown(endpoint: string, monotonicMs: number, isSilent = false): void {

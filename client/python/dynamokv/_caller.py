@@ -1,4 +1,4 @@
-"""Turns a call into a bounded series of attempts."""
+"""Turns a call into a bounded series of attempts, by the rules of docs/reference/client-contract.md."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
 
 MIN_ATTEMPT_S = 0.05
 _MAX_RETRY_TOKENS = 200.0
-_QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
+_QUICK_RETRIES = 3  # a node that cannot serve closes the connection, so a load balancer may pick another node
 _MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
 _MAX_TIME_REQUESTS = 2
 _MAX_WALL_STAMPS = 10_000
@@ -70,6 +70,9 @@ class RetryBudget:
             return False
         self._tokens -= 1
         return True
+
+    def refund(self) -> None:
+        self._tokens = min(_MAX_RETRY_TOKENS, self._tokens + 1)
 
 
 def backoff(retry: int) -> float:
@@ -142,6 +145,8 @@ class Caller:
         headers = {**call.headers, "X-Dynamo-Request-Id": request_id}
         is_write = call.method in ("PUT", "DELETE", "POST")
         tried: list[Endpoint] = []
+        # The endpoints of the node errors that were retried, and whether the retry took a token.
+        node_errors: list[tuple[Endpoint, bool]] = []
         response_error: DynamoError | None = None
         context: str | None = None
         budget.call_started()
@@ -164,16 +169,20 @@ class Caller:
                     headers["X-Dynamo-Attempt"] = str(attempt)
                 is_sent = True
                 response = await self._attempt(replace(call, headers=headers), endpoint, tried, deadline, stop)
+                _blame(node_errors, endpoint, budget)
                 return Result(response.status, response.headers, response.body, endpoint, request_id, first_sent_ms,
                               maybe_applied)
             except DynamoError as error:
                 is_refused = error.code == "stamp_refused"
-                if is_refused and chooses_stamp and restamps < _MAX_RESTAMPS and time.monotonic() < last_start:
+                may_restamp = chooses_stamp and attempt == 1 and time.monotonic() < last_start
+                if is_refused and may_restamp and restamps < _MAX_RESTAMPS:
                     restamps += 1
                     continue
-                # An attempt that was never sent, or was shed for overload, does not count.
-                was_admitted = error.status is not None and error.code != "overloaded"
-                if is_sent and (was_admitted or error.maybe_applied):
+                if error.status is not None and not error.retriable:
+                    _blame(node_errors, endpoint, budget)
+                # Only an attempt that may have been applied counts. A key remembers a limited number of retries, so
+                # needless ones would make it forget those whose first attempt is on a node that is cut off.
+                if is_sent and error.maybe_applied:
                     attempt += 1
                 # Every attempt has the same size, and a failed condition is final even for those still in flight. The
                 # exception is `if_new`, which each node checks on its own, and whose error has no ETag.
@@ -189,15 +198,23 @@ class Caller:
                 tried.append(endpoint)
                 if error.status is not None:
                     response_error = error
-                delay = None if is_refused else self._retry_delay(error, tried, budget)
-                if delay is None or time.monotonic() + delay >= last_start:
+                has_untried = len(set(tried)) < len(self._pool.endpoints)
+                delay = self._retry_delay(error, len(tried) - 1, has_untried)
+                # The retry of a call that has tried an endpoint after its cooldown needs no token. Otherwise that call
+                # would fail whenever others have spent the budget, for example on a `pr` that no node can reach.
+                is_free = _is_unavailable(error) or (_is_node_error(error) and endpoint.failures > 0 and has_untried)
+                is_final = not error.retriable or is_refused or len(tried) > self.retries
+                if is_final or time.monotonic() + delay >= last_start or not (is_free or budget.take()):
                     if error.code != "unreachable" or response_error is None:
                         if len(set(tried)) > 1:
                             error.message += f" (after {len(tried)} attempts on {len(set(tried))} nodes)"
                         raise
                     # An error response from one node is more informative than another node being unreachable.
                     response_error.maybe_applied, response_error.context = maybe_applied, context
+                    response_error.first_sent_ms = error.first_sent_ms
                     raise response_error from error
+                if _is_node_error(error) and not _is_unavailable(error):
+                    node_errors.append((endpoint, not is_free))
             await self.runtime.sleep(delay, stop)
 
     async def _learn_time(self, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float, stop: Stop) -> None:
@@ -244,8 +261,10 @@ class Caller:
         if (cluster_ms := response.headers.get("x-dynamo-time-ms", "")).isdecimal():
             self._clock.record(int(cluster_ms), sent_at)
         error = None if response.status in call.expected else _parse_error(response, endpoint)
-        if error is not None and error.code == "no_ring":
+        if error is not None and _is_unavailable(error):
             endpoint.mark_down()
+        elif call.path == "/v1/time" if error is None else _is_node_error(error):
+            endpoint.mark_responsive()  # a node that has lost its peers still tells the time
         else:
             endpoint.mark_up()
         if error is not None:
@@ -263,19 +282,36 @@ class Caller:
             credentials = self._credentials = [current, *credentials[:1]]
         return credentials
 
-    def _retry_delay(self, error: DynamoError, tried: Sequence[Endpoint], budget: RetryBudget) -> float | None:
-        """Returns the delay in seconds before the next attempt, or None if the call should not be retried."""
-        if not error.retriable or len(tried) > self.retries:
-            return None
-        has_untried = len(set(tried)) < len(self._pool.endpoints)
-        if error.code not in ("unreachable", "no_ring"):
-            if not budget.take():
-                return None
-        elif has_untried:
+    def _retry_delay(self, error: DynamoError, retry: int, has_untried: bool) -> float:
+        """In seconds. Retry-After applies only when the retry must go to the same node."""
+        if has_untried and _is_unavailable(error):
             return 0
-        delay = backoff(len(tried) - 1)
-        may_reach_other_node = has_untried or (error.code == "no_ring" and len(tried) <= _QUICK_RETRIES)
-        return delay if may_reach_other_node else max(delay, error.retry_after)
+        may_be_balanced = len(self._pool.endpoints) == 1
+        if has_untried or (may_be_balanced and _is_node_error(error) and retry < _QUICK_RETRIES):
+            return backoff(retry)
+        return max(backoff(retry), error.retry_after)
+
+
+def _is_unavailable(error: DynamoError) -> bool:
+    """Whether nothing listens, or the node is not in a ring. Such an attempt puts no load on the cluster."""
+    return error.code in ("unreachable", "no_ring")
+
+
+def _is_node_error(error: DynamoError) -> bool:
+    """Whether the error may be that of one node, such as one without peers. It may also be that of the whole cluster."""
+    return (error.status or 0) >= 500 and error.code != "overloaded"
+
+
+def _blame(node_errors: Iterable[tuple[Endpoint, bool]], served_by: Endpoint, budget: RetryBudget) -> None:
+    """A call has been served, so its earlier errors were those of single nodes. Those are avoided, and cost no tokens.
+
+    Otherwise a node that has lost its peers would keep its share of the calls, whose retries would exhaust the budget.
+    """
+    for endpoint, took_token in node_errors:
+        if endpoint is not served_by:
+            endpoint.mark_down()
+        if took_token:
+            budget.refund()
 
 
 def _parse_error(response: Response, endpoint: Endpoint) -> DynamoError:

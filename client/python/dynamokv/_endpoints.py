@@ -42,7 +42,12 @@ class Endpoint:
         return not self.is_silent and time.monotonic() >= self.cooldown_until
 
     def mark_up(self) -> None:
-        self.failures, self.cooldown_until, self.responded_at = 0, 0.0, time.monotonic()
+        self.failures, self.cooldown_until = 0, 0.0
+        self.mark_responsive()
+
+    def mark_responsive(self) -> None:
+        """Records a response that does not show whether the endpoint can serve a call."""
+        self.responded_at = time.monotonic()
         self.is_silent = self.is_frozen = False
 
     def mark_down(self, is_silent: bool = False) -> None:
