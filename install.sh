@@ -7,8 +7,9 @@
 #
 # Groups:
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
-#   faults      namespaces, Go, Python, Chromium, Prometheus and iso-codes
-#   e2e         faults, pip, Java, shells, proxies, a Redis server and an S3 server
+#   clients     Python with pip, Go, Java and Maven
+#   faults      namespaces, clients, Chromium, Prometheus and iso-codes
+#   e2e         faults, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, oauth2-proxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
 #   release     an image builder, Python, cosign and syft
@@ -18,7 +19,7 @@ cd "$(dirname "$0")"
 # Some tools are in these directories, which are not in the PATH of non-root users.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
-usage() { sed -n '2,15s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
+usage() { sed -n '2,16s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
 fail() { echo "$*" >&2 && exit 1; }
 has() { command -v "$1" >/dev/null; }
 
@@ -50,15 +51,21 @@ namespaces() {
 
 go_toolchain() { has go || conda="$conda go>=1.26"; }
 
+python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"; }
+
+clients() {
+  python
+  go_toolchain
+  commands mvn:maven javac:default-jdk-headless
+}
+
 faults() {
   namespaces
-  go_toolchain
-  commands chromium:chromium python3:python3
+  clients
+  commands chromium:chromium
   [ -e /usr/share/iso-codes/json ] || debian="$debian iso-codes"
   has prometheus && has promtool || prometheus=prometheus
 }
-
-python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"; }
 
 redis_server() {
   commands redis-cli:redis-tools
@@ -68,10 +75,9 @@ redis_server() {
 
 e2e() {
   faults
-  python
   redis_server
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
-  commands mvn:maven javac:default-jdk-headless jq:jq age:age
+  commands jq:jq age:age
   # Unlike Debian's packages apache2 and caddy, these start no service.
   commands apache2:apache2-bin
   has caddy || conda="$conda caddy>=2.8"
@@ -80,10 +86,9 @@ e2e() {
 
 redis() {
   namespaces
-  python
-  go_toolchain
+  clients
   redis_server
-  commands haproxy:haproxy mvn:maven javac:default-jdk-headless
+  commands haproxy:haproxy
   has oauth2-proxy || conda="$conda oauth2-proxy=7.15.1"
   ruby -e 'gem "railties"; gem "redis"' 2>/dev/null || debian="$debian ruby-railties ruby-redis"
   php -r 'require "Illuminate/autoload.php"; new Redis;' >/dev/null 2>&1 ||
@@ -113,7 +118,7 @@ esac
 [ "$(uname -s)" = Linux ] || fail "these tests need Linux"
 for group in "$@"; do
   case $group in
-    namespaces | faults | e2e | redis | kubernetes | release) $group ;;
+    namespaces | clients | faults | e2e | redis | kubernetes | release) $group ;;
     all) e2e && redis && kubernetes && release ;;
     *) usage ;;
   esac

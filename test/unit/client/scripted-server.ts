@@ -1,5 +1,5 @@
 import http from "node:http";
-import type { AddressInfo } from "node:net";
+import type { AddressInfo, Socket } from "node:net";
 
 /** A real HTTP server on loopback that returns scripted responses and records the requests. */
 
@@ -8,6 +8,7 @@ export interface RecordedRequest {
   readonly target: string;
   readonly headers: http.IncomingHttpHeaders;
   readonly body: Buffer;
+  readonly socket: Socket;
 }
 
 export interface ScriptedResponse {
@@ -75,7 +76,7 @@ export class ScriptedServer {
       response.writeHead(200, { "X-Dynamo-Time-Ms": this.nowMs() }).end();
       return;
     }
-    const recorded = { method, target, headers, body: Buffer.concat(chunks) };
+    const recorded = { method, target, headers, body: Buffer.concat(chunks), socket: request.socket };
     this.requests.push(recorded);
     const scriptedResponse = await script(recorded, this.requests.length);
     if (scriptedResponse === "no_response") {

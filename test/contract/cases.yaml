@@ -1,0 +1,275 @@
+# The cases of the client contract (docs/reference/client-contract.md), which every client must pass.
+#
+# A case has a new client with `endpoints` scripted servers (default: 1), and `closed` addresses at which nothing
+# listens. Their cluster time is an hour ahead of the machine's. The case runs once for each of its `calls` (default:
+# every kind of write), and makes the calls of its `steps` in order. The fields of a step are:
+#
+#   requests  what the call must send, in order, and what it gets in response. `/v1/time` is served, but not listed.
+#     attempt     the attempt number. It is required for a write.
+#     to          the server: A is the one that the client has used first, then B and C
+#     stamp       "same" as in the previous request. Otherwise it must be the present cluster time.
+#     connection  "reused" from earlier requests, or "new"
+#     gets        "ok", "hang up" (closes the connection), "silence", or a response with `status`, `code`,
+#                 `maybeApplied`, `headers` and `body`. After "silence" the client must reset the connection.
+#     skipMs      sets cluster time forward, and reports it in the response
+#   told      what the caller is told: "ok" (the default), or the `code` and `maybeApplied` of an error
+#   times     makes that many calls, each with its own key, 16 at a time
+#   always    instead of `requests`: the response to every request. `atMost` bounds their number.
+#   breaks    from now on, the first server that gets a request gives this response to all, and none of them is listed.
+#             `atMostBroken` bounds their number.
+#   waitMs    waits before the step
+#   repeats   the application repeats the write that has just failed
+#   cancels   the application cancels the call when the last request has arrived
+#
+# All requests of a call must have the same ID, context, condition, query and body, and no other call may have that ID.
+
+responses:
+  - &isolated { status: 503, code: quorum_unreachable, maybeApplied: false }
+  - &uncertain { status: 503, code: quorum_unreachable, maybeApplied: true }
+  - &overloaded { status: 503, code: overloaded, maybeApplied: false }
+  - &noRing { status: 503, code: no_ring, maybeApplied: false }
+  - &refusedStamp { status: 409, code: stamp_refused, maybeApplied: false }
+  - &later { Retry-After: 3600 }
+  - &laterElsewhere { Retry-After: 3600, Connection: close }
+
+cases:
+  # Rules 1 to 4: all attempts of a write are one write.
+
+  - name: calls have different IDs, and share a connection
+    steps:
+      - requests: [{ attempt: 1, gets: ok }]
+      - requests: [{ attempt: 1, connection: reused, gets: ok }]
+
+  - name: an attempt that may have been applied is followed by a retry with its stamp
+    steps:
+      - requests:
+          - { attempt: 1, gets: *uncertain, skipMs: 600000 }
+          - { attempt: 2, stamp: same, gets: hang up }
+          - { attempt: 3, stamp: same, gets: { <<: *overloaded, maybeApplied: true } }
+          - { attempt: 4, stamp: same, gets: ok }
+
+  - name: a lost response on a connection that was reused is followed by a retry, and not by the same attempt
+    steps:
+      - requests: [{ attempt: 1, gets: ok }]
+      - requests:
+          - { attempt: 1, connection: reused, gets: hang up }
+          - { attempt: 2, stamp: same, connection: new, gets: ok }
+
+  - name: an attempt that was not applied does not count, and the next one has a new stamp
+    steps:
+      - requests:
+          - { attempt: 1, gets: *isolated }
+          - { attempt: 1, gets: *noRing }
+          - { attempt: 1, gets: *overloaded }
+          - { attempt: 1, gets: ok }
+      - requests:
+          - { attempt: 1, gets: { status: 503, code: storage_failed, maybeApplied: false } }
+          - { attempt: 1, gets: { status: 503, code: read_only, maybeApplied: false }, skipMs: 600000 }
+          - { attempt: 1, gets: { status: 429, body: too many requests } }
+          - { attempt: 1, gets: ok }
+
+  - name: nor does a retry that was not applied
+    steps:
+      - requests:
+          - { attempt: 1, gets: hang up }
+          - { attempt: 2, stamp: same, gets: *isolated, skipMs: 600000 }
+          - { attempt: 2, stamp: same, gets: ok }
+
+  - name: nor does a connection that was refused
+    closed: 2
+    steps:
+      - { times: 4, requests: [{ attempt: 1, gets: ok }] }
+
+  - name: a gateway's error counts, even if its JSON resembles that of a node
+    steps:
+      - requests:
+          - { attempt: 1, gets: { status: 502, body: <h1>Bad Gateway</h1> } }
+          - { attempt: 2, stamp: same, gets: { status: 503, code: NoResponse } }
+          - { attempt: 3, stamp: same, gets: { status: 504, code: NoResponse } }
+          - { attempt: 4, stamp: same, gets: ok }
+
+  - name: a first attempt whose stamp was refused is sent again in cluster time
+    steps:
+      - requests:
+          - { attempt: 1, gets: *refusedStamp, skipMs: 600000 }
+          - { attempt: 1, gets: *refusedStamp, skipMs: -1200000 }
+          - { attempt: 1, gets: ok }
+
+  - name: a retry whose stamp was refused is not sent again
+    steps:
+      - requests:
+          - { attempt: 1, gets: hang up }
+          - { attempt: 2, stamp: same, gets: *refusedStamp, skipMs: 600000 }
+        told: { code: stamp_refused, maybeApplied: true }
+
+  - name: an attempt without a response is reset, and leaves time for a retry
+    timeoutMs: 4000
+    calls: [put]
+    steps:
+      - requests:
+          - { attempt: 1, gets: silence }
+          - { attempt: 2, stamp: same, connection: new, gets: ok }
+
+  - name: a call that is canceled resets its connection, and is not retried
+    steps:
+      - cancels: true
+        requests: [{ attempt: 1, gets: silence }]
+        told: { code: aborted, maybeApplied: true }
+
+  # Rules 5 to 8: one bad node fails no call.
+
+  - name: a 4xx status is not retried
+    steps:
+      - requests: [{ attempt: 1, gets: { status: 400, code: invalid_ttl } }]
+        told: { code: invalid_ttl, maybeApplied: false }
+      - requests:
+          - { attempt: 1, connection: reused, gets: hang up }
+          - { attempt: 2, stamp: same, gets: { status: 409, code: outcome_unknown, maybeApplied: true } }
+        told: { code: outcome_unknown, maybeApplied: true }
+
+  - name: a call ends at its deadline
+    timeoutMs: 3000
+    calls: [put]
+    steps:
+      - { always: silence, atMost: 5, told: { code: timeout, maybeApplied: true } }
+
+  - name: every endpoint is tried before any is tried again, whatever Retry-After says
+    endpoints: 3
+    calls: [get, put]
+    steps:
+      - requests:
+          - { to: A, attempt: 1, gets: { <<: *isolated, headers: *later } }
+          - { to: B, attempt: 1, gets: { <<: *overloaded, headers: *later } }
+          - { to: C, attempt: 1, gets: { <<: *isolated, headers: *later } }
+        told: { code: quorum_unreachable, maybeApplied: false }
+
+  - name: a single endpoint gets three quick retries, on a new connection if it has closed the last
+    calls: [get, put]
+    steps:
+      - requests:
+          - { attempt: 1, gets: { <<: *isolated, headers: *laterElsewhere } }
+          - { attempt: 1, connection: new, gets: { <<: *noRing, headers: *laterElsewhere } }
+          - { attempt: 1, connection: new, gets: { <<: *isolated, headers: *laterElsewhere } }
+          - { attempt: 1, connection: new, gets: { <<: *isolated, headers: *later } }
+        told: { code: quorum_unreachable, maybeApplied: false }
+
+  - name: an overloaded endpoint gets no retry before its Retry-After
+    calls: [get, put]
+    steps:
+      - requests: [{ attempt: 1, gets: { <<: *overloaded, headers: *later } }]
+        told: { code: overloaded, maybeApplied: false }
+
+  - name: a node without peers fails no call, and is avoided
+    endpoints: 3
+    calls: [get, put]
+    steps:
+      - { breaks: *isolated, times: 400, always: ok, atMostBroken: 60 }
+
+  - name: so is a node that is not in the ring
+    endpoints: 3
+    calls: [put]
+    steps:
+      - { breaks: *noRing, times: 400, always: ok, atMostBroken: 60 }
+
+  - name: so is a node that has stopped responding
+    endpoints: 3
+    timeoutMs: 4000
+    calls: [put]
+    steps:
+      - { breaks: silence, times: 400, always: ok, atMostBroken: 60 }
+
+  - name: a bad node behind a load balancer does not exhaust the budget
+    calls: [get]
+    steps:
+      - { times: 400, requests: [{ gets: *isolated }, { gets: ok }] }
+
+  - name: calls that fail on every endpoint, as with an unreachable pr, do not make others fail
+    endpoints: 3
+    calls: [get]
+    steps:
+      - { breaks: *isolated, always: ok }
+      - { times: 100, always: *isolated, told: { code: quorum_unreachable, maybeApplied: false } }
+      - { waitMs: 1000, times: 6, always: ok }
+
+  - name: the budget limits the retries of calls that a cluster sheds
+    endpoints: 3
+    calls: [get]
+    steps:
+      - { times: 200, always: *overloaded, atMost: 420, told: { code: overloaded, maybeApplied: false } }
+
+  - name: and of calls that miss their quorum everywhere
+    endpoints: 3
+    calls: [get]
+    steps:
+      - times: 200
+        always: *isolated
+        atMost: 420
+        told: { code: quorum_unreachable, maybeApplied: false }
+
+  # Rules 9 and 10: the caller is told the truth.
+
+  - name: a write may have been applied if any of its five attempts may have been, and can be repeated
+    steps:
+      - requests:
+          - { attempt: 1, gets: *uncertain }
+          - { attempt: 2, stamp: same, gets: *overloaded }
+          - { attempt: 2, stamp: same, gets: *overloaded }
+          - { attempt: 2, stamp: same, gets: *overloaded }
+          - { attempt: 2, stamp: same, gets: *overloaded, skipMs: 600000 }
+        told: { code: overloaded, maybeApplied: true }
+      - repeats: true
+        requests: [{ attempt: 2, stamp: same, gets: { status: 403, code: forbidden } }]
+        told: { code: forbidden, maybeApplied: true }
+
+  - name: a write that reached no node was not applied
+    endpoints: 0
+    closed: 2
+    steps:
+      - { requests: [], told: { code: unreachable, maybeApplied: false } }
+
+  - name: a value that is too large was not applied
+    calls: [put]
+    steps:
+      - requests:
+          - { attempt: 1, gets: hang up }
+          - { attempt: 2, stamp: same, gets: { status: 413, code: value_too_large } }
+        told: { code: value_too_large, maybeApplied: false }
+
+  - name: a false condition settles the earlier attempts, but only with an ETag
+    calls: [conditional put]
+    steps:
+      - requests:
+          - { attempt: 1, gets: hang up }
+          - attempt: 2
+            stamp: same
+            gets: { status: 412, code: precondition_failed, headers: { ETag: '"2"' } }
+        told: { code: precondition_failed, maybeApplied: false }
+      - requests:
+          - { attempt: 1, gets: hang up }
+          - { attempt: 2, stamp: same, gets: { status: 412, code: precondition_failed } }
+        told: { code: precondition_failed, maybeApplied: true }
+
+  - name: a get is never reported as applied
+    calls: [get]
+    steps:
+      - always: { status: 502, body: <h1>Bad Gateway</h1> }
+        atMost: 5
+        told: { code: server_error, maybeApplied: false }
+
+  - name: no answer of a proxy passes for a missing key or a value
+    calls: [get]
+    steps:
+      - requests: [{ gets: { status: 404 } }]
+        told: &invalid { code: invalid_response, maybeApplied: false }
+      - { requests: [{ gets: { status: 404, body: '{"error": "no route"}' } }], told: *invalid }
+      - { requests: [{ gets: { status: 200, body: <h1>Sign in</h1> } }], told: *invalid }
+      - { requests: [{ gets: { status: 302, headers: { Location: /login } } }], told: *invalid }
+      - requests: [{ gets: { status: 404, code: not_found } }]
+        told: { code: not_found, maybeApplied: false }
+
+  - name: nor for a successful write
+    steps:
+      - requests: [{ attempt: 1, gets: { status: 307, headers: { Location: /login } } }]
+        told: { code: invalid_response, maybeApplied: false }
+      - requests: [{ attempt: 1, gets: { status: 200, body: <h1>Sign in</h1> } }]
+        told: { code: invalid_response }

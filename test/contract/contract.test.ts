@@ -1,0 +1,5 @@
+import { describeContract } from "./contract.ts";
+import { DRIVERS } from "./driver.ts";
+
+const other = process.env["CLIENT_DRIVER"];
+describeContract(other ?? "Node.js", other ?? DRIVERS["Node.js"]);

@@ -1,0 +1,267 @@
+import { readFileSync } from "node:fs";
+import type { Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import { load, YAML11_SCHEMA } from "js-yaml";
+import pLimit from "p-limit";
+import { SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
+import { reservePorts } from "../integration/free-ports.ts";
+import {
+  errorResponse,
+  type RecordedRequest,
+  type ScriptedResponse,
+  ScriptedServer,
+} from "../unit/client/scripted-server.ts";
+import { until } from "../unit/until.ts";
+import { type Command, Driver } from "./driver.ts";
+
+/** Runs cases.yaml, whose header explains the fields of these types. */
+
+interface Case {
+  readonly name: string;
+  readonly endpoints?: number;
+  readonly closed?: number;
+  readonly timeoutMs?: number;
+  readonly calls?: readonly CallKind[];
+  readonly steps: readonly Step[];
+}
+
+interface Step {
+  readonly requests?: readonly Exchange[];
+  readonly told?: "ok" | { readonly code: string; readonly maybeApplied?: boolean };
+  readonly times?: number;
+  readonly always?: Response;
+  readonly atMost?: number;
+  readonly breaks?: Response;
+  readonly atMostBroken?: number;
+  readonly waitMs?: number;
+  readonly repeats?: boolean;
+  readonly cancels?: boolean;
+}
+
+interface Exchange {
+  readonly attempt?: number;
+  readonly to?: "A" | "B" | "C";
+  readonly stamp?: "same";
+  readonly connection?: "reused" | "new";
+  readonly gets: Response;
+  readonly skipMs?: number;
+}
+
+type Response =
+  | "ok"
+  | "hang up"
+  | "silence"
+  | (ScriptedResponse & { readonly code?: string; readonly maybeApplied?: boolean });
+
+const CALLS = {
+  get: { call: "get", bucket: "b" },
+  put: { call: "put", bucket: "b", value: "v" },
+  "put with a context": { call: "put", bucket: "b", value: "v", context: "seen" },
+  "conditional put": { call: "put", bucket: "b", value: "v", ifMatch: '"1"' },
+  delete: { call: "delete", bucket: "b" },
+  increment: { call: "increment", bucket: "b.doc", value: "n" },
+} as const satisfies Record<string, Partial<Command>>;
+
+type CallKind = keyof typeof CALLS;
+
+const WRITES = (Object.keys(CALLS) as CallKind[]).filter((kind) => kind !== "get");
+const CONCURRENCY = 16;
+/** For a case that is not about time. */
+const LONG_TIMEOUT_MS = 60_000;
+/** Far less than any `skipMs`, and more than a busy machine can delay a request. */
+const MAX_STAMP_ERROR_MS = 120_000;
+
+/** Declares a test for each case. `commandLine` starts a driver (driver.ts). */
+export function describeContract(name: string, commandLine: string): void {
+  describe(`the client contract: ${name}`, () => {
+    const text = readFileSync(new URL("cases.yaml", import.meta.url), "utf8");
+    const { cases } = load(text, { schema: YAML11_SCHEMA }) as { cases: Case[] };
+    let driver: Driver;
+    before(() => void (driver = new Driver(commandLine)));
+    after(() => driver.close());
+
+    for (const each of cases)
+      it(each.name, async () => {
+        await Promise.all((each.calls ?? WRITES).map((kind) => new CaseRun(driver, each, kind).run()));
+      });
+  });
+}
+
+interface Received extends RecordedRequest {
+  readonly server: string;
+  readonly clusterMs: number;
+  readonly previous: Received | undefined;
+  readonly isNewConnection: boolean;
+  /** How many the server had accepted by then. */
+  readonly connections: number;
+}
+
+/** One case with one kind of call. */
+class CaseRun {
+  readonly #driver: Driver;
+  readonly #case: Case;
+  readonly #kind: CallKind;
+  /** The indexes of the servers, in the order of their first requests. */
+  readonly #order: number[] = [];
+  readonly #sockets = new Set<Socket>();
+  readonly #resetSockets = new Set<Socket>();
+  readonly #keysById = new Map<unknown, string>();
+  /** The requests of the current step, by key. */
+  readonly #received = new Map<string, Received[]>();
+  #client!: Pick<Command, "client" | "endpoints" | "timeoutMs">;
+  #step: Step = {};
+  #last: Received | undefined;
+  #broken: Response | undefined;
+  #brokenRequests = 0;
+  #offsetMs = 3_600_000;
+  #keys = 0;
+
+  constructor(driver: Driver, testCase: Case, kind: CallKind) {
+    this.#driver = driver;
+    this.#case = testCase;
+    this.#kind = kind;
+  }
+
+  async run(): Promise<void> {
+    const { name, endpoints = 1, closed = 0, timeoutMs = LONG_TIMEOUT_MS, steps } = this.#case;
+    const servers: ScriptedServer[] = [];
+    for (let i = 0; i < endpoints; i++) {
+      servers.push(await ScriptedServer.start((request) => this.#serve(request, i, servers[i]!)));
+      servers[i]!.nowMs = () => Date.now() + this.#offsetMs;
+    }
+    const addresses = [
+      ...servers.map(({ endpoint }) => endpoint),
+      ...Array.from({ length: closed }, () => `http://127.0.0.1:${reservePorts([0])}`),
+    ];
+    this.#client = { client: `${name}: ${this.#kind}`, endpoints: addresses, timeoutMs };
+    try {
+      for (const step of steps) await this.#runStep(step);
+    } finally {
+      await this.#driver.run({ ...this.#client, call: "close" });
+      await Promise.all(servers.map((server) => server.stop()));
+    }
+  }
+
+  async #runStep(step: Step): Promise<void> {
+    await sleep(step.waitMs ?? 0);
+    this.#step = step;
+    this.#broken ??= step.breaks;
+    this.#received.clear();
+    const limit = pLimit(CONCURRENCY);
+    await Promise.all(Array.from({ length: step.times ?? 1 }, () => limit(() => this.#call(step))));
+    expect([...this.#received.values()].flat(), "requests").to.have.length.at.most(step.atMost ?? Infinity);
+    expect(this.#brokenRequests, "requests to the broken server").to.be.at.most(
+      step.atMostBroken ?? Infinity,
+    );
+  }
+
+  async #call({ requests, told = "ok", repeats = false, cancels = false }: Step): Promise<void> {
+    const key = `key-${repeats ? this.#keys : ++this.#keys}`;
+    const received: Received[] = [];
+    this.#received.set(key, received);
+    const reply = this.#driver.run({
+      ...this.#client,
+      ...CALLS[this.#kind],
+      key,
+      repeats,
+      cancelable: cancels,
+    });
+    if (cancels) {
+      await Promise.race([reply, until(() => received.length === requests!.length)]);
+      await this.#driver.run({ ...this.#client, call: "cancel" });
+    }
+    const { error } = await reply;
+    const label = `${this.#kind} of ${key}`;
+    if (told === "ok") expect(error, `${label}: ${error?.message}`).to.equal(undefined);
+    else expect(error ?? {}, `${label}: ${error?.message ?? "succeeded"}`).to.include(told);
+
+    for (const request of received) this.#checkSameCall(request, received[0]!, key);
+    if (requests === undefined) return;
+    expect(received, `requests for the ${label}`).to.have.length(requests.length);
+    for (const [i, request] of received.entries())
+      await this.#check(request, requests[i]!, `request ${i + 1} for the ${label}`);
+  }
+
+  #checkSameCall(request: Received, first: Received, key: string): void {
+    const identity = ({ method, target, headers, body }: Received): unknown[] => [
+      method,
+      target.replace(/timeout_ms=\d+/, ""),
+      ...["x-dynamo-request-id", "x-dynamo-context", "if-match"].map((name) => headers[name]),
+      body.toString(),
+    ];
+    expect(identity(request)).to.deep.equal(identity(first));
+    const id = request.headers["x-dynamo-request-id"];
+    expect(id, "request ID").to.match(/^[!-~]{16,64}$/);
+    expect(this.#keysById.get(id) ?? key, "the key of this request ID").to.equal(key);
+    this.#keysById.set(id, key);
+    const timeoutMs = Number(/[?&]timeout_ms=(\d+)/.exec(request.target)?.[1]);
+    expect(timeoutMs, "timeout_ms").to.be.within(1, this.#client.timeoutMs! - 1);
+  }
+
+  async #check(request: Received, expected: Exchange, label: string): Promise<void> {
+    const { headers, previous, socket } = request;
+    if (expected.to !== undefined) expect(request.server, `${label}: server`).to.equal(expected.to);
+    if (expected.connection === "new")
+      expect(request.isNewConnection, `${label}: new connection`).to.equal(true);
+    if (expected.connection === "reused")
+      expect(request.connections, `${label}: connections`).to.equal(previous!.connections);
+    if (expected.gets === "silence") {
+      await until(`the connection of ${label} ends`, () => socket.closed);
+      expect(this.#resetSockets.has(socket), `${label}: reset`).to.equal(true);
+    }
+    if (this.#kind === "get") return;
+    expect(Number(headers["x-dynamo-attempt"] ?? 1), `${label}: attempt`).to.equal(expected.attempt);
+    const stampOf = (each: Received): number => Number(each.headers["x-dynamo-first-sent-ms"]);
+    if (expected.stamp === "same") expect(stampOf(request), `${label}: stamp`).to.equal(stampOf(previous!));
+    else expect(stampOf(request), `${label}: stamp`).to.be.closeTo(request.clusterMs, MAX_STAMP_ERROR_MS);
+  }
+
+  #serve(request: RecordedRequest, index: number, server: ScriptedServer) {
+    const { target, socket } = request;
+    const [clusterMs, connections] = [server.nowMs(), server.connections];
+    if (target.startsWith("/v1/time")) return { status: 200, headers: { [TIME_HEADER]: String(clusterMs) } };
+    if (!this.#order.includes(index)) this.#order.push(index);
+    if (this.#broken !== undefined && index === this.#order[0]) {
+      this.#brokenRequests += 1;
+      server.answersProbes = this.#broken !== "silence";
+      return toScripted(this.#broken, request);
+    }
+    const isNewConnection = !this.#sockets.has(socket);
+    if (isNewConnection) this.#sockets.add(socket.once("error", () => this.#resetSockets.add(socket)));
+    const received = this.#received.get(/key-\d+/.exec(target)?.[0] ?? "") ?? [];
+    const name = "ABC"[this.#order.indexOf(index)]!;
+    this.#last = { ...request, server: name, clusterMs, previous: this.#last, isNewConnection, connections };
+    const exchange = this.#step.requests?.[received.length];
+    received.push(this.#last);
+    // A request that the case does not expect succeeds, so that the call ends.
+    const response = toScripted(exchange?.gets ?? this.#step.always ?? "ok", request);
+    if (exchange?.skipMs === undefined || typeof response === "string") return response;
+    this.#offsetMs += exchange.skipMs;
+    return { ...response, headers: { ...response.headers, [TIME_HEADER]: String(server.nowMs()) } };
+  }
+}
+
+function toScripted(response: Response, request: RecordedRequest) {
+  if (response === "ok") return success(request);
+  if (response === "silence") return "no_response";
+  if (response === "hang up") return "hang_up";
+  const { status, code, maybeApplied, headers } = response;
+  if (code === undefined) return response;
+  return errorResponse(status, { code, ...(maybeApplied !== undefined && { maybeApplied }) }, headers);
+}
+
+function success({ method, headers: { accept } }: RecordedRequest): ScriptedResponse {
+  const headers = { "X-Dynamo-Context": "written", ETag: '"2"', "X-Dynamo-Owners": "3/3" };
+  if (method === "PUT" || method === "DELETE") return { status: 204, headers };
+  const [value, contentType, modified] = ['{"n":1}', "application/json", "2026-01-02T03:04:05.678Z"];
+  if (accept !== SIBLINGS_TYPE)
+    return {
+      status: 200,
+      headers: { ...headers, "Content-Type": contentType, "X-Dynamo-Modified": modified },
+      body: value,
+    };
+  const siblings = [{ value: btoa(value), contentType, modified }];
+  const body = JSON.stringify({ siblings, context: "written", owners: { responded: 3, total: 3 } });
+  return { status: 200, headers: { ...headers, "Content-Type": SIBLINGS_TYPE }, body };
+}

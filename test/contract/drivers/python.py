@@ -1,0 +1,104 @@
+"""The driver of the Python client. See ../driver.ts. The argument is "threads" or "asyncio"."""
+
+import asyncio
+import json
+import os
+import sys
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+
+sys.path.insert(0, str(Path(__file__).parents[3] / "client/python"))
+
+from dynamokv import AsyncDynamoClient, DynamoClient, DynamoError, Entry  # noqa: E402
+
+IS_ASYNC = sys.argv[1] == "asyncio"
+states = {}
+
+
+async def call(function, *args, **options):
+    """Each call of the blocking client gets a thread."""
+    return await (function(*args, **options) if IS_ASYNC else asyncio.to_thread(function, *args, **options))
+
+
+async def hold_async(client, bucket, key, seconds):
+    async with client.lease(bucket, key) as lease:
+        await asyncio.sleep(seconds)
+    return lease.token
+
+
+def hold_blocking(client, bucket, key, seconds):
+    with client.lease(bucket, key) as lease:
+        time.sleep(seconds)
+    return lease.token
+
+
+async def run(command, state):
+    client, bucket, key, value = state.client, command.get("bucket"), command.get("key"), command.get("value")
+    options = {name: command[field] for name, field in [("if_match", "ifMatch"), ("if_absent", "ifAbsent")]
+               if field in command}
+    if command.get("repeats"):
+        options |= {"request_id": state.error.request_id, "first_sent_ms": state.error.first_sent_ms, "attempt": 2}
+    target = [Entry(bucket, key, None, (), command["context"])] if "context" in command else [bucket, key]
+    match command["call"]:
+        case "get":
+            entry = await call(client.get, bucket, key, consistent=command.get("consistent", False))
+            return {"values": [each.text() for each in entry.siblings], "context": entry.context, "etag": entry.etag}
+        case "put":
+            entry = await call(client.put, *target, value, **options)
+            return {"context": entry.context, "etag": entry.etag}
+        case "delete":
+            await call(client.delete, *target, **options)
+        case "increment":
+            await call(client.document(bucket, key).increment, value, **options)
+        case "append":
+            await call(client.update, bucket, key, lambda items: [*(items or []), value])
+        case "lease":
+            hold = hold_async if IS_ASYNC else hold_blocking
+            return {"token": await call(hold, client, bucket, key, command.get("holdMs", 0) / 1000)}
+        case "cancel":
+            # Another thread can end a blocking call only by closing its client.
+            if not IS_ASYNC:
+                await call(client.close)
+            for task in state.cancelable if IS_ASYNC else []:
+                task.cancel()
+        case "close":
+            del states[command["client"]]
+            await call(client.close)
+    return {}
+
+
+async def respond(command):
+    if command["client"] not in states:
+        options = {"timeout": command["timeoutMs"] / 1000} if "timeoutMs" in command else {}
+        client = (AsyncDynamoClient if IS_ASYNC else DynamoClient)(command["endpoints"], **options)
+        states[command["client"]] = SimpleNamespace(client=client, cancelable=[], error=None)
+    state = states[command["client"]]
+    if command.get("cancelable"):
+        state.cancelable.append(asyncio.current_task())
+    try:
+        reply = await run(command, state)
+    except DynamoError as error:
+        state.error = error
+        reply = {"error": {"code": error.code, "maybeApplied": error.maybe_applied, "message": error.message}}
+    except asyncio.CancelledError:
+        # A canceled task is told nothing, so it must assume the worst.
+        reply = {"error": {"code": "aborted", "maybeApplied": True, "message": "canceled"}}
+    except Exception:
+        traceback.print_exc()
+        os._exit(1)
+    print(json.dumps({"id": command["id"], **reply}), flush=True)
+
+
+async def main():
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(256))
+    tasks = set()
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        tasks.add(task := asyncio.create_task(respond(json.loads(line))))
+        task.add_done_callback(tasks.discard)
+    os._exit(0)
+
+
+asyncio.run(main())

@@ -1,0 +1,6 @@
+import { describeContract } from "./contract.ts";
+import { DRIVERS } from "./driver.ts";
+
+// `make test-clients` runs this file. `make check` does not, because it needs nothing but Node.js.
+for (const [name, commandLine] of Object.entries(DRIVERS))
+  if (name !== "Node.js") describeContract(name, commandLine);
