@@ -10,6 +10,7 @@ import {
   formatErrorBody,
   HttpError,
   INTERNAL_ERROR,
+  isNodeError,
   overloaded,
   toErrorResponse,
 } from "./errors.ts";
@@ -39,7 +40,7 @@ export interface RequestContextDeps {
   readonly limits: HttpLimits;
   readonly observer: HttpObserver;
   /** Whether the response to this request must close its connection, so that the client may move to another node. */
-  readonly mustCloseConnection: (request: KvRequest) => boolean;
+  readonly mustCloseConnection: (request: KvRequest, isNodeError: boolean) => boolean;
 }
 
 const MAX_SINGLE_WRITE_BYTES = 16 * 1024;
@@ -70,6 +71,7 @@ export class RequestContext {
   #caller: Caller | undefined;
   #isSettled = false;
   #isError = false;
+  #isNodeError = false;
 
   constructor(request: KvRequest, response: KvResponse, deps: RequestContextDeps) {
     this.request = request;
@@ -207,6 +209,7 @@ export class RequestContext {
 
   endWithError(error: ErrorResponse): void {
     this.#isError = true;
+    this.#isNodeError = isNodeError(error);
     const text = formatErrorBody(error, this.requestId);
     const headers = errorHeaders(error, this.requestId, text);
     if (this.request.complete || !hasBody(this.request) || this.#canDrainBody()) {
@@ -294,7 +297,7 @@ export class RequestContext {
   #writeHead(
     status: number,
     headers: string[],
-    shouldClose = this.#deps.mustCloseConnection(this.request),
+    shouldClose = this.#deps.mustCloseConnection(this.request, this.#isNodeError),
   ): void {
     if (shouldClose) {
       headers.push("Connection", "close");

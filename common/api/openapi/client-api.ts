@@ -605,7 +605,8 @@ const batch: Operation = {
   summary: "Run up to 100 operations in one request",
   description:
     "A batch is not a transaction, and its operations run concurrently, in no particular order. " +
-    "Check the `status` of each result. The query parameters apply to every operation. To retry, " +
+    "Check the `status` of each result. If every operation fails with a 503 other than `overloaded`, and none " +
+    "may have been applied, the batch returns that error instead, so that the client tries another node. The query parameters apply to every operation. To retry, " +
     "resend the whole batch with the same request ID and `X-Dynamo-Attempt`. Operation i gets the " +
     "ID `ID.i`, which limits the ID to 61 characters. A request with an `Origin` must have the " +
     "type `application/json`.",

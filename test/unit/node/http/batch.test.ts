@@ -229,13 +229,26 @@ describe("POST /v1/batch", () => {
     const pendingResults = runBatch(Array.from({ length: 20 }, (_, i) => ({ op: "get", ...at(String(i)) })));
     while (harness.service.gets.length < 20) await new Promise(setImmediate);
     expect(harness.admission.load().requests).to.equal(20);
-    harness.service.failure = failed("quorum_unreachable", "1 of 2");
+    harness.service.failure = failed("key_lost", "no copy");
     open();
     const results = await pendingResults;
     expect(results.map(({ error }) => error)).to.deep.equal(
-      results.map(() => ({ code: "quorum_unreachable", message: "1 of 2", maybeApplied: false })),
+      results.map(() => ({ code: "key_lost", message: "no copy" })),
     );
     expect([harness.admission.load().requests, harness.admission.load().inflightBytes]).to.deep.equal([0, 0]);
+  });
+
+  it("fails as a whole only if the node could serve no operation, and has applied none", async () => {
+    const puts = ["one", "two"].map((key) => ({ op: "put", ...at(key), value: "" }));
+    const unreachable = failed("quorum_unreachable", "1 of 2");
+    const statusIf = async (second: typeof unreachable | undefined): Promise<number> => {
+      harness.service.failure = (_, { key }) =>
+        Buffer.from(key!).toString() === "one" ? unreachable : second;
+      return (await post(puts)).status;
+    };
+    expect(await statusIf(unreachable)).to.equal(503);
+    for (const second of [undefined, { ...unreachable, maybeApplied: true }, failed("overloaded", "busy")])
+      expect(await statusIf(second)).to.equal(200);
   });
 
   it("omits values beyond 8 MiB, which a later batch can read", async () => {

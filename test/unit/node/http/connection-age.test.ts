@@ -3,9 +3,11 @@ import type { Socket } from "node:net";
 import { mock } from "node:test";
 import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
+import { Admission } from "../../../../node/core/requests/admission.ts";
 import { AcceptGate } from "../../../../node/server/accept-gate.ts";
 import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";
+import { failed } from "./cluster-service.ts";
 import { HttpHarness } from "./http-harness.ts";
 import { RawConnection, request, sendRequest } from "./raw-http.ts";
 
@@ -116,5 +118,49 @@ describe("the maximum age of a connection", () => {
       client.close();
     }
     expect(errors).to.deep.equal([]);
+  });
+});
+
+describe("a connection whose request the node cannot serve", () => {
+  let node: HttpHarness;
+  let monotonicMs: number;
+
+  beforeEach(async () => {
+    node = new HttpHarness();
+    await node.start();
+    node.service.failure = failed("quorum_unreachable", "no peers");
+    monotonicMs = 0;
+    mock.method(performance, "now", () => monotonicMs);
+  });
+  afterEach(async () => {
+    mock.restoreAll();
+    await node.stop();
+  });
+
+  async function countClosed(requests: number): Promise<number> {
+    let closed = 0;
+    for (let i = 0; i < requests; i++) {
+      const { status, headers } = await sendRequest(node, request("PUT", "/v1/kv/b/k", [], "value"));
+      expect(status).to.equal(503);
+      if (headers.get("connection") === "close") closed += 1;
+    }
+    return closed;
+  }
+
+  it("is closed, but no more than 64 of them in a second", async () => {
+    expect(await countClosed(70)).to.equal(64);
+    monotonicMs += 1_000;
+    expect(await countClosed(1)).to.equal(1);
+  });
+
+  it("stays open if the cause may be load", async () => {
+    const storm = mock.getter(AcceptGate.prototype, "isInStorm", () => true);
+    expect(await countClosed(1)).to.equal(0);
+    storm.mock.restore();
+    const backlog = mock.getter(Admission.prototype, "isBacklogged", () => true);
+    expect(await countClosed(1)).to.equal(0);
+    backlog.mock.restore();
+    node.service.failure = failed("overloaded", "busy");
+    expect(await countClosed(1)).to.equal(0);
   });
 });
