@@ -206,10 +206,12 @@ class CaseRun {
       expect(request.isNewConnection, `${label}: new connection`).to.equal(true);
     if (expected.connection === "reused")
       expect(request.connections, `${label}: connections`).to.equal(previous!.connections);
-    if (expected.gets === "silence") {
-      await until(`the connection of ${label} ends`, () => socket.closed);
-      expect(this.#resetSockets.has(socket), `${label}: reset`).to.equal(true);
-    }
+    if (expected.gets === "silence")
+      await until(`the connection of ${label} is reset`, () => {
+        // If a FIN has come first, only a write notices the reset. An empty one cannot provoke it.
+        if (socket.writable) socket.write("");
+        return this.#resetSockets.has(socket);
+      });
     if (this.#kind === "get") return;
     expect(Number(headers["x-dynamo-attempt"] ?? 1), `${label}: attempt`).to.equal(expected.attempt);
     const stampOf = (each: Received): number => Number(each.headers["x-dynamo-first-sent-ms"]);

@@ -1,9 +1,11 @@
 """The driver of the Python client. See ../driver.ts. The argument is "threads" or "asyncio"."""
 
 import asyncio
+import ctypes
 import json
 import os
 import sys
+import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
@@ -19,8 +21,20 @@ states = {}
 
 
 async def call(function, *args, **options):
-    """Each call of the blocking client gets a thread."""
-    return await (function(*args, **options) if IS_ASYNC else asyncio.to_thread(function, *args, **options))
+    """Each call of the blocking client gets a thread. If its task is canceled, it is interrupted as by Ctrl-C."""
+    if IS_ASYNC:
+        return await function(*args, **options)
+    threads = []
+
+    def run_in_thread():
+        threads.append(threading.get_ident())
+        return function(*args, **options)
+
+    try:
+        return await asyncio.to_thread(run_in_thread)
+    except asyncio.CancelledError:
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(threads[0]), ctypes.py_object(KeyboardInterrupt))
+        raise
 
 
 async def hold_async(client, bucket, key, seconds):
@@ -59,10 +73,7 @@ async def run(command, state):
             hold = hold_async if IS_ASYNC else hold_blocking
             return {"token": await call(hold, client, bucket, key, command.get("holdMs", 0) / 1000)}
         case "cancel":
-            # Another thread can end a blocking call only by closing its client.
-            if not IS_ASYNC:
-                await call(client.close)
-            for task in state.cancelable if IS_ASYNC else []:
+            for task in state.cancelable:
                 task.cancel()
         case "close":
             del states[command["client"]]

@@ -19,7 +19,10 @@ const UNRESPONSIVE_TIMEOUT_MS = 1_000;
 /** Long enough for the first updates, so that the client has open connections to the node that is killed. */
 const KILL_AFTER_MS = 100;
 
-/** Declares the conformance tests that every client must pass. `harness` runs at least three nodes. */
+/**
+ * Declares the tests of the features that the Node.js and Python clients share. `harness` runs at least three nodes.
+ * The rules for retries, which hold for every client, are in test/contract.
+ */
 export function describeClientCases(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
   describe("client conformance cases", () => {
     const nodes = harness.nodes(3);
@@ -53,68 +56,6 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       ] as const;
       const endpoints = addresses.cluster.slice(0, 1);
       await runner.run({ bucket: "redis.14", endpoints, timeoutMs: CASE_TIMEOUT_MS, steps });
-    });
-
-    it("retries of a write reuse its request ID and its context", async () => {
-      const error = { code: "quorum_unreachable", message: "planted", requestId: "", maybeApplied: true };
-      const node = await ScriptedServer.start((_, count) => {
-        if (count === 1)
-          return { status: 503, headers: { "X-Dynamo-Context": "begun" }, body: JSON.stringify({ error }) };
-        return count === 2 ? "hang_up" : { status: 204, headers: { "X-Dynamo-Context": "written" } };
-      });
-      const steps = [{ do: "putBlind", key: "k", value: "v" }] as const;
-      await runner.run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps });
-      await node.stop();
-      const sentHeader = (name: string) => node.requests.map(({ headers }) => headers[name]);
-      expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
-      expect(sentHeader("x-dynamo-context")).to.deep.equal(["none", "none", "none"]);
-      expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
-    });
-
-    it("the first write has a stamp in cluster time, and closes the connection of an attempt that it gives up", async () => {
-      const node = await ScriptedServer.start((_, count) => (count === 1 ? "no_response" : written));
-      node.nowMs = () => 1_000_000;
-      const steps = [{ do: "putKey", key: "k" }] as const;
-      await runner.run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: 4_000, steps });
-      await until(() => node.abandoned === 1);
-      await node.stop();
-      expect(Number(node.requests[0]!.headers["x-dynamo-first-sent-ms"])).to.be.within(999_999, 2_000_000);
-    });
-
-    it("a write corrects its stamp until an attempt may have been executed, and then keeps it", async () => {
-      const clusterMs = Date.now() + 3_600_000;
-      const time = { "X-Dynamo-Time-Ms": String(clusterMs) };
-      const unknown = errorResponse(
-        409,
-        { code: "outcome_unknown", maybeApplied: true },
-        { "X-Dynamo-Time-Ms": "1" },
-      );
-      const node = await ScriptedServer.start((_, count) =>
-        count === 1 ? errorResponse(409, { code: "stamp_refused" }, time) : count === 2 ? "hang_up" : unknown,
-      );
-      const step = {
-        do: "document",
-        key: "k",
-        call: ["increment", [], 1],
-        fails: "outcome_unknown",
-        maybeApplied: true,
-      } as const;
-      const steps = [
-        step,
-        { ...step, retries: true },
-        { ...step, options: { requestId: "r", attempt: 2 } },
-      ] as const;
-      // An attempt at the closed port must not count, whichever endpoint the client tries first.
-      const endpoints = [node.endpoint, ...addresses.closed];
-      await runner
-        .run({ bucket: "b", endpoints, timeoutMs: CASE_TIMEOUT_MS, steps })
-        .finally(() => void node.stop());
-      const sentHeader = (name: string) => node.requests.map(({ headers }) => headers[name]);
-      expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, undefined, "2", "9", "2"]);
-      const [refused, stamp, ...later] = sentHeader("x-dynamo-first-sent-ms");
-      expect(Number(refused)).to.be.below(clusterMs);
-      expect(Number(stamp)).to.be.at.least(clusterMs);
-      expect(later).to.deep.equal([stamp, stamp, undefined]);
     });
 
     it("a plain update starts over if the key has too many siblings", async () => {
@@ -162,34 +103,6 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       const [stamp, sameStamp] = sentHeader("x-dynamo-first-sent-ms");
       expect(stamp).to.be.a("string").and.equal(sameStamp);
     });
-
-    it("a write that was shed is still a first attempt, unless it may have been applied", async () => {
-      const node = await ScriptedServer.start((_, count) =>
-        count < 3
-          ? errorResponse(503, { code: "overloaded", maybeApplied: count === 2 })
-          : { status: 204, headers: { "X-Dynamo-Context": "written" } },
-      );
-      const steps = [{ do: "putBlind", key: "k", value: "v" }] as const;
-      await runner
-        .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
-        .finally(() => void node.stop());
-      expect(node.requests.map(({ headers }) => headers["x-dynamo-attempt"])).to.deep.equal([
-        undefined,
-        undefined,
-        "2",
-      ]);
-    });
-
-    for (const status of [503, 504])
-      it(`a write may have been applied after a gateway's ${status} whose JSON resembles that of a node`, async () => {
-        const gateway = await ScriptedServer.start(() => errorResponse(status, { code: "NoResponse" }));
-        const steps = [
-          { do: "putBlind", key: "k", value: "v", fails: "NoResponse", maybeApplied: true },
-        ] as const;
-        await runner
-          .run({ bucket: "b", endpoints: [gateway.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
-          .finally(() => void gateway.stop());
-      });
 
     it("watches that have used up their retries leave those of a write", async () => {
       const document = {

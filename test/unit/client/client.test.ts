@@ -222,13 +222,6 @@ describe("DynamoClient", () => {
       expect([entry.exists, entry.current, entry.context]).to.deep.equal([false, undefined, "of-tombstone"]);
     });
 
-    it("never mistakes another server's 404 for a missing key", async () => {
-      const plain = connect({}, await serve(() => ({ status: 404, body: "nothing here" })));
-      expect((await expectError(plain.get("carts", "alice"))).code).to.equal("invalid_response");
-      const adminPort = connect({}, await serve(() => errorResponse(404, { code: "not_found" })));
-      expect((await expectError(adminPort.get("carts", "alice"))).code).to.equal("not_found");
-    });
-
     it("returns all siblings, and throws on value access", async () => {
       const client = connect({}, await serve(() => severalValues('["a"]', '["b"]')));
       const entry = await client.get("carts", "alice");

@@ -74,18 +74,6 @@ describe("DynamoClient: retries", () => {
     expect(await expectError(put())).to.include({ code: "unauthenticated" });
   });
 
-  it("retries a put with the same request ID and body", async () => {
-    const script: Script = (_, count) =>
-      count === 1 ? errorResponse(503, { code: "quorum_unreachable", maybeApplied: true }) : written;
-    const server = await serve(script);
-    const entry = await connect({}, server.endpoint).putBlind("b", "k", "v");
-    const [first, second] = server.requests;
-    expect(first?.headers["x-dynamo-request-id"]).to.match(/^[0-9a-f-]{36}$/);
-    expect(second?.headers["x-dynamo-request-id"]).to.equal(first?.headers["x-dynamo-request-id"]);
-    expect(second?.body.toString()).to.equal("v");
-    expect(entry.context).to.equal("after-write");
-  });
-
   it("continues the attempt count when the application retries a put itself", async () => {
     const script: Script = (_, count) =>
       count === 1 ? errorResponse(503, { code: "quorum_unreachable", maybeApplied: true }) : written;
@@ -101,59 +89,6 @@ describe("DynamoClient: retries", () => {
     ]);
   });
 
-  it("retries on another node if the connection closes mid-request", async () => {
-    let hungUp = 0;
-    const script: Script = () => (hungUp++ === 0 ? "hang_up" : written);
-    const [a, b] = [await serve(script), await serve(script)];
-    await connect({}, a.endpoint, b.endpoint).putBlind("b", "k", "v");
-    expect([a.requests.length, b.requests.length]).to.deep.equal([1, 1]);
-    expect(a.requests[0]?.headers["x-dynamo-request-id"]).to.equal(
-      b.requests[0]?.headers["x-dynamo-request-id"],
-    );
-  });
-
-  it("no call fails because a node is down", async () => {
-    const alive = await serve(() => oneValue("1"));
-    const client = connect({}, await refusedEndpoint(), alive.endpoint);
-    for (let i = 0; i < 50; i++) expect((await client.get("b", "k")).text()).to.equal("1");
-    expect(alive.requests).to.have.length(50);
-  });
-
-  it("no call fails because a node has left the ring, and that node is put in cooldown", async () => {
-    const departed = await serve(() =>
-      errorResponse(503, { code: "no_ring", maybeApplied: false }, { "Retry-After": "1" }),
-    );
-    const alive = await serve(() => oneValue("1"));
-    clock.freeze();
-    const client = connect({}, departed.endpoint, alive.endpoint);
-    for (let i = 0; i < 50; i++) expect((await client.get("b", "k")).text()).to.equal("1");
-    expect(alive.requests).to.have.length(50);
-    expect(departed.requests.length).to.equal(1);
-  });
-
-  it("retries through a load balancer without waiting for Retry-After on no_ring", async () => {
-    let requestCount = 0;
-    const departed = errorResponse(503, { code: "no_ring", maybeApplied: false }, { "Retry-After": "60" });
-    const balancer = await serve(() => (requestCount++ < 3 ? departed : oneValue("1")));
-    expect((await connect({}, balancer.endpoint).get("b", "k")).text()).to.equal("1");
-    requestCount = -1;
-    const error = await connect({}, balancer.endpoint)
-      .get("b", "k")
-      .catch((thrown: unknown) => thrown);
-    expect(String(error)).to.include("after 4 attempts");
-  });
-
-  it("leaves time within the deadline to try another node if one does not respond", async () => {
-    let requestCount = 0;
-    const script: Script = () => (requestCount++ === 0 ? "no_response" : oneValue("1"));
-    const [a, b] = [await serve(script), await serve(script)];
-    clock.freeze();
-    const entry = connect({ timeoutMs: 600 }, a.endpoint, b.endpoint).get("b", "k");
-    await until(() => requestCount === 1);
-    await clock.advance(400);
-    expect((await entry).text()).to.equal("1");
-  });
-
   it("enforces the deadline regardless of the number of retries", async () => {
     const server = await serve(() => "no_response");
     clock.freeze();
@@ -165,18 +100,6 @@ describe("DynamoClient: retries", () => {
     const error = await failure;
     expect([error.code, error.maybeApplied, error.retriable]).to.deep.equal(["timeout", true, true]);
     expect(error.message).to.match(/after \d+ attempts/);
-  });
-
-  it("does not retry invalid input", async () => {
-    const server = await serve(() => errorResponse(400, { code: "invalid_context" }));
-    const error = await expectError(connect({}, server.endpoint).putBlind("b", "k", "v"));
-    expect(server.requests).to.have.length(1);
-    expect(error).to.include({ code: "invalid_context", status: 400, maybeApplied: false, retriable: false });
-    expect(error).to.include({
-      requestId: "r-1",
-      endpoint: server.endpoint,
-      message: "scripted invalid_context",
-    });
   });
 
   it("stops after the last retry and reports that an earlier attempt may have been applied", async () => {
@@ -200,22 +123,6 @@ describe("DynamoClient: retries", () => {
     expect(error.message).to.match(/after 3 attempts/);
   });
 
-  it("reports that a value which is too large was not applied, even if an earlier attempt had no result", async () => {
-    const server = await serve((_, count) =>
-      count === 1
-        ? errorResponse(502, { code: "server_error", maybeApplied: true })
-        : errorResponse(413, { code: "value_too_large" }),
-    );
-    const error = await expectError(connect({ retries: 2 }, server.endpoint).putBlind("b", "k", "v"));
-    expect(error).to.include({ code: "value_too_large", maybeApplied: false });
-  });
-
-  it("reports that nothing was applied if no connection was made", async () => {
-    const error = await expectError(connect({ retries: 1 }, await refusedEndpoint()).putBlind("b", "k", "v"));
-    expect(error).to.include({ code: "unreachable", maybeApplied: false, retriable: true });
-    expect(error.status).to.equal(undefined);
-  });
-
   it("reports that a write which the application repeats may have been applied, even if this call was not", async () => {
     const client = connect({ retries: 0 }, await refusedEndpoint());
     const retry = { requestId: "mine", firstSentMs: 5 };
@@ -234,13 +141,6 @@ describe("DynamoClient: retries", () => {
     const retry = { requestId: first.requestId, firstSentMs: 5 };
     const second = await expectError(client.putBlind("b", "k", "v", { ...retry, attempt: 2 }));
     expect(second).to.include({ code: "client_busy", maybeApplied: true, ...retry });
-  });
-
-  it("treats a proxy's 502 as maybe applied for a put, but never for a get", async () => {
-    const server = await serve(() => ({ status: 502, body: "bad gateway" }));
-    const client = connect({ retries: 0 }, server.endpoint);
-    expect((await expectError(client.putBlind("b", "k", "v"))).maybeApplied).to.equal(true);
-    expect((await expectError(client.get("b", "k"))).maybeApplied).to.equal(false);
   });
 
   it("honors Retry-After if there is only one node", async () => {
@@ -269,17 +169,6 @@ describe("DynamoClient: retries", () => {
     expect(warnings).to.deep.equal([]);
   });
 
-  it("an aborted call fails immediately and is not retried", async () => {
-    const controller = new AbortController();
-    const { signal } = controller;
-    const server = await serve(() => {
-      controller.abort();
-      return "no_response";
-    });
-    const error = await expectError(connect({}, server.endpoint).get("b", "k", { signal }));
-    expect([error.code, server.requests.length]).to.deep.equal(["aborted", 1]);
-  });
-
   it("after a timeout, opens a new connection instead of reusing one that may be dead", async () => {
     const server = await serve(({ target }) => (target.includes("/dead?") ? "no_response" : oneValue("1")));
     const client = connect({ retries: 0 }, server.endpoint);
@@ -288,17 +177,6 @@ describe("DynamoClient: retries", () => {
     await expectError(client.get("b", "dead", { timeoutMs: 400 }));
     await client.get("b", "k");
     expect(server.connections).to.equal(3);
-  });
-
-  it("the retry budget limits retries when every call fails", async () => {
-    const server = await serve(() => errorResponse(503, { code: "overloaded" }));
-    // The timeout is far longer than four backoffs, so only the budget can stop the retries.
-    const client = connect({ retries: 4 }, server.endpoint);
-    const calls = 400;
-    await Promise.all(Array.from({ length: calls }, () => expectError(client.get("b", "k"))));
-    const before = server.requests.length;
-    await Promise.all(Array.from({ length: calls }, () => expectError(client.get("b", "k"))));
-    expect(server.requests.length - before).to.be.at.most(calls * 1.5);
   });
 
   it("with routing, sends plain requests to the endpoint's zone, and conditional ones to the first owner", async () => {

@@ -33,8 +33,6 @@ export class ScriptedServer {
   nowMs = (): number => Date.now();
   /** Gets the client's port, and delays the answer to a probe. */
   onProbe: ((port: number) => Promise<void>) | undefined;
-  /** The number of requests with "no_response" whose client has closed the connection. */
-  abandoned = 0;
   readonly #server: http.Server;
   #endpoint = "";
 
@@ -43,7 +41,7 @@ export class ScriptedServer {
   }
 
   static async start(script: Script): Promise<ScriptedServer> {
-    const server = http.createServer();
+    const server = Object.assign(http.createServer(), { httpAllowHalfOpen: true });
     const scripted = new ScriptedServer(server);
     server.on("connection", () => (scripted.connections += 1));
     server.on("request", (request, response) => void scripted.#serve(request, response, script));
@@ -79,10 +77,7 @@ export class ScriptedServer {
     const recorded = { method, target, headers, body: Buffer.concat(chunks), socket: request.socket };
     this.requests.push(recorded);
     const scriptedResponse = await script(recorded, this.requests.length);
-    if (scriptedResponse === "no_response") {
-      request.socket.once("close", () => (this.abandoned += 1));
-      return;
-    }
+    if (scriptedResponse === "no_response") return;
     if (scriptedResponse === "hang_up") {
       request.socket.destroy();
       return;
