@@ -1,0 +1,237 @@
+import "./harness/default-timeouts.ts";
+import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { expect } from "chai";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import { Driver, DRIVERS } from "../contract/driver.ts";
+import { cli } from "../unit/cli/run-cli.ts";
+import { eventually, until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
+import { startBalancer } from "./harness/applications/balancer.ts";
+import { BusyApplication } from "./harness/applications/busy-application.ts";
+import { waitForConvergence } from "./harness/convergence.ts";
+import { type Disks, FaultCluster } from "./harness/fault-cluster.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
+import { deleteDatabases, fillDisk, freeDisk, restoreSnapshot, takeSnapshot } from "./harness/node-disks.ts";
+import { between } from "./harness/packet-filter.ts";
+import { compileShim } from "./harness/preloaded-library.ts";
+import { countTombstones } from "./tombstones.ts";
+
+/**
+ * One node of three responds but cannot serve, for longer than any bounded list or budget lasts, while applications in
+ * every language keep their keys busy. `LANGUAGES=Go,Java` selects some of them.
+ */
+
+/** The drivers for three endpoints, and for one address. */
+const LANGUAGES = {
+  "Node.js": ["Node.js", "Node.js"],
+  Python: ["Python", "Python with asyncio"],
+  Go: ["Go", "Go"],
+  Java: ["Java", "Java"],
+} as const;
+
+interface Scene {
+  readonly cluster: FaultCluster;
+  readonly victim: FaultNode;
+  readonly others: readonly [FaultNode, FaultNode];
+}
+
+interface LongFault {
+  readonly name: string;
+  readonly disks?: Disks;
+  readonly env?: FaultNode["env"];
+  /** Runs before the applications start. */
+  prepare?(scene: Scene): Promise<void>;
+  /** Resolves once the nodes have detected the fault. */
+  inject(scene: Scene): Promise<void>;
+  /** Whether the victim is in the state that the test is about. It must be from detection until the end. */
+  holds(status: AdminStatus): boolean;
+  /** Without it, the victim never serves again. */
+  end?(scene: Scene): Promise<void> | void;
+  /** Whether no call through one address may fail either. */
+  readonly sparesOneAddress?: true;
+}
+
+const hasNoPeers = ({ peers }: AdminStatus): boolean => peers.down === 2;
+const heal = ({ cluster }: Scene): Promise<void> => cluster.network.heal();
+const hostsOf = (nodes: readonly FaultNode[]): string[] => nodes.map(({ host }) => host);
+
+async function isolate({ cluster, victim, others }: Scene, directions: 1 | 2 = 2): Promise<void> {
+  await cluster.network.apply(between([victim.host], hostsOf(others)).slice(0, directions), "drop");
+  for (const node of others) await until(async () => (await cluster.status(node)).peers.down === 1);
+}
+
+/** A node needs both peers to finish a refill or to quarantine its data, so it stays in that state without one of them. */
+async function restartWithOnePeer({ cluster, victim, others }: Scene, damage: (node: FaultNode) => void) {
+  await victim.terminate("SIGKILL");
+  damage(victim);
+  await cluster.network.apply(between([victim.host], [others[1].host]), "drop");
+  victim.spawn();
+  await until(async () => (await cluster.status(others[1])).peers.down === 1);
+}
+
+const hasQuarantine = ({ dataDir }: FaultNode): boolean =>
+  readdirSync(dataDir).some((name) => name.startsWith("quarantine-"));
+
+const FAULTS: readonly LongFault[] = [
+  { name: "has no peers", inject: isolate, holds: hasNoPeers, end: heal, sparesOneAddress: true },
+  {
+    name: "hears its peers, but is not heard",
+    inject: (scene) => isolate(scene, 1),
+    holds: hasNoPeers,
+    end: heal,
+  },
+  {
+    name: "has a full disk",
+    disks: "small",
+    inject: ({ victim }) => Promise.resolve(fillDisk(victim)),
+    holds: ({ state }) => state === "read_only",
+    end: ({ victim }) => freeDisk(victim),
+  },
+  {
+    name: "has a disk that fails every write",
+    async prepare({ cluster, victim }) {
+      await victim.terminate("SIGTERM");
+      victim.env = {
+        ...victim.env,
+        LD_PRELOAD: compileShim("failing-disk", cluster.directory),
+        FAILING_DISK_ROOT: victim.dataDir,
+        FAILING_DISK_CONTROL: victim.directory,
+      };
+      await victim.start();
+    },
+    inject: ({ victim }) => Promise.resolve(writeFileSync(path.join(victim.directory, "write"), "")),
+    holds: ({ storage }) => Boolean(storage.error),
+    end: ({ victim }) => rmSync(path.join(victim.directory, "write")),
+  },
+  {
+    name: "waits for its refill",
+    inject: (scene) => restartWithOnePeer(scene, deleteDatabases),
+    holds: ({ state }) => state === "recovering",
+    end: heal,
+  },
+  {
+    name: "has stale data, and waits to quarantine it",
+    env: {
+      DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
+      DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "6000",
+      DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "5000",
+    },
+    async prepare({ cluster, victim }) {
+      await cluster.command(["put", "old", "key", "value"]);
+      await victim.terminate("SIGTERM");
+      takeSnapshot(victim);
+      await victim.start();
+      await cluster.command(["delete", "old", "key"]);
+      await until("the tombstone is collected", () => countTombstones(cluster.nodes) === 0);
+    },
+    inject: (scene) => restartWithOnePeer(scene, restoreSnapshot),
+    holds: ({ state }) => state === "stale",
+    async end(scene) {
+      await heal(scene);
+      await until(() => hasQuarantine(scene.victim));
+    },
+  },
+  {
+    name: "was forgotten, and has quarantined its data",
+    async inject(scene) {
+      const { cluster, victim, others } = scene;
+      await isolate(scene);
+      const flags = ["--admin", others.map(({ admin }) => admin).join(), "--secret-file", cluster.secretFile];
+      await eventually(async () => {
+        const { code, err } = await cli(["ring", "forget", victim.name, "--yes", ...flags]);
+        expect(code, err).to.equal(0);
+      });
+      await heal(scene);
+      await until(() => hasQuarantine(victim));
+    },
+    holds: ({ state }) => state === "no_ring" || state === "left",
+  },
+];
+
+describe("faults: applications with default options, while one of three nodes", function () {
+  this.timeout(900_000);
+  const languages = Object.entries(LANGUAGES).filter(
+    ([language]) => process.env["LANGUAGES"]?.split(",").includes(language) ?? true,
+  );
+  const drivers = new Map<keyof typeof DRIVERS, Driver>();
+
+  before(() => {
+    for (const name of new Set(languages.flatMap(([, names]) => names)))
+      drivers.set(name, new Driver(DRIVERS[name]));
+  });
+  after(() => drivers.forEach((driver) => driver.close()));
+
+  for (const [index, fault] of FAULTS.entries())
+    it(fault.name, async () => {
+      const cluster = new FaultCluster({ members: 3, unjoined: 0, subnet: index + 1 }, fault.disks);
+      let keepFiles = true;
+      try {
+        await cluster.bootstrap({ DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000", ...fault.env });
+        const [victim, ...others] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
+        const scene = { cluster, victim, others };
+        await fault.prepare?.(scene);
+        await waitForConvergence(cluster, WAIT_TIMEOUT_MS);
+        const applications = await runThrough(fault, scene);
+        expect(await judge(fault, scene, applications), `see ${cluster.directory}`).to.deep.equal([]);
+        keepFiles = false;
+      } finally {
+        await cluster.remove({ keepFiles });
+      }
+    });
+
+  async function runThrough(fault: LongFault, scene: Scene): Promise<BusyApplication[]> {
+    const { cluster, victim } = scene;
+    const balancer = await startBalancer(cluster.nodes);
+    const endpoints = cluster.nodes.map((node) => node.url("http"));
+    const applications = languages.map(
+      ([language, [direct, balanced]]) =>
+        new BusyApplication(language, [
+          { name: "three endpoints", driver: drivers.get(direct)!, endpoints },
+          { name: "one address", driver: drivers.get(balanced)!, endpoints: [balancer.url] },
+        ]),
+    );
+    const holds = async (): Promise<boolean> => fault.holds(await cluster.status(victim));
+    async function inject(): Promise<number> {
+      await until("the applications are busy", () => applications.every(({ isBusy }) => isBusy));
+      await fault.inject(scene);
+      await eventually(`${victim.name} ${fault.name}`, holds);
+      for (const application of applications) application.faultDetected();
+      return performance.now();
+    }
+    try {
+      const [detectedMs] = await Promise.all([inject(), ...applications.map((each) => each.run())]);
+      console.log(`      the fault has lasted ${Math.round((performance.now() - detectedMs) / 1_000)} s`);
+      expect(await holds(), "the fault has lasted until the end").to.equal(true);
+    } finally {
+      balancer.close();
+    }
+    return applications;
+  }
+});
+
+/** Ends the fault, prints the failed calls, and returns all that must not have happened. */
+async function judge(fault: LongFault, scene: Scene, applications: BusyApplication[]): Promise<string[]> {
+  const { cluster, victim, others } = scene;
+  if (fault.end !== undefined) {
+    await fault.end(scene);
+    await eventually(async () => (await cluster.status(victim)).state === "serving");
+    await waitForConvergence(cluster, WAIT_TIMEOUT_MS);
+  }
+  const violations: string[] = [];
+  const reader = new DynamoClient({ endpoints: [others[0].url("http")], timeoutMs: 30_000 });
+  for (const application of applications) violations.push(...(await application.check(reader)));
+  reader.close();
+  for (const name of ["three endpoints", "one address"]) {
+    const tallies = applications.flatMap((application) =>
+      [...application.tallies].flatMap(([client, tally]) => (client.name === name ? [tally] : [])),
+    );
+    const failures = tallies.flatMap((tally) => tally.failures);
+    const summary = `${name}: ${failures.length} of ${tallies.reduce((sum, { calls }) => sum + calls, 0)} calls failed`;
+    const examples = [...new Set(failures)].slice(0, 5);
+    console.log([`      ${summary}`, ...examples].join("\n        "));
+    if (failures.length > 0 && (name === "three endpoints" || fault.sparesOneAddress))
+      violations.push(summary);
+  }
+  return violations;
+}
