@@ -97,9 +97,10 @@ export class EndpointPool {
     Object.assign(this.#healthOf(endpoint), { isSilent: false, respondedMs: performance.now() });
   }
 
-  /** Whether the endpoint has been marked down since it last served a call. */
-  isSuspect(endpoint: string): boolean {
-    return this.#healthOf(endpoint).failures > 0;
+  /** Whether the endpoint has been marked down since it last served a call, unlike one that is not in `tried`. */
+  isSingledOut(endpoint: string, tried: readonly string[]): boolean {
+    const hasFailed = (each: string): boolean => this.#healthOf(each).failures > 0;
+    return hasFailed(endpoint) && this.#configured.some((each) => !tried.includes(each) && !hasFailed(each));
   }
 
   markDown(endpoint: string, monotonicMs: number, isSilent = false): void {

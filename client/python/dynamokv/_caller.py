@@ -202,7 +202,8 @@ class Caller:
                 delay = self._retry_delay(error, len(tried) - 1, has_untried)
                 # The retry of a call that has tried an endpoint after its cooldown needs no token. Otherwise that call
                 # would fail whenever others have spent the budget, for example on a `pr` that no node can reach.
-                is_free = _is_unavailable(error) or (_is_node_error(error) and endpoint.failures > 0 and has_untried)
+                is_free = _is_unavailable(error) or (
+                    _is_node_error(error) and self._pool.is_singled_out(endpoint, tried))
                 is_final = not error.retriable or is_refused or len(tried) > self.retries
                 if is_final or time.monotonic() + delay >= last_start or not (is_free or budget.take()):
                     if error.code != "unreachable" or response_error is None:
@@ -298,7 +299,7 @@ def _is_unavailable(error: DynamoError) -> bool:
 
 
 def _is_node_error(error: DynamoError) -> bool:
-    """Whether the error may be that of one node, such as one without peers. It may also be that of the whole cluster."""
+    """Whether the error may be that of one node, such as one without peers, and not of the whole cluster."""
     return (error.status or 0) >= 500 and error.code != "overloaded"
 
 

@@ -84,6 +84,10 @@ class EndpointPool:
             picked.cooldown_until = max(picked.cooldown_until, monotonic_s + _TRIAL_S)
         return picked
 
+    def is_singled_out(self, endpoint: Endpoint, tried: Sequence[Endpoint]) -> bool:
+        """Whether it has been marked down since it last served a call, unlike one that is not in `tried`."""
+        return endpoint.failures > 0 and any(each.failures == 0 and each not in tried for each in self.endpoints)
+
     def is_last_responsive(self, endpoint: Endpoint) -> bool:
         return len(self.endpoints) > 1 and all(each.is_silent for each in self.endpoints if each is not endpoint)
 
