@@ -53,7 +53,7 @@ const PHASE_ODDS = {
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
 export const PHASE_NAMES = Object.keys(PHASE_ODDS) as readonly PhaseName[];
-export const SELECTABLE_PHASES = [...PHASE_NAMES, "awaits_gc", "disaster"] as const;
+export const SELECTABLE_PHASES = [...PHASE_NAMES, "awaits_gc", "disaster", "shipped_clients"] as const;
 
 export const FAULT_KINDS = [
   "network_partition",
@@ -187,6 +187,8 @@ export interface Scenario {
   readonly clients: number;
   readonly operationsPerClient: number;
   readonly maxThinkMs: number;
+  /** Whether clients number their attempts with client/attempts.ts. Otherwise they count every attempt. */
+  readonly hasShippedClients?: boolean;
   /** How long all clients are idle halfway through the run, so that GC rounds and the expiry sweep can complete. */
   readonly idleMs?: number;
   /** Whether missing keys must leave the disks of the healed cluster before the final checks, which takes minutes. */
@@ -264,7 +266,10 @@ export interface BootstrapCrash {
   readonly losesRing: boolean;
 }
 
-/** Replaces the seed's own choices. A list of phases also leaves out the wait for tombstone GC and disasters, unless it names them. */
+/**
+ * Replaces the seed's own choices. A list of phases also leaves out the wait for tombstone GC, disasters and shipped
+ * clients, unless it names them. The other clients send more retries, and so meet a mutant's bug sooner.
+ */
 export interface Selection {
   readonly workloads?: readonly WorkloadName[] | undefined;
   readonly phases?: readonly (typeof SELECTABLE_PHASES)[number][] | undefined;
@@ -369,6 +374,7 @@ function generateBaseScenario(seed: number, selection: Selection): Scenario {
     clients: overrides?.clients ?? clients.pick([2, 3, 4, 6]),
     operationsPerClient: overrides?.operationsPerClient ?? 15 + clients.below(45),
     maxThinkMs: overrides?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
+    hasShippedClients: phases?.includes("shipped_clients") ?? random.fork("shipped clients").chance(0.7),
     maxPadding: clients.pick([0, 20, 20, 200, 3_000]),
     dropsContext: clients.pick([0, 0.2, 0.7]),
     replaysContext: clients.pick([0, 0, 0.1, 0.3]),
@@ -422,6 +428,7 @@ const TRAITS = {
   default_quorums: ({ replicas, readQuorum, writeQuorum, nodes, unjoinedNodes = [] }: Scenario) =>
     replicas === 3 && readQuorum === 2 && writeQuorum === 2 && nodes.length - unjoinedNodes.length >= 3,
   awaits_gc: ({ awaitsGc }: Scenario) => awaitsGc,
+  shipped_clients: ({ hasShippedClients }: Scenario) => hasShippedClients === true,
   lossless: ({ faults, settings }: Scenario) =>
     faults.size > 0 &&
     [...faults].every((kind) => LOSSLESS_FAULTS.has(kind)) &&
@@ -655,6 +662,7 @@ export function describe(scenario: Scenario): string {
       : "") +
     `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
     `operations on ${scenario.keys.length} keys, ` +
+    `attempts counted: ${scenario.hasShippedClients === true ? "as shipped" : "all"}, ` +
     `workloads: ${scenario.workloads.join(" ")}, phases: ${scenario.phases.join(" ") || "none"}, ` +
     (scenario.disasters ?? []).map(({ during }) => `disaster during ${during}, `).join("") +
     (scenario.age ? "old processes, " : "") +

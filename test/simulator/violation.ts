@@ -113,6 +113,8 @@ export type ViolationKind =
   | "delete_undone"
   /** An attempt of a put or delete was executed although its read had to find an earlier one. */
   | "retry_applied_again"
+  /** I27: a write of a shipped client takes a place among a key's retries, although none of its attempts can have run before. */
+  | "needless_retry_logged"
   /** A put or delete that time orders was executed although its stamp was too old. */
   | "old_write_applied"
   /** A counter's value differs from the number of acknowledged increments. */

@@ -102,7 +102,7 @@ export interface Reader extends Pick<Span, "startMs" | "endMs"> {
 }
 
 export interface Attempt extends Span, Reader {
-  /** Starts at 1. */
+  /** Starts at 1. A shipped client repeats a number after it was told that the attempt was not applied. */
   readonly number: number;
   readonly outcome: "acknowledged" | "rejected" | "unknown";
   /** How many of the owners have certainly stored it, if it was acknowledged. */
@@ -347,7 +347,7 @@ export function mayLoseToDelayedAttempt(
 ): boolean {
   if (view.hasSeen(write, winner) && !view.mayActTwice(winner)) return false;
   return others.some((other) => {
-    const untilMs = other.attempts.find(({ number }) => number === 1)?.endMs ?? -Infinity;
+    const untilMs = other.attempts.findLast(({ number }) => number === 1)?.endMs ?? -Infinity;
     const retries = other.attempts.filter(({ number, startMs }) => number > 1 && startMs < untilMs);
     return (
       other !== write &&

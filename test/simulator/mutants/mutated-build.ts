@@ -23,7 +23,7 @@ export async function buildMutant(
     (mutant.scenario ?? mutant.script) === undefined
       ? ["node/core", "test/simulator", "test/tree-commit.ts"]
       : ["node", "common", "test"];
-  for (const path of [...sources, "package.json"])
+  for (const path of [...sources, "client/attempts.ts", "package.json"])
     await cp(join(ROOT, path), join(directory, path), { recursive: true });
   await symlink(join(ROOT, "node_modules"), join(directory, "node_modules"));
   for (const edit of mutant.edits) {

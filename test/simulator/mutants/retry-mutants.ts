@@ -210,4 +210,17 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "client_counts_every_attempt",
+    breaks:
+      "the attempt after a rejected one is sent as a retry, and crowds true retries out of the key's log",
+    needs: ["registers", "shipped_clients"],
+    edits: [
+      {
+        file: "client/attempts.ts",
+        search: "failure.maybeApplied ? attempt + 1 : attempt",
+        replace: "attempt + 1",
+      },
+    ],
+  },
 ];

@@ -1,5 +1,6 @@
 import { MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
+import { AttemptCounter } from "../workload/attempt-counter.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { Client } from "../workload/client.ts";
 import { callNode } from "../workload/client-link.ts";
@@ -56,7 +57,7 @@ async function checkWrite(
   const timeoutMs = 10_000;
   const id = `last.${host.id.slice(-2)}.${key}`;
   const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
-  const call = {
+  const toCall = (attempt: number) => ({
     label: id,
     timeoutMs,
     clientTimeoutMs: 60_000,
@@ -65,15 +66,19 @@ async function checkWrite(
         op: "delete",
         ...bucketAndKey(key),
         requestId: id,
-        attempt: 1,
+        attempt,
         context: new Uint8Array(0),
         options,
       }),
-  };
+  });
+  const counter = new AttemptCounter(cluster.scenario);
   let reason = "";
-  for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
-    const random = cluster.random.fork("last", key, host.id, attempt);
-    const response = await callNode(cluster, host, call, random);
+  while (counter.latest.ordinal < MAX_ATTEMPTS) {
+    const attempt = counter.next();
+    if (attempt.isRetry) cluster.registry.onRetry(id);
+    const random = cluster.random.fork("last", key, host.id, attempt.ordinal);
+    const response = await callNode(cluster, host, toCall(attempt.number), random);
+    counter.onResult(attempt, response);
     const result = response.kind === "response" ? response.result : undefined;
     if (result?.kind === "written" || result?.code === "too_many_siblings") return;
     reason = result?.message ?? response.kind;

@@ -22,6 +22,7 @@ import type { Cluster } from "../cluster.ts";
 import type { ExpiryScenario } from "../scenario.ts";
 import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
+import { AttemptCounter } from "./attempt-counter.ts";
 import { BUCKET, bucketAndKey, keyText, splitItem } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./history.ts";
@@ -29,9 +30,7 @@ import { ObservedKey } from "./observed-key.ts";
 import type { Workload } from "./workload.ts";
 import { encodeValue } from "./written-value.ts";
 
-/** The order in which attempts arrive. A first attempt can be delayed in transit, for example by a proxy. */
-const ATTEMPTS = [1, 2, 3];
-const DELAYED_ATTEMPTS = [2, 1, 3];
+const MAX_ATTEMPTS = 3;
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
 
 /** What the clients of each workload do, and to which of the scenario's keys. */
@@ -433,10 +432,13 @@ export class Client {
     const { history, loop, marks, trace } = this.#cluster;
     const { kind, id, key } = operation;
     let maybeApplied = false;
-    const isDelayed = call.random.fork("delayed").chance(0.05);
-    for (const attempt of isDelayed ? DELAYED_ATTEMPTS : ATTEMPTS) {
-      const random = call.random.fork("attempt", attempt);
-      if (attempt > 1) {
+    const counter = new AttemptCounter(this.#cluster.scenario);
+    // A first attempt can be delayed in transit, for example by a proxy, and then arrives second.
+    const delayed = call.random.fork("delayed").chance(0.05) ? counter.next() : undefined;
+    for (let arrival = 1; arrival <= MAX_ATTEMPTS; arrival++) {
+      const attempt = delayed !== undefined && arrival === 2 ? delayed : counter.next();
+      const random = call.random.fork("attempt", attempt.ordinal);
+      if (attempt.isRetry) {
         marks.hit("request retried");
         this.#cluster.registry.onRetry(id);
       }
@@ -444,11 +446,12 @@ export class Client {
       const response = await this.#call(
         random,
         `${kind} ${id}`,
-        (node) => call.invoke(node, attempt),
+        (node) => call.invoke(node, attempt.number),
         operation,
       );
+      counter.onResult(attempt, response);
       const result = response.kind === "response" ? response.result : undefined;
-      const label = `${this.#name} ${kind} ${id} of ${key}, attempt ${attempt}`;
+      const label = `${this.#name} ${kind} ${id} of ${key}, attempt ${attempt.number}`;
       trace.line(loop.nowMs, `${label}: ${result?.kind ?? response.kind}`);
       if (result?.kind === "written") {
         const isRepeat = operation.status === "ok";
@@ -459,7 +462,7 @@ export class Client {
         checkAcknowledgment(this.#cluster, operation, { w: call.w, isRepeat });
         this.#saveContext(operation, call.write, result.context);
         // The response may get lost on its way from the node, which has made its promise all the same.
-        if (!(isDelayed && attempt === 2) && !random.fork("lost").chance(0.12)) break;
+        if (!(delayed !== undefined && arrival === 1) && !random.fork("lost").chance(0.12)) break;
       } else {
         if (result !== undefined) this.#checkErrorCode(result.code, `${kind} ${id}`);
         if (result !== undefined && result.context.length > 0) {

@@ -10,6 +10,7 @@ import type { Cluster } from "../cluster.ts";
 import { hasFeature } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { AttemptCounter, type NumberedAttempt } from "./attempt-counter.ts";
 import { bucketAndKey } from "./bucket.ts";
 import { callNode } from "./client-link.ts";
 import { type Answer, type Command, get } from "./conditional-commands.ts";
@@ -20,7 +21,7 @@ export interface Request {
   readonly firstSentMs: number | undefined;
   /** Those that reached a node. */
   readonly attempts: Attempt[];
-  sentCount: number;
+  readonly counter: AttemptCounter;
 }
 
 /** The times are those at the node, because a client could be that fast. */
@@ -90,21 +91,22 @@ export class ConditionalHistory {
     // Such a stamp is refused at first, and plausible a moment later.
     const leadMs = random.fork("fast clock").chance(0.1) ? MAX_CLOCK_SKEW_MS + 50 : 0;
     const request = this.#add(command, isStamped ? stampMs + leadMs : undefined);
-    if (command.kind !== "HTTP write") return toAnswer(await this.#attempt(request, ++request.sentCount));
+    const { counter } = request;
+    if (command.kind !== "HTTP write") return toAnswer(await this.#attempt(request, counter.next()));
     const delayMs =
       isStamped && (random.chance(0.15) || leadMs > 0) ? random.skewed(1, MAX_DELAY_MS) : undefined;
     if (delayMs !== undefined) {
-      request.sentCount = 1;
+      const first = counter.next();
       this.#cluster.recordRequest(
         this.#cluster.loop.nowMs + delayMs + this.#cluster.scenario.requestTimeoutMs,
       );
-      void this.#cluster.sleep(delayMs).then(() => this.#attempt(request, 1));
+      void this.#cluster.sleep(delayMs).then(() => this.#attempt(request, first));
     }
     for (;;) {
-      const result = await this.#attempt(request, ++request.sentCount, { isImpatient: isStamped });
+      const result = await this.#attempt(request, counter.next(), { isImpatient: isStamped });
       const isDone = result?.kind === "answer" ? random.chance(0.85) : result?.code === "outcome_unknown";
       // Without a stamp, nothing protects against a first attempt that is still on its way.
-      const givesUp = request.sentCount === MAX_ATTEMPTS || (!isStamped && result === undefined);
+      const givesUp = counter.latest.ordinal === MAX_ATTEMPTS || (!isStamped && result === undefined);
       if (isDone || givesUp || random.chance(0.2)) return toAnswer(result);
       await this.#cluster.sleep(random.skewed(0.1, 300));
     }
@@ -113,12 +115,12 @@ export class ConditionalHistory {
   /** Sends a request once, to this node. */
   async sendTo(host: SimulatedHost, command: Command, timeoutMs: number): Promise<Answer | undefined> {
     const request = this.#add(command, undefined);
-    return toAnswer(await this.#attempt(request, ++request.sentCount, { host, timeoutMs }));
+    return toAnswer(await this.#attempt(request, request.counter.next(), { host, timeoutMs }));
   }
 
-  /** Sends a request again, by default the latest, as if its response had been lost. */
+  /** Sends a request again, by default the latest, as if any answer to it had been lost. */
   async repeat(host: SimulatedHost, request = this.requests.at(-1)!): Promise<void> {
-    await this.#attempt(request, ++request.sentCount, { host });
+    await this.#attempt(request, request.counter.next(), { host });
   }
 
   /** Retries some earlier write, which its key may have forgotten by now. */
@@ -126,7 +128,7 @@ export class ConditionalHistory {
     const stamped = this.requests.filter(({ firstSentMs }) => firstSentMs !== undefined);
     if (stamped.length === 0) return;
     const request = random.pick(stamped);
-    await this.#attempt(request, ++request.sentCount);
+    await this.#attempt(request, request.counter.next());
   }
 
   /** A consistent get in a healed cluster, which must succeed unless the key is lost. */
@@ -199,20 +201,22 @@ export class ConditionalHistory {
 
   #add(command: Command, firstSentMs: number | undefined): Request {
     const id = `${this.key}.${this.requests.length}`;
-    const request = { id, command, firstSentMs, attempts: [], sentCount: 0 };
+    const counter = new AttemptCounter(this.#cluster.scenario);
+    const request = { id, command, firstSentMs, attempts: [], counter };
     this.requests.push(request);
     return request;
   }
 
   /** Resolves to undefined if the client got no response. */
   async #attempt(
-    { id, command, firstSentMs, attempts }: Request,
-    number: number,
+    { id, command, firstSentMs, attempts, counter }: Request,
+    numbered: NumberedAttempt,
     how: { host?: SimulatedHost; timeoutMs?: number; isImpatient?: boolean } = {},
   ): Promise<Response["result"] | undefined> {
     const cluster = this.#cluster;
     const { clocks, hosts, loop, marks, scenario, trace } = cluster;
-    const random = this.#random.fork(id, number);
+    const { ordinal, number } = numbered;
+    const random = this.#random.fork(id, ordinal);
     const { members } = cluster;
     const candidates = members.length > 0 && random.chance(0.9) ? members : hosts;
     const { host = random.pick(candidates), timeoutMs = scenario.requestTimeoutMs } = how;
@@ -238,6 +242,7 @@ export class ConditionalHistory {
     const clientTimeoutMs =
       how.isImpatient === true && random.chance(0.15) ? random.skewed(1, timeoutMs) : 3 * timeoutMs + 5_000;
     const call = await callNode(cluster, host, { label, timeoutMs, clientTimeoutMs, invoke }, random);
+    counter.onResult(numbered, call);
     return call.kind === "response" ? call.result : undefined;
   }
 }
@@ -274,9 +279,9 @@ export function settledAt(attempts: readonly Attempt[]): number {
  * Whether this is an answer that holds for all attempts of its request. One that changed nothing does not if it is
  * that of a first attempt which the client has given up on: the retry may find another value.
  */
-export function isBinding({ number, response }: Attempt, { sentCount }: Request): boolean {
+export function isBinding({ number, response }: Attempt, { counter }: Request): boolean {
   const answer = toAnswer(response?.result);
-  return answer !== undefined && (answer.isChange || number > 1 || sentCount === 1);
+  return answer !== undefined && (answer.isChange || number > 1 || counter.latest.number === 1);
 }
 
 /** The request as it was at this time. */

@@ -15,6 +15,7 @@ import type { Cluster } from "../cluster.ts";
 import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
+import { AttemptCounter, type NumberedAttempt } from "./attempt-counter.ts";
 import { bucketAndKey, DOCUMENT_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import { DocumentHistory } from "./document-history.ts";
@@ -53,6 +54,7 @@ const REQUESTS_PER_HALF = 7;
 const MAX_ATTEMPTS = 3;
 const TTLS_MS = [100, 300, 1_000, 3_000, 60_000, 600_000];
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
+const FINAL_ERRORS = ["outcome_unknown", "key_not_found", "precondition_failed"];
 const WRONG_ERRORS = ["wrong_type", "out_of_range", "record_too_large", "wrong_bucket_kind", "invalid_ttl"];
 
 /** The documents workload: two of the kinds of document. */
@@ -247,10 +249,12 @@ export class DocumentClients implements Workload {
     const write = this.#observed.add(request);
 
     let [isAcknowledged, maybeApplied] = [false, false];
-    /** Resolves to whether the response is final. */
-    const send = async (attempt: number): Promise<boolean> => {
+    const counter = new AttemptCounter(cluster.scenario);
+    /** Resolves to whether the response is final. If another attempt follows such a response, it counts as lost. */
+    const send = async (numbered: NumberedAttempt): Promise<boolean> => {
+      const { ordinal, number: attempt } = numbered;
       const each = { ...message, attempt };
-      const response = await this.#call(`${id}#${attempt}`, random.fork("attempt", attempt), (node) =>
+      const response = await this.#call(`${id}#${attempt}`, random.fork("attempt", ordinal), (node) =>
         this.#observed.attempt<Result>(write, { node, options: each.options, number: attempt }, () =>
           "operations" in each
             ? execute(node, { op: "update", ...each })
@@ -262,23 +266,23 @@ export class DocumentClients implements Workload {
       const result = response.kind === "response" ? response.result : undefined;
       if (result === undefined || result.kind === "failed") {
         maybeApplied ||= result?.maybeApplied ?? response.kind === "no_response";
-        return ["outcome_unknown", "key_not_found", "precondition_failed"].includes(result?.code ?? "");
+        const isFinal = FINAL_ERRORS.includes(result?.code ?? "");
+        if (!isFinal) counter.onResult(numbered, response);
+        return isFinal;
       }
       this.#history.onAcknowledged(request);
       isAcknowledged = true;
       return true;
     };
     if (this.#retries !== undefined) {
-      let attempt = 1;
-      this.#retries.push(() => send(++attempt));
-      return send(1);
+      this.#retries.push(() => send(counter.next()));
+      return send(counter.next());
     }
-    const overtaken = random.chance(0.15)
-      ? cluster.sleep(random.skewed(0.1, 500)).then(() => send(1))
-      : undefined;
-    for (let attempt = overtaken === undefined ? 1 : 2; attempt <= MAX_ATTEMPTS; attempt++) {
+    const first = random.chance(0.15) ? counter.next() : undefined;
+    const overtaken = first && cluster.sleep(random.skewed(0.1, 500)).then(() => send(first));
+    while (counter.latest.ordinal < MAX_ATTEMPTS) {
       const isResponseLost = random.chance(0.15);
-      if ((await send(attempt)) && !isResponseLost) break;
+      if ((await send(counter.next())) && !isResponseLost) break;
       await cluster.sleep(random.skewed(0.1, 300));
     }
     await overtaken;

@@ -4,6 +4,7 @@ import { type Context, type Read, valueEffects } from "../checkers/key-history.t
 import type { Cluster } from "../cluster.ts";
 import { execute } from "../world/execute.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
+import { AttemptCounter, type NumberedAttempt } from "./attempt-counter.ts";
 import { bucketAndKey, LWW_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import { ObservedKey } from "./observed-key.ts";
@@ -126,15 +127,18 @@ export class LwwClients {
       contentType: "",
       timeToLive: { ttlMs },
     };
-    const send = async (attempt: number): Promise<WriteResult | undefined> => {
-      if (attempt > 1) this.#cluster.registry.onRetry(id);
-      const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) =>
+    const counter = new AttemptCounter(this.#cluster.scenario);
+    const send = async (numbered: NumberedAttempt): Promise<WriteResult | undefined> => {
+      const { ordinal, number: attempt, isRetry } = numbered;
+      if (isRetry) this.#cluster.registry.onRetry(id);
+      const response = await this.#call(`${kind} ${id}`, random.fork("attempt", ordinal), (node) =>
         this.#observed.attempt(write, { node, options: this.#options, number: attempt }, () =>
           kind === "delete"
             ? execute(node, { op: "delete", ...common, attempt })
             : execute(node, { op: "put", ...common, ...body, attempt }),
         ),
       );
+      counter.onResult(numbered, response);
       const result = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${kind} ${id}, attempt ${attempt}: ${result?.kind ?? response.kind}`);
       return result;
@@ -142,12 +146,13 @@ export class LwwClients {
 
     // Some first attempts are delayed in transit, for example by a proxy, and arrive after the client's
     // retry.
-    const isDelayed = random.fork("delayed").chance(0.25);
-    const delayed = isDelayed && this.#cluster.sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
-    for (let attempt = isDelayed ? 2 : 1; attempt <= MAX_ATTEMPTS; attempt++) {
+    const first = random.fork("delayed").chance(0.25) ? counter.next() : undefined;
+    const delayed = first && this.#cluster.sleep(random.between(0, MAX_DELAY_MS)).then(() => send(first));
+    while (counter.latest.ordinal < MAX_ATTEMPTS) {
+      const attempt = counter.next();
       if ((await send(attempt))?.kind === "written") {
         // The response may get lost on its way from the node, which has made its promise all the same.
-        if (!random.fork("lost", attempt).chance(0.2)) break;
+        if (!random.fork("lost", attempt.ordinal).chance(0.2)) break;
         await this.#cluster.sleep(random.between(0, MAX_DELAY_MS));
       }
       await this.#cluster.sleep(random.skewed(1, 300));
