@@ -85,7 +85,10 @@ export interface PutOptions extends ReadOptions, WriteOptions, Condition {
    */
   readonly ifNew?: boolean | undefined;
   readonly contentType?: string;
-  /** Time to live in integer seconds, or 0 for no expiry. Default: the bucket's TTL, if it has one. */
+  /**
+   * Time to live in integer seconds, or 0 for no expiry. Default: the bucket's TTL, if it has one. A put that asks to
+   * outlive the bucket's maximum age rejects with invalid_ttl.
+   */
   readonly ttlSeconds?: number;
   /**
    * Limits how far renewals can extend the TTL, counted from this put. At least `ttlSeconds`. Default: the

@@ -152,16 +152,17 @@ function keptExpiry(
 ): PutOptions {
   const hasTtl = (options.ttlSeconds ?? options.expires) !== undefined;
   const hasMaxAge = !isMaxAgeDefault && (options.maxAgeSeconds ?? options.renewableUntil) !== undefined;
-  const permanent = hasMaxAge ? {} : { ttlSeconds: 0, maxAgeSeconds: undefined, renewableUntil: undefined };
-  if (options.ttlSeconds === 0) return permanent;
+  const never = new Date(NO_MAX_AGE);
+  if (options.ttlSeconds === 0)
+    return hasMaxAge ? {} : { maxAgeSeconds: undefined, renewableUntil: undefined };
   if (siblings.length === 0) return {};
   const { expires, renewableUntil } = latestExpiry(siblings);
   // A value that never expires must not get the bucket's default TTL.
-  if (expires === undefined) return hasTtl ? {} : permanent;
+  if (expires === undefined) return hasTtl || hasMaxAge ? {} : { expires: never, renewableUntil: never };
   if (hasMaxAge) return hasTtl ? {} : { expires };
   // A value without a maximum age gets the default one only together with a new TTL.
   if (siblings.every((each) => each.renewableUntil === undefined))
-    return hasTtl ? {} : { expires, renewableUntil: new Date(NO_MAX_AGE) };
+    return hasTtl ? {} : { expires, renewableUntil: never };
   if (!hasTtl) return { expires, renewableUntil };
   // In a Redis database, a limit 1 ms after the expiry is not a maximum age: it marks the database's default TTL.
   const isDefaultTtl =

@@ -493,7 +493,9 @@ spec:
                         maximum: 315360000
                       maxAgeSeconds:
                         type: integer
-                        description: Default maximum age, in seconds. Without a maximum age, only a document can be renewed.
+                        description: >-
+                          Maximum age in seconds, which no HTTP write may ask to outlive. Without a maximum age, only a
+                          document can be renewed.
                         minimum: 1
                         maximum: 315360000
                       quota:
@@ -2252,7 +2254,9 @@ spec:
                   maximum: 315360000
                 maxAgeSeconds:
                   type: integer
-                  description: Default maximum age, in seconds. Without a maximum age, only a document can be renewed.
+                  description: >-
+                    Maximum age in seconds, which no HTTP write may ask to outlive. Without a maximum age, only a
+                    document can be renewed.
                   minimum: 1
                   maximum: 315360000
                 quota:

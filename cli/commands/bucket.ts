@@ -48,7 +48,7 @@ With --output json, "buckets" has the settings, and "usage" has the usage of tho
       ),
     )
     .addOption(
-      new Option("--max-age <duration>", "limit on how long renewals can keep a value alive").argParser(
+      new Option("--max-age <duration>", "limit on the lifetime of a value, with all its renewals").argParser(
         parseSeconds,
       ),
     )
@@ -189,7 +189,8 @@ function formatQuotas({ quotaBytes, quotaKeys }: Pick<BucketSettings, "quotaByte
 }
 
 const setHelp = `
-Settings apply to future puts, which can override --ttl and --max-age. Existing values are not changed.
+Settings apply to future puts, and existing values are not changed. A put can override --ttl, but is refused if it
+asks to outlive --max-age. Redis commands, restores and imports are not limited.
 On Kubernetes, set spec.buckets of the DynamoCluster instead, because the operator reverts other changes.
 A bucket's kind is no setting, but follows from its name: NAME.doc has documents, NAME.lww and redis.N have
 last-write-wins values, and any other has values with siblings. To change it, see \`dynamokv import --help\`.

@@ -322,15 +322,30 @@ export class BatchImporter {
    */
   async #write(putsByKey: readonly (readonly Put[])[]): Promise<(DynamoError | undefined)[]> {
     const rejections = putsByKey.map((): DynamoError | undefined => undefined);
-    const isLarge = ({ value }: Put): boolean => value.length > MAX_BATCHED_VALUE_BYTES;
     for (let n = 0; ; n++) {
       const next = putsByKey.flatMap(({ [n]: put }, i) => (put && !rejections[i] ? { put, i } : []));
       if (next.length === 0) return rejections;
-      const batched = next.map(({ put }) => put).filter((put) => !isLarge(put));
-      const results = await this.#run(batched, {});
-      for (const { put, i } of next)
-        rejections[i] = isLarge(put) ? await this.#putLarge(put) : results.get(put)!.error;
+      const errors = await this.#put(next.map(({ put }) => put));
+      for (const [at, { i }] of next.entries()) rejections[i] = errors[at];
+      // A plain line may expire after the bucket's maximum age. Like an exported one, it then states its own limit.
+      const tooLong = next.filter(
+        ({ put, i }) => rejections[i]?.code === "invalid_ttl" && put.expires && !put.renewableUntil,
+      );
+      const again = await this.#put(tooLong.map(({ put }) => ({ ...put, renewableUntil: put.expires })));
+      for (const [at, { i }] of tooLong.entries()) rejections[i] = again[at];
     }
+  }
+
+  /** Returns the rejection of each put, if any. Their keys must differ. */
+  async #put(puts: readonly Put[]): Promise<(DynamoError | undefined)[]> {
+    const isLarge = ({ value }: Put): boolean => value.length > MAX_BATCHED_VALUE_BYTES;
+    const results = await this.#run(
+      puts.filter((put) => !isLarge(put)),
+      {},
+    );
+    const errors: (DynamoError | undefined)[] = [];
+    for (const put of puts) errors.push(isLarge(put) ? await this.#putLarge(put) : results.get(put)!.error);
+    return errors;
   }
 
   /** Returns the error if the value was rejected. */
@@ -465,10 +480,11 @@ function buildPut(
   options: Pick<Put, "context" | "modified" | "contentType" | "ifNew" | "ifMissing">,
 ): Put {
   const { bucket, key, sort, hasDefaultTtl } = line;
-  const renewableUntil =
-    limit ?? (expires === undefined || hasDefaultMaxAge(line) ? undefined : new Date(NO_MAX_AGE));
-  // Without an explicit 0, the bucket's default TTL would apply.
-  const expiry = expires === undefined && !hasDefaultTtl ? { ttlSeconds: 0 } : { expires, renewableUntil };
+  const never = new Date(NO_MAX_AGE);
+  const renewableUntil = limit ?? (expires === undefined || hasDefaultMaxAge(line) ? undefined : never);
+  // Without explicit times, the bucket's default TTL would apply.
+  const isPermanent = expires === undefined && !hasDefaultTtl;
+  const expiry = isPermanent ? { expires: never, renewableUntil: never } : { expires, renewableUntil };
   return { op: "put", bucket, key, sort, value, contentType, ...expiry, ...options };
 }
 

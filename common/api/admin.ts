@@ -43,8 +43,8 @@ export const BucketSettings = Type.Object(
         minimum: 1,
         maximum: MAX_TTL_SECONDS,
         description:
-          "Default `max_age_s`; must be at least `ttlSeconds`. If omitted, a renewal cannot extend " +
-          "the original expiry time.",
+          "The default of `max_age_s`, and the longest lifetime that a write may ask for; must be at least " +
+          "`ttlSeconds`. If omitted, a renewal cannot extend the original expiry time.",
       }),
     ),
     ...quotas,

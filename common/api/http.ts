@@ -62,7 +62,10 @@ export const FENCING_TOKEN_HEADER = "X-Dynamo-Fencing-Token";
 
 /** The latest time to which a renewal can extend the single value of a 200 response (ISO 8601). */
 export const RENEWABLE_UNTIL_HEADER = "X-Dynamo-Renewable-Until";
-/** A put that sends this as its limit for renewals gets no maximum age, not even its bucket's default. */
+/**
+ * A put that copies a value without a maximum age sends this as its limit for renewals, and so does not get the
+ * bucket's. If the value never expires, it sends this as its expiry too. A TTL of 0 would ask for a new lifetime.
+ */
 export const NO_MAX_AGE = "9999-12-31T23:59:59.999Z";
 
 /** The longest that a watch request can wait (`wait_ms`). */

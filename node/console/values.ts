@@ -88,13 +88,12 @@ export function suggestMergedValue(siblings: readonly SiblingJson[]): string | u
  */
 export function expiryQuery(siblings: readonly SiblingJson[]): string {
   if (siblings.length === 0) return "";
-  if (siblings.some(({ expires }) => expires === undefined)) return "?ttl_s=0";
   const latestMs = (time: (sibling: SiblingJson) => string): number =>
     Math.max(...siblings.map((sibling) => Date.parse(time(sibling))));
   const untilMs = siblings.some(({ renewableUntil }) => renewableUntil !== undefined)
-    ? latestMs(({ expires, renewableUntil }) => renewableUntil ?? expires!)
+    ? latestMs(({ expires = NO_MAX_AGE, renewableUntil }) => renewableUntil ?? expires)
     : Date.parse(NO_MAX_AGE);
-  return `?expires_ms=${latestMs(({ expires }) => expires!)}&renewable_until_ms=${untilMs}`;
+  return `?expires_ms=${latestMs(({ expires = NO_MAX_AGE }) => expires)}&renewable_until_ms=${untilMs}`;
 }
 
 /** The displayed siblings with their current expiry times, which renewals may have extended since. */

@@ -83,7 +83,7 @@ export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }
 
 const RETRY_MS = 100;
 /** Redis clients cannot send a context, so their writes replace whatever is stored. */
-const OVERWRITE = { attempt: 1, context: undefined };
+const OVERWRITE = { attempt: 1, context: undefined, ignoresMaxAge: true };
 const EMPTY = new Uint8Array(0);
 
 /**

@@ -59,10 +59,10 @@ describe("cluster: disaster recovery from a backup", () => {
       fresh.upWith(env, "--nodes", "1"),
     ]))
       expectCode(run, 0);
-    expectCode(await onLost(["bucket", "set", "sessions.lww", "--ttl", "30m", "--max-age", "12h"]), 0);
     const client = connect(lost);
+    await client.put("sessions.lww", "forever", "f");
+    expectCode(await onLost(["bucket", "set", "sessions.lww", "--ttl", "30m", "--max-age", "12h"]), 0);
     await client.put("sessions.lww", "token", "t", { ttlSeconds: 1_800, maxAgeSeconds: 1_800 });
-    await client.put("sessions.lww", "forever", "f", { ttlSeconds: 0 });
     await client.putBlind("plain", "session", "s", { ttlSeconds: 1_800, maxAgeSeconds: 43_200 });
     await client.putBlind("plain", "large", large, { ttlSeconds: 1_800, maxAgeSeconds: 7_200 });
     expectCode(await onLost(["bucket", "set", "plain", "--quota-keys", "1", "--changes", "1h"]), 0);

@@ -28,7 +28,7 @@ NO_CHANGE: Final = _NoChange.NO_CHANGE
 
 _MAX_PLAIN_ATTEMPTS = 10
 _MAX_ATOMIC_ATTEMPTS = 30  # of the atomic updates that compete for a key, only one succeeds at a time
-_NO_MAX_AGE = datetime(9999, 12, 31, 23, 59, 59, 999_000, timezone.utc)  # as a limit, it overrides any default
+_NO_MAX_AGE = datetime(9999, 12, 31, 23, 59, 59, 999_000, timezone.utc)  # keeps the lack of a limit or expiry
 _FORMS: list[tuple[Any, str]] = [(BYTES, "bytes"), (str, "text"), (bool, "a bool"), ((int, float), "a number"),
                                  ((list, tuple), "a list"), (dict, "a dict")]
 
@@ -112,15 +112,14 @@ def _kept_expiry(bucket: Name, siblings: Sequence[Sibling], options: Mapping[str
     """The options that give the new value the latest times of its siblings, where `options` has no new ones."""
     has_ttl = options.keys() & {"ttl", "expires"}
     has_max_age = not is_max_age_default and options.keys() & {"max_age", "renewable_until"}
-    permanent = {} if has_max_age else {"ttl": 0, "max_age": None, "renewable_until": None}
     if options.get("ttl") == 0:
-        return permanent
+        return {} if has_max_age else {"max_age": None, "renewable_until": None}
     if not siblings:
         return {}
     times = [(sibling.expires, sibling.renewable_until or sibling.expires) for sibling in siblings if sibling.expires]
     if len(times) < len(siblings):
         # A sibling never expires, so the bucket's default TTL must not apply.
-        return {} if has_ttl else permanent
+        return {} if has_ttl or has_max_age else {"expires": _NO_MAX_AGE, "renewable_until": _NO_MAX_AGE}
     expires, until = map(max, zip(*times))
     if has_max_age:
         return {} if has_ttl else {"expires": expires}

@@ -121,14 +121,16 @@ const WAIT = query(
     "responds as usual. Responds with 304 if it still matches. `timeout_ms` applies to each read.",
   { minimum: 1, maximum: MAX_WAIT_MS },
 );
-const TTL = query("ttl_s", "Time to live in seconds, or 0 for no expiry. Defaults to the bucket's setting.", {
-  minimum: 0,
-  maximum: MAX_TTL_SECONDS,
-});
+const TTL = query(
+  "ttl_s",
+  "Time to live in seconds, or 0 for no expiry. Defaults to the bucket's setting. A put, or an update that creates a " +
+    "document, is refused if it asks to outlive the bucket's maximum age.",
+  { minimum: 0, maximum: MAX_TTL_SECONDS },
+);
 const MAX_AGE = query(
   "max_age_s",
   "Maximum lifetime in seconds, which renewals cannot extend. For a put, at least `ttl_s`. Defaults to the bucket's " +
-    "setting. Without either, a value cannot be renewed, and a document can be renewed without end.",
+    "setting, which it must not exceed. Without either, a value cannot be renewed, and a document can be renewed without end.",
   {
     minimum: 1,
     maximum: MAX_TTL_SECONDS,
@@ -144,7 +146,8 @@ const RENEWABLE_UNTIL = query(
   "renewable_until_ms",
   "The limit for renewals, as Unix time in milliseconds. It takes precedence over `max_age_s`, and requires `ttl_s` or " +
     "`expires_ms`. A later expiry ends at this limit. 253402300799999 (the end of the year 9999) means no maximum age, " +
-    "whatever the bucket's.",
+    "and in both parameters, no expiry. It may exceed the bucket's maximum age only in a put with a context or an ETag, " +
+    "or in the put of a document with `expires_ms`.",
   { minimum: 1 },
 );
 const MODIFIED = query(

@@ -42,7 +42,7 @@ export interface RequestedTimeToLive {
   readonly expiresAtMs?: number | undefined;
   /**
    * In cluster time. It requires `expiresAtMs` or a positive `ttlMs`, and takes precedence over `maxAgeMs`.
-   * `MAX_TIME_MS` means no maximum age.
+   * `MAX_TIME_MS` means no maximum age, and in both times, no expiry.
    */
   readonly renewableUntilMs?: number | undefined;
 }
@@ -99,6 +99,8 @@ export interface PutRequest extends ClientRequest {
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly timeToLive?: RequestedTimeToLive | undefined;
+  /** Set by Redis commands, whose keys expire as they do in Redis, whatever the bucket's maximum age. */
+  readonly ignoresMaxAge?: boolean | undefined;
   /**
    * Last-write-wins buckets only: rewrites the value that has this timestamp with a different TTL, so that
    * every newer write still wins. The TTL is measured from this timestamp.

@@ -44,7 +44,8 @@ export const bucketSettingsSchema = {
     },
     maxAgeSeconds: {
       type: "integer",
-      description: "Default maximum age, in seconds. Without a maximum age, only a document can be renewed.",
+      description:
+        "Maximum age in seconds, which no HTTP write may ask to outlive. Without a maximum age, only a document can be renewed.",
       minimum: 1,
       maximum: 315_360_000,
     },

@@ -141,6 +141,19 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       });
     });
 
+    it("an update cannot remove the bucket's maximum age, but keeps a lifetime from before it", async () => {
+      const bucket = `aged-${runner.language}`;
+      const target = { bucket, endpoints: addresses.cluster.slice(0, 1), timeoutMs: CASE_TIMEOUT_MS };
+      await runner.run({ ...target, steps: [{ do: "putKey", key: "permanent" }] });
+      expectCode(await harness.cli(1, ["bucket", "set", bucket, "--ttl", "10m", "--max-age", "1h"]), 0);
+      const steps = [
+        { do: "replace", key: "permanent", expires: false },
+        { do: "putKey", key: "session" },
+        { do: "replace", key: "session", ttl: 0, fails: "invalid_ttl" },
+      ] as const;
+      await runner.run({ ...target, steps });
+    });
+
     it("a batch retries only the operations that a node has rejected for overload or for their stamp", async () => {
       const refused = { status: 409, error: { code: "stamp_refused", message: "planted" } };
       const overloaded = { status: 429, error: { code: "overloaded", message: "planted" } };

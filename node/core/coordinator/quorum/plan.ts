@@ -375,18 +375,44 @@ function resolveTimes(
   settings: BucketSettings | undefined,
   startMs: number,
   noMaxAgeMs: number,
-): Expiry {
+): Expiry | undefined {
   const { ttlMs = 0, maxAgeMs, expiresAtMs = startMs + ttlMs, renewableUntilMs } = requested;
   const endingAt = (limitMs: number): Expiry => ({
     expiresAtMs: Math.min(expiresAtMs, limitMs),
     renewableUntilMs: limitMs,
   });
   const withoutMaxAge = { expiresAtMs, renewableUntilMs: noMaxAgeMs };
-  if (renewableUntilMs === MAX_TIME_MS) return withoutMaxAge;
+  if (renewableUntilMs === MAX_TIME_MS) return expiresAtMs === MAX_TIME_MS ? undefined : withoutMaxAge;
   if (renewableUntilMs !== undefined) return endingAt(renewableUntilMs);
   if (maxAgeMs !== undefined) return endingAt(startMs + maxAgeMs);
   if (settings?.maxAgeSeconds === undefined) return withoutMaxAge;
   return endingAt(Math.max(expiresAtMs, startMs + 1_000 * settings.maxAgeSeconds));
+}
+
+/**
+ * Refuses a lifetime that ends later than the bucket's maximum age allows. It is not shortened instead, because the
+ * client relies on what it has asked for: the holder of a shortened lease would not notice that it has lost it.
+ */
+export function checkMaxAge(
+  requested: RequestedTimeToLive | undefined,
+  settings: BucketSettings | undefined,
+  { clusterTimeMs, ttlMarginMs }: Pick<CoordinatorDeps, "clusterTimeMs" | "ttlMarginMs">,
+): RequestError | undefined {
+  if (requested === undefined || settings?.maxAgeSeconds === undefined) return undefined;
+  const { ttlMs, maxAgeMs, expiresAtMs, renewableUntilMs } = requested;
+  const fromNow = (timeMs: number | undefined) =>
+    timeMs === MAX_TIME_MS ? Infinity : timeMs && timeMs - clusterTimeMs() - ttlMarginMs();
+  // The first of these that the request has is the end of its lifetime (`resolveTimeToLive`).
+  const lifetimeMs =
+    fromNow(renewableUntilMs) ?? maxAgeMs ?? fromNow(expiresAtMs) ?? (ttlMs === 0 ? Infinity : ttlMs);
+  if (lifetimeMs === undefined || lifetimeMs <= 1_000 * settings.maxAgeSeconds) return undefined;
+  const asked =
+    lifetimeMs === Infinity ? "an unlimited lifetime" : `${Math.ceil(lifetimeMs / 1_000)} seconds`;
+  return requestError(
+    "invalid_ttl",
+    `the write asks for ${asked}, but the maximum age of bucket ${settings.name} is ${settings.maxAgeSeconds} ` +
+      `seconds: send a TTL and maximum age from 1 to ${settings.maxAgeSeconds} seconds, or omit them`,
+  );
 }
 
 /** The expiry times of a value that is written at `writtenMs`. Undefined means no expiry. */

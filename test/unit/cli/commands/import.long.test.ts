@@ -38,14 +38,15 @@ describe("dynamokv export and import", () => {
     await from.client.putBlind("carts", "k1", Buffer.from([0, 255]));
     await from.client.putBlind("sessions", "s", "in", { ttlSeconds: 600 });
     expect(await from.run("export", file)).to.include({ code: 0 });
+    await to.store.setBuckets([{ name: "carts", ttlSeconds: 600 }]);
     expect(await to.run("import", file)).to.include({ code: 0, out: "imported 11 keys\n" });
     expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
     const types = (await to.client.get("carts", "k1")).siblings.map(({ contentType }) => contentType);
     expect(types.sort()).to.deep.equal(["application/json", "application/octet-stream"]);
     const { expires } = (await to.client.get("sessions", "s")).siblings[0]!;
     expect(expires!.getTime() - Date.now()).to.be.within(500_000, 601_000);
+    expect((await to.client.get("carts", "k0")).current!.expires, "the default TTL").to.equal(undefined);
     const puts = putsTo(to.store);
-    expect(puts.filter(({ ttlSeconds }) => ttlSeconds === 0)).to.have.length(11);
     expect((await to.run("import", file)).out).to.equal("imported 0 keys\n11 already present\n");
     expect(putsTo(to.store)).to.have.length(puts.length);
   });

@@ -82,7 +82,7 @@ describe("console values", () => {
       [[renewable, fixed], [fixed, permanent], [fixed], []].map((siblings) => expiryQuery(siblings)),
     ).to.deep.equal([
       "?expires_ms=100000&renewable_until_ms=510000",
-      "?ttl_s=0",
+      "?expires_ms=253402300799999&renewable_until_ms=253402300799999",
       "?expires_ms=100000&renewable_until_ms=253402300799999",
       "",
     ]);

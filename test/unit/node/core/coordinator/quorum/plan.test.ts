@@ -54,6 +54,7 @@ describe("TTL resolution", () => {
     [{ ttlMs: 9_000, maxAgeMs: 90_000, renewableUntilMs: 5_000 }, undefined, times(5_000, 5_000)],
     [{ ttlMs: 9_000, renewableUntilMs: 5_000 }, short, times(5_000, 5_000)],
     [times(5_000, MAX_TIME_MS), sessions, times(5_000, 0)],
+    [times(MAX_TIME_MS, MAX_TIME_MS), sessions, undefined],
   ];
   for (const [requested, settings, expected] of cases)
     it(`is ${JSON.stringify(expected) ?? "unlimited"} for ${JSON.stringify(requested)} with bucket settings: ${settings?.name ?? "none"}`, () => {
