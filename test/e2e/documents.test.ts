@@ -123,15 +123,16 @@ describe("the commands in the documentation run as written", function () {
       ...readReadmeBlocks("How it works", "sh"),
       ...readReadmeBlocks("Run in Kubernetes", "sh"),
     ]).to.have.members(readShellBlocks("README.md"));
-    writeFileSync(path.join(checkout, "myapp/cart.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
-    const commands = `${blocks.join("")}node myapp/cart.mjs`
+    writeFileSync(path.join(checkout, "myapp/shop.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
+    const commands = `${blocks.join("")}node myapp/shop.mjs`
       .replace("make up", "./dynamokv local up")
       .split("\n");
     // Values are printed without a newline.
     const output = await shell(commands.map((command) => `${command}\necho\n`.repeat(2)).join(""));
-    const results = [`["apples"]`, `["apples","pears"]`, "{ bread: 1, tea: 2 }"];
+    const printed = ["{ bread: 1, tea: 2 }", "{ user: 'bob' }", "{ held: true }"];
+    const results = [[`["apples"]`], [`["apples","pears"]`], printed];
     expect(output.split("\n").filter((line) => /^(\[|\{ )/.test(line))).to.deep.equal(
-      results.flatMap((line) => [line, line]),
+      results.flatMap((lines) => [...lines, ...lines]),
     );
   });
 
