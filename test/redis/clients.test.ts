@@ -5,7 +5,7 @@ import { createClient } from "redis";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { slowDown } from "../faults/harness/node-disks.ts";
 import { BalancedCluster, REAL_REDIS, REDIS_URL } from "./harness/balanced-cluster.ts";
-import { CACHE_MANAGER, CACHES, SPRING_SHOP } from "./harness/frameworks.ts";
+import { CACHE_MANAGER, CACHES, MANY_CACHED_KEYS, SPRING_SHOP } from "./harness/frameworks.ts";
 import { type Command, INSTALLED, PYTHON } from "./harness/programs.ts";
 import { report, sized } from "./harness/run-size.ts";
 import { eventually } from "../unit/until.ts";
@@ -77,6 +77,10 @@ describe("redis: libraries and frameworks", () => {
       expect(await run(command, "use", database)).to.equal(expectedOutput);
       expect(await (await cluster.connect(undefined, database)).keys("*tea")).to.have.length(1);
     });
+
+  it("Keyv clears a cache that has had more keys than a set can hold", async () => {
+    expect(await run(MANY_CACHED_KEYS, "use", 9)).to.equal("green gone");
+  });
 
   it("the example for Spring Session works", async () => {
     const shop = await cluster.serve(SPRING_SHOP);

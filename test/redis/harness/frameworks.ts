@@ -50,6 +50,18 @@ export const CACHES = {
   Laravel: { argv: ["env", ...laravelSettings, "php", `${DIRECTORY}/laravel_shop.php`] },
 } satisfies Record<string, Command>;
 
+/** Older versions of the adapter keep the names of all keys in one set, and do not clear those that it cannot hold. */
+export const MANY_CACHED_KEYS = node(
+  "Nest, cache-manager and Keyv",
+  `for (let i = 0; i < 21; i++)
+     await Promise.all(Array.from({ length: 100 }, (_, n) => cache.set(i + "-" + n, "old", 1_000)));
+   await cache.set("tea", "green");
+   const before = await cache.get("tea");
+   await cache.clear();
+   console.log(before, (await cache.get("tea")) ?? "gone");
+   await cache.disconnect();`,
+);
+
 export const CACHE_MANAGER = node(
   "Nest, cache-manager and Keyv",
   `await cache.mset([{ key: "tea", value: "green" }, { key: "jam", value: "red" }]);
