@@ -1,0 +1,3 @@
+module dynamokv.io/client/go
+
+go 1.22

@@ -1,0 +1,258 @@
+package dynamokv
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"os"
+	"strconv"
+	"sync/atomic"
+	"time"
+)
+
+// BaseURL is the server to give to a generated client that sends its requests through [Client.Do].
+const BaseURL = "http://dynamokv.invalid"
+
+const (
+	requestIDHeader = "X-Dynamo-Request-Id"
+	// Fits the largest siblings, both in base64 and as text.
+	maxResponseBytes = 64 << 20
+	connectTimeout   = 3 * time.Second
+)
+
+// Do sends any request of the HTTP API with the client's endpoints, credentials and retries. It ignores the scheme and
+// host of the URL. A timeout_ms in the query replaces the client's Timeout, and a wait_ms is added to it.
+//
+// Unlike http.Client, it returns a response only for a 2xx status, 300 and 304. Any other is an [*Error], because a
+// response could not tell whether an earlier attempt was applied.
+func (c *Client) Do(request *http.Request) (*http.Response, error) {
+	call := &call{method: request.Method, path: request.URL.EscapedPath(), header: request.Header}
+	var err error
+	if request.Body != nil {
+		defer request.Body.Close()
+		if call.body, err = io.ReadAll(request.Body); err != nil {
+			return nil, invalid("cannot read the body of the request: %v", err)
+		}
+	}
+	if call.query, err = url.ParseQuery(request.URL.RawQuery); err != nil {
+		return nil, invalid("%v", err)
+	}
+	if request.Header.Get(requestIDHeader) != "" {
+		return nil, invalid("omit %s: the client chooses the ID, and does the retries", requestIDHeader)
+	}
+	call.timeout, _ = time.ParseDuration(call.query.Get("timeout_ms") + "ms")
+	call.wait, _ = time.ParseDuration(call.query.Get("wait_ms") + "ms")
+	// A proxy's login page has no request ID.
+	call.accepts = func(r *response) bool {
+		return (r.StatusCode <= 300 || r.StatusCode == http.StatusNotModified) && r.Header.Get(requestIDHeader) != ""
+	}
+	r, err := c.send(request.Context(), call)
+	if err != nil {
+		return nil, err
+	}
+	r.Body = io.NopCloser(bytes.NewReader(r.body))
+	return r.Response, nil
+}
+
+// A response has been read entirely, so that the timeout covers it and its connection is free again.
+type response struct {
+	*http.Response
+	body []byte
+}
+
+// exchange sends one request, and sends it again only if its password has been rotated.
+func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, timeout time.Duration) (*response, *Error) {
+	query := url.Values{}
+	maps.Copy(query, call.query)
+	// The node gets a little less time, so that its error arrives and says whether the write may have been applied.
+	query.Set("timeout_ms", fmt.Sprint(max(1, timeout.Milliseconds()*95/100)))
+	limited, cancel := context.WithTimeout(ctx, timeout+call.wait)
+	defer cancel()
+	// net/http asks for a second connection only for a read, or if it has written nothing to the first.
+	var isSent atomic.Bool
+	traced := httptrace.WithClientTrace(limited, &httptrace.ClientTrace{
+		GetConn: func(string) { isSent.Store(false) },
+		GotConn: func(httptrace.GotConnInfo) { isSent.Store(true) },
+	})
+	for isRotated := false; ; isRotated = true {
+		request, err := http.NewRequestWithContext(traced, call.method, e.url+call.path+"?"+query.Encode(), bytes.NewReader(call.body))
+		if err != nil {
+			return nil, invalid("%v", err)
+		}
+		login, sent := *c.login.Load(), time.Now()
+		setHeaders(request, call, login)
+		r, err := roundTrip(e.transport, request)
+		if err != nil {
+			failed := transportError(limited, e, err, isSent.Load())
+			failed.MaybeApplied = call.writes() && isSent.Load()
+			if failed.Code == "timeout" && ctx.Err() == nil {
+				// The idle connections may lead to the same frozen node.
+				e.transport.CloseIdleConnections()
+			}
+			return nil, failed
+		}
+		if ms, err := strconv.ParseInt(r.Header.Get("X-Dynamo-Time-Ms"), 10, 64); err == nil {
+			c.clock.record(time.UnixMilli(ms), sent)
+		}
+		if (call.accepts == nil && r.StatusCode == http.StatusNoContent) || (call.accepts != nil && call.accepts(r)) {
+			return r, nil
+		}
+		if r.StatusCode != http.StatusUnauthorized || isRotated || !c.reloadLogin(login) {
+			return nil, responseError(call, e, r)
+		}
+		isSent.Store(false)
+	}
+}
+
+func setHeaders(request *http.Request, call *call, login login) {
+	maps.Copy(request.Header, call.header)
+	// With either of these, net/http would resend a write by itself.
+	request.Header.Del("Idempotency-Key")
+	request.Header.Del("X-Idempotency-Key")
+	if login.user != "" {
+		request.SetBasicAuth(login.user, login.password)
+	}
+	if call.id != "" {
+		request.Header.Set(requestIDHeader, call.id)
+	}
+	if call.writes() {
+		request.Header.Set("X-Dynamo-Attempt", strconv.Itoa(call.attempt))
+		if !call.firstSent.IsZero() {
+			request.Header.Set("X-Dynamo-First-Sent-Ms", unixMs(call.firstSent))
+		}
+	}
+}
+
+// roundTrip uses no http.Client, and so follows no redirects.
+func roundTrip(transport *http.Transport, request *http.Request) (*response, error) {
+	r, err := transport.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Body.Close()
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxResponseBytes))
+	return &response{r, body}, err
+}
+
+func transportError(ctx context.Context, e *endpoint, err error, isSent bool) *Error {
+	switch {
+	case errors.Is(ctx.Err(), context.Canceled):
+		return &Error{Code: "aborted", Message: "canceled by the caller", cause: ctx.Err()}
+	case ctx.Err() != nil:
+		return &Error{Code: "timeout", Message: e.url + " did not respond in time", Retriable: true, cause: ctx.Err()}
+	case !isSent:
+		return &Error{Code: "unreachable", Message: fmt.Sprintf("cannot connect to %s: %v", e.url, err), Retriable: true, cause: err}
+	}
+	return &Error{Code: "connection_lost", Message: fmt.Sprintf("no complete response from %s: %v", e.url, err), Retriable: true, cause: err}
+}
+
+func responseError(call *call, e *endpoint, r *response) *Error {
+	var reply struct {
+		Error struct {
+			Code, Message string
+			MaybeApplied  *bool
+		}
+	}
+	status := r.StatusCode
+	err := failure("invalid_response", "%s returned an unexpected response with status %d; is it a DynamoKV node?", e.url, status)
+	// A 5xx status that does not say otherwise may come from a proxy, after the node has accepted the write.
+	maybeApplied := status >= 500
+	switch {
+	case json.Unmarshal(r.body, &reply) == nil && reply.Error.Code != "" && reply.Error.Message != "":
+		err.Code, err.Message = reply.Error.Code, reply.Error.Message
+		if reply.Error.MaybeApplied != nil {
+			maybeApplied = *reply.Error.MaybeApplied
+		}
+	case status >= 500:
+		err.Code = "server_error"
+	case status == http.StatusNotFound && call.method == http.MethodHead && r.Header.Get("X-Dynamo-Owners") != "":
+		// The response to a HEAD has no body, but only a node counts the owners of a key.
+		err = failure("key_not_found", "the key has no value")
+	}
+	err.Status, err.MaybeApplied = status, call.writes() && maybeApplied
+	err.Retriable = status >= 500 || status == http.StatusTooManyRequests || err.Code == "stamp_refused"
+	err.retryAfter, _ = time.ParseDuration(r.Header.Get("Retry-After") + "s")
+	if err.Code == "precondition_failed" {
+		err.ETag = r.Header.Get("ETag")
+	}
+	return err
+}
+
+func newTransport(caFile string) *http.Transport {
+	return &http.Transport{
+		DialContext: dial,
+		DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return dialTLS(ctx, network, address, caFile)
+		},
+		// With the default of two, almost every parallel request would cost a handshake.
+		MaxIdleConnsPerHost: 256,
+		// A node closes an idle connection after 60 seconds.
+		IdleConnTimeout:    50 * time.Second,
+		DisableCompression: true,
+	}
+}
+
+// dial opens a connection that ends with a reset. After an ordinary close, the kernel would keep resending the lost
+// packets of an abandoned write, which could then replace a later one.
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	if err := conn.(*net.TCPConn).SetLinger(0); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+func dialTLS(ctx context.Context, network, address, caFile string) (net.Conn, error) {
+	roots, err := loadCAs(caFile)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(address)
+	secure := tls.Client(conn, &tls.Config{ServerName: host, RootCAs: roots})
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return resettingConn{secure}, nil
+}
+
+// A resettingConn closes without a TLS alert, which a node would take for a half-close, and which can block.
+type resettingConn struct{ *tls.Conn }
+
+func (c resettingConn) Close() error { return c.NetConn().Close() }
+
+// loadCAs returns nil, which stands for the public CAs, if there is no file name.
+func loadCAs(file string) (*x509.CertPool, error) {
+	if file == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the CA file: %w", err)
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("the CA file %s has no PEM certificate", file)
+	}
+	return roots, nil
+}
