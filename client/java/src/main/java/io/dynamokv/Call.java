@@ -1,0 +1,49 @@
+package io.dynamokv;
+
+import java.util.Map;
+import java.util.UUID;
+import java.util.function.BooleanSupplier;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+import okhttp3.Headers;
+
+/** What the application has asked for, and the state that all its attempts share. One thread uses it at a time. */
+final class Call<T> {
+  final String id = UUID.randomUUID().toString();
+  final String method;
+  /** The path and the query, to which an attempt appends {@code timeout_ms}. */
+  final String target;
+  final Headers headers;
+  /** Null if there is none. */
+  final byte[] body;
+  /** Gets a response with a status below 400, and returns null or throws unless a node would have sent it. */
+  final Function<Reply, T> parser;
+
+  /** For all attempts together. */
+  long timeoutMs;
+  /** How long a node may wait for a change before it responds. That time does not count toward the timeout. */
+  long waitMs;
+  BooleanSupplier isCanceled = () -> false;
+  /** Whether the application may pass the call to {@link DynamoClient#repeat}. Its result is then an Entry. */
+  boolean isRepeatable;
+  /** The number of the next attempt of a write. */
+  int attempt = 1;
+  /** In cluster time. Null until that is known. */
+  Long firstSentMs;
+
+  /** The names and values of the query must already be encoded. */
+  Call(String method, String path, Map<String, String> query, Headers headers, byte[] body, Function<Reply, T> parser) {
+    this.method = method;
+    this.target = query.entrySet().stream()
+        .map(parameter -> parameter.getKey() + "=" + parameter.getValue() + "&")
+        .collect(Collectors.joining("", path + "?", ""));
+    this.headers = headers;
+    this.body = body;
+    this.parser = parser;
+  }
+
+  /** A renewal does not count, because it can be repeated freely. */
+  boolean isWrite() {
+    return method.equals("PUT") || method.equals("POST") || method.equals("DELETE");
+  }
+}

@@ -1,0 +1,321 @@
+package io.dynamokv;
+
+import static io.dynamokv.ClusterClock.monotonicMs;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import com.google.gson.JsonObject;
+import com.google.gson.JsonPrimitive;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Supplier;
+import okhttp3.Headers;
+import okhttp3.Request;
+import okhttp3.RequestBody;
+
+/** Makes the attempts of a call. The numbered rules are those of docs/reference/client-contract.md. */
+final class Caller {
+  private static final int RETRIES = 4;
+  /** How many retries ignore Retry-After if there is only one endpoint, which may be a load balancer. */
+  private static final int QUICK_RETRIES = 3;
+  /** How often a call corrects the clock and sends a refused write again. These do not count as retries. */
+  private static final int MAX_RESTAMPS = 3;
+  private static final int MAX_TIME_REQUESTS = 2;
+  private static final long MIN_ATTEMPT_MS = 50;
+  private static final long MIN_BACKOFF_MS = 20;
+  private static final long MAX_BACKOFF_MS = 1_000;
+  private static final double MAX_TOKENS = 200;
+  private static final double TOKENS_PER_CALL = 0.1;
+  /** How often a wait checks whether its call has been canceled, or the client closed. */
+  private static final long CHECK_MS = 50;
+
+  private final Endpoints endpoints;
+  private final Connections connections;
+  private final ClusterClock clock = new ClusterClock();
+  private final Supplier<String> login;
+  private volatile String authorization;
+  private volatile boolean isClosed;
+  /** The retry budget (rule 8). */
+  private double tokens = MAX_TOKENS;
+
+  Caller(Binding binding) {
+    endpoints = new Endpoints(binding.endpoints());
+    connections = new Connections(endpoints.urls, binding.caFile());
+    login = binding.login();
+    authorization = login.get();
+  }
+
+  /** Throws DynamoException. A call that has failed can be passed again, and then continues its attempts. */
+  <T> T execute(Call<T> call) {
+    addTokens(TOKENS_PER_CALL);
+    return new Run<>(call).finish();
+  }
+
+  /** Returns false, and early, if the thread is interrupted or the client closed. */
+  boolean pause(long durationMs) {
+    await(new CountDownLatch(1), monotonicMs() + durationMs, null);
+    return !isAborted(null);
+  }
+
+  void close() {
+    isClosed = true;
+    endpoints.urls.forEach(connections::closeIdle);
+  }
+
+  /** Exponential, with full jitter, so that clients do not retry in lockstep. */
+  static long backoffMs(int retry) {
+    return ThreadLocalRandom.current().nextLong(Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS << retry) + 1);
+  }
+
+  /** Returns false, and changes nothing, if the budget would become negative. */
+  private synchronized boolean addTokens(double amount) {
+    if (tokens + amount < 0) return false;
+    tokens = Math.min(MAX_TOKENS, tokens + amount);
+    return true;
+  }
+
+  /** The call may be null. */
+  private boolean isAborted(Call<?> call) {
+    return isClosed || Thread.currentThread().isInterrupted() || (call != null && call.isCanceled.getAsBoolean());
+  }
+
+  /** Returns whether the latch has opened in time. It preserves an interrupt. */
+  private boolean await(CountDownLatch latch, long untilMs, Call<?> call) {
+    try {
+      while (!isAborted(call) && monotonicMs() < untilMs)
+        if (latch.await(Math.min(CHECK_MS, untilMs - monotonicMs()), MILLISECONDS)) break;
+    } catch (InterruptedException interrupt) {
+      Thread.currentThread().interrupt();
+    }
+    return latch.getCount() == 0;
+  }
+
+  /** One execution of a call. */
+  private final class Run<T> {
+    private final Call<T> call;
+    private final List<String> tried = new ArrayList<>();
+    /** The endpoints whose node errors were retried, and the tokens that those retries took. */
+    private final List<String> suspects = new ArrayList<>();
+    private int refund;
+    private long deadlineMs;
+    private int retries;
+    private boolean maybeApplied;
+    private Failure lastWithReply;
+
+    Run(Call<T> call) {
+      this.call = call;
+      deadlineMs = monotonicMs() + call.timeoutMs;
+      maybeApplied = call.attempt > 1;
+    }
+
+    T finish() {
+      for (int restamps = 0; ; ) {
+        String endpoint = endpoints.pick(tried, attemptMs());
+        try {
+          // Rule 3.
+          if (call.isWrite() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
+          T result = attempt(call, endpoint);
+          endpoints.markUp(endpoint);
+          blameSuspects(endpoint);
+          if (call.isWrite()) call.attempt++;
+          return result;
+        } catch (Failure failure) {
+          if (failure.reply != null && !failure.isRetriable()) blameSuspects(endpoint);
+          boolean mayRestamp = failure.code.equals("stamp_refused") && call.attempt == 1 && hasTimeAfter(0);
+          if (mayRestamp && restamps++ < MAX_RESTAMPS) continue;
+          // Rules 2 and 9.
+          if (failure.maybeApplied) call.attempt++;
+          maybeApplied = !failure.rejectsAllAttempts() && (maybeApplied || failure.maybeApplied);
+          if (failure.reply != null) lastWithReply = failure;
+          tried.remove(endpoint);
+          tried.add(endpoint);
+          if (!awaitRetry(failure, endpoint)) throw toException(failure);
+        }
+      }
+    }
+
+    /** Rules 5, 6 and 8. Returns false if there is to be no retry. */
+    private boolean awaitRetry(Failure failure, String endpoint) {
+      if (!failure.isRetriable() || retries == RETRIES) return false;
+      boolean hasUntried = tried.size() < endpoints.urls.size();
+      boolean mayBeBalanced = endpoints.urls.size() == 1 && failure.isNodeError() && retries < QUICK_RETRIES;
+      long waitMs = hasUntried && failure.isUnavailable() ? 0 : backoffMs(retries);
+      if (!hasUntried && !mayBeBalanced) waitMs = Math.max(waitMs, failure.retryAfterMs());
+      boolean isFree = failure.isUnavailable() || (failure.isNodeError() && hasUntried && endpoints.isSuspect(endpoint));
+      if (!hasTimeAfter(waitMs) || !(isFree || addTokens(-1))) return false;
+      if (failure.isNodeError() && !failure.isUnavailable()) {
+        suspects.add(endpoint);
+        if (!isFree) refund++;
+      }
+      await(new CountDownLatch(1), monotonicMs() + waitMs, call);
+      // On a busy machine, the pause can take much longer than requested.
+      if (!hasTimeAfter(0)) return false;
+      retries++;
+      return true;
+    }
+
+    /** An attempt with less time would only replace the last real error with a timeout. */
+    private boolean hasTimeAfter(long waitMs) {
+      return monotonicMs() + waitMs < deadlineMs - Math.min(MIN_ATTEMPT_MS, call.timeoutMs / 10);
+    }
+
+    private long attemptMs() {
+      long remainingMs = Math.max(1, deadlineMs - monotonicMs());
+      return retries == RETRIES ? remainingMs : Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), remainingMs / 2);
+    }
+
+    /** Rules 7 and 8: the call has been served, so its earlier errors were those of single nodes. */
+    private void blameSuspects(String servedBy) {
+      for (String endpoint : suspects) if (!endpoint.equals(servedBy)) endpoints.markDown(endpoint, false);
+      addTokens(refund);
+      suspects.clear();
+      refund = 0;
+    }
+
+    /**
+     * Asks the endpoint that is about to get the write, if necessary. A retriable error would have hit the write too, so
+     * it is thrown as that of the attempt. After any other, such as a proxy's refusal, the write goes ahead.
+     */
+    private Long clusterTimeMs(String endpoint) throws Failure {
+      try {
+        for (int i = 0; i < MAX_TIME_REQUESTS && clock.needsSample(); i++)
+          attempt(new Call<>("GET", "/v1/time", Map.of(), Headers.of(), null, reply -> reply), endpoint);
+      } catch (Failure failure) {
+        if (failure.isRetriable()) throw failure;
+      }
+      return clock.nowMs();
+    }
+
+    private <R> R attempt(Call<R> request, String endpoint) throws Failure {
+      String sentLogin = authorization;
+      Reply reply = exchange(request, endpoint, sentLogin);
+      // The login is read again only now, because a new password can reach the pod before it reaches the nodes.
+      String newLogin = reply.status() == 401 ? login.get() : null;
+      if (newLogin != null && !newLogin.equals(sentLogin)) {
+        authorization = newLogin;
+        reply = exchange(request, endpoint, newLogin);
+      }
+      // A node that has lost its peers still responds, and tells the time.
+      endpoints.markResponsive(endpoint);
+      RuntimeException malformed = null;
+      try {
+        R result = reply.status() < 400 ? request.parser.apply(reply) : null;
+        if (result != null) return result;
+      } catch (RuntimeException cause) {
+        malformed = cause;
+      }
+      Failure failure = Failure.of(reply, endpoint, request.isWrite(), malformed);
+      if (failure.isUnavailable()) endpoints.markDown(endpoint, false);
+      else if (!failure.isNodeError()) endpoints.markUp(endpoint);
+      throw failure;
+    }
+
+    private Reply exchange(Call<?> request, String endpoint, String sentLogin) throws Failure {
+      if (isAborted(call)) throw aborted(false);
+      long timeoutMs = attemptMs();
+      long sentMs = monotonicMs();
+      var exchange = connections.start(endpoint, toHttp(request, endpoint, sentLogin, timeoutMs));
+      boolean isDone = await(exchange.done, sentMs + timeoutMs + request.waitMs, call);
+      // Rule 4.
+      if (!isDone) exchange.cancel();
+      deadlineMs += Math.min(request.waitMs, monotonicMs() - sentMs);
+      Reply reply = exchange.reply;
+      if (reply != null) {
+        String clusterMs = reply.header("X-Dynamo-Time-Ms");
+        if (clusterMs.matches("\\d{1,15}")) clock.record(Long.parseLong(clusterMs), sentMs);
+        return reply;
+      }
+      boolean mayHaveArrived = request.isWrite() && exchange.isSent;
+      if (isAborted(call)) throw aborted(mayHaveArrived);
+      // Behind a load balancer, other connections may lead to the same node, and each would use up an attempt.
+      if (exchange.isSent) connections.closeIdle(endpoint);
+      endpoints.markDown(endpoint, !isDone);
+      if (!isDone) throw new Failure("timeout", endpoint + " did not respond in time", null, mayHaveArrived, null);
+      String code = exchange.isSent ? "connection_lost" : "unreachable";
+      throw new Failure(code, endpoint + ": " + exchange.error, exchange.error, mayHaveArrived, null);
+    }
+
+    private Request.Builder toHttp(Call<?> request, String endpoint, String sentLogin, long timeoutMs) {
+      // The node gets a little less time, so that its response, with maybeApplied, arrives before the timeout.
+      var http = new Request.Builder()
+          .url(endpoint + request.target + "timeout_ms=" + Math.max(1, timeoutMs * 95 / 100))
+          .method(request.method, request.body == null ? null : RequestBody.create(request.body))
+          .headers(request.headers)
+          .header("X-Dynamo-Request-Id", call.id);
+      if (sentLogin != null) http.header("Authorization", sentLogin);
+      if (request.isWrite()) http.header("X-Dynamo-Attempt", Integer.toString(request.attempt));
+      if (request.firstSentMs != null) http.header("X-Dynamo-First-Sent-Ms", request.firstSentMs.toString());
+      return http;
+    }
+
+    private Failure aborted(boolean mayHaveArrived) {
+      return new Failure("aborted", isClosed ? "the client is closed" : "the call was canceled", null, mayHaveArrived, null);
+    }
+
+    private DynamoException toException(Failure last) {
+      // A node's error says more than another node being down.
+      Failure told = last.code.equals("unreachable") && lastWithReply != null ? lastWithReply : last;
+      String message = told.getMessage()
+          + (retries == 0 ? "" : " (after " + (retries + 1) + " attempts at " + String.join(", ", tried) + ")")
+          + (maybeApplied ? "; the write may have been applied" : "");
+      return new DynamoException(told.code, message, told.getCause(), maybeApplied, call, told.reply);
+    }
+  }
+
+  /** Why one attempt has failed. */
+  @SuppressWarnings("serial")
+  private static final class Failure extends Exception {
+    final String code;
+    final boolean maybeApplied;
+    /** Null if there was no response. */
+    final Reply reply;
+
+    Failure(String code, String message, Throwable cause, boolean maybeApplied, Reply reply) {
+      super(message, cause, false, false);
+      this.code = code;
+      this.maybeApplied = maybeApplied;
+      this.reply = reply;
+    }
+
+    static Failure of(Reply reply, String endpoint, boolean isWrite, Throwable cause) {
+      int status = reply.status();
+      JsonObject error = reply.json().get("error") instanceof JsonObject fields ? fields : new JsonObject();
+      // A success that is malformed may be a node's, which a proxy has altered.
+      boolean maybeApplied = error.get("maybeApplied") instanceof JsonPrimitive flag && flag.isBoolean()
+          ? flag.getAsBoolean()
+          : status >= 500 || status < 300;
+      if (error.get("code") instanceof JsonPrimitive code && error.get("message") instanceof JsonPrimitive message)
+        return new Failure(code.getAsString(), message.getAsString(), cause, isWrite && maybeApplied, reply);
+      String message = endpoint + " returned an unexpected response with status " + status + "; is it a DynamoKV node?";
+      return new Failure(status >= 500 ? "server_error" : "invalid_response", message, cause, isWrite && maybeApplied, reply);
+    }
+
+    boolean isRetriable() {
+      return reply == null ? !code.equals("aborted") : reply.status() >= 500 || reply.status() == 429;
+    }
+
+    /** Whether the error may be that of one node, such as one without peers. It may also be that of the cluster. */
+    boolean isNodeError() {
+      return reply != null && reply.status() >= 500 && !code.equals("overloaded");
+    }
+
+    /** Whether nothing listens, or the node is not in a ring. Either way, the attempt put no load on the cluster. */
+    boolean isUnavailable() {
+      return code.equals("unreachable") || (code.equals("no_ring") && !maybeApplied);
+    }
+
+    /** Every attempt has the same size, and a false condition with an ETag is final even for those still in flight. */
+    boolean rejectsAllAttempts() {
+      if (code.equals("precondition_failed")) return !reply.header("ETag").isEmpty();
+      return Set.of("value_too_large", "batch_too_large").contains(code);
+    }
+
+    long retryAfterMs() {
+      String seconds = reply == null ? "" : reply.header("Retry-After");
+      return seconds.matches("\\d{1,9}") ? 1_000 * Long.parseLong(seconds) : 0;
+    }
+  }
+}

@@ -1,0 +1,94 @@
+package io.dynamokv;
+
+import static io.dynamokv.ClusterClock.monotonicMs;
+
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ThreadLocalRandom;
+import okhttp3.HttpUrl;
+
+/**
+ * Picks the endpoint for each attempt, in turn. One that has failed is avoided for a cooldown, after which a single call
+ * tries it. It is still used if no other is left, so a call never fails because of this bookkeeping.
+ */
+final class Endpoints {
+  private static final long MIN_COOLDOWN_MS = 200;
+  private static final long MAX_COOLDOWN_MS = 10_000;
+  /** How long other calls stay away while one tries an endpoint after its cooldown. */
+  private static final long TRIAL_MS = 500;
+
+  private static final class Health {
+    /** Since the endpoint last served a call. */
+    long failures;
+    long cooldownUntilMs;
+    /** Whether an attempt has timed out since the last response. */
+    boolean isSilent;
+  }
+
+  /** Without a trailing slash. */
+  final List<String> urls;
+  private final Map<String, Health> health = new LinkedHashMap<>();
+  /** It starts at random, so that clients do not all begin with the same node. */
+  private int turn = ThreadLocalRandom.current().nextInt();
+
+  Endpoints(List<String> endpoints) {
+    if (endpoints.isEmpty()) throw new IllegalArgumentException("no endpoints; call endpoints() or binding()");
+    for (String text : endpoints) {
+      HttpUrl url = HttpUrl.parse(text.contains("://") ? text : "http://" + text);
+      if (url == null || url.query() != null || url.fragment() != null || !url.username().isEmpty())
+        throw new IllegalArgumentException("invalid endpoint \"" + text + "\"; expected http://host:port");
+      health.put(url.toString().replaceAll("/+$", ""), new Health());
+    }
+    urls = List.copyOf(health.keySet());
+  }
+
+  /**
+   * @param tried the endpoints that the call has tried, the latest last
+   * @param attemptMs how long the attempt may take
+   */
+  synchronized String pick(List<String> tried, long attemptMs) {
+    long nowMs = monotonicMs();
+    var candidates = new ArrayList<>(urls);
+    Collections.rotate(candidates, turn++);
+    String picked = Collections.min(
+        candidates, Comparator.<String>comparingInt(url -> rank(url, tried, nowMs)).thenComparingInt(tried::indexOf));
+    Health state = health.get(picked);
+    if (state.failures > 0)
+      state.cooldownUntilMs = Math.max(state.cooldownUntilMs, nowMs + (state.isSilent ? attemptMs : TRIAL_MS));
+    return picked;
+  }
+
+  /** The lowest is best. Another attempt on a node that responds is more promising than the first on a silent one. */
+  private int rank(String url, List<String> tried, long nowMs) {
+    Health state = health.get(url);
+    boolean isAvailable = nowMs >= state.cooldownUntilMs;
+    if (tried.contains(url)) return isAvailable && !state.isSilent ? 2 : state.isSilent ? 5 : 4;
+    // A trial of a silent endpoint takes half of the time that is left, which a retry cannot spare.
+    if (state.isSilent) return isAvailable && tried.isEmpty() ? 0 : 3;
+    return isAvailable ? 0 : 1;
+  }
+
+  synchronized void markUp(String url) {
+    health.put(url, new Health());
+  }
+
+  /** Records a response that does not show whether the endpoint can serve a call. */
+  synchronized void markResponsive(String url) {
+    health.get(url).isSilent = false;
+  }
+
+  synchronized void markDown(String url, boolean isSilent) {
+    Health state = health.get(url);
+    state.cooldownUntilMs = monotonicMs() + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS << Math.min(state.failures++, 16));
+    state.isSilent = isSilent;
+  }
+
+  /** Whether the endpoint has been marked down since it last served a call. */
+  synchronized boolean isSuspect(String url) {
+    return health.get(url).failures > 0;
+  }
+}

@@ -1,0 +1,26 @@
+package io.dynamokv;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParseException;
+import com.google.gson.JsonParser;
+import java.util.Objects;
+import okhttp3.Headers;
+
+/** An HTTP response that has been read to its end. */
+record Reply(int status, Headers headers, byte[] body) {
+  /** Empty if there is no such header. */
+  String header(String name) {
+    return Objects.requireNonNullElse(headers.get(name), "");
+  }
+
+  /** A proxy can send anything, which counts as an empty object. */
+  JsonObject json() {
+    try {
+      return JsonParser.parseString(new String(body, UTF_8)) instanceof JsonObject object ? object : new JsonObject();
+    } catch (JsonParseException notJson) {
+      return new JsonObject();
+    }
+  }
+}

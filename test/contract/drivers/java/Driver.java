@@ -1,0 +1,135 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.Gson;
+import io.dynamokv.DynamoClient;
+import io.dynamokv.DynamoException;
+import io.dynamokv.Entry;
+import io.dynamokv.Operation;
+import io.dynamokv.Option;
+import io.dynamokv.Value;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executors;
+
+/** The driver of the Java client. See ../../driver.ts. */
+public final class Driver {
+  record Command(
+      long id, String client, String[] endpoints, Long timeoutMs, String call, String bucket, String key, String value,
+      String context, String ifMatch, boolean ifAbsent, boolean consistent, long holdMs, boolean cancelable,
+      boolean repeats) {}
+
+  private static final Gson GSON = new Gson();
+  private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
+  private static final Map<String, Driver> BY_CLIENT = new ConcurrentHashMap<>();
+
+  private final DynamoClient db;
+  private final Set<Thread> cancelable = new HashSet<>();
+  private boolean isCanceled;
+  private volatile DynamoException lastFailedWrite;
+
+  private Driver(Command command) {
+    var builder = DynamoClient.builder();
+    if (command.endpoints.length == 0) builder.binding();
+    else builder.endpoints(command.endpoints);
+    if (command.timeoutMs != null) builder.timeout(Duration.ofMillis(command.timeoutMs));
+    db = builder.build();
+  }
+
+  public static void main(String[] args) throws IOException {
+    Thread.setDefaultUncaughtExceptionHandler((thread, bug) -> {
+      bug.printStackTrace();
+      System.exit(1);
+    });
+    var threads = Executors.newCachedThreadPool();
+    var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    for (String line; (line = input.readLine()) != null; ) {
+      Command command = GSON.fromJson(line, Command.class);
+      Driver driver = BY_CLIENT.computeIfAbsent(command.client, name -> new Driver(command));
+      threads.execute(() -> driver.respond(command));
+    }
+    System.exit(0);
+  }
+
+  private void respond(Command command) {
+    var reply = new HashMap<String, Object>(Map.of("id", command.id));
+    synchronized (this) {
+      if (command.cancelable) cancelable.add(Thread.currentThread());
+      if (command.cancelable && isCanceled) Thread.currentThread().interrupt();
+    }
+    try {
+      run(command, reply);
+    } catch (DynamoException error) {
+      if (!Set.of("get", "lease").contains(command.call)) lastFailedWrite = error;
+      reply.put("error", Map.of("code", error.code(), "maybeApplied", error.maybeApplied(), "message", error.getMessage()));
+    } catch (IllegalArgumentException | InterruptedException error) {
+      String code = error instanceof InterruptedException ? "aborted" : "invalid_argument";
+      reply.put("error", Map.of("code", code, "maybeApplied", false, "message", error.toString()));
+    }
+    synchronized (this) {
+      cancelable.remove(Thread.currentThread());
+    }
+    OUT.println(GSON.toJson(reply));
+  }
+
+  private void run(Command command, Map<String, Object> reply) throws InterruptedException {
+    if (command.repeats) {
+      describe(db.repeat(lastFailedWrite), reply);
+      return;
+    }
+    String bucket = command.bucket;
+    String key = command.key;
+    switch (command.call) {
+      case "get" -> {
+        Entry entry = db.get(bucket, key, options(command));
+        describe(entry, reply);
+        reply.put("values", entry.siblings().stream().map(Value::text).toList());
+      }
+      case "put" -> describe(db.put(bucket, key, Value.ofText(command.value), options(command)), reply);
+      case "delete" -> db.delete(bucket, key, options(command));
+      case "increment" -> db.document(bucket, key).update(Operation.increment(command.value, 1));
+      case "append" -> db.update(bucket, key, entry -> {
+        var list = new ArrayList<String>();
+        entry.value().ifPresent(value -> list.addAll(List.of(value.json(String[].class))));
+        list.add(command.value);
+        return Optional.of(Value.ofJson(list));
+      });
+      case "lease" -> db.withLease(bucket, key, lease -> {
+        reply.put("token", lease.token());
+        Thread.sleep(command.holdMs);
+      });
+      case "cancel" -> cancel();
+      case "close" -> BY_CLIENT.remove(command.client).db.close();
+      default -> throw new IllegalStateException("unknown call " + command.call);
+    }
+  }
+
+  private synchronized void cancel() {
+    isCanceled = true;
+    cancelable.forEach(Thread::interrupt);
+  }
+
+  private static Option[] options(Command command) {
+    var options = new ArrayList<Option>();
+    if (command.context != null) options.add(Option.context(command.context));
+    if (command.ifMatch != null) options.add(Option.ifMatch(command.ifMatch));
+    if (command.ifAbsent) options.add(Option.ifAbsent());
+    if (command.consistent) options.add(Option.consistent());
+    return options.toArray(Option[]::new);
+  }
+
+  private static void describe(Entry entry, Map<String, Object> reply) {
+    reply.put("context", entry.context());
+    reply.put("etag", entry.etag());
+  }
+}
