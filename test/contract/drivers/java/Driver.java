@@ -71,7 +71,8 @@ public final class Driver {
       run(command, reply);
     } catch (DynamoException error) {
       if (!Set.of("get", "lease").contains(command.call)) lastFailedWrite = error;
-      reply.put("error", Map.of("code", error.code(), "maybeApplied", error.maybeApplied(), "message", error.getMessage()));
+      reply.put("error",
+          Map.of("code", error.code(), "maybeApplied", error.maybeApplied(), "message", error.getMessage()));
     } catch (IllegalArgumentException | InterruptedException error) {
       String code = error instanceof InterruptedException ? "aborted" : "invalid_argument";
       reply.put("error", Map.of("code", code, "maybeApplied", false, "message", error.toString()));

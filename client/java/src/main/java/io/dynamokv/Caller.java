@@ -144,7 +144,8 @@ final class Caller {
       boolean mayBeBalanced = endpoints.urls.size() == 1 && failure.isNodeError() && retries < QUICK_RETRIES;
       long waitMs = hasUntried && failure.isUnavailable() ? 0 : backoffMs(retries);
       if (!hasUntried && !mayBeBalanced) waitMs = Math.max(waitMs, failure.retryAfterMs());
-      boolean isFree = failure.isUnavailable() || (failure.isNodeError() && hasUntried && endpoints.isSuspect(endpoint));
+      boolean isFree =
+          failure.isUnavailable() || (failure.isNodeError() && hasUntried && endpoints.isSuspect(endpoint));
       if (!hasTimeAfter(waitMs) || !(isFree || addTokens(-1))) return false;
       if (failure.isNodeError() && !failure.isUnavailable()) {
         suspects.add(endpoint);
@@ -176,8 +177,8 @@ final class Caller {
     }
 
     /**
-     * Asks the endpoint that is about to get the write, if necessary. A retriable error would have hit the write too, so
-     * it is thrown as that of the attempt. After any other, such as a proxy's refusal, the write goes ahead.
+     * Asks the endpoint that is about to get the write, if necessary. A retriable error would have hit the write too,
+     * so it is thrown as that of the attempt. After any other, such as a proxy's refusal, the write goes ahead.
      */
     private Long clusterTimeMs(String endpoint) throws Failure {
       try {
@@ -252,7 +253,8 @@ final class Caller {
     }
 
     private Failure aborted(boolean mayHaveArrived) {
-      return new Failure("aborted", isClosed ? "the client is closed" : "the call was canceled", null, mayHaveArrived, null);
+      String message = isClosed ? "the client is closed" : "the call was canceled";
+      return new Failure("aborted", message, null, mayHaveArrived, null);
     }
 
     private DynamoException toException(Failure last) {
@@ -290,7 +292,8 @@ final class Caller {
       if (error.get("code") instanceof JsonPrimitive code && error.get("message") instanceof JsonPrimitive message)
         return new Failure(code.getAsString(), message.getAsString(), cause, isWrite && maybeApplied, reply);
       String message = endpoint + " returned an unexpected response with status " + status + "; is it a DynamoKV node?";
-      return new Failure(status >= 500 ? "server_error" : "invalid_response", message, cause, isWrite && maybeApplied, reply);
+      String code = status >= 500 ? "server_error" : "invalid_response";
+      return new Failure(code, message, cause, isWrite && maybeApplied, reply);
     }
 
     boolean isRetriable() {

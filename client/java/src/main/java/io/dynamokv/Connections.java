@@ -142,8 +142,8 @@ final class Connections {
   }
 
   /**
-   * Whether the other side has closed an idle connection, which is then closed here too. A write on it would count as an
-   * attempt that may have been applied. Any byte counts as the end, because TLS announces that with an alert.
+   * Whether the other side has closed an idle connection, which is then closed here too. A write on it would count as
+   * an attempt that may have been applied. Any byte counts as the end, because TLS announces that with an alert.
    */
   private static boolean hasEnded(SocketChannel channel) throws IOException {
     // A connection through a SOCKS proxy has no channel.
@@ -166,7 +166,8 @@ final class Connections {
 
   /**
    * After an ordinary close, the kernel would keep resending the lost packets of an abandoned write, which could then
-   * replace a later one. A linger time of zero makes it reset the connection instead. OkHttp needs only the first method.
+   * replace a later one. A linger time of zero makes it reset the connection instead. OkHttp needs only the first
+   * method.
    */
   private static final class ResettingSockets extends SocketFactory {
     @Override

@@ -33,7 +33,8 @@ public final class Document {
   }
 
   public Optional<Value> update(List<Operation> operations) {
-    return key.post(Value.ofJson(Map.of("operations", operations.stream().map(each -> each.json).toList())), options).value();
+    var body = Map.of("operations", operations.stream().map(each -> each.json).toList());
+    return key.post(Value.ofJson(body), options).value();
   }
 
   /** Replaces the whole document and its expiry with a JSON value. Concurrent updates are lost with the old one. */

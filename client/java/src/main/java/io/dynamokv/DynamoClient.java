@@ -52,8 +52,9 @@ public final class DynamoClient implements AutoCloseable {
   }
 
   /**
-   * Overwrites whatever the key has, unless {@code context}, {@code ifMatch} or {@code ifAbsent} is given. It also takes
-   * {@code ttl}, {@code noExpiry} and {@code maxAge}. The default expiry is that of the bucket, and not the old value's.
+   * Overwrites whatever the key has, unless {@code context}, {@code ifMatch} or {@code ifAbsent} is given. It also
+   * takes {@code ttl}, {@code noExpiry} and {@code maxAge}. The default expiry is that of the bucket, and not the old
+   * value's.
    *
    * @return the entry as written, which can be passed to the next put
    */
@@ -68,17 +69,21 @@ public final class DynamoClient implements AutoCloseable {
    */
   public Entry put(Entry seen, Value value, Option... options) {
     Objects.requireNonNull(value, "value");
-    return key(seen.bucket(), seen.key()).put(value, withContext(seen, Option.collect("put of an entry", STORE, options)));
+    var all = withContext(seen, Option.collect("put of an entry", STORE, options));
+    return key(seen.bucket(), seen.key()).put(value, all);
   }
 
-  /** Deletes whatever the key has, unless {@code context} or {@code ifMatch} is given. A missing key is not an error. */
+  /**
+   * Deletes whatever the key has, unless {@code context} or {@code ifMatch} is given. A missing key is not an error.
+   */
   public Entry delete(String bucket, String key, Option... options) {
     return key(bucket, key).delete(Option.collect("delete", WRITE + " context ifMatch", options));
   }
 
   /** Deletes the values of the entry. In a bucket of values, any that were written since then stay. */
   public Entry delete(Entry seen, Option... options) {
-    return key(seen.bucket(), seen.key()).delete(withContext(seen, Option.collect("delete of an entry", WRITE, options)));
+    var all = withContext(seen, Option.collect("delete of an entry", WRITE, options));
+    return key(seen.bucket(), seen.key()).delete(all);
   }
 
   /**
@@ -93,8 +98,8 @@ public final class DynamoClient implements AutoCloseable {
   }
 
   /**
-   * Reads a key, and stores what the function makes of it. If that returns an empty Optional, the key stays as it is. The
-   * value keeps its expiry and maximum age, unless {@code ttl}, {@code noExpiry} or {@code maxAge} is given.
+   * Reads a key, and stores what the function makes of it. If that returns an empty Optional, the key stays as it is.
+   * The value keeps its expiry and maximum age, unless {@code ttl}, {@code noExpiry} or {@code maxAge} is given.
    *
    * <p>If the key has changed meanwhile, the update starts over, so the function must have no side effects. With {@code
    * nonAtomic}, a concurrent write becomes a sibling instead, or competes by its time in a last-write-wins bucket. Only
@@ -108,31 +113,33 @@ public final class DynamoClient implements AutoCloseable {
   }
 
   /**
-   * Returns a handle to a document, whose bucket's name must end in {@code .doc}. The options apply to all its calls, and
-   * can also be {@code ttl}, {@code noExpiry}, {@code maxAge} and {@code ifExists}.
+   * Returns a handle to a document, whose bucket's name must end in {@code .doc}. The options apply to all its calls,
+   * and can also be {@code ttl}, {@code noExpiry}, {@code maxAge} and {@code ifExists}.
    */
   public Document document(String bucket, String key, Option... options) {
     Key target = key(bucket, key);
-    if (!target.isDocument()) throw new IllegalArgumentException("the bucket of a document must end in .doc: " + bucket);
+    if (!target.isDocument())
+      throw new IllegalArgumentException("the bucket of a document must end in .doc: " + bucket);
     return new Document(target, Option.collect("document", STORE + " ifExists", options));
   }
 
   /**
-   * Waits until no one else holds the key's lease, runs the work in this thread, and releases the lease. If the lease is
-   * lost meanwhile, the thread is interrupted. A lease is not reentrant. The only options are {@code ttl}, by default 10
-   * seconds, and {@code maxWait}, by default twice the TTL.
+   * Waits until no one else holds the key's lease, runs the work in this thread, and releases the lease. If the lease
+   * is lost meanwhile, the thread is interrupted. A lease is not reentrant. The only options are {@code ttl}, by
+   * default 10 seconds, and {@code maxWait}, by default twice the TTL.
    *
    * @throws DynamoException {@code lease_held} if the wait was in vain, and {@code lease_lost} if the work did not have
    *     the lease throughout
    */
-  public <E extends Exception> void withLease(String bucket, String key, Lease.Work<E> work, Option... options) throws E {
+  public <E extends Exception> void withLease(String bucket, String key, Lease.Work<E> work, Option... options)
+      throws E {
     Objects.requireNonNull(work, "work");
     new Lease(key(bucket, key), Option.collect("withLease", "ttl maxWait", options)).hold(work);
   }
 
   /**
-   * Sends a failed write again, as further attempts of the same write, so that it takes effect once. Do so promptly, and
-   * from one thread: after 50 seconds, most writes fail with {@code outcome_unknown}.
+   * Sends a failed write again, as further attempts of the same write, so that it takes effect once. Do so promptly,
+   * and from one thread: after 50 seconds, most writes fail with {@code outcome_unknown}.
    *
    * @return the entry as written
    * @throws IllegalArgumentException unless the failure is that of a put, a delete or the write of an update
@@ -147,8 +154,9 @@ public final class DynamoClient implements AutoCloseable {
    * Returns an HTTP client for code that is generated from the OpenAPI document. Whatever the host of a request is, it
    * goes to this client's endpoints, with its credentials and retries. A {@code timeout_ms} covers all attempts.
    *
-   * <p>It throws an IOException, whose cause is a {@link DynamoException}, if there is no response, if a failed write may
-   * have been applied, or if a success or a 404 is not a node's answer to the request. It returns any other response.
+   * <p>It throws an IOException, whose cause is a {@link DynamoException}, if there is no response, if a failed write
+   * may have been applied, or if a success or a 404 is not a node's answer to the request. It returns any other
+   * response.
    */
   public OkHttpClient httpClient() {
     return new OkHttpClient.Builder().addInterceptor(new GeneratedCalls(caller, timeoutMs)).build();

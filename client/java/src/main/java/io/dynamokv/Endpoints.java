@@ -12,8 +12,8 @@ import java.util.concurrent.ThreadLocalRandom;
 import okhttp3.HttpUrl;
 
 /**
- * Picks the endpoint for each attempt, in turn. One that has failed is avoided for a cooldown, after which a single call
- * tries it. It is still used if no other is left, so a call never fails because of this bookkeeping.
+ * Picks the endpoint for each attempt, in turn. One that has failed is avoided for a cooldown, after which a single
+ * call tries it. It is still used if no other is left, so a call never fails because of this bookkeeping.
  */
 final class Endpoints {
   private static final long MIN_COOLDOWN_MS = 200;
@@ -83,7 +83,8 @@ final class Endpoints {
 
   synchronized void markDown(String url, boolean isSilent) {
     Health state = health.get(url);
-    state.cooldownUntilMs = monotonicMs() + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS << Math.min(state.failures++, 16));
+    long doubledMs = MIN_COOLDOWN_MS << Math.min(state.failures++, 16);
+    state.cooldownUntilMs = monotonicMs() + Math.min(MAX_COOLDOWN_MS, doubledMs);
     state.isSilent = isSilent;
   }
 

@@ -37,7 +37,8 @@ record GeneratedCalls(Caller caller, long defaultTimeoutMs) implements Intercept
 
   private Call<Reply> toCall(Request request) throws IOException {
     for (String header : new String[] {"X-Dynamo-Request-Id", "X-Dynamo-Attempt", "X-Dynamo-First-Sent-Ms"})
-      if (request.header(header) != null) throw new IOException("omit " + header + ": the library sets it, and retries");
+      if (request.header(header) != null)
+        throw new IOException("omit " + header + ": the library sets it, and retries");
     var query = new LinkedHashMap<String, String>();
     for (String parameter : Objects.requireNonNullElse(request.url().encodedQuery(), "").split("&")) {
       String[] parts = parameter.split("=", 2);
@@ -52,8 +53,8 @@ record GeneratedCalls(Caller caller, long defaultTimeoutMs) implements Intercept
     }
     long timeoutMs = milliseconds(query.remove("timeout_ms"), defaultTimeoutMs);
     byte[] bytes = request.body() == null ? null : body.readByteArray();
-    var call = new Call<Reply>(
-        request.method(), request.url().encodedPath(), query, headers.build(), bytes, reply -> isFromNode(reply) ? reply : null);
+    var call = new Call<Reply>(request.method(), request.url().encodedPath(), query, headers.build(), bytes,
+        reply -> isFromNode(reply) ? reply : null);
     call.timeoutMs = timeoutMs;
     call.waitMs = milliseconds(query.get("wait_ms"), 0);
     return call;

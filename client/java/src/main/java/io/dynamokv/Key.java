@@ -58,8 +58,8 @@ final class Key {
   }
 
   Entry post(Value operations, Map<String, String> options) {
-    return write(
-        "POST", options, operations, reply -> reply.status() == 204 ? parseWritten(reply, List.of()) : parseSiblings(reply));
+    return write("POST", options, operations,
+        reply -> reply.status() == 204 ? parseWritten(reply, List.of()) : parseSiblings(reply));
   }
 
   Optional<Instant> renew(Map<String, String> options) {
@@ -93,7 +93,7 @@ final class Key {
   void refuseDocument() {
     if (isDocument())
       throw new IllegalArgumentException(
-          this + " is a document, and writing back what was read would undo the updates of others; use document().update()");
+          this + " is a document, so writing it back would undo the updates of others; use document().update()");
   }
 
   @Override
@@ -112,7 +112,8 @@ final class Key {
     if (reply.status() != 204) return null;
     // A conditional write has no context if another has already replaced it. A put with "none" replaces nothing.
     String context = reply.header(Option.CONTEXT);
-    return new Entry(bucket, name, siblings, context.isEmpty() && !isDocument() ? "none" : context, reply.header("ETag"));
+    if (context.isEmpty() && !isDocument()) context = "none";
+    return new Entry(bucket, name, siblings, context, reply.header("ETag"));
   }
 
   private static Optional<Instant> expires(Reply reply) {

@@ -18,7 +18,8 @@ public final class Lease {
   /** The key's value, the claim, has the same form in the clients of all languages. */
   static final String CONTENT_TYPE = "application/vnd.dynamokv.lease+json";
 
-  private static final String HOLDER = System.getenv().getOrDefault("HOSTNAME", "java") + ":" + ProcessHandle.current().pid();
+  private static final String HOLDER =
+      System.getenv().getOrDefault("HOSTNAME", "java") + ":" + ProcessHandle.current().pid();
   private static final long RETRY_MS = 50;
   /** A frozen node delays a waiter by this much more than any other call. */
   private static final long MAX_WATCH_MS = 2_000;
@@ -85,13 +86,15 @@ public final class Lease {
       if (mayBeFree && tryClaim()) return;
       long leftMs = deadlineMs - monotonicMs();
       if (leftMs <= 0)
-        throw new DynamoException("lease_held", key + " was not released within " + maxWaitMs + " ms; see Option.maxWait", null);
+        throw new DynamoException(
+            "lease_held", key + " was not released within " + maxWaitMs + " ms; see Option.maxWait", null);
       entry = key.awaitChange(entry, Math.min(leftMs, mayBeFree ? RETRY_MS : MAX_WATCH_MS));
     }
   }
 
   private boolean tryClaim() {
-    claim = Value.ofBytes(Value.ofJson(Map.of("holder", HOLDER, "id", UUID.randomUUID().toString())).bytes, CONTENT_TYPE);
+    var fields = Map.of("holder", HOLDER, "id", UUID.randomUUID().toString());
+    claim = Value.ofBytes(Value.ofJson(fields).bytes, CONTENT_TYPE);
     try {
       String header = write(Option.IF_ABSENT, "*", MAX_EXTENSION_MS).header("X-Dynamo-Fencing-Token");
       token = header.matches("\\d{1,18}") ? Long.parseLong(header) : 0;
@@ -181,7 +184,8 @@ public final class Lease {
       step.run();
     } catch (DynamoException error) {
       if (!isFalseCondition(error))
-        System.getLogger(Lease.class.getName()).log(Level.WARNING, "the lease {0} may stay until it expires: {1}", key, error);
+        System.getLogger(Lease.class.getName())
+            .log(Level.WARNING, "the lease {0} may stay until it expires: {1}", key, error);
     } finally {
       if (wasInterrupted) worker.interrupt();
     }

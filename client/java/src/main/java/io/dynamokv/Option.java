@@ -28,7 +28,9 @@ public final class Option {
     return new Option("timeout", "timeout", millis(timeout, 1));
   }
 
-  /** Makes a value expire, or sets how long a lease outlives a crashed holder. It must be whole seconds, at least one. */
+  /**
+   * Makes a value expire, or sets how long a lease outlives a crashed holder. It must be whole seconds, at least one.
+   */
   public static Option ttl(Duration ttl) {
     return new Option("ttl", "ttl_s", seconds(ttl));
   }

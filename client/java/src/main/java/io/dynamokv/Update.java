@@ -71,7 +71,10 @@ final class Update {
   }
 
   private static long latestMs(List<Value> siblings, Function<Value, Optional<Instant>> time) {
-    return siblings.stream().mapToLong(each -> time.apply(each).map(Instant::toEpochMilli).orElse(NEVER_MS)).max().orElseThrow();
+    return siblings.stream()
+        .mapToLong(each -> time.apply(each).map(Instant::toEpochMilli).orElse(NEVER_MS))
+        .max()
+        .orElseThrow();
   }
 
   private static boolean isRedisDatabase(String bucket) {

@@ -75,7 +75,8 @@ public final class Value {
       // Unlike Gson.fromJson, this does not take plain text for a JSON string.
       return GSON.getAdapter(type).fromJson(text());
     } catch (IOException | JsonParseException | IllegalStateException | NumberFormatException cause) {
-      throw new DynamoException("unreadable_value", "the value is not JSON for " + type + ": " + cause.getMessage(), cause);
+      throw new DynamoException(
+          "unreadable_value", "the value is not JSON for " + type + ": " + cause.getMessage(), cause);
     }
   }
 
