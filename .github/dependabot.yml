@@ -25,6 +25,15 @@ updates:
     ignore:
       - dependency-name: "*"
         update-types: ["version-update:semver-major"]
+  - package-ecosystem: maven
+    directory: /client/java
+    schedule:
+      interval: monthly
+    cooldown:
+      default-days: 7
+    groups:
+      compatible:
+        update-types: [minor, patch]
   - package-ecosystem: docker
     directory: /
     multi-ecosystem-group: nodejs

@@ -70,6 +70,12 @@ cp LICENSE client/python/
 python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$out" ./client/python
 chmod a+r "$out"/*.whl
 
+step "building the Java client"
+mkdir -p client/java/src/main/resources/META-INF && cp LICENSE client/java/src/main/resources/META-INF/
+mvn --batch-mode --quiet --file client/java package
+cp client/java/target/dynamokv-client-"$version"{,-sources}.jar "$out"
+cp client/java/pom.xml "$out/dynamokv-client-$version.pom"
+
 # Nothing is pushed until everything has been built.
 step "pushing $image:$version and $chart:$version"
 case $registry in localhost:*) is_local=true verify_tls=false ;; *) is_local=false verify_tls=true ;; esac

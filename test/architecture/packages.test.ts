@@ -111,6 +111,12 @@ describe("architecture: package versions", () => {
       expect(versions, name).to.deep.equal([builds![name]]);
   });
 
+  it("gives the Java library the same version", () => {
+    const { version } = readJson("package.json") as LockedPackage;
+    const pom = readFileSync(join(projectRoot(), "client/java/pom.xml"), "utf8");
+    expect(/<version>(.*)<\/version>/.exec(pom)![1]).to.equal(version);
+  });
+
   it("gives the Python package the same version, no dependencies and a py.typed marker", () => {
     const { version } = readJson("package.json") as LockedPackage;
     const manifest = readFileSync(join(projectRoot(), "client/python/pyproject.toml"), "utf8");

@@ -124,6 +124,22 @@ describe("release: rehearsal", function () {
       expect(await shell(project, "node read.mjs")).to.equal("apples");
     });
 
+    it("installs the Java client with its pom, and it reads from that cluster", async () => {
+      const files = `${out}/dynamokv-client-${version}`;
+      writeFileSync(
+        path.join(project, "Read.java"),
+        `class Read { public static void main(String[] args) {
+           var client = io.dynamokv.DynamoClient.builder().endpoints("${endpoint}").build();
+           System.out.println(client.get("carts", "ada").value().orElseThrow().text());
+         } }`,
+      );
+      await shell(project, `cp ${files}.pom pom.xml && mvn --batch-mode dependency:copy-dependencies`);
+      expect(await shell(project, `java -cp '${files}.jar:target/dependency/*' Read.java`)).to.equal(
+        "apples",
+      );
+      expect(await shell(project, `jar tf ${files}-sources.jar`)).to.contain("DynamoClient.java");
+    });
+
     it("installs the Python client, which reads from that cluster", async () => {
       writeFileSync(
         path.join(project, "read.py"),
