@@ -25,7 +25,8 @@ function readPage(page: string): string {
   return readFileSync(new URL(`../${page}`, import.meta.url), "utf8");
 }
 
-function findBlocks(markdown: string, language: string): string[] {
+/** Returns the code blocks of a text that are in this language, in order. */
+export function findBlocks(markdown: string, language: string): string[] {
   return [...markdown.matchAll(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``, "g"))].map(
     ([, block]) => block!,
   );

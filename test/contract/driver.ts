@@ -14,12 +14,13 @@ import { fileURLToPath } from "node:url";
 export interface Command {
   /** The name of a client. The first command with this name creates it, from `endpoints` and `timeoutMs`. */
   readonly client: string;
+  /** If it is empty, the client reads the service binding. */
   readonly endpoints: readonly string[];
   readonly timeoutMs?: number | undefined;
   /**
    * - "increment" adds 1 to the field `value` of a document.
    * - "append" is the client's atomic update. It adds `value` to a JSON array of strings, or creates one.
-   * - "lease" waits for the key's lease, with the default TTL and wait. Then it waits for `holdMs`, and releases it.
+   * - "lease" waits for the key's lease, with the default wait. Then it waits for `holdMs`, and releases it.
    * - "cancel" cancels the client's calls that are `cancelable`, and "close" closes and forgets the client.
    */
   readonly call: "get" | "put" | "delete" | "increment" | "append" | "lease" | "cancel" | "close";
@@ -33,7 +34,9 @@ export interface Command {
   readonly ifAbsent?: boolean;
   /** For a get. */
   readonly consistent?: boolean;
+  /** For a lease. In Go and Java, its loss ends the wait with the error lease_lost. */
   readonly holdMs?: number;
+  readonly ttlSeconds?: number;
 
   readonly cancelable?: boolean;
   /** Repeats the client's last write that failed, in the way that its documentation advises. */

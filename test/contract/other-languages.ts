@@ -1,6 +1,8 @@
 import { describeContract } from "./contract.ts";
 import { DRIVERS } from "./driver.ts";
+import { describeGuides } from "./guides.ts";
 
 // `make test-clients` runs this file. `make check` does not, because it needs nothing but Node.js.
 for (const [name, commandLine] of Object.entries(DRIVERS))
   if (name !== "Node.js") describeContract(name, commandLine);
+describeGuides({ withGenerators: false });

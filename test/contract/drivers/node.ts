@@ -49,7 +49,8 @@ async function run(command: Command, { client, cancellation, lastError }: State)
       await client.update<string[]>(bucket, key, (list = []) => [...list, value]);
       return {};
     case "lease": {
-      const lease = await client.lease(bucket, key);
+      const { ttlSeconds } = command;
+      const lease = await client.lease(bucket, key, ttlSeconds === undefined ? {} : { ttlSeconds });
       await sleep(command.holdMs);
       await lease.release();
       return { token: lease.token };
@@ -66,8 +67,10 @@ async function run(command: Command, { client, cancellation, lastError }: State)
 
 async function respond({ id, ...command }: Command & { id: number }): Promise<void> {
   const { endpoints, timeoutMs } = command;
+  const options = timeoutMs === undefined ? {} : { timeoutMs };
   const state = states.get(command.client) ?? {
-    client: new DynamoClient({ endpoints, ...(timeoutMs !== undefined && { timeoutMs }) }),
+    client:
+      endpoints.length > 0 ? new DynamoClient({ endpoints, ...options }) : DynamoClient.fromBinding(options),
     cancellation: new AbortController(),
   };
   states.set(command.client, state);

@@ -37,14 +37,14 @@ async def call(function, *args, **options):
         raise
 
 
-async def hold_async(client, bucket, key, seconds):
-    async with client.lease(bucket, key) as lease:
+async def hold_async(client, bucket, key, seconds, **options):
+    async with client.lease(bucket, key, **options) as lease:
         await asyncio.sleep(seconds)
     return lease.token
 
 
-def hold_blocking(client, bucket, key, seconds):
-    with client.lease(bucket, key) as lease:
+def hold_blocking(client, bucket, key, seconds, **options):
+    with client.lease(bucket, key, **options) as lease:
         time.sleep(seconds)
     return lease.token
 
@@ -71,7 +71,8 @@ async def run(command, state):
             await call(client.update, bucket, key, lambda items: [*(items or []), value])
         case "lease":
             hold = hold_async if IS_ASYNC else hold_blocking
-            return {"token": await call(hold, client, bucket, key, command.get("holdMs", 0) / 1000)}
+            ttl = {"ttl": command["ttlSeconds"]} if "ttlSeconds" in command else {}
+            return {"token": await call(hold, client, bucket, key, command.get("holdMs", 0) / 1000, **ttl)}
         case "cancel":
             for task in state.cancelable:
                 task.cancel()
@@ -84,7 +85,8 @@ async def run(command, state):
 async def respond(command):
     if command["client"] not in states:
         options = {"timeout": command["timeoutMs"] / 1000} if "timeoutMs" in command else {}
-        client = (AsyncDynamoClient if IS_ASYNC else DynamoClient)(command["endpoints"], **options)
+        kind = AsyncDynamoClient if IS_ASYNC else DynamoClient
+        client = kind(command["endpoints"], **options) if command["endpoints"] else kind.from_binding(**options)
         states[command["client"]] = SimpleNamespace(client=client, cancelable=[], error=None)
     state = states[command["client"]]
     if command.get("cancelable"):

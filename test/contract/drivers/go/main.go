@@ -18,7 +18,7 @@ type command struct {
 	ID                                        int
 	Client, Call, Bucket, Key, Value          string
 	Endpoints                                 []string
-	TimeoutMs, HoldMs                         int
+	TimeoutMs, HoldMs, TTLSeconds             int
 	Context, IfMatch                          *string
 	IfAbsent, Consistent, Cancelable, Repeats bool
 }
@@ -127,7 +127,7 @@ func run(c command, s *state) (reply, error) {
 			case <-ctx.Done():
 			}
 			return nil
-		})
+		}, options...)
 	case "cancel":
 		s.cancel()
 	case "close":
@@ -150,6 +150,9 @@ func optionsOf(c command, s *state) (options []dynamokv.Option) {
 	}
 	if c.Consistent {
 		options = append(options, dynamokv.Consistent())
+	}
+	if c.TTLSeconds > 0 {
+		options = append(options, dynamokv.TTL(time.Duration(c.TTLSeconds)*time.Second))
 	}
 	if c.Repeats {
 		mutex.Lock()

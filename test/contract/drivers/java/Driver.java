@@ -27,7 +27,7 @@ public final class Driver {
   record Command(
       long id, String client, String[] endpoints, Long timeoutMs, String call, String bucket, String key, String value,
       String context, String ifMatch, boolean ifAbsent, boolean consistent, long holdMs, boolean cancelable,
-      boolean repeats) {}
+      boolean repeats, Long ttlSeconds) {}
 
   private static final Gson GSON = new Gson();
   private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
@@ -108,7 +108,7 @@ public final class Driver {
       case "lease" -> db.withLease(bucket, key, lease -> {
         reply.put("token", lease.token());
         Thread.sleep(command.holdMs);
-      });
+      }, options(command));
       case "cancel" -> cancel();
       case "close" -> BY_CLIENT.remove(command.client).db.close();
       default -> throw new IllegalStateException("unknown call " + command.call);
@@ -126,6 +126,7 @@ public final class Driver {
     if (command.ifMatch != null) options.add(Option.ifMatch(command.ifMatch));
     if (command.ifAbsent) options.add(Option.ifAbsent());
     if (command.consistent) options.add(Option.consistent());
+    if (command.ttlSeconds != null) options.add(Option.ttl(Duration.ofSeconds(command.ttlSeconds)));
     return options.toArray(Option[]::new);
   }
 
