@@ -128,7 +128,7 @@ describe("examples on a three-node cluster", function () {
 
     it("counts every product once when Node.js, Python and Go write concurrently and a node is killed", async () => {
       const go = path.join(scratch, "cart-in-go");
-      await run("go", ["build", "-o", go, example("cart.go")]);
+      await run("go", ["build", "-C", example("."), "-o", go, "cart.go"]);
       const page = await logIn("party");
       const writers = {
         apples: () => page.request.post("/api/cart/apples", { failOnStatusCode: true }),

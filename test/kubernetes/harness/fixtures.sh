@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prepares the files that tests copy into a cluster, and prints their directory: a Python installation, the compiled
-# file of the Go guide and the CRDs of prometheus-operator. Only the first run downloads anything.
+# Go example and the CRDs of prometheus-operator. Only the first run downloads anything.
 source "$(dirname "$0")/settings.sh"
 
 PROMETHEUS_OPERATOR=github.com/prometheus-operator/prometheus-operator@v0.85.0
@@ -19,9 +19,7 @@ fetch python python=3.12
 fetch go go-nocgo=1.24
 unset GOROOT
 export PATH=$fixtures/go/bin:$PATH CGO_ENABLED=0 GOCACHE=$fixtures/go-cache
-sed '1,/^## The complete file/d; /^```/d' "$PROJECT/docs/how-to/go.md" >dynamokv.go
-cp "$PROJECT/test/kubernetes/workload/cart.go" .
-go build -o cart-go cart.go dynamokv.go
+go build -C "$PROJECT/examples/binding" -o "$fixtures/cart-go" cart.go
 if [ ! -f monitoring.coreos.com_prometheusrules.yaml ]; then
   go mod download $PROMETHEUS_OPERATOR
   cp "$(go env GOMODCACHE)/$PROMETHEUS_OPERATOR"/example/prometheus-operator-crd/*_{podmonitors,prometheusrules}.yaml .

@@ -1,0 +1,7 @@
+module dynamokv.io/examples
+
+go 1.22
+
+require dynamokv.io/client/go v0.0.0
+
+replace dynamokv.io/client/go => ../client/go
