@@ -12,7 +12,7 @@
 #   e2e         faults, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, oauth2-proxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
-#   release     an image builder, Python, Java, Maven, cosign and syft
+#   release     an image builder, Python, Go, Java, Maven, cosign and syft
 #   all         all of them
 set -eu
 cd "$(dirname "$0")"
@@ -103,8 +103,8 @@ kubernetes() {
 }
 
 release() {
-  python
-  commands buildah:buildah mvn:maven javac:default-jdk-headless
+  clients
+  commands buildah:buildah
   has cosign || conda="$conda cosign=3.0.4"
   has syft || conda="$conda syft=1.44.0"
 }

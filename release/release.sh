@@ -2,7 +2,8 @@
 # release.sh REGISTRY [BUILD-OPTIONS…]: builds the release that the current commit is tagged as.
 #
 # Pushes and signs REGISTRY/dynamokv (the image) and REGISTRY/charts/dynamokv (the chart), and writes everything else
-# to release/out. Uploading those files to npm, PyPI and GitHub is left to .github/workflows/release.yaml.
+# to release/out. Uploading those files to npm, PyPI and GitHub, and tagging the Go module, are left to
+# .github/workflows/release.yaml.
 #
 #   PLATFORMS   the image's platforms, such as linux/amd64,linux/arm64. Defaults to this machine's.
 #   COSIGN_KEY  signs with this private key and without a transparency log, instead of keylessly.
@@ -69,6 +70,10 @@ cp LICENSE client/python/
 [ -z "${SOURCE_URL:-}" ] || sed -i "s|](\.\./\.\./|]($SOURCE_URL/blob/v$version/|g" client/python/README.md
 python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$out" ./client/python
 chmod a+r "$out"/*.whl
+
+# A Go module is published as a tag of its sources, so there is no file to keep.
+step "building the Go client"
+CGO_ENABLED=0 go -C client/go vet .
 
 step "building the Java client"
 mkdir -p client/java/src/main/resources/META-INF && cp LICENSE client/java/src/main/resources/META-INF/

@@ -124,6 +124,11 @@ describe("release: rehearsal", function () {
       expect(await shell(project, "node read.mjs")).to.equal("apples");
     });
 
+    it("builds a program with the tagged Go client, which uses that cluster", async () => {
+      await shell(project, `go build -C ${clone}/examples/binding -o "$PWD/cart-go" cart.go`);
+      expect(await shell(project, `DYNAMOKV_ENDPOINTS=${endpoint} ./cart-go`)).to.equal("grapes");
+    });
+
     it("installs the Java client with its pom, and it reads from that cluster", async () => {
       const files = `${out}/dynamokv-client-${version}`;
       writeFileSync(
