@@ -95,14 +95,16 @@ func (l *lease) acquire(ctx context.Context, wait time.Duration) (token int64, e
 	var other claim
 	var seen Entry
 	for steps := yieldSteps; ; {
+		// The watch is short, because a frozen node is noticed only after it.
+		patience := min(wait-time.Since(started), time.Second)
 		if !seen.Exists() {
 			if token, err = l.tryClaim(ctx); token > 0 || err != nil {
 				return token, err
 			}
-			seen.ETag = `W/"none"`
+			// The winner may already have released the lease, so only look.
+			seen.ETag, patience = `W/"none"`, 0
 		}
-		// The watch is short, because a frozen node is noticed only after it.
-		entry, err := l.watch(ctx, seen.ETag, min(wait-time.Since(started), time.Second))
+		entry, err := l.watch(ctx, seen.ETag, patience)
 		if err != nil {
 			return 0, err
 		}
