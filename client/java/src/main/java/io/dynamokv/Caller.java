@@ -144,8 +144,8 @@ final class Caller {
       boolean mayBeBalanced = endpoints.urls.size() == 1 && failure.isNodeError() && retries < QUICK_RETRIES;
       long waitMs = hasUntried && failure.isUnavailable() ? 0 : backoffMs(retries);
       if (!hasUntried && !mayBeBalanced) waitMs = Math.max(waitMs, failure.retryAfterMs());
-      boolean isFree =
-          failure.isUnavailable() || (failure.isNodeError() && hasUntried && endpoints.isSuspect(endpoint));
+      boolean isFree = failure.isUnavailable()
+          || (failure.isNodeError() && endpoints.isSuspect(endpoint) && endpoints.hasHealthy(tried));
       if (!hasTimeAfter(waitMs) || !(isFree || addTokens(-1))) return false;
       if (failure.isNodeError() && !failure.isUnavailable()) {
         suspects.add(endpoint);

@@ -92,4 +92,9 @@ final class Endpoints {
   synchronized boolean isSuspect(String url) {
     return health.get(url).failures > 0;
   }
+
+  /** Whether a retry can go to an endpoint that is not suspect. In an overload, all of them can be. */
+  synchronized boolean hasHealthy(List<String> tried) {
+    return health.keySet().stream().anyMatch(url -> !tried.contains(url) && !isSuspect(url));
+  }
 }
