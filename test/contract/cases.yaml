@@ -206,6 +206,16 @@ cases:
         atMost: 420
         told: { code: quorum_unreachable, maybeApplied: false }
 
+  - name: even if every endpoint has failed before
+    endpoints: 3
+    calls: [get]
+    steps:
+      - { always: hang up, told: { code: connection_lost, maybeApplied: false } }
+      - times: 200
+        always: *isolated
+        atMost: 420
+        told: { code: quorum_unreachable, maybeApplied: false }
+
   # Rules 9 and 10: the caller is told the truth.
 
   - name: a write may have been applied if any of its five attempts may have been, and can be repeated
