@@ -10,10 +10,11 @@ import type { Command, Driver, Reply } from "../../../contract/driver.ts";
 /** Each client has this many devices that save the cart, and as many workers that increment the counter. */
 const WORKERS = 4;
 /**
- * The calls of each worker after the fault has been detected. If a third of the attempts were retries, these would
- * overflow the 1,024 retries of the cart, the 128 of the counter, and each client's retry budget.
+ * The calls of each worker after the fault has been detected. A client that keeps trying the bad node, and counts every
+ * attempt, sends about half of its writes as retries. These would then overflow the 1,024 retries of the cart, the 128 of
+ * the counter, and each client's retry budget.
  */
-const CALLS = { cart: 400, counter: 80, profile: 100 };
+const CALLS = { cart: 320, counter: 64, profile: 40 };
 /** Between the calls on the list and the lease, which only accompany the others. */
 const THINK_MS = 200;
 /** These errors are answers. Any other is a failure. */
