@@ -142,6 +142,30 @@ func TestDocument(t *testing.T) {
 	failsWith(t, document.Get(ctx, new(any)), "key_not_found")
 }
 
+func TestOperationsKeepTheirArguments(t *testing.T) {
+	db, key := connect(t)
+	document := db.Document("b.doc", key)
+	path, members, item := Path{"a"}, []string{"x"}, map[string]int{"n": 1}
+	add, set := path.Add(members...), Path{"b"}.Set(item)
+	path[0], members[0], item["n"] = "changed", "changed", 2
+	equal(t, text(document.Update(ctx, add, set)), `{"a":["x"],"b":{"n":1}}`)
+	for _, operation := range []Operation{Path{"\xff"}.Increment(1), Path{"a"}.Add("\xff"), Path{"a"}.Set(func() {}), {}} {
+		failsWith(t, errorOf(document.Update(ctx, operation)), "invalid_argument")
+	}
+}
+
+func TestDecodeLeavesNothingOfAnEarlierRead(t *testing.T) {
+	db, key := connect(t)
+	document := db.Document("b.doc", key)
+	var cart map[string]int
+	equal(t, must(document.Update(ctx, Path{"milk"}.Increment(1), Path{"tea"}.Increment(1))).Decode(&cart), nil)
+	equal(t, must(document.Update(ctx, Path{"milk"}.Take(1))).Decode(&cart), nil)
+	equal(t, fmt.Sprint(cart), "map[tea:1]")
+	equal(t, document.Delete(ctx), nil)
+	failsWith(t, document.Get(ctx, &cart), "key_not_found")
+	equal(t, len(cart), 0)
+}
+
 func TestLeaseOutlastsItsContextButNotAPanic(t *testing.T) {
 	db, key := connect(t)
 	idle := func(context.Context, int64) error { return nil }

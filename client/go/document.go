@@ -1,10 +1,13 @@
 package dynamokv
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // A Document is a handle to a JSON value whose counters, sets and maps merge concurrent updates.
@@ -31,9 +34,12 @@ func (d Document) Update(ctx context.Context, operations ...Operation) (Entry, e
 	if err != nil {
 		return Entry{}, err
 	}
-	list := make([]map[string]any, len(operations))
+	list := make([]json.RawMessage, len(operations))
 	for i, operation := range operations {
-		list[i] = operation.fields
+		if operation.encoded == nil {
+			return Entry{}, cmp.Or[error](operation.err, invalid("operation %d was not created by a method of Path", i))
+		}
+		list[i] = operation.encoded
 	}
 	if call.body, err = encode(map[string]any{"operations": list}); err != nil {
 		return Entry{}, err
@@ -42,7 +48,7 @@ func (d Document) Update(ctx context.Context, operations ...Operation) (Entry, e
 	return d.client.fetchEntry(ctx, call)
 }
 
-// Get decodes the document into v, or fails with [ErrNotFound].
+// Get decodes the document into v as [Entry.Decode] does, or fails with [ErrNotFound].
 func (d Document) Get(ctx context.Context, v any) error {
 	call, err := d.newCall(http.MethodGet, readOptions)
 	if err != nil {
@@ -102,27 +108,45 @@ func wrongKind(bucket string) error {
 // nil Path is refused.
 type Path []string
 
-// An Operation is one change of a document. The methods of [Path] create it.
-type Operation struct{ fields map[string]any }
+// An Operation is one change of a document. The methods of [Path] create it, and copy their arguments. Names and
+// members must be UTF-8.
+type Operation struct {
+	encoded json.RawMessage
+	err     error
+}
 
 // Set replaces everything at the path with a value, which is encoded as JSON.
-func (p Path) Set(value any) Operation { return p.operation("set", "value", value) }
+func (p Path) Set(value any) Operation { return p.operation("set", fields{"value": value}) }
 
 // Unset removes everything at the path. A missing field is not an error.
-func (p Path) Unset() Operation { return Operation{map[string]any{"op": "unset", "path": p}} }
+func (p Path) Unset() Operation { return p.operation("unset", fields{}) }
 
 // Increment adds an amount, which may be negative, to a counter. A missing counter starts at 0.
-func (p Path) Increment(by int64) Operation { return p.operation("increment", "by", by) }
+func (p Path) Increment(by int64) Operation { return p.operation("increment", fields{"by": by}) }
 
 // Take subtracts a positive amount from a counter, and unsets it if that leaves 0 or less.
-func (p Path) Take(by int64) Operation { return p.operation("take", "by", by) }
+func (p Path) Take(by int64) Operation { return p.operation("take", fields{"by": by}) }
 
 // Add adds strings to a set.
-func (p Path) Add(members ...string) Operation { return p.operation("add", "members", members) }
+func (p Path) Add(members ...string) Operation { return p.operation("add", fields{"members": members}) }
 
 // Remove removes strings from a set. A missing member is not an error.
-func (p Path) Remove(members ...string) Operation { return p.operation("remove", "members", members) }
+func (p Path) Remove(members ...string) Operation {
+	return p.operation("remove", fields{"members": members})
+}
 
-func (p Path) operation(op, name string, argument any) Operation {
-	return Operation{map[string]any{"op": op, "path": p, name: argument}}
+type fields map[string]any
+
+// operation encodes at once, because a loop that collects operations may reuse its slices and maps.
+func (p Path) operation(op string, f fields) Operation {
+	members, _ := f["members"].([]string)
+	for _, name := range slices.Concat([]string(p), members) {
+		// The encoder would replace the invalid bytes, so that different names would become the same.
+		if !utf8.ValidString(name) {
+			return Operation{err: invalid("%q is not UTF-8; encode binary names and members, for example as hex", name)}
+		}
+	}
+	f["op"], f["path"] = op, p
+	encoded, err := encode(f)
+	return Operation{encoded, err}
 }

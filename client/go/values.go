@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"reflect"
 	"slices"
 	"strconv"
 	"time"
@@ -50,8 +51,12 @@ func (e Entry) Value() ([]byte, error) {
 	return nil, failure("siblings_unresolved", "the key has %d values; merge them with Client.Update", len(e.Siblings))
 }
 
-// Decode parses the key's only value as JSON into v. It fails like [Entry.Value].
+// Decode parses the key's only value as JSON into v. It fails like [Entry.Value]. Unlike json.Unmarshal, it first sets
+// v to its zero value, so that what has been removed since an earlier read does not stay in v.
 func (e Entry) Decode(v any) error {
+	if target := reflect.ValueOf(v); target.Kind() == reflect.Pointer && !target.IsNil() {
+		target.Elem().SetZero()
+	}
 	value, err := e.Value()
 	if err != nil {
 		return err
