@@ -2,27 +2,38 @@ package io.dynamokv;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.google.gson.ExclusionStrategy;
+import com.google.gson.FieldAttributes;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
-import com.google.gson.ToNumberPolicy;
 import com.google.gson.reflect.TypeToken;
+import com.google.gson.stream.JsonReader;
 import java.io.IOException;
+import java.io.StringReader;
+import java.lang.reflect.Modifier;
+import java.math.BigDecimal;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.time.Instant;
 import java.util.Base64;
+import java.util.Collection;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /** Bytes with a content type. It is immutable. */
 public final class Value {
   private static final Gson GSON = new GsonBuilder()
       .serializeNulls()
       .disableHtmlEscaping()
-      .setObjectToNumberStrategy(ToNumberPolicy.LONG_OR_DOUBLE)
+      .setObjectToNumberStrategy(Value::readNumber)
+      // The default format has neither milliseconds nor a time zone.
+      .setDateFormat("yyyy-MM-dd'T'HH:mm:ss.SSSXXX")
+      .setExclusionStrategies(new RefuseLocalClasses())
       .create();
 
   final byte[] bytes;
@@ -46,7 +57,7 @@ public final class Value {
     return new Value(utf8(text), "text/plain; charset=utf-8", null, null);
   }
 
-  /** Converts a record, a map, a list or any other object with Gson. */
+  /** Converts a record, a map, a list or any other object with Gson, which refuses {@code java.time} and Optional. */
   public static Value ofJson(Object object) {
     return new Value(utf8(toJson(Objects.requireNonNull(object, "object")).toString()), "application/json", null, null);
   }
@@ -64,7 +75,11 @@ public final class Value {
     }
   }
 
-  /** Converts the value with Gson. Throws {@link DynamoException} {@code unreadable_value} if it does not fit. */
+  /**
+   * Converts the value with Gson. Throws {@link DynamoException} {@code unreadable_value} if it does not fit. Fields
+   * that the type lacks are dropped, and an enum constant that it lacks becomes null. A number in an Object is a Long
+   * or a Double, or a BigDecimal if those would round it.
+   */
   public <T> T json(Class<T> type) {
     return json(TypeToken.get(type));
   }
@@ -73,7 +88,11 @@ public final class Value {
   public <T> T json(TypeToken<T> type) {
     try {
       // Unlike Gson.fromJson, this does not take plain text for a JSON string.
-      return GSON.getAdapter(type).fromJson(text());
+      var reader = new JsonReader(new StringReader(text()));
+      T result = GSON.getAdapter(type).read(reader);
+      // This throws if any text follows, as in "12 apples".
+      reader.peek();
+      return result;
     } catch (IOException | JsonParseException | IllegalStateException | NumberFormatException cause) {
       throw new DynamoException(
           "unreadable_value", "the value is not JSON for " + type + ": " + cause.getMessage(), cause);
@@ -113,6 +132,35 @@ public final class Value {
     if (json.isJsonNull() && object != null && object != json)
       throw new IllegalArgumentException("Gson would store null for " + object.getClass() + "; use a record or a map");
     return json;
+  }
+
+  /** An update writes back what it has read, so no number may be rounded. */
+  private static Number readNumber(JsonReader reader) throws IOException {
+    String text = reader.nextString();
+    var exact = new BigDecimal(text);
+    if (text.matches("-?\\d+")) {
+      if (exact.toBigInteger().bitLength() < Long.SIZE) return exact.longValue();
+      return exact;
+    }
+    double rounded = Double.parseDouble(text);
+    if (Double.isFinite(rounded) && BigDecimal.valueOf(rounded).compareTo(exact) == 0) return rounded;
+    return exact;
+  }
+
+  /** Gson would write and read null for an object of an anonymous or local class, at any depth. */
+  private static final class RefuseLocalClasses implements ExclusionStrategy {
+    @Override
+    public boolean shouldSkipClass(Class<?> type) {
+      boolean isLocal = (type.isAnonymousClass() || type.isLocalClass()) && !Modifier.isStatic(type.getModifiers());
+      if (isLocal && Stream.of(Map.class, Collection.class, Enum.class).noneMatch(each -> each.isAssignableFrom(type)))
+        throw new IllegalArgumentException("Gson cannot convert the local " + type + "; use a record or a map");
+      return false;
+    }
+
+    @Override
+    public boolean shouldSkipField(FieldAttributes field) {
+      return false;
+    }
   }
 
   /** Refuses what {@code getBytes} would turn into a question mark. */
