@@ -3,7 +3,13 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { PEER_PORT, TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
 import { completeStatus } from "../observe/node-status.ts";
-import { isConnected, type LeavePreview, type NodeReport, type ObservedState } from "../observe/state.ts";
+import {
+  isConnected,
+  type LeavePreview,
+  type NodeReport,
+  type ObservedState,
+  type QueryFault,
+} from "../observe/state.ts";
 
 const TIMEOUT_MS = 3_000;
 /** Outlasts the time between two reconciles, even if requests to other nodes time out. */
@@ -173,7 +179,7 @@ export class NodeClients {
       return { pod, responded: true, status, members: members.members, ring, progress, remainingKeys };
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
-      return { pod, responded: false, reason, isUntrusted: isVerificationError(error) };
+      return { pod, responded: false, reason, fault: classifyFault(error) };
     }
   }
 
@@ -189,6 +195,14 @@ export class NodeClients {
       clients.delete(key);
     }
   }
+}
+
+/** Undefined if the request did not reach the node, or timed out. */
+function classifyFault(error: unknown): QueryFault | undefined {
+  if (isVerificationError(error)) return "certificate";
+  if (!(error instanceof DynamoError)) return "response";
+  if (error.status === undefined) return undefined;
+  return error.status === 401 ? "token" : "response";
 }
 
 /** Matches Node.js's codes for a certificate that it rejects. Violated name constraints are UNSPECIFIED. */

@@ -178,9 +178,18 @@ export type NodeReport =
       readonly pod: string;
       readonly responded: false;
       readonly reason: string;
-      /** The node accepted the connection, but its certificate failed verification. */
-      readonly isUntrusted?: boolean;
+      /** Undefined if the node could not be reached. */
+      readonly fault?: QueryFault | undefined;
     };
+
+/**
+ * Why a node that the operator has reached gave no report.
+ *
+ * - `certificate`: its certificate failed verification.
+ * - `token`: it refused the admin token, so it does not have the first key of the cluster secret.
+ * - `response`: it sent another error, or a status that the operator cannot use.
+ */
+export type QueryFault = "certificate" | "token" | "response";
 
 export type SuccessfulReport = Extract<NodeReport, { responded: true }>;
 
@@ -197,6 +206,7 @@ export interface NodeView {
   readonly recentCrash: PodProblem | undefined;
   /** Why the node has no report. Empty if it has one. */
   readonly noReportReason: string;
+  readonly queryFault: QueryFault | undefined;
   readonly isReady: boolean;
   readonly isTerminating: boolean;
 }
@@ -221,6 +231,7 @@ export function buildNodeViews(observed: ObservedState, podNames: readonly strin
       problem,
       recentCrash,
       noReportReason: explainNoReport(object, report, problem, recentCrash),
+      queryFault: report?.responded === false ? report.fault : undefined,
       isReady: isPodReady(object),
       isTerminating: object?.metadata?.deletionTimestamp !== undefined,
     };
@@ -380,10 +391,12 @@ function explainNoReport(
   recentCrash: PodProblem | undefined,
 ): string {
   if (report?.responded === true) return "";
-  if (report?.isUntrusted === true) return `its certificate failed verification: ${report.reason}`;
+  if (report?.fault === "certificate") return `its certificate failed verification: ${report.reason}`;
+  if (report?.fault === "token") return "it refuses the current key of the cluster secret";
   if (problem !== undefined) return problem.message;
   if (pod === undefined) return "its pod does not exist yet";
   if (report === undefined) return explainNotQueried(pod);
+  if (report.fault === "response") return `the operator cannot use its response: ${report.reason}`;
   return `it is not responding: ${report.reason}${recentCrash === undefined ? "" : `. Earlier, ${recentCrash.message}`}`;
 }
 

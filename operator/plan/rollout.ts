@@ -236,16 +236,19 @@ export function findRestartBlocker(
     if (!isReady && isTargetReady) return `${pod} must be ready first: ${describeUnhealthy(node)}`;
     if (report === undefined) return `${pod} must respond first: ${noReportReason}`;
     if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
+  }
+  const members = others.filter(({ report }) => report!.status.state !== "left");
+  // Faults come second, because a node whose peers are all absent reports that it cannot reach them.
+  for (const node of members) {
     const fault = isTargetWorking ? describeFault(node) : undefined;
-    if (fault !== undefined) return `${pod} must be working first: ${fault}`;
+    if (fault !== undefined) return `${node.pod} must be working first: ${fault}`;
     // The hints for this node would also reveal a stuck disk, but only after RECENT_HANDOFF_MS.
     if (hasStuckDisk(node) && !(targets.length > 0 && targets.every(hasStuckDisk)))
-      return `${pod} must be working first: its disk is stuck. Run \`dynamokv doctor\``;
+      return `${node.pod} must be working first: its disk is stuck. Run \`dynamokv doctor\``;
   }
   const silent = targets.find(({ report }) => report === undefined);
   if (silent !== undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
     return `${silent.pod} is not responding and may hold hints for nodes that started recently`;
-  const members = others.filter(({ report }) => report!.status.state !== "left");
   const listed = latestRing(dataNodes)?.members.length ?? 0;
   if (targets.length > 0 && dataNodes.filter(({ report }) => report?.status.state !== "left").length < listed)
     return "A member of the ring has no pod with its data, and must be back first";

@@ -17,7 +17,14 @@ import { initialRestoreStep } from "../plan/next-step.ts";
 import type { StepReason } from "../plan/step.ts";
 import { needsRemount, nodesToMove } from "../plan/volumes.ts";
 import { findChangedBuckets, specBuckets } from "../resources/buckets.ts";
-import { allShares, caSecretName, claimName, ordinalIn, podNames } from "../resources/metadata.ts";
+import {
+  allShares,
+  caSecretName,
+  claimName,
+  ordinalIn,
+  podNames,
+  secretName,
+} from "../resources/metadata.ts";
 import { hasDisruptionBudget } from "../resources/resources.ts";
 import {
   type ClusterSummary,
@@ -146,37 +153,53 @@ function explainUnknownNodes(
     return { reason: "NodesNotQueried", message };
   }
   if (quorumState(summary).hasQuorum) return undefined;
-  const untrusted = observed.reports.find((report) => !report.responded && report.isUntrusted === true);
-  if (untrusted?.responded !== false) {
-    const { factor, readQuorum, writeQuorum } = observed.cluster.spec.replication;
-    const unreachable = summary.serving.filter((node) => isOnlyUnreachable(node, summary));
-    const down = summary.serving.filter((node) => !isServing(node) && !unreachable.includes(node));
-    // If the nodes that are really down can cost a quorum by themselves, the alert must fire.
-    const isTolerable = down.length <= factor - Math.max(readQuorum, writeQuorum);
-    return unreachable.length > 0 && isTolerable ? explainUnreachable(unreachable) : undefined;
-  }
-  const message =
-    `the operator cannot query the nodes because their certificates fail verification. ${untrusted.pod}: ` +
-    `${untrusted.reason}. If Secret ${caSecretName(observed.cluster)} was changed, the nodes load it within ` +
-    "two minutes. Otherwise check its CA and the clocks";
-  return { reason: "TLSVerificationFailed", message };
+  const { factor, readQuorum, writeQuorum } = observed.cluster.spec.replication;
+  const unreachable = summary.serving.filter((node) => isOnlyUnreachable(node, summary));
+  const down = summary.serving.filter((node) => !isServing(node) && !unreachable.includes(node));
+  // If the nodes that are really down can cost a quorum by themselves, the alert must fire.
+  const isTolerable = down.length <= factor - Math.max(readQuorum, writeQuorum);
+  return unreachable.length > 0 && isTolerable ? explainUnreachable(unreachable, summary) : undefined;
 }
 
 /** Whether only the operator misses the node: its pod is ready, and if any members respond, one of them reaches it. */
 function isOnlyUnreachable(
-  { pod, report, isReady, isTerminating }: NodeView,
+  { pod, report, queryFault, isReady, isTerminating }: NodeView,
   { serving }: ClusterSummary,
 ): boolean {
   if (report !== undefined || !isReady || isTerminating) return false;
+  // The members that respond may be the ones that are cut off. For example, a pod that restarts gets a changed
+  // Secret before the others do, and cannot connect to them until they have it too.
+  if (queryFault === "token" || queryFault === "certificate") return true;
   const peers = serving.flatMap((other) => other.report?.members ?? []);
   return peers.length === 0 || peers.some((peer) => peer.reachable && podNameOf(peer) === pod);
 }
 
-function explainUnreachable(nodes: readonly NodeView[]): Pick<ConditionResult, "reason" | "message"> {
-  const message =
-    `the operator cannot query ${nodes.length} of the ready pods, which may still be serving clients. Check the ` +
-    `network and the NetworkPolicies between the operator and their port ${TLS_ADMIN_PORT}${describeFirst(nodes)}`;
-  return { reason: "NodesUnreachable", message };
+/** Blames the network only if the operator has reached none of these nodes. */
+function explainUnreachable(
+  nodes: readonly NodeView[],
+  { observed: { cluster } }: ClusterSummary,
+): Pick<ConditionResult, "reason" | "message"> {
+  const fault = nodes.find(({ queryFault }) => queryFault !== undefined)?.queryFault;
+  const affected = nodes.filter(({ queryFault }) => queryFault === fault);
+  const problem = `the operator cannot query ${affected.length} of the ready pods, which may still be serving clients`;
+  const ifChanged = (secret: string): string =>
+    `If Secret ${secret} was changed, the nodes load it within two minutes`;
+  switch (fault) {
+    case "certificate": {
+      const advice = `${ifChanged(caSecretName(cluster))}. Otherwise check its CA and the clocks`;
+      return { reason: "TLSVerificationFailed", message: `${problem}${describeFirst(affected)}. ${advice}` };
+    }
+    case "token": {
+      const advice = `${ifChanged(secretName(cluster))}. Otherwise check their logs`;
+      return { reason: "SecretRefused", message: `${problem}${describeFirst(affected)}. ${advice}` };
+    }
+    case "response":
+      return { reason: "NodesUnreachable", message: `${problem}${describeFirst(affected)}` };
+    case undefined: {
+      const advice = `Check the network and the NetworkPolicies between the operator and their port ${TLS_ADMIN_PORT}`;
+      return { reason: "NodesUnreachable", message: `${problem}. ${advice}${describeFirst(affected)}` };
+    }
+  }
 }
 
 function isFailure({ type, status }: ConditionResult): boolean {
@@ -349,7 +372,8 @@ function degraded(summary: ClusterSummary): ConditionResult {
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
   if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes are serving");
   const down = impaired.filter((node) => !isOnlyUnreachable(node, summary));
-  if (down.length === 0) return { type: "Degraded", status: "True", ...explainUnreachable(impaired) };
+  if (down.length === 0)
+    return { type: "Degraded", status: "True", ...explainUnreachable(impaired, summary) };
   const message = `${down.length} of ${summary.serving.length} nodes are not serving${describeFirst(down)}`;
   // The scheduler's wording differs between versions of Kubernetes.
   const isPinned = /volume('s)? node affinity/i.test(down[0]!.problem?.message ?? "");
@@ -416,11 +440,12 @@ function podsHealthy({ nodes, observed }: ClusterSummary): ConditionResult {
 
 /**
  * Reports members that have no known pod, even if all known nodes are serving. They are not reported during a
- * ring change, which may be replacing them.
+ * ring change, which may be replacing them. Each pod that has yet to respond may turn out to be one of them.
  */
-function membersMissing({ ring, memberPods, step }: ClusterSummary): string | undefined {
+function membersMissing({ ring, memberPods, serving, step }: ClusterSummary): string | undefined {
   if (ring === undefined || ring.change !== null) return undefined;
-  const missing = survivors(ring).length - memberPods.size;
+  const awaited = serving.filter(({ pod, report }) => report === undefined && !memberPods.has(pod));
+  const missing = survivors(ring).length - memberPods.size - awaited.length;
   if (missing <= 0) return undefined;
   const advice = ["NodeRejoining", "WaitingForNodes"].includes(step.reason)
     ? step.message

@@ -4,7 +4,7 @@ import { preferenceLists } from "../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
 import { TEMPLATE_HASH } from "../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster, DynamoClusterSpec } from "../../../operator/api/v1beta1/cluster.ts";
-import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
+import type { NodeReport, ObservedState, QueryFault } from "../../../operator/observe/state.ts";
 import { zoneShares } from "../../../operator/resources/metadata.ts";
 import { resolveTemplates, statefulSet, templateHash } from "../../../operator/resources/statefulset.ts";
 
@@ -58,6 +58,8 @@ export interface NodeOverrides {
   readonly upToDate?: boolean;
   /** Whether the pod does not exist, or exists but does not respond. */
   readonly missing?: "pod" | "response";
+  /** Why a pod whose response is missing gave no report, although the operator reached it. */
+  readonly fault?: QueryFault;
   readonly hasRing?: boolean;
   readonly ringHash?: string;
   readonly clusterId?: string;
@@ -196,7 +198,8 @@ function makeReport({
   ids: readonly string[];
   overrides: NodeOverrides;
 }): NodeReport {
-  if (overrides.missing === "response") return { pod, responded: false, reason: "connection refused" };
+  if (overrides.missing === "response")
+    return { pod, responded: false, reason: "connection refused", fault: overrides.fault };
   const hasRing = overrides.hasRing ?? true;
   const members = names.map((_, index) => nodeIdOf(index));
   const hash = overrides.ringHash ?? "abc";

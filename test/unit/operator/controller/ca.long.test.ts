@@ -172,7 +172,7 @@ describe("operator: the CA", () => {
     harness.writeSecret("shop", "demo-ca", { "ca.crt": pem, "issuer.pem": pem + key });
     await harness.untilReason("Available", "TLSVerificationFailed");
     expect(harness.status).to.include({ phase: "Degraded" });
-    expect(harness.status!.message).to.contain("certificates fail verification");
+    expect(harness.status!.message).to.contain("its certificate failed verification");
     await harness.pods.reloadCertificates();
     await harness.untilReady();
     expect(roots()).to.deep.equal([pem]);

@@ -17,6 +17,12 @@ const STATUS_AND_RING = {
   hints: { count: 0, pending: {} },
   epoch: 1,
 };
+/** The responses to other tokens than the right one. */
+const FAILURES: Readonly<Record<string, { status: number; body: object }>> = {
+  "Bearer wrong": { status: 401, body: { error: { code: "unauthorized", message: "refused" } } },
+  "Bearer failing": { status: 500, body: { error: { code: "internal", message: "failed" } } },
+  "Bearer incomplete": { status: 200, body: {} },
+};
 const [A, B, UNREACHABLE] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"] as const;
 
 describe("operator: NodeClients", () => {
@@ -36,6 +42,9 @@ describe("operator: NodeClients", () => {
       const server = createServer({ SNICallback: (_, done) => done(null, context) }, (request, response) => {
         tokens.add(request.headers.authorization);
         request.on("data", (chunk) => dialed.push(`${address} ${chunk}`));
+        const failure = FAILURES[request.headers.authorization ?? ""];
+        if (failure !== undefined)
+          return void response.writeHead(failure.status).end(JSON.stringify(failure.body));
         const body = request.url === "/admin/v1/members" ? { members: [] } : STATUS_AND_RING;
         setTimeout(() => response.end(JSON.stringify(body)), RESPONSE_DELAY_MS);
       });
@@ -83,8 +92,19 @@ describe("operator: NodeClients", () => {
       credentials,
     );
     expect(reports).to.have.length(1);
-    expect(reports[0]).to.include({ pod: "a-0", responded: false });
+    expect(reports[0]).to.include({ pod: "a-0", responded: false, fault: undefined });
     expect(reports[0]).to.have.property("reason").that.contains("ECONNREFUSED");
+  });
+
+  it("tells a refused token from a response that it cannot use", async () => {
+    for (const [token, fault] of Object.entries({
+      wrong: "token",
+      failing: "response",
+      incomplete: "response",
+    })) {
+      const [report] = await clients.fetchReports("shop/a", [pod("a-0", A)], { ...credentials, token });
+      expect(report, token).to.include({ responded: false, fault });
+    }
   });
 
   it("sends the token only to a node whose certificate matches the cluster's CA and the pod's name", async () => {

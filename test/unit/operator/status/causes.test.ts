@@ -6,7 +6,13 @@ import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE, withNodeStatus } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  type NodeOverrides,
+  UNRESPONSIVE,
+  withNodeStatus,
+} from "../observed-cluster.ts";
 
 function statusOf(observed: ObservedState): DynamoClusterStatus {
   return buildClusterStatus(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }));
@@ -284,4 +290,42 @@ describe("operator: ready pods that do not respond to it", () => {
       expect(condition(observed, "Degraded").reason).to.equal(reason);
       expect(statusOf(observed).message!.includes("port 9443")).to.equal(reason === "NodesUnreachable");
     });
+});
+
+describe("operator: ready pods that it reaches, but cannot query", () => {
+  const observe = (nodes: readonly NodeOverrides[]): ObservedState =>
+    withPrevious(makeObservedState(makeCluster(), nodes), statusOf(makeObservedState()));
+
+  for (const [fault, reason, cause] of [
+    ["token", "SecretRefused", /refuses the current key.*Secret demo-secret/],
+    ["certificate", "TLSVerificationFailed", /certificate failed verification.*Secret demo-ca/],
+    ["response", "NodesUnreachable", /cannot use its response/],
+  ] as const) {
+    const faulty = { missing: "response", fault } as const;
+
+    for (const [which, nodes, available] of [
+      ["all pods", [faulty, faulty, faulty], "Unknown"],
+      ["two pods while the third restarts", [UNRESPONSIVE, faulty, faulty], "Unknown"],
+      ["one pod", [{}, {}, faulty], "True"],
+    ] as const)
+      it(`names the ${fault} of ${which} as the cause, and not the network`, () => {
+        const observed = observe(nodes);
+        expect(condition(observed, "Available").status).to.equal(available);
+        expect(condition(observed, "Degraded").reason).to.equal(reason);
+        expect(statusOf(observed).message).to.match(cause).and.not.include("network");
+      });
+
+    it(`does not let the ${fault} of one pod hide that the other two are down`, () => {
+      const observed = observe([faulty, UNRESPONSIVE, UNRESPONSIVE]);
+      expect(condition(observed, "Available")).to.include({ status: "False", reason: "QuorumLost" });
+    });
+  }
+
+  it("reports no lost quorum if only a restarted pod has the new key, and so reaches no other member", () => {
+    const withOldKey = { missing: "response", fault: "token", id: "unreachable" } as const;
+    const observed = observe([{ uptimeSeconds: 3 }, withOldKey, withOldKey]);
+    expect(condition(observed, "Available")).to.include({ status: "Unknown", reason: "SecretRefused" });
+    expect(JSON.stringify(statusOf(observed))).to.not.include("network");
+    expect(statusOf(observed).phase).to.equal("Degraded");
+  });
 });

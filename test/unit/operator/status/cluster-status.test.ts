@@ -196,6 +196,30 @@ describe("operator: status", () => {
     expect(condition(replaced, "Degraded").status).to.equal("False");
   });
 
+  it("reports no member as missing while a pod that is starting may be that member", () => {
+    const starting = (third: NodeOverrides): ObservedState => {
+      const nodeOverrides = { 1: UNRESPONSIVE, 2: third };
+      const state = makeScalingState({
+        size: 3,
+        pods: 3,
+        members: [0, 1, 2],
+        unlocated: [1, 2],
+        nodeOverrides,
+      });
+      const creationTimestamp = state.now as unknown as Date;
+      return {
+        ...state,
+        pods: state.pods.map((pod) => ({ ...pod, metadata: { ...pod.metadata, creationTimestamp } })),
+      };
+    };
+    for (const third of [UNRESPONSIVE, { missing: "pod" } as const]) {
+      expect(condition(starting(third), "Degraded")).to.include({ status: "False", reason: "NodesStarting" });
+      expect(JSON.stringify(statusOf(starting(third)))).to.not.match(/restart them|recovery\.md|network/);
+    }
+    const emptyNode = { id: "99999999-0000-4000-8000-000000000000", hasRing: false };
+    expect(condition(starting(emptyNode), "Degraded").message).to.include("1 of 3 members cannot be found");
+  });
+
   it("is not Degraded by a joining node that has not received the ring before the cutover", () => {
     const joining = (phase: "transfer" | "cutover") =>
       makeScalingState({
