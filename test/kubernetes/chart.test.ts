@@ -45,6 +45,7 @@ describe("kubernetes: the chart", function () {
 
   it("prints the next steps in its NOTES", async () => {
     const output = await renderNotes();
+    expect(output).to.contain("DynamoClusters in\nall other namespaces.");
     expect(output).to.contain("kubectl -n n rollout status deploy/t-operator");
     expect(output).to.contain("kubectl apply -n dynamokv-demo -f -").and.to.contain("name: demo");
     expect(output).to.contain("kubectl exec -n dynamokv-demo demo-1 -- dynamokv get greetings first");
