@@ -41,7 +41,7 @@ build_pause_image() {
 }
 
 # Builds an equivalent of the official Node.js image from Debian packages and the Node.js version pinned in
-# tools/node, so that no image registry is needed.
+# tools/node, so that no image registry is needed. Like the official image, it has no CA certificates and no OpenSSL.
 build_node_image() {
   has_image "$NODE_IMAGE" && return
   info "building $NODE_IMAGE, a substitute for the official image"
@@ -50,7 +50,7 @@ build_node_image() {
   cpu=$(node -p process.arch)
   (
     cd "$scratch"
-    debootstrap --variant=minbase --include=ca-certificates bookworm root >debootstrap.log
+    debootstrap --variant=minbase bookworm root >debootstrap.log
     tar -C root --exclude=./var/cache/apt --exclude=./usr/share/doc -cf root.tar .
     cp "$PROJECT"/tools/node/package*.json .
     npm ci --silent --ignore-scripts >/dev/null
