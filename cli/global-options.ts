@@ -108,6 +108,22 @@ export function hasClusterSecret({ secretFile, isDefaultSecret, endpoint }: Glob
   return (endpoint === undefined || !isDefaultSecret) && existsSync(secretFile);
 }
 
+/**
+ * Names the secret file if the nodes have refused it. They speak of a password or a token, although the user has
+ * given neither and may not have chosen the file. Returns any other error unchanged.
+ */
+export function explainRefusedSecret(error: unknown, options: GlobalOptions): unknown {
+  if (!(error instanceof DynamoError) || options.user !== undefined) return error;
+  if (error.code !== "unauthenticated" && error.code !== "unauthorized") return error;
+  const endpoint = error.code === "unauthorized" ? options.admin : options.endpoint;
+  if (!hasClusterSecret({ ...options, endpoint })) return error;
+  const cause = options.isDefaultSecret
+    ? ", which is the default. Another cluster, such as one in a container, may be using the local cluster's " +
+      "ports. With --endpoint, commands on keys do not send this secret"
+    : "";
+  return new DynamoError(`the node refuses the cluster secret in ${options.secretFile}${cause}`, error);
+}
+
 /** Creates a client for each admin port, in order. */
 export async function openAdmins(options: GlobalOptions, token?: string): Promise<AdminClient[]> {
   const endpoints = options.admin ?? localCluster().map(({ admin }) => `http://${admin}`);

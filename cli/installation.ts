@@ -6,11 +6,15 @@ import { CLI_ENV } from "../common/api/deployment.ts";
 const ROOT = new URL(import.meta.url.endsWith(".ts") ? "../" : "../../", import.meta.url);
 const isCheckout = existsSync(new URL("Makefile", ROOT));
 
+/** The image sets this variable. */
+export const isInContainer = Boolean(process.env[CLI_ENV.localListen]);
+
 export const CLI_COMMAND = findCommand();
 
 function findCommand(): string {
-  // The user of a container runs commands from the host.
-  if (process.env[CLI_ENV.localListen]) return `docker exec ${hostname()} dynamokv`;
+  // The user of a container runs commands from the host. Podman creates this file.
+  const engine = existsSync("/run/.containerenv") ? "podman" : "docker";
+  if (isInContainer) return `${engine} exec ${hostname()} dynamokv`;
   if (isCheckout) return "./dynamokv";
   return process.env["npm_command"] === "exec" ? "npx dynamokv-cli" : "dynamokv";
 }

@@ -1,7 +1,7 @@
 import type { AdminClient } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import { escapeControlCharacters } from "../common/format.ts";
-import { localCommand } from "./installation.ts";
+import { isInContainer, localCommand } from "./installation.ts";
 
 /** The CLI's standard streams, confirmation prompts, error reporting and exit codes. */
 
@@ -133,9 +133,10 @@ function hintForError(error: DynamoError): string {
     return "The name does not resolve. Check DNS, and the spelling of --endpoint and --admin.";
   switch (error.code) {
     case "unreachable":
+      // A container may be a pod in Kubernetes, where a local cluster is no remedy.
       return (
-        `Is the cluster running (\`${localCommand("up")}\`)? Specify its nodes with --endpoint, or with ` +
-        "--admin for cluster commands."
+        `Is the cluster running${isInContainer ? "" : ` (\`${localCommand("up")}\`)`}? Specify its nodes with ` +
+        "--endpoint, or with --admin for cluster commands."
       );
     case "timeout":
       return "Try again, or increase --timeout-ms.";

@@ -1,5 +1,5 @@
 import { Command, CommanderError, Help } from "commander";
-import { addGlobalOptions, collect } from "./global-options.ts";
+import { addGlobalOptions, collect, explainRefusedSecret, globalOptions } from "./global-options.ts";
 import { readVersion } from "./installation.ts";
 import {
   type CliIo,
@@ -26,7 +26,8 @@ export async function runCli(args: readonly string[], rawIo: CliIo): Promise<Exi
   } catch (error) {
     // Commander has already printed its message. A request for help is not an error.
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-    return reportError(error, io, program.opts<{ output: "text" | "json" }>().output);
+    const options = globalOptions(program);
+    return reportError(explainRefusedSecret(error, options), io, options.output);
   }
 }
 

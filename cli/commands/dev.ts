@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import type { Command } from "commander";
-import { CLI_COMMAND } from "../installation.ts";
+import { CLI_COMMAND, isInContainer } from "../installation.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { localDown, localUp } from "../local/cluster.ts";
 import { removeLockWithOwnPid } from "../local/lock.ts";
@@ -41,7 +41,8 @@ To see fault tolerance, stop node-2 from another terminal, put and get a key, an
   ${CLI_COMMAND} local start node-2
 `;
 
+// Whether the data outlives a container depends on how the container was started.
 const NOTICE = `
 Not for production: anyone who can reach these ports can read and write.
-Ctrl-C stops all nodes and keeps their data.
+Ctrl-C stops all nodes${isInContainer ? "" : " and keeps their data"}.
 `;

@@ -1,6 +1,7 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
 import type { RecordJson } from "../../client/entry.ts";
 import { cli } from "../unit/cli/run-cli.ts";
 import { type CommandRun, dynamokv, expectCode } from "./local-cluster-harness.ts";
@@ -173,6 +174,27 @@ describe("dynamokv on a real cluster", () => {
     const [first] = harness.nodes(1);
     const wrong = ["ring", "bootstrap", "--cluster-id", clusterId, "--admin", `http://${first!.admin}`];
     expectCode(await cli([...wrong, "--secret-file", "/dev/null"]), 2);
+  });
+
+  it("names the secret file that a node refuses, instead of a password or a token", async () => {
+    const file = path.join(harness.directory, "another-secret");
+    expectCode(await cli(["secret", "new", file]), 0);
+    const [{ client, admin }] = harness.nodes(1) as [LocalNode];
+    const flags = ["--endpoint", `http://${client}`, "--admin", `http://${admin}`, "--secret-file", file];
+    for (const command of ["get a b", "list a --output json", "user list", "user remove nobody"]) {
+      const { err } = expectCode(await cli([...command.split(" "), ...flags]), 1);
+      expect(err, command).to.include(`refuses the cluster secret in ${file}`);
+    }
+    const { err } = expectCode(await cli(["get", "a", "b", "--user", "nobody", ...flags]), 1);
+    expect(err).to.not.include(file);
+  });
+
+  it("does not suggest a local cluster in the image, which may run in Kubernetes", async () => {
+    const get = ["get", "a", "b", "--endpoint", "http://127.0.0.1:1", "--timeout-ms", "1000"];
+    const { err } = expectCode(await dynamokv(get, { env: { DYNAMOKV_LOCAL_LISTEN: "0.0.0.0" } }), 1);
+    expect(err)
+      .to.include("code unreachable")
+      .and.not.match(/(make|local) up/);
   });
 
   it("a node with an invalid secret file prints the cause and the fix in one line", async () => {
