@@ -27,6 +27,9 @@ done
 version=$(sed -n 's/^appVersion: *"\{0,1\}\([^"]*\)"\{0,1\}$/\1/p' charts/dynamokv/Chart.yaml)
 # buildah does not cache layers by default.
 [ "$tool" != buildah ] || set -- --layers "$@"
+# With Docker's containerd image store, the ID would cover an attestation with the time of the build. An unchanged
+# image would then get a new tag, and an upgrade to it would call for a restart of every node.
+export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 id_file=$(mktemp)
 trap 'rm -f "$id_file"' EXIT
 "$tool" build "$@" --iidfile "$id_file" -t "$repository:$version" .
