@@ -12,6 +12,7 @@
 #   e2e         faults, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, oauth2-proxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
+#   docker      kubernetes, and Docker with Buildx and Compose in /opt/docker
 #   release     an image builder, Python, Go, Java, Maven, cosign and syft
 #   all         all of them
 set -eu
@@ -19,7 +20,7 @@ cd "$(dirname "$0")"
 # Some tools are in these directories, which are not in the PATH of non-root users.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
-usage() { sed -n '2,16s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
+usage() { sed -n '2,17s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
 fail() { echo "$*" >&2 && exit 1; }
 has() { command -v "$1" >/dev/null; }
 
@@ -39,7 +40,7 @@ install_node() {
 }
 
 # The functions below add what is missing to these lists.
-debian= conda= prometheus=
+debian= conda= prometheus= docker=
 
 # Arguments: COMMAND:DEBIAN-PACKAGE...
 commands() { for pair in "$@"; do has "${pair%%:*}" || debian="$debian ${pair#*:}"; done; }
@@ -102,6 +103,13 @@ kubernetes() {
   done
 }
 
+docker() {
+  kubernetes
+  namespaces
+  commands curl:curl redis-cli:redis-tools
+  [ -x /opt/docker/usr/sbin/dockerd ] || docker="docker.io docker-cli docker-buildx docker-compose containerd"
+}
+
 release() {
   clients
   commands buildah:buildah
@@ -118,13 +126,13 @@ esac
 [ "$(uname -s)" = Linux ] || fail "these tests need Linux"
 for group in "$@"; do
   case $group in
-    namespaces | clients | faults | e2e | redis | kubernetes | release) $group ;;
-    all) e2e && redis && kubernetes && release ;;
+    namespaces | clients | faults | e2e | redis | kubernetes | docker | release) $group ;;
+    all) e2e && redis && docker && release ;;
     *) usage ;;
   esac
 done
 # shellcheck disable=SC2086 # These are lists of words.
-missing=$(printf '%s\n' $debian $conda $prometheus | sort -u | xargs)
+missing=$(printf '%s\n' $debian $conda $prometheus $docker | sort -u | xargs)
 [ -n "$missing" ] || exit 0
 [ $check = no ] || fail "not installed: $missing. On Debian, run: sudo ./install.sh $*"
 [ "$(id -u)" = 0 ] || fail "installing $missing needs root: sudo ./install.sh $*"
@@ -142,12 +150,23 @@ for spec in $conda; do
   micromamba create -y -q -p "/opt/$name" -c conda-forge "$spec" >/dev/null
   ln -sf "/opt/$name/bin/$name" "/usr/local/bin/$name"
 done
+# The remaining packages are only unpacked, because installing them would start services.
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+cd "$scratch"
+apt="$apt -o APT::Sandbox::User=root"
 if [ -n "$prometheus" ]; then
-  # Extract only the programs, because installing the package would start a service.
-  scratch=$(mktemp -d)
-  trap 'rm -rf "$scratch"' EXIT
-  cd "$scratch"
   $apt download prometheus
   dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/prometheus ./usr/bin/promtool
   mv usr/bin/prometheus usr/bin/promtool /usr/local/bin/
+fi
+if [ -n "$docker" ]; then
+  # Debian 12's Docker lacks Buildx, `docker compose` and the containerd image store. Debian 13's also runs on 12.
+  mkdir -p lists/partial packages
+  echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >sources.list
+  apt="$apt -o Dir::Etc::SourceList=$PWD/sources.list -o Dir::Etc::SourceParts=- -o Dir::State::Lists=$PWD/lists -o Dir::Cache=$PWD"
+  $apt update
+  # shellcheck disable=SC2086
+  (cd packages && $apt download $docker)
+  for package in packages/*.deb; do dpkg-deb --extract "$package" /opt/docker; done
 fi
