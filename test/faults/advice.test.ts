@@ -140,6 +140,12 @@ const DISASTERS: readonly Disaster[] = [
     losesData: true,
   },
   {
+    title: "data.db on two of three nodes",
+    members: 3,
+    strike: (scene) => scene.restart([1, 2], deleteDatabases),
+    losesData: true,
+  },
+  {
     title: "data.db on all nodes",
     members: 3,
     strike: (scene) => scene.restart([1, 2, 3], deleteDatabases),

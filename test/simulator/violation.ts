@@ -92,8 +92,10 @@ export type ViolationKind =
   | "needless_generation"
   /** I24: a version that survived a disaster is gone, and nothing has superseded it. */
   | "surviving_version_lost"
-  /** I24: a partition has no surviving owner, but the ring does not say so. */
+  /** I24: a partition has no surviving owner, or W owners have lost a key, but the ring does not say so. */
   | "loss_not_reported"
+  /** I24: the nodes have reported a partition in which fewer than W owners have lost data. */
+  | "false_loss_report"
   /** I25: the administrator's commands after a disaster are refused for good, or a ring change never ends. */
   | "recovery_stuck"
   /** I26: a forgotten node that has returned accepts requests, or a survivor has stored one of its rows. */

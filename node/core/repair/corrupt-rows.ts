@@ -19,7 +19,8 @@ import { pullRecords, type PullResult, type RecordSyncDeps } from "./anti-entrop
  *
  * If no owner has an intact copy, the key is lost. Its partition is then added to the ring's report of lost data, and
  * the row is replaced with a loss marker (storage/rows.ts), which refills and ring changes carry to new owners. The
- * marker stays until a write replaces it, or an administrator acknowledges the report.
+ * marker stays until a write replaces it, or an administrator acknowledges the report. If a copy is left, but W owners
+ * have lost theirs, it may lack the latest write, and the partition is reported as incomplete.
  *
  * Invariants:
  *
@@ -34,6 +35,8 @@ export interface CorruptRowsDeps extends ExchangeClientDeps, RecordSyncDeps {
   readonly settings: NodeSettings;
   /** False while the node has yet to refill this partition. */
   readonly hasPartition: (node: NodeId, partition: number) => boolean;
+  /** Whether the peer has lost rows, and has yet to refill this partition. */
+  readonly hasLostRows: (peer: NodeId, partition: number) => boolean;
   /** See `RingChanges.reportLoss`. */
   readonly reportLoss: (found: Partial<AffectedPartitions>) => Promise<void>;
   /** Whether data.db may have held loss markers when this process opened it. */
@@ -50,6 +53,8 @@ const MAX_REPAIR_MS = 60_000;
 
 interface CorruptRow {
   readonly position: Uint8Array;
+  /** Whether the ring reported lost keys in its partition when it was found, as it does when a lost key is restored. */
+  readonly wasReported: boolean;
   /** Set while the row waits for an owner that is down. It lists the other owners, whose copies have been stored. */
   fetchedFrom?: string;
 }
@@ -62,6 +67,8 @@ export class CorruptRows {
   #hasNewRows = false;
   /** The partitions in which the current attempt has found lost keys that the ring does not report yet. */
   readonly #unreported = new Set<number>();
+  /** The partitions in which a repaired key may lack a write, until the ring reports them. */
+  readonly #incomplete = new Set<number>();
   #mayHaveMarkers: boolean;
 
   constructor(deps: CorruptRowsDeps) {
@@ -74,6 +81,7 @@ export class CorruptRows {
     const ring = this.#deps.ring.current();
     if (ring === undefined) return;
     this.#mayHaveMarkers ||= (ring.loss?.damagedPartitions.length ?? 0) > 0;
+    this.#dropReported();
     if (this.#mayHaveMarkers) void this.#dropAcknowledgedMarkers(ring);
   }
 
@@ -96,8 +104,9 @@ export class CorruptRows {
     if (this.#rows.size >= MAX_ROWS)
       for (const [other, row] of this.#rows) if (row.fetchedFrom !== undefined) this.#rows.delete(other);
     if (this.#rows.size >= MAX_ROWS) return;
+    const wasReported = isReportedDamaged(this.#deps.ring.current(), position);
     // Copied, because positions are views into messages.
-    this.#rows.set(name, { position: position.slice() });
+    this.#rows.set(name, { position: position.slice(), wasReported });
     // The first of several rows starts the timer, and those that follow shortly are repaired with it. A row
     // that is waiting for a retry must not delay new ones.
     if (this.#hasNewRows) return;
@@ -118,10 +127,17 @@ export class CorruptRows {
     await this.#repair();
     const damagedPartitions = [...this.#unreported];
     this.#unreported.clear();
-    if (damagedPartitions.length > 0) await reportLoss({ damagedPartitions });
+    this.#dropReported();
+    if (damagedPartitions.length + this.#incomplete.size > 0)
+      await reportLoss({ damagedPartitions, incompletePartitions: [...this.#incomplete] });
     this.#isRepairing = false;
     if (this.#hasNewRows || ring.current() !== initialRing) this.#schedule(FIRST_ATTEMPT_MS);
-    else if (this.#rows.size > 0) this.#schedule(RETRY_MS);
+    else if (this.#rows.size + this.#incomplete.size > 0) this.#schedule(RETRY_MS);
+  }
+
+  #dropReported(): void {
+    const { lostPartitions = [], incompletePartitions = [] } = this.#deps.ring.current()?.loss ?? {};
+    for (const partition of [...lostPartitions, ...incompletePartitions]) this.#incomplete.delete(partition);
   }
 
   async #repair(): Promise<void> {
@@ -139,7 +155,7 @@ export class CorruptRows {
 
   /** Stores the copies of the reachable owners, and completes the rows unless they must wait for another owner. */
   async #repairRows(partition: number, queued: readonly CorruptRow[]): Promise<void> {
-    const { self, ring, isReachable, hasPartition, settings, merkle, observer } = this.#deps;
+    const { self, ring, isReachable, hasPartition, hasLostRows, settings, merkle, observer } = this.#deps;
     const initialRing = ring.current();
     const owners = survivingOwnersOf(ring, partition);
     // If this node is not an owner, the rows are misplaced and nothing is fetched, because the owners have their own
@@ -148,6 +164,7 @@ export class CorruptRows {
     const peers = isOwner ? owners.filter((id) => id !== self) : [];
     const reachable = peers.filter(isReachable);
     const areRefilled = reachable.map((id) => hasPartition(id, partition));
+    const haveLostRows = reachable.map((id) => hasLostRows(id, partition));
     // Do not wait for an owner that is down and leaving, because its removal waits for this repair.
     const isLeaving = (id: NodeId): boolean =>
       ring.current()!.members.some((member) => member.id === id && member.state === "leaving");
@@ -160,9 +177,10 @@ export class CorruptRows {
 
     // Any N − W + 1 owners include a copy of each acknowledged write, so if that many have no row, the key does not
     // exist. Example: its value has expired, and the other owners have swept it.
-    const minAbsent = Math.max(1, ring.preferenceList(partition).owners.length - settings.writeQuorum + 1);
+    const replicas = ring.preferenceList(partition).owners.length;
+    const minAbsent = Math.max(1, replicas - settings.writeQuorum + 1);
     const hasAskedAll = isOwner && reachable.length === peers.length && ring.current() === initialRing;
-    const complete = async ({ position }: CorruptRow): Promise<boolean> => {
+    const complete = async ({ position, wasReported }: CorruptRow): Promise<boolean> => {
       const isIn = (positions: readonly Uint8Array[]): boolean => positions.includes(position);
       const hasNoCopy = hasAskedAll && !pulls.some(({ stored }) => isIn(stored));
       const absent = pulls.filter(
@@ -179,6 +197,11 @@ export class CorruptRows {
       }
       this.#rows.delete(position.join());
       if (state === "lost" || state === "absent") return false;
+      // The owners that have lost their copies are this node, the forgotten ones, and these peers.
+      const damaged = pulls.filter(({ corrupt }, i) => haveLostRows[i]! || isIn(corrupt));
+      const lostCopies = 1 + (replicas - owners.length) + damaged.length;
+      const mayLackWrite = state === "partial" && lostCopies >= Math.min(settings.writeQuorum, replicas);
+      if (mayLackWrite && owners.includes(self) && !wasReported) this.#incomplete.add(partition);
       // The repair is incomplete if too few owners have an intact row or none at all, because an acknowledged write may
       // then have been only on corrupt copies.
       const intact =

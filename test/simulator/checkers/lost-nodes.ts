@@ -1,5 +1,6 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
+import { stepBetween } from "../../../node/core/reconfig/transitions.ts";
 import { computeRoutes } from "../../../node/core/ring/preference-list.ts";
 import {
   compareRings,
@@ -35,6 +36,7 @@ interface LostNodeCheckerDeps {
   readonly rings: RingChecker;
   readonly ringChanges: RingChangeChecker;
   isDestroyed(node: NodeId): boolean;
+  dataLossMs(node: NodeId): number | undefined;
   purgedWrites(key: string): { readonly vectorClock: VectorClock };
   reportViolation(kind: Violation["kind"], detail: string): void;
 }
@@ -99,6 +101,8 @@ export class LostNodeChecker {
     if (bases.every(({ generation }) => generation < ring.generation)) this.#checkGeneration(ring, bases);
     if (!bases.some((base) => forgottenOf(ring).every((id) => forgottenOf(base).includes(id))))
       this.#checkReport(ring);
+    const base = bases.find((each) => ring.loss !== undefined && stepBetween(each, ring)?.kind === "report");
+    if (base !== undefined) this.#checkCause(base, ring);
   }
 
   onDocumentWrite(key: string, writeId: string, dot: Dot): void {
@@ -220,6 +224,33 @@ export class LostNodeChecker {
         this.#cluster.reportViolation(
           "loss_not_reported",
           `partition ${read.partition} has no surviving owner`,
+        );
+    }
+  }
+
+  /**
+   * The nodes may add a partition to the report only if W of its owners have lost files. An owner in any ring counts,
+   * because the report can take several epochs to be decided.
+   */
+  #checkCause(base: Ring, ring: Ring): void {
+    const cluster = this.#cluster;
+    const listedIn = ({ loss }: Ring): number[] => [
+      ...(loss?.lostPartitions ?? []),
+      ...(loss?.incompletePartitions ?? []),
+    ];
+    const routes = [...this.#rings.values()].map(computeRoutes);
+    for (const partition of listedIn(ring).filter((each) => !listedIn(base).includes(each))) {
+      const ownerLists = routes.map((each) => each[partition]!.read.owners);
+      const hasCause = ownerLists.some((owners) => {
+        const lost = owners.filter(
+          (id) => cluster.dataLossMs(id) !== undefined || cluster.rings.hasEverLostStore(id),
+        );
+        return lost.length >= Math.min(cluster.scenario.writeQuorum, owners.length);
+      });
+      if (!hasCause)
+        return cluster.reportViolation(
+          "false_loss_report",
+          `fewer than W owners of partition ${partition} have lost data`,
         );
     }
   }

@@ -1,6 +1,8 @@
 import type { Mutant } from "./mutant.ts";
 
 const CORRUPT_ROWS = "node/core/repair/corrupt-rows.ts";
+const DATA_LOSS = "node/core/repair/recovery/data-loss.ts";
+const REPORT_TESTS = "test/unit/node/core/repair/recovery/loss-report.test.ts";
 const SCRIPT = "test/unit/node/core/repair/lost-keys.test.ts";
 
 /** Bugs in the handling of keys that have no intact copy. */
@@ -58,12 +60,37 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     name: "mutual_refill_not_reported",
     breaks: "owners that have all lost their data refill each other, and report no loss",
     script: SCRIPT,
+    edits: [{ file: DATA_LOSS, search: "if (!this.#mayLackWrites(partition, ring)) this", replace: "this" }],
+  },
+  {
+    name: "refill_from_survivor_not_reported",
+    breaks: "W owners that have lost their data report no loss if another owner can refill them",
+    script: REPORT_TESTS,
+    edits: [{ file: DATA_LOSS, search: "Math.min(this.#writeQuorum, length)", replace: "length" }],
+  },
+  {
+    name: "single_loss_reported",
+    breaks: "a refill reports a loss although fewer than W owners have lost data",
+    needs: ["registers", "lost_database"],
+    edits: [{ file: DATA_LOSS, search: "Math.min(this.#writeQuorum, length)", replace: "1" }],
+  },
+  {
+    name: "loss_reported_on_one_claim",
+    breaks: "one peer with a wrong ack log makes the cluster report a loss",
+    script: REPORT_TESTS,
+    edits: [{ file: DATA_LOSS, search: "this.#signs.size > 1", replace: "this.#signs.size > 0" }],
+  },
+  {
+    name: "lost_rows_not_announced",
+    breaks: "owners that learn of their losses at the same time finish without counting each other",
+    script: REPORT_TESTS,
     edits: [
-      {
-        file: "node/core/repair/recovery/data-loss.ts",
-        search: "if (lacked === undefined) this",
-        replace: "this",
-      },
+      { file: "node/core/repair/recovery/recovery.ts", search: "this.#peers.checkAll();", replace: "" },
     ],
+  },
+  {
+    name: "incomplete_repair_not_reported",
+    breaks: "a key that was corrupt on W owners is repaired from another, and no loss is reported",
+    edits: [{ file: CORRUPT_ROWS, search: "this.#incomplete.add(partition);", replace: "void partition;" }],
   },
 ];

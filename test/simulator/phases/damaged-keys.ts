@@ -20,7 +20,8 @@ const MAX_STEPS = 600;
  * data.db, or keeps the key but is down for a while.
  *
  * Invariants: the key is reported as lost exactly if no copy is intact, and no owner takes it for absent before an
- * administrator has acknowledged that. All refills finish either way.
+ * administrator has acknowledged that. All refills finish either way. If the key survives, but W owners have lost it in
+ * the same way, its partition is reported as incomplete.
  */
 export async function checkDamagedKeys(cluster: Cluster): Promise<void> {
   await removeLimits(cluster);
@@ -89,11 +90,23 @@ async function damageKey(cluster: Cluster): Promise<string | undefined> {
     isSettled = results.every((result) => result === expected) && (!isLost || (isMarked && isReported));
   }
   cluster.marks.hit(isLost ? "lost key acknowledged" : "key repaired from its last copies");
-  if (!isLost) return undefined;
+  if (!isLost) return checkIncomplete(cluster, fates);
   for (let step = 0; rows().length > 0 || (await get(owners.length)) !== "absent"; step++) {
     if (step === MAX_STEPS) return failure("is still lost after that was acknowledged");
     await node().ringChanges.acknowledgeLoss(node().ring.current()!.epoch);
     await cluster.sleep(STEP_MS);
   }
   return undefined;
+}
+
+/** Owners with different fates need not notice each other's loss, because one may be repaired before the other is read. */
+async function checkIncomplete(cluster: Cluster, fates: readonly string[]): Promise<undefined> {
+  const count = (fate: string): number => fates.filter((each) => each === fate).length;
+  if (Math.max(count("corrupt"), count("emptied")) < cluster.scenario.writeQuorum) return;
+  const { partition } = cluster.preferenceList(KEY);
+  for (let step = 0; step < MAX_STEPS; step++) {
+    if (cluster.lostNodes.latestRing(cluster.hosts)?.loss?.incompletePartitions.includes(partition)) return;
+    await cluster.sleep(STEP_MS);
+  }
+  cluster.reportViolation("loss_not_reported", `with the copies ${fates.join(", ")}, no loss is reported`);
 }

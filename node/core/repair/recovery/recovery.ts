@@ -3,6 +3,7 @@ import type { CommitPoint } from "../../codec/codec.ts";
 import { type Infer, integer } from "../../codec/schema.ts";
 import { counterOrigin } from "../../counters.ts";
 import type { NodeId } from "../../node-id.ts";
+import type { LostRows } from "../../ports/database.ts";
 import type { AckLogStore, Runtime } from "../../ports/runtime.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
@@ -72,6 +73,7 @@ export class Recovery {
   readonly #checkedPeers = new Set<NodeId>();
   readonly #reportedPeers = new Set<NodeId>();
   readonly #peersLostRows = new Map<NodeId, Report["lostRows"]>();
+  #hasAnnouncedLostRows = false;
   #log = new AckLog();
   #savedChanges = 0;
   #saving: Promise<void> = Promise.resolve();
@@ -110,6 +112,7 @@ export class Recovery {
     const ownPoints = this.#log.pointsOf(this.#deps.self);
     this.#local.start(ownPoints);
     if (isRingStoreNew) this.#local.lostRing();
+    this.#announceLostRows();
     this.#pruneOwnPoints(ownPoints);
     this.staleData.evaluate();
     // Save immediately, so that a node that is repeatedly killed within a second still records its store.
@@ -134,11 +137,13 @@ export class Recovery {
 
   /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
-    this.#local.compared(peer, partitions, (partition) =>
-      this.#peers.hasRecovered(peer, partition, this.#deps.ring.hash())
-        ? undefined
-        : this.#peersLostRows.get(peer),
-    );
+    this.#local.compared(peer, partitions, (partition) => this.lostRowsOf(peer, partition));
+  }
+
+  /** The rows that the peer has reported as lost, unless it has recovered this partition. */
+  lostRowsOf(peer: NodeId, partition: number): LostRows | undefined {
+    const isRecovered = this.#peers.hasRecovered(peer, partition, this.#deps.ring.hash());
+    return isRecovered ? undefined : this.#peersLostRows.get(peer);
   }
 
   ringChanged(): void {
@@ -162,6 +167,7 @@ export class Recovery {
   beforeFirstRing(isLoss: boolean): Promise<boolean> {
     if (isLoss) this.#local.lostRing();
     else this.#local.hadNoRing();
+    this.#announceLostRows();
     return this.#local.whenPersisted();
   }
 
@@ -201,7 +207,8 @@ export class Recovery {
   ): Infer<typeof checkAcksResponseSchema> {
     // Check only the first request from each peer. Data is lost only between incarnations, so the first request already
     // reveals any loss that the peer can detect.
-    if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, "peer");
+    if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, from);
+    this.#announceLostRows();
     this.#checkedPeers.add(from);
     this.#onReport(from, request);
     const gc = this.staleData.reportTo(from);
@@ -225,6 +232,16 @@ export class Recovery {
     };
   }
 
+  /**
+   * Tells the connected peers at once that this node has lost rows. Otherwise two owners that learn of their losses at
+   * the same time could both finish before the next periodic check, and neither would count the other.
+   */
+  #announceLostRows(): void {
+    if (this.#local.lostRows === undefined || this.#hasAnnouncedLostRows) return;
+    this.#hasAnnouncedLostRows = true;
+    this.#peers.checkAll();
+  }
+
   #ownLostRows(): Pick<Report, "lostRows"> {
     const { lostRows } = this.#local;
     return lostRows === undefined ? {} : { lostRows };
@@ -236,6 +253,7 @@ export class Recovery {
 
   #onReport(peer: NodeId, { gc, ballot, lostRows }: Report): void {
     this.#peersLostRows.set(peer, lostRows);
+    if (lostRows !== undefined) this.#local.peerLostRows(peer);
     // Promise the highest ballot of each peer, because this node may have lost its own promises with its disk, and
     // could then accept a lower ballot. A proposer promises its ballot to itself first, so its report covers that
     // ballot. A recovery needs every other owner, so by its end the floor covers every ballot that this node may have
@@ -355,6 +373,15 @@ export class PeerStores {
     this.#ownedDataRings.delete(peer);
     const isKnown = this.#deps.ackLog().pointsOf(peer).length > 0;
     this.#states.set(peer, isKnown ? "unchecked" : "unknown");
+    this.#restartChecks(peer);
+  }
+
+  /** Checks all connected peers now. */
+  checkAll(): void {
+    for (const peer of this.#connections.keys()) if (this.#deps.isConnected(peer)) this.#restartChecks(peer);
+  }
+
+  #restartChecks(peer: NodeId): void {
     const connection = Symbol(peer);
     this.#connections.set(peer, connection);
     void this.#check(peer, connection);

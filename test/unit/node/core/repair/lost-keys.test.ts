@@ -194,12 +194,31 @@ describe("a key without an intact copy", () => {
     expect([holders().length, ring().loss, await send(GET)]).to.deep.equal([0, undefined, [""]]);
   });
 
-  it("raises the alert if W owners are repaired from one that may have missed a write", async () => {
+  it("reports the partition if W owners are repaired from one that may have missed a write", async () => {
     await start("carts");
     await corrupt(owners.slice(0, 2));
     expect(owners.flatMap((node) => node.eventsOf("corrupt_row_lost"))[0]).to.include({
       outcome: "incomplete",
     });
+    expect(ring().loss).to.deep.include({
+      incompletePartitions: [partitionOf(position, PARTITIONS)],
+      damagedPartitions: [],
+    });
+  });
+
+  it("reports nothing if one owner is repaired", async () => {
+    await start("carts");
+    await corrupt(owners.slice(0, 1));
+    expect([ring().loss, await send(GET)]).to.deep.equal([undefined, ["1"]]);
+  });
+
+  it("is not reported again if it is restored just before the acknowledgment", async () => {
+    await start("carts");
+    await corrupt();
+    await send(put("2"));
+    await cluster.run(owners[0]!.core.ringChanges.acknowledgeLoss(ring().epoch));
+    await cluster.advance(30_000);
+    expect([ring().loss, await send(GET)]).to.deep.equal([undefined, ["2"]]);
   });
 
   it("is not declared lost while an owner is down, even if that is leaving", async () => {
@@ -210,18 +229,16 @@ describe("a key without an intact copy", () => {
     await cluster.advance(30_000);
     await owners[2]!.restart();
     await cluster.until(() => ring().members.length === 3, 600_000);
-    expect([ring().loss, await send(GET)]).to.deep.equal([undefined, ["1"]]);
+    expect([ring().loss?.damagedPartitions ?? [], await send(GET)]).to.deep.equal([[], ["1"]]);
   });
 
-  for (const emptied of [2, 3])
-    it(`is ${emptied === 3 ? "" : "not "}reported if ${emptied} of 3 owners lose data.db at once`, async () => {
-      await start("carts");
-      const victims = owners.slice(0, emptied);
-      for (const node of victims) node.crash();
-      for (const node of victims) await node.restart(() => node.disk.data.restore(emptyFile));
-      expect(
-        await cluster.until(() => !owners.some(({ core }) => core.recovery.isRecovering), 600_000),
-      ).to.equal(true);
-      expect(ring().loss?.lostPartitions.length).to.equal(emptied === 3 ? PARTITIONS : undefined);
-    });
+  it("is reported if all owners lose data.db at once", async () => {
+    await start("carts");
+    for (const node of owners) node.crash();
+    for (const node of owners) await node.restart(() => node.disk.data.restore(emptyFile));
+    expect(
+      await cluster.until(() => !owners.some(({ core }) => core.recovery.isRecovering), 600_000),
+    ).to.equal(true);
+    expect(ring().loss?.lostPartitions.length).to.equal(PARTITIONS);
+  });
 });

@@ -25,7 +25,7 @@ function toRingView(ring: Ring): RoutingRing {
 describe("RecoveryProgress", () => {
   it("counts each owned partition until it is synced with every peer replica", () => {
     const ring = ringViewWith(3);
-    const progress = new RecoveryProgress(SELF);
+    const progress = new RecoveryProgress(SELF, 2);
     const all = Array.from({ length: 16 }, (_, partition) => partition);
     expect(progress.count(ring)).to.equal(16);
     progress.compared(nodeId(1), all);
@@ -37,7 +37,7 @@ describe("RecoveryProgress", () => {
   });
 
   it("ignores partitions that this node does not own, and counts those that a new ring assigns to it", () => {
-    const progress = new RecoveryProgress(SELF);
+    const progress = new RecoveryProgress(SELF, 2);
     const five = ringViewWith(5);
     const owned = progress.count(five)!;
     expect(owned).to.be.within(1, 15);
@@ -54,7 +54,7 @@ describe("RecoveryProgress", () => {
   it("counts incoming partitions until they are owned and synced, or the change is canceled", () => {
     const stable = makeRing({ members: makeMembers(3), partitions: 16 });
     const rings = applyChange(stable, join(member(3)));
-    const progress = new RecoveryProgress(nodeId(3));
+    const progress = new RecoveryProgress(nodeId(3), 2);
     const gained = progress.count(toRingView(rings.transfer))!;
     expect(gained).to.be.within(1, 15);
     expect(progress.peersRemaining(toRingView(rings.transfer))).to.deep.equal([]);
@@ -70,7 +70,7 @@ describe("RecoveryProgress", () => {
   });
 
   it("has nothing remaining on a single node, and is unknown without a ring", () => {
-    const progress = new RecoveryProgress(SELF);
+    const progress = new RecoveryProgress(SELF, 2);
     expect(progress.count(ringViewWith(1))).to.equal(0);
     const none = { ...ringViewWith(1), current: () => undefined };
     expect(progress.count(none)).to.equal(undefined);
