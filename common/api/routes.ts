@@ -341,7 +341,9 @@ export const ROUTES = {
     response: "DecidedRing",
     summary: "Remove the report of lost data from the ring",
     errors: {
-      409: "`stale_epoch` or `concurrent_change`: read the ring again.",
+      409:
+        "`stale_epoch` or `concurrent_change`: read the ring again. `forgotten_members`: replace or remove " +
+        "them first.",
       503: "`consensus_timeout` or `no_ring`: retry, on another member if necessary.",
     },
   },

@@ -250,6 +250,12 @@ function reportLoss(ring: Ring, found: DataLoss | undefined): StepResult {
 
 function acknowledge({ loss, ...ring }: Ring): StepResult {
   if (loss === undefined) return coreError("nothing_to_acknowledge", "the ring records no loss of data");
+  // A restore of the lost keys needs both the report and owners for them.
+  if (ring.members.some(({ forgotten }) => forgotten))
+    return coreError(
+      "forgotten_members",
+      "replace or remove the forgotten members first, as `dynamokv doctor` says",
+    );
   return validateStep({ ...ring, epoch: ring.epoch + 1 });
 }
 

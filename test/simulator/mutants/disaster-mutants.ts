@@ -135,6 +135,18 @@ export const DISASTER_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "loss_acknowledged_before_replacement",
+    breaks: "a loss can be acknowledged while forgotten members keep its keys from being restored",
+    script: FORGET_TESTS,
+    edits: [
+      {
+        file: TRANSITIONS,
+        search: "if (ring.members.some(({ forgotten }) => forgotten))",
+        replace: "if (false)",
+      },
+    ],
+  },
+  {
     name: "forgotten_member_becomes_departed",
     breaks: "a forgotten member that has left is listed as departed, so tombstone GC waits for it",
     script: FORGET_TESTS,

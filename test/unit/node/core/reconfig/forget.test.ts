@@ -161,8 +161,14 @@ describe("a cluster that forgets nodes", () => {
     const { loss, epoch } = survivor.core.ring.current()!;
     expect(loss?.lostPartitions).to.have.length(lostPartitions!);
     const acknowledge = (at: number) => cluster.run(survivor.core.ringChanges.acknowledgeLoss(at));
+    expect(await acknowledge(epoch), "before a restore is possible").to.include({
+      code: "forgotten_members",
+    });
+    await beginReplace(survivor, key.owners);
+    expect(await acknowledge(epoch + 1), "during the replacement").to.include({ code: "forgotten_members" });
+    expect(await finishes(survivor)).to.equal(true);
     expect(await acknowledge(ring.epoch), "based on a ring without it").to.include({ code: "stale_epoch" });
-    expect(await acknowledge(epoch)).to.include({ kind: "decided" });
+    expect(await acknowledge(survivor.core.ring.current()!.epoch)).to.include({ kind: "decided" });
     expect(survivor.core.ring.current()).to.not.have.property("loss");
   });
 
