@@ -71,9 +71,17 @@ function storageStatus(storage: Storage, volume: Volume): AdminStatus["storage"]
     volumeFreeBytes: freeBytes,
     memoryBytes: memoryLimitBytes(),
     // A corrupt database is reported instead of the failed commits that it causes.
-    error: volume.describeCorruption() || storage.recentFailure(),
+    error: describeMissing(storage.missingFiles()) || volume.describeCorruption() || storage.recentFailure(),
     quarantined: quarantined.directories,
   };
+}
+
+function describeMissing(files: readonly string[]): string {
+  if (files.length === 0) return "";
+  return (
+    `its data directory no longer has ${files.join(", ")}. Only the running process still has this data, so do not ` +
+    "restart the node, and make a backup now."
+  );
 }
 
 export function createNodeStatus(

@@ -441,8 +441,8 @@ export const AdminStatus = Type.Object(
         }),
         error: Type.String({
           description:
-            "Describes a database that is corrupt beyond repair, or else a commit that failed in the last " +
-            "minute, unless for lack of space. Normally empty.",
+            "Describes database files that were deleted while the node ran, a database that is corrupt beyond " +
+            "repair, or else a commit that failed in the last minute, unless for lack of space. Normally empty.",
         }),
         quarantined: Type.Array(Type.String(), {
           description: "Subdirectories of the data directory that hold quarantined files, oldest first.",

@@ -1,7 +1,9 @@
+import { copyFileSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
+import { eventually } from "../../../until.ts";
 import { keyNamed, OWNER_A, seenDots, writeOf } from "../../core/storage/sample-writes.ts";
 import { MEBIBYTE, put, threadedStorage, readValues } from "./threaded-storage.ts";
 
@@ -20,6 +22,18 @@ describe("startStorage", () => {
     expect(second.dot.actor.slice(0, 16)).to.not.equal(first.dot.actor.slice(0, 16));
     expect(await readValues(restarted, "cart")).to.deep.equal(["b"]);
     expect(restarted.stats()).to.include({ dataRows: 1, hintRows: 0 });
+  });
+
+  it("notices that open files were deleted or replaced, and keeps serving them", async () => {
+    const storage = await start();
+    const [data, copy] = [join(dataDir(), "data.db"), join(dataDir(), "copy")];
+    await put(storage, "cart", "a");
+    rmSync(join(dataDir(), "hints.db-wal"));
+    await eventually("the deletion is noticed", () => storage.missingFiles().join() === "hints.db-wal");
+    copyFileSync(data, copy);
+    renameSync(copy, data);
+    await eventually("the copy is noticed", () => storage.missingFiles().join() === "data.db,hints.db-wal");
+    expect(await readValues(storage, "cart")).to.deep.equal(["a"]);
   });
 
   it("stores hints separately from its own data, and serves them", async () => {
