@@ -315,6 +315,6 @@ export async function fetchVerifiedRing(
 type RingOrder = Pick<AdminRing, "generation" | "epoch">;
 
 /** Negative if `a` is older than `b`. */
-function compareRings(a: RingOrder, b: RingOrder): number {
+export function compareRings(a: RingOrder, b: RingOrder): number {
   return a.generation - b.generation || a.epoch - b.epoch;
 }

@@ -16,7 +16,8 @@ import {
 import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
-import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews } from "./status.ts";
+import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews, fetchUptimes } from "./status.ts";
+import { compareRings } from "../ring.ts";
 import { scaled } from "../timeout-scale.ts";
 
 /**
@@ -35,12 +36,16 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
-        const cluster = await fetchClusterView(admins, { owners: true });
-        const [partitioned, views] = await Promise.all([
-          findPartitionedNodes(cluster, admins),
-          fetchAllViews(admins),
-        ]);
+        const first = await fetchClusterView(admins, { owners: true });
+        const [responding, views] = await Promise.all([findResponding(first, admins), fetchAllViews(admins)]);
         const clusters = views.flatMap((view) => view.cluster ?? []);
+        const split = findSplitBrain(clusters.filter(({ clusterId }) => clusterId === first.clusterId));
+        // In a split brain, all other advice is for one side alone, and fixing the network destroys the other.
+        const cluster: AdminCluster =
+          split === undefined
+            ? withoutAdviceToForget(first, responding)
+            : { ...first, health: { status: "down", summary: split.message, issues: [split] } };
+        const partitioned = split === undefined ? responding.filter(isPartitioned) : [];
         const issues = [...cluster.health.issues, ...findLatentIssues(cluster, partitioned, clusters)];
         const statuses = await fetchStatuses(cluster, admins);
         io.out(
@@ -55,35 +60,71 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
     });
 }
 
-/**
- * Finds nodes that the reporting node has marked down, but that respond to this command and have been running
- * throughout. For those, the network is at fault rather than the node.
- */
-async function findPartitionedNodes(
+type RespondingNode = ClusterNode & { readonly uptimeMs: number };
+
+/** Finds the nodes that the reporting node has marked down and not forgotten, but that respond to this command. */
+async function findResponding(
   { nodes }: AdminCluster,
   admins: readonly AdminClient[],
-): Promise<ClusterNode[]> {
-  const downNodes = nodes.filter(isDown);
+): Promise<RespondingNode[]> {
+  const downNodes = nodes.filter((node) => isDown(node) && node.forgotten !== true);
   if (downNodes.length === 0) return [];
-  const uptimes = new Map<string, number>();
-  await Promise.all(
-    admins.map(async (admin) => {
-      try {
-        const { node, uptimeSeconds } = await admin.status();
-        uptimes.set(node.id, uptimeSeconds * 1_000);
-      } catch (error) {
-        if (!(error instanceof DynamoError)) throw error;
-      }
-    }),
+  const uptimes = await fetchUptimes(admins);
+  return downNodes.flatMap((node) =>
+    uptimes.has(node.id) ? { ...node, uptimeMs: uptimes.get(node.id)! } : [],
   );
-  return downNodes.filter(({ id, downSince }) => {
-    const downMs = downSince === null ? 0 : Date.now() - Date.parse(downSince);
-    return (uptimes.get(id) ?? 0) > Math.max(downMs, scaled(STARTUP_GRACE_MS));
-  });
+}
+
+/** Replaces the advice to forget nodes that respond, which the reporting node gives because it cannot know that. */
+function withoutAdviceToForget(cluster: AdminCluster, responding: readonly ClusterNode[]): AdminCluster {
+  const names = responding
+    .filter(({ membership, departed }) => membership !== "none" || departed === true)
+    .map(({ name }) => name)
+    .join(", ");
+  if (names === "") return cluster;
+  const action =
+    `${cluster.reportedBy} cannot reach ${names}, but this command can. Fix the network between them, and forget ` +
+    "no node until then.";
+  const issues = cluster.health.issues.map((issue) =>
+    issue.action.includes("ring forget") ? { ...issue, action } : issue,
+  );
+  return { ...cluster, health: { ...cluster.health, issues } };
+}
+
+/** Whether the node has been running for as long as it is marked down, so that the network is at fault. */
+function isPartitioned({ downSince, uptimeMs }: RespondingNode): boolean {
+  const downMs = downSince === null ? 0 : Date.now() - Date.parse(downSince);
+  return uptimeMs > Math.max(downMs, scaled(STARTUP_GRACE_MS));
 }
 
 /** How long a node that has just started may take to connect to its peers. */
 const STARTUP_GRACE_MS = 5_000;
+
+/** Finds nodes that still take themselves for members, although a later ring has evicted them. */
+function findSplitBrain(views: readonly AdminCluster[]): HealthIssue | undefined {
+  const withRing = views.flatMap((view) => (view.ring === null ? [] : { ...view, ring: view.ring }));
+  const latest = withRing.toSorted((a, b) => compareRings(a.ring, b.ring)).at(-1);
+  if (latest === undefined) return undefined;
+  const isListed = ({ membership, departed, forgotten }: ClusterNode): boolean =>
+    forgotten !== true && (membership !== "none" || departed === true);
+  const evicted = withRing.flatMap(({ nodes, reportedBy }) => {
+    const self = nodes.find(
+      (node) => node.name === reportedBy && node.membership !== "none" && isListed(node),
+    );
+    return self === undefined || latest.nodes.some((node) => node.id === self.id && isListed(node))
+      ? []
+      : reportedBy;
+  });
+  if (evicted.length === 0) return undefined;
+  return withSeverity({
+    code: "split_brain",
+    nodes: [latest.reportedBy, ...evicted],
+    message: `${latest.reportedBy} has forgotten nodes that still serve an earlier ring: ${evicted.join(", ")}.`,
+    action:
+      "Do not fix the network yet: these nodes quarantine their data when the two sides meet, with every write " +
+      "that only they have acknowledged. Direct client writes to one side only, and follow the runbook.",
+  });
+}
 
 /** Fetches the status of every responding node, through any reachable admin port. */
 async function fetchStatuses(

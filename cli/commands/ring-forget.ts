@@ -3,14 +3,14 @@ import type { Command } from "commander";
 import { type AdminClient, callAnyProposer } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { clusterViewCacheMs } from "../../common/api/deployment.ts";
-import { describeLoss, hasLostKeys } from "../../common/api/health.ts";
+import { describeLoss, hasLostKeys, KEEP_APPLICATIONS_AWAY } from "../../common/api/health.ts";
 import type { ForgetNodesResult } from "../../common/api/ring.ts";
 import { NodeNames } from "../../common/format.ts";
 import { globalOptions, openAdmins, readAdminToken } from "../global-options.ts";
-import { type CliIo, confirm, EXIT, type ExitCode, runAndClose } from "../io.ts";
+import { type CliIo, confirm, EXIT, type ExitCode, runAndClose, UsageError } from "../io.ts";
 import { latestRing, resolveNode } from "../ring.ts";
 import { scaled } from "../timeout-scale.ts";
-import { fetchClusterView } from "./status.ts";
+import { fetchClusterView, fetchUptimes } from "./status.ts";
 
 /** The two decisions of an administrator after a disaster: that nodes are gone, and that the loss has been dealt with. */
 
@@ -44,6 +44,12 @@ export function addRingForgetCommand(ring: Command, io: CliIo, exit: (code: Exit
         const nodes = [...new Set(references.map((reference) => resolveNode(members, reference).id))];
         const names = new NodeNames(members);
         const list = nodes.map((id) => names.of(id)).join(", ");
+        const listed = [
+          ...current.members.filter(({ forgotten }) => !forgotten).map(({ id }) => id),
+          ...current.departed,
+        ];
+        const toCheck = nodes.filter((id) => listed.includes(id));
+        await refuseRunning(command, toCheck, names);
         const preview = await forget(admins, nodes, true);
         // Without --yes, a script still needs to see what it would decide.
         (isText ? io.out : io.err)(formatPreview(list, preview, current.parameters.partitions));
@@ -51,6 +57,8 @@ export function addRingForgetCommand(ring: Command, io: CliIo, exit: (code: Exit
           io.err("nothing was changed\n");
           return exit(EXIT.failed);
         }
+        // A node may have come back while the question was open.
+        if (!yes) await refuseRunning(command, toCheck, names);
         const result = await forget(admins, nodes, false);
         if (!isText) io.out(`${JSON.stringify({ nodes, ...result })}\n`);
         else io.out(`\nforgot ${list} at epoch ${result.epoch}\n${await formatNextSteps(admins)}`);
@@ -63,6 +71,9 @@ const FORGET_HELP = `
 Use this only for nodes whose data will never come back. A node that is merely down needs nothing, and one that runs
 can hand over its data with \`dynamokv ring leave\`. The command first shows how many partitions have lost data.
 
+List the lost nodes in --admin too. A survivor cannot tell a lost node from one that it cannot reach, but the command
+refuses a node that responds to it.
+
 It moves no data and changes no owner: continue with \`dynamokv ring replace\` or \`dynamokv ring leave\`, as
 \`dynamokv doctor\` says. If half of the members or more are lost, name all of them at once.
 
@@ -70,6 +81,25 @@ It cannot be undone. A forgotten node that returns stops serving and quarantines
 
 Example:
   dynamokv ring forget node-2 node-5`;
+
+/**
+ * The members refuse only a node that one of them can reach. Example: node-1 is cut off from node-2 and node-3, and
+ * would forget both, which then quarantine every write that they have acknowledged since.
+ */
+async function refuseRunning(command: Command, nodes: readonly string[], names: NodeNames): Promise<void> {
+  // These clients have the ordinary timeout, because a lost host may never respond.
+  const admins = await openAdmins(globalOptions(command));
+  await runAndClose(admins, async () => {
+    const uptimes = await fetchUptimes(admins);
+    const running = nodes.filter((id) => uptimes.has(id)).map((id) => names.of(id));
+    if (running.length === 0) return;
+    throw new DynamoError(
+      `${running.join(", ")} responded to this command, and only a node that is gone for good can be forgotten. ` +
+        "If the other nodes cannot reach a running node, fix the network. To give up its data, stop it first.",
+      { code: "node_running" },
+    );
+  });
+}
 
 async function forget(
   admins: readonly AdminClient[],
@@ -98,6 +128,7 @@ function formatPreview(names: string, preview: ForgetNodesResult, partitions: nu
     `Forgetting ${names}:`,
     `- ${lostPartitions} of ${partitions} partitions have no surviving owner` +
       (lostPartitions === 0 ? "." : ". Only a backup has their keys."),
+    ...(lostPartitions === 0 ? [] : [`- ${KEEP_APPLICATIONS_AWAY}`]),
     `- ${incompletePartitions} more may lack their latest writes` +
       (incompletePartitions === 0 ? "." : ": deleted keys may return, and counters and locks may go back."),
     "- In any partition, a write or renewal that reached only these nodes is lost, as with w=1 or in a hint.",
@@ -130,8 +161,11 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
     .action(async ({ yes = false }: { yes?: boolean }, command: Command) => {
       const { admins, isText } = await connect(command);
       await runAndClose(admins, async () => {
-        const { loss, epoch, parameters } = (await latestRing(admins)).ring;
+        const { loss, epoch, parameters, members } = (await latestRing(admins)).ring;
         if (loss !== undefined) {
+          // The nodes refuse this too, but only after the question.
+          if (members.some(({ forgotten }) => forgotten))
+            throw new UsageError("replace or remove the forgotten members first, as `dynamokv doctor` says");
           (isText ? io.out : io.err)(
             `${describeLoss(loss, parameters.partitions)}\n${hasLostKeys(loss) ? RESTORE_FIRST : ""}`,
           );

@@ -76,6 +76,22 @@ export async function fetchClusterView(
   }
 }
 
+/** The uptime in milliseconds of each --admin node that responds, by its ID. */
+export async function fetchUptimes(admins: readonly AdminClient[]): Promise<Map<string, number>> {
+  const uptimes = new Map<string, number>();
+  await Promise.all(
+    admins.map(async (admin) => {
+      try {
+        const { node, uptimeSeconds } = await admin.status();
+        uptimes.set(node.id, uptimeSeconds * 1_000);
+      } catch (error) {
+        if (!(error instanceof DynamoError)) throw error;
+      }
+    }),
+  );
+  return uptimes;
+}
+
 /** The cluster as one of the --admin nodes sees it, or why that node did not say. */
 type View = { readonly endpoint: string; readonly cluster?: AdminCluster; readonly error?: string };
 

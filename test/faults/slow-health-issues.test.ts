@@ -87,7 +87,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     // One peer is not enough to confirm that the data is stale.
     assertRecommends(await untilIssue("gc_clock_conflict"), /start all members/i);
     await up();
-    assertRecommends(await untilIssue("data_quarantined"), /delete the directory/);
+    assertRecommends(await untilIssue("data_quarantined"), /Compare them with the cluster/);
     await untilCluster(({ health }) => health.issues.every(({ code }) => code === "data_quarantined"));
     for (const name of readdirSync(third.dataDir))
       if (name.startsWith("quarantine-")) rmSync(path.join(third.dataDir, name), { recursive: true });

@@ -146,8 +146,8 @@ export interface QuarantinedData {
 }
 
 export const QUARANTINE_ACTION =
-  "the node no longer uses the quarantined files; when it has recovered, verify that nothing is " +
-  "missing, then delete them";
+  "the node no longer uses the quarantined files; they may hold writes that no other node has, so see " +
+  '"data_quarantined" in the troubleshooting guide before you delete them';
 
 /** "stale": the files may contain deleted keys. "corrupt": they cannot be repaired in place. */
 export type QuarantineReason = "stale" | "corrupt";
