@@ -119,6 +119,24 @@ describe("the report of owners that lose their files", () => {
     expect(reported()).to.deep.equal([[], []]);
   });
 
+  it("counts a stale owner, which waits for the emptied one before it quarantines its data", async () => {
+    await start(3);
+    const [stale, empty] = cluster.nodes as [TestNode, TestNode];
+    const damages = [rolledBack(stale), emptied(empty)];
+    for (const passed of [0, 1])
+      await cluster.run(
+        Promise.all(
+          cluster.nodes.map(({ core }) => core.recovery.staleData.advanceEpoch({ reached: 1, passed })),
+        ),
+      );
+    await write("new");
+    for (const node of [stale, empty]) node.crash();
+    for (const damage of damages) damage();
+    for (const node of [stale, empty]) node.start();
+    await cluster.advance(60_000);
+    expect([reported(), stale.quarantined]).to.deep.equal([[[], ALL], [["data"]]]);
+  });
+
   it("counts a forgotten owner", async () => {
     await start(3);
     const [lost, , survivor] = cluster.nodes as [TestNode, TestNode, TestNode];

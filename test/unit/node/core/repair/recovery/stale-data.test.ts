@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
+import { mergeLosses } from "../../../../../../node/core/ring/ring.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
 import { NO_BALLOT } from "../../../../../../node/core/version/consensus.ts";
 import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
@@ -106,6 +107,9 @@ describe("StaleDataDetector", () => {
     await cluster.install(transfer);
     await restore(y, { data: emptyFile, hints: emptyFile });
     await restore(x, snapshot);
+    // W owners have lost data, so y also waits for the report, which this cluster cannot decide by itself.
+    const loss = mergeLosses(undefined, { incompletePartitions: [...transfer.owners.keys()] }, 0)!;
+    await cluster.install({ ...transfer, epoch: transfer.epoch + 1, loss });
     for (const peer of [z.id, nodeId(3)]) markSynced(y, peer);
     await cluster.advance(5_000);
     expect(y.core.recovery.isRecovering).to.equal(true);
