@@ -107,7 +107,8 @@ function findSplitBrain(views: readonly AdminCluster[]): HealthIssue | undefined
   if (latest === undefined) return undefined;
   const isListed = ({ membership, departed, forgotten }: ClusterNode): boolean =>
     forgotten !== true && (membership !== "none" || departed === true);
-  const evicted = withRing.flatMap(({ nodes, reportedBy }) => {
+  const earlier = withRing.filter(({ ring }) => compareRings(ring, latest.ring) < 0);
+  const evicted = earlier.flatMap(({ nodes, reportedBy }) => {
     const self = nodes.find(
       (node) => node.name === reportedBy && node.membership !== "none" && isListed(node),
     );
