@@ -48,12 +48,14 @@ describe("cluster: data.db is damaged on all three nodes, after tombstone GC", f
         .includes(key),
     )!;
 
+  /** The nodes cannot know that the third copy has the latest writes, so they report a loss. This case comes last. */
+  const ON_W_OWNERS = "the same rows on two, and the root of the table on the third";
   /** The offsets of the pages to zero on the node with this index. */
   const DAMAGE: Record<string, (file: string, index: number) => number[]> = {
     "another page of rows on each": (file, index) => [pageWith(file, KEYS[100 * index]!)],
-    "the same rows on two, and the root of the table on the third": (file, index) =>
-      index < 2 ? [pageWith(file, KEYS[50]!)] : offsets(file, "record", "internal"),
     "the first page and the identity on each": (file) => [0, offsets(file, "merkle_changes", "leaf").at(-1)!],
+    [ON_W_OWNERS]: (file, index) =>
+      index < 2 ? [pageWith(file, KEYS[50]!)] : offsets(file, "record", "internal"),
   };
   for (const [what, choosePages] of Object.entries(DAMAGE))
     it(`restores every replica by itself: ${what}`, async () => {
@@ -73,9 +75,10 @@ describe("cluster: data.db is damaged on all three nodes, after tombstone GC", f
         const { siblings } = await eventually(() => client.get("carts", key, { r: 3, pr: 3 }));
         expect(siblings.map((sibling) => sibling.text())).to.deep.equal(KEYS.includes(key) ? [key] : []);
       }
-      await eventually("doctor has nothing to report", async () => {
+      await eventually("doctor has nothing else to report", async () => {
         const { out } = await harness.command(1, ["doctor", "--output", "json"]);
-        expect((JSON.parse(out) as ClusterHealth).issues).to.deep.equal([]);
+        const codes = (JSON.parse(out) as ClusterHealth).issues.map(({ code }) => code);
+        expect(codes).to.deep.equal(what === ON_W_OWNERS ? ["data_lost"] : []);
       });
     });
 });
