@@ -120,6 +120,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     await page.getByRole("row", { name: /^node-3 Forgotten/ }).waitFor();
     const loss = page.getByText(/256 of 256 partitions may lack writes/).first();
     await loss.waitFor();
+    expectCode(await harness.command(3, ["ring", "leave", "node-1", "node-3", "--yes"]), 0);
     expectCode(await harness.command(3, ["acknowledge-loss", "--yes"]), 0);
     await loss.waitFor({ state: "detached" });
   });
