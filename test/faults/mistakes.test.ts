@@ -155,7 +155,11 @@ describe("cluster: an administrator's mistakes", function () {
     await mustRun(`backup create --to ${scene.backups}`, nodes);
 
     await scene.restart([1, 2, 3], ({ dataDir }) => rmSync(dataDir, { recursive: true, force: true }));
-    await eventually("a new ring", () => mustRun("ring bootstrap --members node-1,node-2,node-3", nodes), WAIT);
+    await eventually(
+      "a new ring",
+      () => mustRun("ring bootstrap --members node-1,node-2,node-3", nodes),
+      WAIT,
+    );
     await mustRun(`restore --from ${scene.backups}`, nodes);
     expect(await statuses(nodes[0])).to.deep.equal([200]);
   });
