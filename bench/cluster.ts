@@ -4,7 +4,6 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { localNode } from "../cli/local/layout.ts";
 import { runGenerator, runProgram } from "./generator.ts";
-import { preload } from "./preload.ts";
 import { BENCH_DIRECTORY, findCompilerThreads, ROOT, type SystemUnderTest } from "./system.ts";
 
 /** Starts a local DynamoKV cluster from the working tree or from a commit. */
@@ -33,10 +32,6 @@ export interface ClusterOptions {
   readonly name: string;
   readonly checkout: Checkout;
   readonly portOffset: number;
-  /** From 3 to 9. Defaults to 3. */
-  readonly size?: number;
-  /** See `preload`. Requires three nodes. */
-  readonly preloadedKeys?: number;
 }
 
 interface RunningNode {
@@ -53,8 +48,7 @@ const run = promisify(execFile);
  */
 export async function startCluster(
   directory: string,
-  { name, checkout, portOffset, size = 3, preloadedKeys }: ClusterOptions,
-  interrupted?: AbortSignal,
+  { name, checkout, portOffset }: ClusterOptions,
 ): Promise<Cluster> {
   const main = join(checkout.directory, "dist/cli/main.js");
   const cli = async (...args: string[]): Promise<string> =>
@@ -66,13 +60,7 @@ export async function startCluster(
     await local("wipe");
   };
   try {
-    await local("up", "--nodes", String(size), "--port-offset", String(portOffset));
-    if (preloadedKeys !== undefined) {
-      await local("down");
-      const dataDirs = [1, 2, 3].map((index) => localNode(directory, index, portOffset).dataDir);
-      await preload(dataDirs, preloadedKeys, interrupted);
-      await local("up");
-    }
+    await local("up", "--nodes", "3", "--port-offset", String(portOffset));
     const nodes = await listNodes();
     const asAdministrator = ["--admin", nodes[0]!.admin, "--secret-file", join(directory, "cluster-secret")];
     const endpoints = nodes.map(({ client }) => new URL(client).host);
@@ -82,13 +70,12 @@ export async function startCluster(
     return {
       name,
       version: checkout.version,
-      settings: `defaults; ${size} nodes, N=3, W=2, R=2`,
+      settings: "defaults; 3 nodes, N=3, W=2, R=2",
       client: "dynamokv",
       endpoints,
       tlsEndpoints: endpoints.map(tlsAddress),
       pids: nodes.map(({ pid }) => pid),
       compilerThreads: nodes.flatMap(({ pid }) => findCompilerThreads(pid)),
-      preloadedKeys,
       adminUrls: nodes.map(({ admin }) => admin),
       redisEndpoints: nodes.map((_, i) => localNode(directory, i + 1, portOffset).redis),
       cli: async (...args) => JSON.parse(await cli(...args, ...asAdministrator)) as unknown,

@@ -22,7 +22,7 @@ import { levelsOf, loadOf, type Workload, WORKLOADS } from "./workloads.ts";
 /** The fixed rate, as a share of the lowest capacity. */
 const FIXED_LOAD = 0.3;
 /** Keeps a system that hardly responds from holding up the run. */
-const MAX_WARMUP_SECONDS = 60;
+const MAX_WARMUP_SECONDS_PER_NODE = 20;
 
 /** Per system, whatever its size. */
 export const REQUESTS_IN_FLIGHT = 66;
@@ -40,6 +40,12 @@ export interface Plan {
   readonly rounds: number;
   /** The length of a round. */
   readonly seconds: number;
+  /** Replaces the size of the workloads' values. */
+  readonly valueBytes?: number;
+  /** The fixed rate, per second, if it is not to follow from the capacities. */
+  readonly rate?: number;
+  /** Replaces the consistency levels: the generator's additional flags for each row, by its name. */
+  readonly variants?: Readonly<Record<string, Partial<Load>>>;
 }
 
 /** One comparison, as printed by `--output json` and stored by `--publish`. */
@@ -48,7 +54,7 @@ export interface Comparison {
   readonly date: string;
   readonly machine: string;
   readonly nodeVersion: string;
-  readonly systems: readonly Pick<SystemUnderTest, "name" | "version" | "settings" | "preloadedKeys">[];
+  readonly systems: readonly Pick<SystemUnderTest, "name" | "version" | "settings">[];
   readonly plan: Plan;
   readonly jitWarmups: readonly JitWarmup[];
   readonly results: readonly WorkloadResult[];
@@ -98,7 +104,7 @@ export async function compare(
   interrupted: AbortSignal,
 ): Promise<Comparison> {
   const run = new Run(systems, plan, interrupted);
-  await storeKeys(systems, plan.keys, interrupted);
+  await storeKeys(systems, plan, interrupted);
   const jitWarmups = await run.warmUpJvms();
   const results = [];
   for (const workload of plan.workloads) results.push(await run.measure(workload));
@@ -106,12 +112,7 @@ export async function compare(
     date: new Date().toISOString().slice(0, 10),
     machine: describeMachine(),
     nodeVersion: process.versions.node,
-    systems: systems.map(({ name, version, settings, preloadedKeys }) => ({
-      name,
-      version,
-      settings,
-      preloadedKeys,
-    })),
+    systems: systems.map(({ name, version, settings }) => ({ name, version, settings })),
     plan,
     jitWarmups,
     results,
@@ -121,10 +122,16 @@ export async function compare(
 
 export async function storeKeys(
   systems: readonly SystemUnderTest[],
-  keys: number,
+  { keys, valueBytes = STORED_KEYS["value-bytes"] }: Plan,
   interrupted: AbortSignal,
 ): Promise<void> {
-  const load = { mode: "fill", ...STORED_KEYS, keys, connections: REQUESTS_IN_FLIGHT } as const;
+  const load = {
+    mode: "fill",
+    ...STORED_KEYS,
+    "value-bytes": valueBytes,
+    keys,
+    connections: REQUESTS_IN_FLIGHT,
+  } as const;
   const empty = systems.filter(({ preloadedKeys }) => preloadedKeys === undefined);
   for (const { name } of empty) showProgress(`writing ${keys} keys to ${name}`);
   await Promise.all(empty.map((system) => runGenerator(system, load, interrupted)));
@@ -176,14 +183,19 @@ class Run {
     for (const contender of contenders) {
       const { system } = contender;
       const perNode = warmupRequests * WORKLOADS[workload].warmupShare;
-      const requests = Math.ceil((perNode * system.pids.length) / levelsOf(system.client, workload).length);
-      await this.#warmUp(contender, { requests, seconds: MAX_WARMUP_SECONDS });
+      const requests = Math.ceil(
+        (perNode * system.pids.length) / contenders.filter((each) => each.system === system).length,
+      );
+      await this.#warmUp(contender, {
+        requests,
+        seconds: MAX_WARMUP_SECONDS_PER_NODE * Math.max(3, system.pids.length),
+      });
     }
     await this.#takeTurns(contenders, "saturated", { seconds });
     const capacities = contenders
       .map(({ row }) => median(row.saturated.flat().map(({ throughput }) => throughput)))
       .filter((capacity) => capacity > 0);
-    const rate = Number((FIXED_LOAD * Math.min(...capacities)).toPrecision(2));
+    const rate = this.#plan.rate ?? Number((FIXED_LOAD * Math.min(...capacities)).toPrecision(2));
     const openLoop = { rates: `${rate}`, seconds, connections: OPEN_LOOP_CONNECTIONS };
     // Code that runs once per batch is rarely called at saturation, so it is compiled only now.
     for (const contender of contenders) await this.#warmUp(contender, openLoop);
@@ -192,11 +204,13 @@ class Run {
   }
 
   #contenders(system: SystemUnderTest, workload: Workload): Contender[] {
-    const load = loadOf(workload, system.preloadedKeys ?? this.#plan.keys);
-    return levelsOf(system.client, workload).map(([level, flag]) => ({
+    const { keys, valueBytes, variants } = this.#plan;
+    const load = loadOf(workload, system.preloadedKeys ?? keys, valueBytes);
+    const levels = levelsOf(system.client, workload).map(([name, level]) => [name, { level }] as const);
+    return (variants === undefined ? levels : Object.entries(variants)).map(([level, flags]) => ({
       label: `${workload}, ${system.name}, ${level}`,
       system,
-      load: { ...load, level: flag, connections: REQUESTS_IN_FLIGHT },
+      load: { ...load, ...flags, connections: REQUESTS_IN_FLIGHT },
       row: { system: system.name, level, saturated: [], fixedRate: [] },
     }));
   }

@@ -22,6 +22,7 @@ export interface Load {
   readonly requests?: number;
   readonly deadline?: string;
   readonly level?: string;
+  readonly routing?: boolean;
   readonly bucket?: string;
   readonly credentials?: string;
   readonly prefix?: string;

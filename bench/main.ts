@@ -10,11 +10,11 @@ import { etcd } from "./peers/etcd.ts";
 import { startPeer } from "./peers/peer.ts";
 import { redis, valkey } from "./peers/redis.ts";
 import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
-import { formatInteger, markdownReport } from "./report.ts";
+import { markdownReport } from "./report.ts";
 import { type StartSystem, withSystems } from "./system.ts";
 import { type Workload, WORKLOADS } from "./workloads.ts";
 
-/** `make bench`: compares the working tree with another database or commit, or with itself at other sizes. */
+/** `make bench`: compares the working tree with another database or commit. */
 
 const HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 const PEERS = { etcd: etcd(HOSTS), redis, valkey, cassandra: cassandra(HOSTS) };
@@ -23,8 +23,6 @@ const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
 interface Options {
   readonly peer: readonly (keyof typeof PEERS)[];
   readonly commit?: readonly string[];
-  readonly nodes?: readonly number[];
-  readonly preload?: readonly number[];
   readonly workloads: readonly Workload[];
   readonly keys: number;
   readonly warmup: number;
@@ -59,16 +57,6 @@ const program = new Command("npm run bench --")
       .implies({ workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 40 }),
   )
   .addOption(
-    new Option("--nodes <n...>", "compare DynamoKV clusters of these sizes instead, each from 3 to 9")
-      .argParser(collectCounts)
-      .conflicts(["peer", "commit"]),
-  )
-  .addOption(
-    new Option("--preload <keys...>", "compare DynamoKV clusters that store these numbers of keys instead")
-      .argParser(collectCounts)
-      .conflicts(["peer", "commit", "nodes", "keys"]),
-  )
-  .addOption(
     new Option("--workloads <name...>", "the workloads to run")
       .choices(WORKLOAD_NAMES)
       .default(["uniform-get", "ycsb-b", "ycsb-a", "overwrite", "conditional-put"]),
@@ -98,7 +86,7 @@ const program = new Command("npm run bench --")
       "--publish",
       `compare with etcd and Cassandra, replace ${RESULTS}, and update the chart and tables; requires a clean commit`,
     )
-      .conflicts(["commit", "nodes", "preload"])
+      .conflicts("commit")
       .implies({ peer: ["cassandra", "etcd"] }),
   )
   .option("--render", "only regenerate the chart and tables from the stored results")
@@ -106,8 +94,7 @@ const program = new Command("npm run bench --")
     "after",
     `
 Requires Linux and Go. A database is installed under .local/peers on first use: etcd is built from source,
-Cassandra requires Java 17, Maven and 8 GiB of memory, and the others require micromamba. A million
-preloaded keys take 4 GiB of disk.
+Cassandra requires Java 17, Maven and 8 GiB of memory, and the others require micromamba.
 
 If a step fails, the run continues, lists it in the report, and exits with 1.`,
   );
@@ -146,22 +133,10 @@ async function print(markdown: string): Promise<void> {
 }
 
 /** The first commit is the baseline for the others. */
-async function chooseSystems({
-  peer,
-  commit,
-  nodes,
-  preload,
-  publish: isPublished,
-}: Options): Promise<StartSystem[]> {
+async function chooseSystems({ peer, commit, publish: isPublished }: Options): Promise<StartSystem[]> {
   const checkout = await prepareCheckout();
   if (isPublished && checkout.version.endsWith("-dirty"))
     throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
-  if (nodes !== undefined)
-    return nodes.map((size, i) => cluster(i, { name: `${size} nodes`, checkout, size }));
-  if (preload !== undefined)
-    return preload.map((keys, i) =>
-      cluster(i, { name: `${formatInteger(keys)} keys`, checkout, preloadedKeys: keys }),
-    );
   const own = cluster(0, { name: "DynamoKV", checkout });
   if (commit !== undefined) {
     const older = [];
@@ -180,12 +155,7 @@ async function chooseSystems({
 /** `index` gives the cluster a directory and ports of its own. */
 function cluster(index: number, options: Omit<ClusterOptions, "portOffset">): StartSystem {
   const portOffset = BENCH_PORT_OFFSET + 10 * index;
-  return (directory, interrupted) =>
-    startCluster(join(directory, `cluster-${index}`), { ...options, portOffset }, interrupted);
-}
-
-function collectCounts(text: string, previous: readonly number[] = []): number[] {
-  return [...previous, parseCount(text)];
+  return (directory) => startCluster(join(directory, `cluster-${index}`), { ...options, portOffset });
 }
 
 function parseCount(text: string): number {

@@ -30,7 +30,7 @@ export async function comparePaired(
   plan: Plan,
   interrupted: AbortSignal,
 ): Promise<string> {
-  await storeKeys(clusters, plan.keys, interrupted);
+  await storeKeys(clusters, plan, interrupted);
   const rows = [];
   for (const workload of plan.workloads) {
     showProgress(`${workload}: warming up`);

@@ -17,24 +17,28 @@ import { STORED_KEYS } from "./generator.ts";
 const KEYS_PER_STEP = 10_000;
 const KEYS_PER_PROGRESS_LINE = 200_000;
 
+interface Contents {
+  readonly keys: number;
+  readonly bucket?: string;
+  readonly valueBytes?: number;
+}
+
 /**
  * Stores the keys that the generator's fill mode would write. The nodes must be stopped, have no keys, and
  * all be owners of every key.
  */
 export async function preload(
   [first, ...others]: readonly string[],
-  keys: number,
+  { keys, bucket = STORED_KEYS.bucket, valueBytes = STORED_KEYS["value-bytes"] }: Contents,
   interrupted?: AbortSignal,
-  bucket: string = STORED_KEYS.bucket,
 ): Promise<void> {
-  await writeKeys(first!, Buffer.from(bucket), keys, interrupted);
+  await writeKeys(first!, { keys, bucket, valueBytes }, interrupted);
   for (const dataDir of others) await copyDatabase(storageFiles(first!).data, storageFiles(dataDir).data);
 }
 
 async function writeKeys(
   dataDir: string,
-  bucket: Uint8Array,
-  keys: number,
+  { keys, bucket, valueBytes }: Required<Contents>,
   interrupted?: AbortSignal,
 ): Promise<void> {
   const storage = await startStorage({
@@ -51,7 +55,8 @@ async function writeKeys(
       if (written % KEYS_PER_PROGRESS_LINE === 0) console.error(`  preloaded ${written} of ${keys} keys`);
       const writes = Array.from(
         { length: Math.min(KEYS_PER_STEP, keys - written) },
-        (_, i) => storage.store.coordinate(buildWrite(bucket, written + i + 1)).durable,
+        (_, i) =>
+          storage.store.coordinate(buildWrite(Buffer.from(bucket), written + i + 1, valueBytes)).durable,
       );
       for (const result of await Promise.all(writes))
         if (result.kind === "failed") throw new Error(`cannot preload ${dataDir}: ${result.message}`);
@@ -61,7 +66,7 @@ async function writeKeys(
   }
 }
 
-function buildWrite(bucket: Uint8Array, n: number): CoordinatedWrite {
+function buildWrite(bucket: Uint8Array, n: number, valueBytes: number): CoordinatedWrite {
   const key = Buffer.from(`${STORED_KEYS.prefix}-${n}`);
   return {
     position: positionOf({ bucket, key }, md5Digester),
@@ -70,7 +75,7 @@ function buildWrite(bucket: Uint8Array, n: number): CoordinatedWrite {
     seen: new Uint8Array(0),
     tombstone: false,
     // A backup would compress equal values to almost nothing.
-    value: randomBytes(STORED_KEYS["value-bytes"]),
+    value: randomBytes(valueBytes),
     contentType: "application/octet-stream",
     modifiedMs: Date.now(),
     requestHash: randomBytes(8).toString("hex"),

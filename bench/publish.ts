@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
 import { bulkReport, type BulkResult } from "./bulk/report.ts";
@@ -8,6 +8,7 @@ import type { FailoverResults } from "./failover/summary.ts";
 import { overloadChart } from "./overload/chart.ts";
 import { overloadOverview, type OverloadResults } from "./overload/report.ts";
 import { markdownOverview, markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
+import { scaleCharts, scaleReport, type ScaleResults } from "./scale/report.ts";
 import { ROOT } from "./system.ts";
 
 /** Stores the published results, and generates the charts and the tables of the docs from them. */
@@ -18,6 +19,8 @@ export const OVERLOAD_RESULTS = "bench/overload/results.json";
 export const PAGE = "docs/concepts/benchmarks.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
 export const FAILOVER_PAGE = "docs/concepts/benchmarks-failover.md";
+export const SCALE_RESULTS = "bench/scale/results.json";
+export const SCALE_PAGE = "docs/concepts/benchmarks-scale.md";
 
 /** Published results must describe what users run, so this throws unless Node.js has the image's major version. */
 export function assertImageNodeVersion(): void {
@@ -41,6 +44,16 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
     return [
       { path: FAILOVER_PAGE, section: "results", text: failoverReport(results) },
       { path: "docs/pictures/benchmark-failover.svg", text: failoverChart(results) },
+    ];
+  },
+  [SCALE_RESULTS]: (json) => {
+    const results = JSON.parse(json) as ScaleResults;
+    return [
+      { path: SCALE_PAGE, section: "results", text: scaleReport(results) },
+      ...Object.entries(scaleCharts(results)).map(([name, text]) => ({
+        path: `docs/pictures/${name}`,
+        text,
+      })),
     ];
   },
   [BULK_RESULTS]: (json) => [
@@ -67,7 +80,7 @@ interface Output {
 /** Replaces a whole file of results, so that no chart or table mixes runs, and regenerates those. */
 export async function publish(
   file: string,
-  results: Comparison | FailoverResults | BulkResult | OverloadResults,
+  results: Comparison | FailoverResults | BulkResult | OverloadResults | ScaleResults,
 ): Promise<void> {
   write(file, await formatFile(file, JSON.stringify(results)));
   await writeGeneratedFiles([file]);
@@ -79,18 +92,26 @@ export async function writeGeneratedFiles(resultFiles?: readonly string[]): Prom
 
 /** What the pages and the charts must contain, given the stored results. The keys are paths in the repository. */
 export async function generateFiles(
-  resultFiles: readonly string[] = Object.keys(GENERATORS),
+  resultFiles: readonly string[] = Object.keys(GENERATORS).filter(exists),
 ): Promise<Record<string, string>> {
   const files: Record<string, string> = {};
   for (const { path, section, text } of resultFiles.flatMap((file) => GENERATORS[file]!(read(file))))
     files[path] =
       section === undefined
         ? text
-        : await formatFile(path, replaceGeneratedSection(files[path] ?? read(path), section, text));
+        : await formatFile(
+            path,
+            replaceGeneratedSection(files[path] ?? readPage(path, section), section, text),
+          );
   return files;
 }
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
+const exists = (path: string): boolean => existsSync(join(ROOT, path));
+
+/** The first results of a benchmark create its page, so that the text can be written around them. */
+const readPage = (path: string, section: string): string =>
+  exists(path) ? read(path) : `<!-- generated: ${section} -->\n<!-- end -->\n`;
 
 function write(path: string, text: string): void {
   writeFileSync(join(ROOT, path), text);

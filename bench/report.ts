@@ -9,7 +9,7 @@ import { WORKLOADS } from "./workloads.ts";
 type Measure = (attempt: Attempt) => number;
 
 const throughputOf: Measure = ({ throughput }) => throughput;
-const cpuMsOf: Measure = ({ cpuSeconds, succeeded }) => (1_000 * cpuSeconds) / succeeded;
+export const cpuMsOf: Measure = ({ cpuSeconds, succeeded }) => (1_000 * cpuSeconds) / succeeded;
 
 const labelOf = ({ system, level }: Row): string => `${system}, ${level}`;
 
@@ -22,7 +22,7 @@ function summarize(rounds: Rounds, measure: Measure): [number, number, number] |
 }
 
 /** Two significant digits, because rounds differ by more than the third. */
-const formatFigure = (value: number): string =>
+export const formatFigure = (value: number): string =>
   value.toLocaleString("en-US", { maximumSignificantDigits: 2 });
 
 function formatMedian(rounds: Rounds, measure: Measure): string {
@@ -38,7 +38,8 @@ function formatRange(rounds: Rounds, measure: Measure): string {
 }
 
 /** Disturbed attempts count too, so that a repeat cannot hide a failure. */
-const failedIn = (rounds: Rounds): number => rounds.flat().reduce((sum, { failed }) => sum + failed, 0);
+export const failedIn = (rounds: Rounds): number =>
+  rounds.flat().reduce((sum, { failed }) => sum + failed, 0);
 
 /** A table of capacities, with a row per workload and a column per system and level. */
 export function markdownOverview({ date, machine, systems, results }: Comparison): string {
@@ -92,9 +93,9 @@ function listConditions(comparison: Comparison): string[] {
   const rows = results.flatMap((result) => result.rows);
   return [
     `Measured on ${date} with Node.js ${nodeVersion} on ${machine}, in ${plan.rounds} rounds of ${plan.seconds} s per figure`,
-    ...systems.map(({ name, version, settings, preloadedKeys = plan.keys }) => {
+    ...systems.map(({ name, version, settings }) => {
       const disturbances = describeDisturbances(rows.filter(({ system }) => system === name));
-      return `${name} \`${version}\` stored ${formatInteger(preloadedKeys)} keys. Settings: ${settings}. ${disturbances}`;
+      return `${name} \`${version}\` stored ${formatInteger(plan.keys)} keys. Settings: ${settings}. ${disturbances}`;
     }),
     ...jitWarmups.map(({ system, seconds, shares }) => {
       const cold = plan.workloads.filter((workload) => (shares[workload] ?? 1) >= WARM_SHARE);

@@ -30,6 +30,8 @@ export interface SystemUnderTest {
   readonly pids: readonly number[];
   /** How many keys it stored before it started, if any. The benchmark then writes none before its gets. */
   readonly preloadedKeys?: number | undefined;
+  /** The limit of each node, if it runs in a cgroup. */
+  readonly memoryLimitMib?: number | undefined;
   /** The /proc entries of its compiler threads, if it has any. */
   readonly compilerThreads?: readonly string[];
   stop(): Promise<void>;
@@ -65,8 +67,12 @@ export function findCompilerThreads(pid: number): string[] {
 /** How often the nodes have waited for the disk to read a page of their code or of a mapped file. */
 export const majorFaultsOf = (system: SystemUnderTest): number => sumStatFields(system.pids, [12]);
 
-/** Reads the nodes' mapped and open files. Some virtual machines drop the cached pages of an idle system. */
-export async function warmPageCache({ pids }: SystemUnderTest): Promise<void> {
+/**
+ * Reads the nodes' mapped and open files. Some virtual machines drop the cached pages of an idle system. It leaves
+ * nodes with a memory limit alone, because the pages that this process reads would not count against that.
+ */
+export async function warmPageCache({ pids, memoryLimitMib }: SystemUnderTest): Promise<void> {
+  if (memoryLimitMib !== undefined) return;
   const inodes = new Set<number>();
   for (const pid of pids)
     for (const path of [

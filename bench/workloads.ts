@@ -72,8 +72,12 @@ export function levelsOf(client: string, workload: Workload): readonly Level[] {
   return mode === "conditional" ? [["linearizable", ""]] : LEVELS[client]!;
 }
 
-/** The generator's flags for a system that stores `storedKeys` keys. */
-export function loadOf(workload: Workload, storedKeys: number): Load {
+/** The generator's flags for a system that stores `storedKeys` keys. `valueBytes` replaces the workload's size of values. */
+export function loadOf(workload: Workload, storedKeys: number, valueBytes?: number): Load {
   const { load }: Definition = WORKLOADS[workload];
-  return { ...load, keys: Math.min(storedKeys, load.keys ?? Infinity) };
+  return {
+    ...load,
+    keys: Math.min(storedKeys, load.keys ?? Infinity),
+    ...(valueBytes !== undefined && { "value-bytes": valueBytes }),
+  };
 }

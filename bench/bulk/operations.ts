@@ -44,7 +44,7 @@ const MAX_STALL_MS = 600_000;
 export async function fill(cluster: BulkCluster): Promise<void> {
   await local(cluster, "down");
   const dataDirs = firstNodes(cluster, 3).map(({ dataDir }) => dataDir);
-  await preload(dataDirs, cluster.keys, cluster.interrupted, BUCKET);
+  await preload(dataDirs, { keys: cluster.keys, bucket: BUCKET }, cluster.interrupted);
   await local(cluster, "up");
 }
 

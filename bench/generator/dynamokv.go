@@ -26,7 +26,11 @@ func target(key string) string {
 type dynamokv struct{ httpNode }
 
 func openDynamoKV(endpoint string, connections int) (store, error) {
-	return dynamokv{newHTTPNode(endpoint, connections)}, nil
+	node := newHTTPNode(endpoint, connections)
+	if *routing {
+		return dynamokv{node}, loadRoutes(node, connections)
+	}
+	return dynamokv{node}, nil
 }
 
 // Each key is written once, so the node need not read it first. Without a request ID, a retry could store the value
@@ -75,6 +79,9 @@ func (s dynamokv) change(mode string) func(context.Context, string, []byte) erro
 
 // The headers are pairs of a name and a value.
 func (s dynamokv) call(ctx context.Context, method, key string, body []byte, headers ...string) ([]byte, http.Header, error) {
+	if *routing {
+		s.httpNode = ownerOf(key)
+	}
 	request, err := s.request(ctx, method, target(key), body)
 	if err != nil {
 		return nil, nil, err

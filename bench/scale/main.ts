@@ -1,96 +1,239 @@
-import { parseArgs } from "node:util";
-import { type GcMetrics, measureGc } from "../../test/simulator/scale-gc.ts";
-import { type ClusterMetrics, measureCluster } from "../../test/simulator/scale-metrics.ts";
-import { gcTable, markdownReport } from "./report.ts";
-import { ringCosts } from "./ring-costs.ts";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { Command, Option } from "commander";
+import { format } from "prettier";
+import { parseCount } from "../../cli/global-options.ts";
+import { measureLargeCluster } from "../../test/simulator/large-cluster.ts";
+import { MemoryCgroup } from "../cgroup.ts";
+import { prepareCheckout } from "../cluster.ts";
+import { compare, type Plan, showProgress } from "../comparison.ts";
+import { buildGenerator } from "../generator.ts";
+import { assertImageNodeVersion, publish, SCALE_PAGE, SCALE_RESULTS } from "../publish.ts";
+import { formatInteger } from "../report.ts";
+import { BENCH_DIRECTORY, describeMachine, ROOT, withSystems } from "../system.ts";
+import { loadOf } from "../workloads.ts";
+import { type ClusterOptions, MeasuredCluster } from "./cluster.ts";
+import {
+  type ClusterResult,
+  type Part,
+  type PartName,
+  PARTS,
+  scaleCharts,
+  scaleReport,
+  type ScaleResults,
+} from "./report.ts";
 
-const HELP = `Measures how costs grow with cluster size; see docs/contributing/simulator.md.
+/** `make bench-scale`: measures how costs grow with the number of keys and of nodes. */
 
-  npm run scale             print the tables in Markdown
-      --nodes LIST          cluster sizes to simulate (10,30,100), each with N=3 and 256 partitions; 300 nodes
-                            take many minutes of CPU time and several GiB
-      --epochs COUNT        epochs to propagate by each of the two methods (5)
-      --idle SECONDS        virtual time for measuring idle traffic (60)
-      --gc MINUTES          measure tombstone GC instead, for this much virtual time and with one stall of 800 ms
-                            per node and hour
-      --seed N              random seed (1)
-      --costs LIST          member counts of the rings to plan (10,30,100,300,1000)
-      --partitions LIST     their partition counts (64,256,1024,4096), if at least the member count
+interface Options {
+  readonly only: readonly PartName[];
+  readonly preload: readonly number[];
+  readonly memoryMib: number;
+  readonly nodes: readonly number[];
+  readonly simulate: readonly number[];
+  readonly quick?: true;
+  readonly output: "text" | "json";
+  readonly publish?: true;
+}
 
-Cluster figures use virtual time, so a seed gives the same results everywhere. Planning times depend on this machine.
-`;
+/** With values of 1 KiB, three replicas of ten million keys would take 40 GiB, and would not fit in the page cache. */
+const VALUE_BYTES = 100;
+/** The data grows with the cluster, so that the caches of every node have the same hit rate. */
+const KEYS_PER_NODE = 5_000;
+/** Per second. It is the same for all sizes, because a request costs less when others share its batch. */
+const RATE = 200;
+/** Per second. The nodes share their cores, and must have time left to transfer the data. */
+const JOIN_RATE = 100;
+/** The idle time includes a round of anti-entropy. */
+const FULL_PACE = { warmupRequests: 17_000, rounds: 3, seconds: 10, idleSeconds: 60 };
+const QUICK_PACE = { warmupRequests: 100, rounds: 1, seconds: 1, idleSeconds: 2 };
+const TRIAL_DIRECTORY = join(BENCH_DIRECTORY, "scale");
 
-const { values } = parseArgs({
-  options: {
-    nodes: { type: "string", default: "10,30,100" },
-    epochs: { type: "string", default: "5" },
-    idle: { type: "string", default: "60" },
-    gc: { type: "string" },
-    seed: { type: "string", default: "1" },
-    costs: { type: "string", default: "10,30,100,300,1000" },
-    partitions: { type: "string", default: "64,256,1024,4096" },
-    help: { type: "boolean" },
-  },
-});
+/** A list that replaces its default. */
+const counts = (flags: string, description: string, defaults: number[], min: number, max: number): Option =>
+  new Option(flags, description)
+    .default(defaults)
+    .argParser((text, previous: number[]) => [
+      ...(previous === defaults ? [] : previous),
+      parseCount(text, { min, max }),
+    ]);
 
-/** The default for clusters of any size. */
-const PARTITIONS = 256;
+const program = new Command("npm run bench:scale --")
+  .description("Measures how the costs of requests and of nodes grow with the number of keys and of nodes.")
+  .addOption(new Option("--only <part...>", "the parts to run").choices(PARTS).default(PARTS))
+  .addOption(counts("--preload <keys...>", "keys on each of three nodes", [1e5, 1e6, 1e7], 1, 1e8))
+  .option(
+    "--memory-mib <n>",
+    "the limit of each node in the part low-memory",
+    (text) => parseCount(text, { min: 384, max: 65_536 }),
+    1_024,
+  )
+  .addOption(counts("--nodes <n...>", "sizes of real clusters", [3, 9, 27], 3, 100))
+  .addOption(counts("--simulate <n...>", "sizes of simulated clusters, after a join", [10, 28, 100], 4, 300))
+  .option("--quick", "only try the benchmark out, with rounds that are too short to measure anything")
+  .addOption(
+    new Option("--output <format>", "format of the report").choices(["text", "json"]).default("text"),
+  )
+  .addOption(
+    new Option("--publish", `write to ${SCALE_RESULTS} and ${SCALE_PAGE}; requires a clean commit`).conflicts(
+      "quick",
+    ),
+  )
+  .addHelpText(
+    "after",
+    `
+Parts:
+  keys        three nodes with each number of keys in --preload, in turns
+  low-memory  three nodes with the largest of them, each in a cgroup; requires root
+  nodes       a cluster of each size in --nodes, with and without routing, and a join
+  simulator   a cluster of each size in --simulate, with a join and the loss of a zone
 
-process.exitCode = await main();
+Each result is stored as soon as it is known, and a part replaces only its own earlier results. Without
+--publish, the results, tables and charts are in .local/scale. Requires Linux, Go, and with the default
+sizes 15 GiB of disk and 16 GiB of memory. Use an otherwise idle machine.
 
-async function main(): Promise<number> {
-  if (values.help === true) {
-    process.stdout.write(HELP);
-    return 0;
-  }
-  if (values.gc !== undefined) {
-    const runs: GcMetrics[] = [];
-    for (const nodes of counts("nodes")) {
-      process.stderr.write(`simulating ${nodes} nodes\n`);
-      runs.push(
-        await measureGc({
-          nodes,
-          seed: count("seed"),
-          partitions: PARTITIONS,
-          durationMs: parsePositiveInteger("gc", values.gc) * 60_000,
-        }),
-      );
-    }
-    process.stdout.write(`${gcTable(runs)}\n`);
-    return 0;
-  }
-  const clusters: ClusterMetrics[] = [];
-  for (const nodes of counts("nodes")) {
-    const [seed, epochs, idleSeconds] = [count("seed"), count("epochs"), count("idle")];
-    const plan = { nodes, seed, epochs, restMs: idleSeconds * 1_000, partitions: PARTITIONS };
-    const startedMs = performance.now();
-    clusters.push(await measureCluster(plan));
-    const residentMib = process.memoryUsage().rss / 1024 ** 2;
-    const elapsedSeconds = (performance.now() - startedMs) / 1_000;
-    process.stderr.write(`${nodes} nodes: ${elapsedSeconds.toFixed(0)} s, ${residentMib.toFixed(0)} MiB\n`);
-  }
-  const costs = counts("costs").flatMap((nodes) =>
-    counts("partitions")
-      .filter((partitions) => partitions >= nodes)
-      .map((partitions) => ringCosts(nodes, partitions)),
+If a step fails, the run continues, lists it in the report, and exits with 1.`,
   );
-  process.stdout.write(`${markdownReport(clusters, costs)}\n`);
-  return 0;
+
+/** Measures one step of a part, and returns what it adds to the part's results. */
+type Step = () => Promise<Partial<Pick<Part, "clusters" | "simulations" | "problems">>>;
+
+async function main(options: Options): Promise<void> {
+  const { version } = await prepareCheckout();
+  if (options.publish) assertImageNodeVersion();
+  if (options.publish && version.endsWith("-dirty"))
+    throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
+  // Fail now, and not after the earlier parts.
+  if (options.only.includes("low-memory")) new MemoryCgroup("trial", options.memoryMib).remove();
+  if (options.only.some((name) => name !== "simulator")) await buildGenerator();
+
+  const file = options.publish ? join(ROOT, SCALE_RESULTS) : join(TRIAL_DIRECTORY, "results.json");
+  const results = existsSync(file) ? (JSON.parse(readFileSync(file, "utf8")) as ScaleResults) : {};
+  const steps = stepsOf(options, version);
+  for (const name of PARTS.filter((each) => options.only.includes(each))) {
+    const part: Part = {
+      date: new Date().toISOString().slice(0, 10),
+      machine: describeMachine(),
+      nodeVersion: process.versions.node,
+      version,
+      clusters: [],
+      simulations: [],
+      problems: [],
+    };
+    results[name] = part;
+    for (const step of steps[name]) {
+      const added: Awaited<ReturnType<Step>> = await step().catch((error: unknown) => ({
+        problems: [messageOf(error)],
+      }));
+      part.clusters.push(...(added.clusters ?? []));
+      part.simulations.push(...(added.simulations ?? []));
+      part.problems.push(...(added.problems ?? []));
+      for (const problem of added.problems ?? []) showProgress(`a step failed: ${problem}`);
+      if (part.problems.length > 0) process.exitCode = 1;
+      if (options.publish) await publish(SCALE_RESULTS, results);
+      else storeTrial(file, results);
+    }
+  }
+  if (options.output === "json") console.log(JSON.stringify(results));
+  else process.stdout.write(await format(scaleReport(results), { parser: "markdown" }));
 }
 
-/** Parses a comma-separated list of integers, which may be empty. */
-function counts(name: "nodes" | "costs" | "partitions"): number[] {
-  const items = values[name].split(",").filter((item) => item !== "");
-  return items.map((item) => parsePositiveInteger(name, item));
+function storeTrial(file: string, results: ScaleResults): void {
+  mkdirSync(TRIAL_DIRECTORY, { recursive: true });
+  writeFileSync(file, JSON.stringify(results));
+  writeFileSync(join(TRIAL_DIRECTORY, "report.md"), scaleReport(results));
+  for (const [name, svg] of Object.entries(scaleCharts(results)))
+    writeFileSync(join(TRIAL_DIRECTORY, name), svg);
+  showProgress(`stored the results so far in ${TRIAL_DIRECTORY}`);
 }
 
-function count(name: "epochs" | "idle" | "seed"): number {
-  return parsePositiveInteger(name, values[name]);
+function stepsOf(options: Options, version: string): Record<PartName, Step[]> {
+  const { idleSeconds, ...pace } = options.quick ? QUICK_PACE : FULL_PACE;
+  const plan: Plan = {
+    ...pace,
+    workloads: ["uniform-get", "overwrite"],
+    keys: 0,
+    valueBytes: VALUE_BYTES,
+    jitSeconds: 0,
+    rate: RATE,
+    variants: { "any node": {} },
+  };
+  const common = { version, valueBytes: VALUE_BYTES };
+  const withKeys = (keys: number): ClusterOptions => ({
+    ...common,
+    name: `${formatInteger(keys)} keys`,
+    nodes: 3,
+    preloadedKeys: keys,
+  });
+  const largest = withKeys(Math.max(...options.preload));
+  const { memoryMib } = options;
+  const limited = {
+    ...largest,
+    name: `${largest.name} in ${formatInteger(memoryMib)} MiB`,
+    memoryLimitMib: memoryMib,
+  };
+  return {
+    keys: [() => measureClusters(options.preload.map(withKeys), plan, idleSeconds)],
+    "low-memory": [() => measureClusters([limited], plan, idleSeconds)],
+    // These cannot take turns, because the idle nodes of a large cluster would disturb the others.
+    nodes: options.nodes.map((nodes) => () => {
+      const variants = { ...plan.variants, routing: { routing: true } };
+      const keys = nodes * (options.quick ? 100 : KEYS_PER_NODE);
+      return measureClusters(
+        [{ ...common, name: `${nodes} nodes`, nodes }],
+        { ...plan, keys, variants },
+        idleSeconds,
+      );
+    }),
+    simulator: options.simulate.map((nodes) => async () => {
+      const result = await measureLargeCluster(nodes, (step) =>
+        showProgress(`${nodes} simulated nodes: ${step}`),
+      );
+      return { simulations: [result], problems: result.violations.map((each) => `${nodes} nodes: ${each}`) };
+    }),
+  };
 }
 
-function parsePositiveInteger(name: string, text: string): number {
-  const value = Number(text);
-  if (Number.isInteger(value) && value > 0) return value;
-  process.stderr.write(`--${name} must be positive integers, got ${JSON.stringify(text)}\n`);
-  return process.exit(2);
+/** The clusters take turns. A node joins each cluster that was not preloaded. */
+function measureClusters(
+  clusters: readonly ClusterOptions[],
+  plan: Plan,
+  idleSeconds: number,
+): ReturnType<Step> {
+  const starts = clusters.map(
+    (options) => (directory: string, interrupted: AbortSignal) =>
+      MeasuredCluster.start(directory, options, interrupted),
+  );
+  return withSystems(starts, async (systems, interrupted) => {
+    const comparison = await compare(systems, plan, interrupted);
+    const problems = [...new Set(comparison.problems)];
+    const measured: ClusterResult[] = [];
+    for (const system of systems) {
+      const { name, preloadedKeys } = system;
+      const orProblem = (error: unknown): undefined => void problems.push(`${name}: ${messageOf(error)}`);
+      const load = {
+        ...loadOf("overwrite", plan.keys, VALUE_BYTES),
+        gets: 0.5,
+        rates: `${JOIN_RATE}`,
+        connections: 256,
+      };
+      measured.push({
+        name,
+        keys: preloadedKeys ?? plan.keys,
+        plan,
+        requests: comparison.results.flatMap(({ workload, rows }) =>
+          rows.filter((row) => row.system === name).map((row) => ({ workload, ...row })),
+        ),
+        costs: await system.measureCosts(idleSeconds, interrupted).catch(orProblem),
+        join: preloadedKeys === undefined ? await system.join(load, interrupted).catch(orProblem) : undefined,
+      });
+    }
+    return { clusters: measured, problems };
+  });
 }
+
+const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+
+await main(program.parse().opts<Options>()).catch((error: unknown) =>
+  program.error(`error: ${messageOf(error)}`),
+);

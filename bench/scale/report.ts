@@ -1,229 +1,273 @@
-import type { GcMetrics } from "../../test/simulator/scale-gc.ts";
-import type { ClusterMetrics, NodeTraffic } from "../../test/simulator/scale-metrics.ts";
-import type { RingCosts } from "./ring-costs.ts";
+import type { LargeClusterResult } from "../../test/simulator/large-cluster.ts";
+import type { Attempt, Plan, Rounds, Row } from "../comparison.ts";
+import { disturbancesOf } from "../disturbance.ts";
+import { median } from "../median.ts";
+import {
+  CHART_STYLE,
+  cpuMsOf,
+  failedIn,
+  formatFigure,
+  formatInteger,
+  markdownTable,
+  svgText,
+} from "../report.ts";
+import type { Workload } from "../workloads.ts";
 
-/** Formats the scale measurements as Markdown tables, with a fitted growth law for each figure. */
+/** The stored results of `make bench-scale`, and their tables and charts. */
 
-export function markdownReport(clusters: readonly ClusterMetrics[], costs: readonly RingCosts[]): string {
-  return [...clusterTables(clusters), costsTable(costs)].join("\n\n");
+export const PARTS = ["keys", "low-memory", "nodes", "simulator"] as const;
+export type PartName = (typeof PARTS)[number];
+
+/** The parts can be from different runs, and one that has not run yet is missing. */
+export type ScaleResults = Partial<Record<PartName, Part>>;
+
+export interface Part {
+  /** YYYY-MM-DD, in UTC. */
+  readonly date: string;
+  readonly machine: string;
+  readonly nodeVersion: string;
+  /** The commit. */
+  readonly version: string;
+  readonly clusters: ClusterResult[];
+  readonly simulations: LargeClusterResult[];
+  /** The steps that failed, and why. */
+  readonly problems: string[];
 }
 
-export function gcTable(runs: readonly GcMetrics[]): string {
-  const rows = runs.map(({ nodes, stalls, rounds, completed, collected, bytesPerKey }) =>
-    [nodes, stalls, rounds, completed, collected, bytesPerKey].map(formatInteger).join(" | "),
+export interface ClusterResult {
+  readonly name: string;
+  readonly keys: number;
+  readonly plan: Plan;
+  readonly requests: readonly (Row & { readonly workload: Workload })[];
+  /** Undefined if the step failed. */
+  readonly costs: ClusterCosts | undefined;
+  readonly join: JoinResult | undefined;
+}
+
+/** Of one node. */
+export interface ClusterCosts {
+  /** Resident memory without file pages, of the largest node after the requests. */
+  readonly memoryMib: number;
+  readonly diskMib: number;
+  /** Per second. */
+  readonly idleCpuMs: number;
+  /** Per second: the messages that it sends, without the overhead of TLS and TCP. */
+  readonly idleBytes: number;
+  /** From the start of its process until it is ready, after a clean shutdown and after SIGKILL. */
+  readonly restartSeconds: number;
+  readonly crashRestartSeconds: number;
+}
+
+export interface JoinResult {
+  /** From the start of the new node's process until all nodes serve with the new ring. */
+  readonly seconds: number;
+  readonly succeeded: number;
+  readonly failed: number;
+  /** Their distinct causes, such as "timeout". */
+  readonly failures: readonly string[];
+  readonly p99Ms: number;
+}
+
+const KEYS_CHART = "benchmark-scale-keys.svg";
+const NODES_CHART = "benchmark-scale-nodes.svg";
+const DISTURBED = "†";
+
+/** The median over the rounds. A round that stayed disturbed counts too, because disk reads and many nodes disturb it by themselves. */
+function figureOf(rounds: Rounds, measure: (attempt: Attempt) => number): { value: number; text: string } {
+  const lasts = rounds.flatMap((attempts) => attempts.slice(-1));
+  if (lasts.length === 0 || lasts.length < rounds.length) return { value: 0, text: "error" };
+  const value = median(lasts.map(measure));
+  const isDisturbed = lasts.some((last) => disturbancesOf(last).length > 0);
+  return { value, text: formatFigure(value) + (isDisturbed ? DISTURBED : "") };
+}
+
+/** Every workload, variant and cluster, in that order. */
+function requestsOf(clusters: readonly ClusterResult[]): { group: string; row: Row }[] {
+  const all = clusters.flatMap(({ requests }) => requests);
+  const hasVariants = all.some(({ level }) => level !== all[0]!.level);
+  const groupOf = ({ workload, level }: (typeof all)[number]): string =>
+    (workload === "overwrite" ? "Put" : "Get") + (hasVariants ? `, ${level}` : "");
+  return [...new Set(all.map(groupOf))].flatMap((group) =>
+    all.filter((row) => groupOf(row) === group).map((row) => ({ group, row })),
   );
-  const header = "nodes | stalls | rounds | completed | keys collected | bytes per key";
-  return [header, "--: | --: | --: | --: | --: | --:", ...rows].map((line) => `| ${line} |`).join("\n");
 }
 
-/** A table row: how to extract a figure from a cluster's results, and how to format it. */
-interface Row {
-  readonly title: string;
-  readonly extract: (cluster: ClusterMetrics) => number;
-  readonly format: (value: number) => string;
+const clustersOf = (...parts: (Part | undefined)[]): ClusterResult[] =>
+  parts.flatMap((part) => part?.clusters ?? []);
+
+/** A section for each part that has run. The charts are linked as from a page in docs/concepts. */
+export function scaleReport(results: ScaleResults): string {
+  const { keys, "low-memory": lowMemory, nodes, simulator } = results;
+  const sections = [];
+  if (keys !== undefined || lowMemory !== undefined)
+    sections.push(
+      "## More keys",
+      ...clusterSection(clustersOf(keys, lowMemory), KEYS_CHART),
+      conditionsOf(results, ["keys", "low-memory"]),
+    );
+  if (nodes !== undefined)
+    sections.push(
+      "## More nodes",
+      ...clusterSection(nodes.clusters, NODES_CHART),
+      conditionsOf(results, ["nodes"]),
+    );
+  if (simulator !== undefined)
+    sections.push(
+      "## Simulated clusters",
+      simulationTable(simulator.simulations),
+      "The times are virtual. That of tombstone collection includes the wait for its default interval and grace period.",
+      conditionsOf(results, ["simulator"]),
+    );
+  return sections.join("\n\n");
 }
 
-function clusterTables(clusters: readonly ClusterMetrics[]): string[] {
+function clusterSection(clusters: readonly ClusterResult[], chartFile: string): string[] {
   if (clusters.length === 0) return [];
-  const kinds = [...new Set(clusters.flatMap(({ idle: idleRows }) => [...idleRows.keys()]))].sort();
-  const longest = [...new Set(clusters.flatMap((cluster) => [...cluster.largest.keys()]))].sort();
-  const idleRows: Row[] = kinds.flatMap((kind) => [
-    {
-      title: `${kind}, messages/s`,
-      extract: ({ idle: sent }) => sent.get(kind)?.messages ?? 0,
-      format: decimals,
-    },
-    {
-      title: `${kind}, bytes/s`,
-      extract: ({ idle: sent }) => sent.get(kind)?.bytes ?? 0,
-      format: formatInteger,
-    },
-  ]);
-  const total = (field: keyof NodeTraffic, { idle: sent }: ClusterMetrics): number =>
-    [...sent.values()].reduce((all, each) => all + each[field], 0);
-  idleRows.push(
-    { title: "**total, messages/s**", extract: (cluster) => total("messages", cluster), format: decimals },
-    { title: "**total, bytes/s**", extract: (cluster) => total("bytes", cluster), format: formatInteger },
+  const { rate, rounds, seconds, valueBytes } = clusters[0]!.plan;
+  const requests = markdownTable(
+    ["Request", "Cluster", "Capacity/s", "CPU at capacity, ms", "CPU, ms", "p50, ms", "p99, ms", "Failed"],
+    requestsOf(clusters).map(({ group, row: { system, saturated, fixedRate } }) => [
+      group,
+      system,
+      figureOf(saturated, ({ throughput }) => throughput).text,
+      figureOf(saturated, cpuMsOf).text,
+      figureOf(fixedRate, cpuMsOf).text,
+      figureOf(fixedRate, ({ p50Ms }) => p50Ms).text,
+      figureOf(fixedRate, ({ p99Ms }) => p99Ms).text,
+      formatInteger(failedIn([...saturated, ...fixedRate])),
+    ]),
+    2,
   );
-  const lengths: Row[] = longest.map((kind) => ({
-    title: kind,
-    extract: (cluster) => cluster.largest.get(kind) ?? 0,
-    format: formatInteger,
-  }));
+  const method =
+    `CPU time is per request and summed over the nodes. The second CPU time, p50 and p99 are at ${rate} requests per second. ` +
+    `Each figure is the median of up to ${rounds} rounds of ${seconds} s, on random keys with values of ${valueBytes} bytes.` +
+    (requests.includes(DISTURBED)
+      ? ` ${DISTURBED} marks a figure with a round that stayed [disturbed](benchmarks.md#method) when it was repeated.`
+      : "");
   return [
-    table("epoch propagation", clusters, SPREAD_ROWS),
-    table("idle traffic per node", clusters, idleRows),
-    table("cluster startup", clusters, START_ROWS),
-    table("largest message, bytes", clusters, lengths),
+    `![CPU time per request in each cluster](../pictures/${chartFile})`,
+    requests,
+    method,
+    tableOf(clusters, ({ name }) => name, [
+      ["Keys in the cluster", ({ keys }) => formatInteger(keys)],
+      ["A node's memory without file pages, MiB", ({ costs }) => costs && formatInteger(costs.memoryMib)],
+      ["Its disk space, MiB", ({ costs }) => costs && formatInteger(costs.diskMib)],
+      ["Its CPU time when idle, ms/s", ({ costs }) => costs?.idleCpuMs],
+      ["Its messages when idle, bytes/s", ({ costs }) => costs?.idleBytes],
+      ["Its start after a shutdown, s", ({ costs }) => costs?.restartSeconds],
+      ["Its start after a crash, s", ({ costs }) => costs?.crashRestartSeconds],
+      ["Join of one more node, s", ({ join }) => join?.seconds],
+      [
+        "Failed requests during the join",
+        ({ join }) =>
+          join && `${formatInteger(join.failed)} of ${formatInteger(join.failed + join.succeeded)}`,
+      ],
+      ["p99 during the join, ms", ({ join }) => join?.p99Ms],
+    ]),
   ];
 }
 
-const SPREAD_ROWS: readonly Row[] = [
-  row("time to decide, ms, mean", ({ decided }) => mean(decided.map(({ decidedMs }) => decidedMs))),
-  row("time to decide, ms, worst", ({ decided }) => worst(decided.map(({ decidedMs }) => decidedMs))),
-  row("proposer broadcast: active on all nodes, ms, mean", ({ decided }) =>
-    mean(decided.map(({ allMs }) => allMs)),
-  ),
-  row("proposer broadcast: active on all nodes, ms, worst", ({ decided }) =>
-    worst(decided.map(({ allMs }) => allMs)),
-  ),
-  row("Paxos traffic, messages", ({ decided }) => mean(decided.map(({ messages }) => messages))),
-  row("Paxos traffic, KB", ({ decided }) => mean(decided.map(({ bytes }) => bytes)) / 1_000),
-  row(
-    "Paxos traffic from the proposer, KB",
-    ({ decided }) => mean(decided.map(({ proposerBytes }) => proposerBytes)) / 1_000,
-  ),
-  row(
-    "gossip only: active on half of the nodes, s, mean",
-    ({ gossiped }) => seconds(gossiped, "halfMs", mean),
-    1,
-  ),
-  row("gossip only: active on all nodes, s, mean", ({ gossiped }) => seconds(gossiped, "allMs", mean), 1),
-  row("gossip only: active on all nodes, s, worst", ({ gossiped }) => seconds(gossiped, "allMs", worst), 1),
-  row("every node knows that all have it, s, mean", ({ gossiped }) => seconds(gossiped, "knownMs", mean), 1),
-  row(
-    "every node knows that all have it, s, worst",
-    ({ gossiped }) => seconds(gossiped, "knownMs", worst),
-    1,
-  ),
-  row(
-    "traffic per node until then, KB",
-    ({ gossiped }) => mean(gossiped.map(({ bytesPerNode }) => bytesPerNode)) / 1_000,
-  ),
-];
-
-const START_ROWS: readonly Row[] = [
-  row("discovery: messages per node", ({ boot }) => boot.messages),
-  row("discovery: KB per node", ({ boot }) => boot.bytes / 1_000),
-  row("bootstrap: first ring active on all nodes, ms", ({ bootstrap: form }) => form.bootstrapMs),
-  row("bootstrap: messages per node", ({ bootstrap: form }) => form.messages),
-  row("bootstrap: KB per node", ({ bootstrap: form }) => form.bytes / 1_000),
-];
-
-function row(title: string, extract: Row["extract"], digits = 0): Row {
-  return { title, extract, format: (value) => (digits === 0 ? formatInteger(value) : value.toFixed(digits)) };
-}
-
-function seconds(
-  gossiped: ClusterMetrics["gossiped"],
-  field: "halfMs" | "allMs" | "knownMs",
-  extract: (values: readonly number[]) => number,
-): number {
-  return extract(gossiped.map((spread) => spread[field])) / 1_000;
-}
-
-/** A column for each cluster, then the fitted growth law and its extrapolation to 1,000 nodes. */
-function table(title: string, clusters: readonly ClusterMetrics[], rows: readonly Row[]): string {
-  const header = [title, ...clusters.map(({ nodes }) => `${nodes}`), "grows as", "1,000 (extrapolated)"];
-  const lines = rows.map(({ title: name, extract, format }) => {
-    const points = clusters.map((cluster) => ({ nodes: cluster.nodes, value: extract(cluster) }));
-    const cells = points.map(({ value }) => format(value));
-    const isFittable = points.length >= 3 && points.every(({ value }) => value > 0);
-    const growth = isFittable ? fitGrowth(points) : undefined;
-    return [name, ...cells, growth?.law ?? "", growth === undefined ? "" : format(growth.at(1_000))];
-  });
-  return markdownTable(header, lines);
-}
-
-function costsTable(costs: readonly RingCosts[]): string {
-  const header = ["nodes", "Q", "initial claim", "plan a join", "plan a leave", "preview", "digest", "parse"];
-  header.push("routes", "routes, changing", "document KB", "heap KB", "gossip digest KB");
-  const lines = costs.map((cost) => [
-    formatInteger(cost.nodes),
-    formatInteger(cost.partitions),
-    ...[cost.claimMs, cost.planJoinMs, cost.planLeaveMs, cost.previewMs].map(milliseconds),
-    ...[cost.digestMs, cost.parseMs, cost.routesMs, cost.changingRoutesMs].map(milliseconds),
-    ...[cost.documentBytes, cost.heapBytes, cost.gossipDigestBytes].map((bytes) =>
-      formatInteger(bytes / 1_000),
-    ),
+function simulationTable(simulations: readonly LargeClusterResult[]): string {
+  return tableOf(simulations, ({ nodes }) => `${nodes} nodes`, [
+    ["Partitions", ({ partitions }) => formatInteger(partitions)],
+    ["Keys", ({ keys }) => formatInteger(keys)],
+    ["Requests", ({ requests }) => formatInteger(requests)],
+    ["Messages between nodes per request", ({ figures }) => figures?.messagesPerRequest],
+    ["Messages of an idle node, per second", ({ figures }) => figures?.idleMessages],
+    ["Their size, bytes/s", ({ figures }) => figures?.idleBytes],
+    ["Join of the last node, s", ({ figures }) => figures?.joinSeconds],
+    ["Repair after a zone has returned, s", ({ figures }) => figures?.repairSeconds],
+    ["Tombstone collection after that, s", ({ figures }) => figures?.collectionSeconds],
+    ["Keys that it collected", ({ figures }) => figures && formatInteger(figures.collectedKeys)],
+    ["Violations of the checkers", ({ violations }) => formatInteger(violations.length)],
   ]);
-  return markdownTable(header, lines);
 }
 
-function markdownTable(header: readonly string[], lines: readonly (readonly string[])[]): string {
-  const rule = header.map((_, column) => (column === 0 ? "---" : "---:"));
-  return [header, rule, ...lines].map((cells) => `| ${cells.join(" | ")} |`).join("\n");
+/** A column for each item. A row without any figure is left out. */
+function tableOf<Item>(
+  items: readonly Item[],
+  nameOf: (item: Item) => string,
+  rows: readonly (readonly [title: string, cellOf: (item: Item) => number | string | undefined])[],
+): string {
+  const lines = rows
+    .filter(([, cellOf]) => items.some((item) => cellOf(item) !== undefined))
+    .map(([title, cellOf]) => [
+      title,
+      ...items.map(cellOf).map((cell) => (typeof cell === "number" ? formatFigure(cell) : (cell ?? "error"))),
+    ]);
+  return markdownTable(["", ...items.map(nameOf)], lines, 1);
 }
 
-function mean(values: readonly number[]): number {
-  return values.reduce((sum, value) => sum + value, 0) / values.length;
+function conditionsOf(results: ScaleResults, names: readonly PartName[]): string {
+  return names
+    .flatMap((name) => {
+      const part = results[name];
+      if (part === undefined) return [];
+      const { version, date, nodeVersion, machine, problems } = part;
+      return [
+        `- The part \`${name}\` measured \`${version}\` on ${date}, with Node.js ${nodeVersion} on ${machine}.`,
+        ...problems.map((problem) => `- **A step failed**: \`${problem.replaceAll(/[\s`]+/g, " ")}\``),
+      ];
+    })
+    .join("\n");
 }
 
-function worst(values: readonly number[]): number {
-  return Math.max(...values);
+/** The SVG files, by name. */
+export function scaleCharts({ keys, "low-memory": lowMemory, nodes }: ScaleResults): Record<string, string> {
+  const charts = { [KEYS_CHART]: clustersOf(keys, lowMemory), [NODES_CHART]: clustersOf(nodes) };
+  return Object.fromEntries(
+    Object.entries(charts)
+      .filter(([, clusters]) => clusters.length > 0)
+      .map(([file, clusters]) => [file, drawChart(clusters)]),
+  );
 }
 
-function formatInteger(value: number): string {
-  return Math.round(value).toLocaleString("en-US");
-}
+/** In pixels. */
+const CHART = {
+  width: 720,
+  top: 34,
+  barLeft: 320,
+  barWidth: 330,
+  barHeight: 15,
+  rowHeight: 18,
+  groupGap: 12,
+};
 
-function decimals(value: number): string {
-  return value >= 100 ? formatInteger(value) : value.toFixed(2);
-}
-
-function milliseconds(value: number): string {
-  return value >= 10 ? formatInteger(value) : value.toFixed(value >= 1 ? 1 : 2);
-}
-
-/** How a figure grows with the number of nodes, n. */
-export interface Growth {
-  readonly law: Law;
-  /** Evaluates the law for this many nodes. */
-  readonly at: (nodes: number) => number;
-}
-
-export type Law = "1" | "log n" | "n" | "n²";
-
-export interface Point {
-  readonly nodes: number;
-  readonly value: number;
-}
-
-const BASIS_FUNCTIONS: readonly (readonly [Law, (nodes: number) => number])[] = [
-  ["1", () => 1],
-  ["log n", Math.log2],
-  ["n", (nodes) => nodes],
-  ["n²", (nodes) => nodes * nodes],
-];
-
-/**
- * Fits c + k·f(n), with c and k non-negative, by minimizing the sum of squared relative errors. If two laws
- * fit about equally well, it picks the slower-growing one, because a few points cannot justify more.
- */
-function fitGrowth(points: readonly Point[]): Growth {
-  const fits = BASIS_FUNCTIONS.map(([law, basis]) => fitLaw(law, basis, points));
-  const best = Math.min(...fits.map(({ error }) => error));
-  const { law, at } = fits.find(({ error }) => error <= ABOUT_EQUAL * best + NOISE * points.length)!;
-  return { law, at };
-}
-
-const ABOUT_EQUAL = 1.5;
-/** Relative errors of 5 % are ignored. */
-const NOISE = 0.05 ** 2;
-
-function fitLaw(
-  law: Law,
-  basis: (nodes: number) => number,
-  points: readonly Point[],
-): Growth & { readonly error: number } {
-  // Weighted least squares for value = c + k·basis, with each equation divided by its value.
-  let [ones, basisSum, squares, values, products] = [0, 0, 0, 0, 0];
-  for (const { nodes, value } of points) {
-    const weight = 1 / Math.max(value, Number.MIN_VALUE) ** 2;
-    const x = basis(nodes);
-    ones += weight;
-    basisSum += weight * x;
-    squares += weight * x * x;
-    values += weight * value;
-    products += weight * x * value;
+/** A group of bars for each kind of request, on one scale. */
+function drawChart(clusters: readonly ClusterResult[]): string {
+  const { width, top, barLeft, barWidth, barHeight, rowHeight, groupGap } = CHART;
+  const bars = requestsOf(clusters).map(({ group, row }) => ({
+    group,
+    label: row.system,
+    ...figureOf(row.saturated, cpuMsOf),
+  }));
+  const max = Math.max(Number.MIN_VALUE, ...bars.map(({ value }) => value));
+  const elements = [];
+  let y = top;
+  for (const [i, { group, label, value, text }] of bars.entries()) {
+    if (group !== bars[i - 1]?.group) {
+      y += groupGap;
+      elements.push(svgText(16, y + 12, group, 'font-weight="600"'));
+    }
+    const length = Math.round((barWidth * value) / max);
+    elements.push(
+      svgText(barLeft - 8, y + 12, label, 'text-anchor="end"'),
+      `<rect class="bar" x="${barLeft}" y="${y}" width="${length}" height="${barHeight}" rx="2"/>`,
+      svgText(barLeft + length + 6, y + 12, text),
+    );
+    y += rowHeight;
   }
-  const determinant = ones * squares - basisSum * basisSum;
-  const isConstant = law === "1" || Math.abs(determinant) < 1e-12 * ones * squares;
-  let k = isConstant ? 0 : (ones * products - basisSum * values) / determinant;
-  let c = isConstant ? values / ones : (squares * values - basisSum * products) / determinant;
-  if (k < 0) [k, c] = [0, values / ones];
-  if (c < 0) [c, k] = [0, products / squares];
-  const at = (nodes: number): number => c + k * basis(nodes);
-  const error = points.reduce((sum, { nodes, value }) => sum + (at(nodes) / value - 1) ** 2, 0);
-  return { law, at, error };
+  const height = y + 14;
+  const frame = [
+    `<style>${CHART_STYLE}\n  </style>`,
+    `<rect class="background" x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="6"/>`,
+    svgText(
+      16,
+      26,
+      "CPU time per request at capacity, summed over the nodes, in ms (lower is better)",
+      'font-weight="600"',
+    ),
+  ];
+  const size = `width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"`;
+  return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${[...frame, ...elements].join("\n  ")}\n</svg>\n`;
 }

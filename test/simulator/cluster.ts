@@ -136,6 +136,8 @@ export class Cluster {
         onSend(host: SimulatedHost, message: Uint8Array): void;
       }
     | undefined;
+  /** Called for every message that a node sends. */
+  messageObserver: ((from: NodeId, to: NodeId, message: Uint8Array) => void) | undefined;
   /** For the latest process of each node. */
   readonly cachedDigests = new Map<NodeId, CachedDigestChecker>();
   readonly mergeLaws = new MergeLawChecker();
@@ -205,7 +207,7 @@ export class Cluster {
     this.random = SeededRandom.fromSeed(scenario.seed);
     this.trace = trace;
     this.marks = marks;
-    this.loop = new EventLoop(this.random);
+    this.loop = new EventLoop(this.random, scenario.nodes.length);
     this.feedCauses = new FeedCauses({
       loop: this.loop,
       trace: (line) => scenario.workloads.includes("changes") && trace.line(this.loop.nowMs, line),
@@ -634,6 +636,7 @@ export class Cluster {
       `${from.slice(-2)} -> ${to.slice(-2)} kind ${message[0]}, ${message.length} bytes`,
     );
     this.trace.bytes(message);
+    this.messageObserver?.(from, to, message);
     if (this.isDestroyed(from)) return;
     if (message[0] !== KIND.response && message[0] !== KIND.error)
       this.#failureDetection.onRequest(this.host(from), to);

@@ -1,9 +1,10 @@
-import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
+import type { NodeId } from "../../node/core/node-id.ts";
 import type { DynamoNode } from "../../node/core/node.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
 import type { Ring } from "../../node/core/ring/ring.ts";
 import { KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
+import { nodeIdOf } from "./scenario.ts";
 import { EventLoop } from "./world/event-loop.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
 import { SimulatedHost } from "./world/simulated-host.ts";
@@ -20,7 +21,7 @@ export interface ScaleOptions {
 }
 
 /** Typical latencies between the zones of one region. */
-const NETWORK_CONDITIONS: NetworkConditions = {
+export const NETWORK_CONDITIONS: NetworkConditions = {
   kind: "connections",
   minLatencyMs: 0.3,
   maxLatencyMs: 3,
@@ -31,15 +32,12 @@ const NETWORK_CONDITIONS: NetworkConditions = {
 };
 const ZONES = 3;
 const REPLICAS = 3;
-/** A thousand idle nodes generate a million events within seconds. */
-const MAX_EVENTS = 2_000_000_000;
 const POLL_INTERVAL_MS = 10;
 
 export class ScaleCluster {
   readonly loop: EventLoop;
   readonly messages = new MessageCounter();
   readonly hosts: readonly SimulatedHost[];
-  readonly gcRounds: Extract<CoreEvent, { kind: "tombstone_gc_round_finished" }>[] = [];
   readonly #options: ScaleOptions;
   readonly #random: SeededRandom;
   /** The epoch of each node's active ring. */
@@ -48,7 +46,7 @@ export class ScaleCluster {
   constructor(options: ScaleOptions) {
     this.#options = options;
     this.#random = SeededRandom.fromSeed(options.seed).fork("scale");
-    this.loop = new EventLoop(this.#random, MAX_EVENTS);
+    this.loop = new EventLoop(this.#random, options.nodes);
     const network = new SimulatedNetwork(this.loop, this.#random, NETWORK_CONDITIONS, {
       sent: (from, to, message) => this.messages.sent(from, to, message),
       disrupted: () => undefined,
@@ -77,12 +75,11 @@ export class ScaleCluster {
     await this.until("all nodes to connect", MAX_BOOT_MS, () => this.#isConnected());
   }
 
-  /** Bootstraps the ring and resolves to the time until it is active on all nodes. */
-  async bootstrap(): Promise<number> {
+  /** Bootstraps the ring and waits until it is active on all nodes. */
+  async bootstrap(): Promise<void> {
     const { partitions } = this.#options;
     const members = this.hosts.map(({ id }, index) => ({ id, zone: zoneOf(index) }));
     const parameters = { partitions, replicas: REPLICAS, hash: "md5", leafFormat: 1 } as const;
-    const startedMs = this.loop.nowMs;
     let error: string | undefined;
     void this.nodes[0]!.ring.bootstrap(
       { clusterId: "scale", members, parameters },
@@ -94,7 +91,7 @@ export class ScaleCluster {
       if (error !== undefined) throw new Error(`bootstrap failed: ${error}`);
       return this.countNodesAtEpoch(1) === this.hosts.length;
     };
-    return (await this.until("the ring on all nodes", BOOTSTRAP_TIMEOUT_MS, isActive)) - startedMs;
+    await this.until("the ring on all nodes", BOOTSTRAP_TIMEOUT_MS, isActive);
   }
 
   /** Counts the nodes whose active ring has this epoch or a later one. */
@@ -161,16 +158,11 @@ export class ScaleCluster {
 
   #onEvent(id: NodeId, event: CoreEvent): void {
     if (event.kind === "ring_installed") this.#epochs.set(id, event.epoch);
-    if (event.kind === "tombstone_gc_round_finished") this.gcRounds.push(event);
   }
 }
 
 const MAX_BOOT_MS = 10_000;
 const BOOTSTRAP_TIMEOUT_MS = 30_000;
-
-export function nodeIdOf(index: number): NodeId {
-  return parseNodeId(`00000000-0000-4000-8000-${String(index + 1).padStart(12, "0")}`);
-}
 
 export function zoneOf(index: number): string {
   return `zone-${index % ZONES}`;
@@ -186,11 +178,8 @@ export interface Traffic {
  * Counts the messages between nodes by endpoint, including responses. Byte counts exclude the 4-byte frame
  * header (node/core/rpc/frames.ts) and about 50 bytes of TCP/IP headers per packet.
  */
-class MessageCounter {
+export class MessageCounter {
   #sent = new Map<string, Traffic>();
-  #bytesBySender = new Map<NodeId, number>();
-  /** The size of the largest message of each kind since the start, in bytes. */
-  readonly largest = new Map<string, number>();
   /** The endpoint of each call in flight, by caller, because a response does not identify its endpoint. */
   readonly #pendingCalls = new Map<NodeId, Map<number, string>>();
 
@@ -200,17 +189,13 @@ class MessageCounter {
     if (sent === undefined) this.#sent.set(name, (sent = { messages: 0, bytes: 0 }));
     sent.messages += 1;
     sent.bytes += message.length;
-    if (message.length > (this.largest.get(name) ?? 0)) this.largest.set(name, message.length);
-    this.#bytesBySender.set(from, (this.#bytesBySender.get(from) ?? 0) + message.length);
   }
 
   /** Returns the counts since the previous call and resets them. */
-  take(): { readonly byName: ReadonlyMap<string, Traffic>; readonly maxNodeBytes: number } {
+  take(): ReadonlyMap<string, Traffic> {
     const byName = this.#sent;
-    const maxNodeBytes = Math.max(0, ...this.#bytesBySender.values());
     this.#sent = new Map();
-    this.#bytesBySender = new Map();
-    return { byName, maxNodeBytes };
+    return byName;
   }
 
   #endpointName(from: NodeId, to: NodeId, message: Uint8Array): string {

@@ -2,7 +2,8 @@ import { planChange } from "../../node/core/reconfig/plan.ts";
 import { type Step, applyStep } from "../../node/core/reconfig/transitions.ts";
 import { ringDigest } from "../../node/core/ring/document.ts";
 import type { RingWithDigest, Ring } from "../../node/core/ring/ring.ts";
-import { nodeIdOf, type ScaleOptions, ScaleCluster, type Traffic, zoneOf } from "./scale-cluster.ts";
+import { type ScaleOptions, ScaleCluster, type Traffic, zoneOf } from "./scale-cluster.ts";
+import { nodeIdOf } from "./scenario.ts";
 import { simulatedHash } from "./world/simulated-hash.ts";
 
 /** Measures traffic and ring propagation times on a large simulated cluster. */
@@ -13,16 +14,10 @@ export type NodeTraffic = Readonly<Record<"messages" | "bytes", number>>;
 /** The measurements of one simulated cluster. */
 export interface ClusterMetrics {
   readonly nodes: number;
-  /** Traffic from the start of the first process until all nodes are connected and know each other. */
-  readonly boot: NodeTraffic;
-  /** Traffic from the bootstrap request until the ring is active on all nodes. */
-  readonly bootstrap: NodeTraffic & { readonly bootstrapMs: number };
   readonly decided: readonly AnnouncedPropagation[];
   readonly gossiped: readonly GossipPropagation[];
   /** Traffic per second on an idle cluster, by message kind. */
   readonly idle: ReadonlyMap<string, NodeTraffic>;
-  /** The size of the largest message of each kind, in bytes. */
-  readonly largest: ReadonlyMap<string, number>;
 }
 
 export interface ClusterPlan extends ScaleOptions {
@@ -38,11 +33,8 @@ const MAX_GOSSIP_MS = 120_000;
 export async function measureCluster(plan: ClusterPlan): Promise<ClusterMetrics> {
   const { nodes, epochs, restMs } = plan;
   const cluster = new ScaleCluster(plan);
-  const takeTraffic = (): NodeTraffic => perNode(sum(cluster.messages.take().byName, ""), nodes);
   await cluster.boot();
-  const boot = takeTraffic();
-  const bootstrapMs = await cluster.bootstrap();
-  const bootstrap = { ...takeTraffic(), bootstrapMs };
+  await cluster.bootstrap();
   await cluster.until("gossip to report the ring on all nodes", MAX_GOSSIP_MS, () =>
     cluster.isKnownEverywhere(cluster.ringOf(0)),
   );
@@ -57,8 +49,8 @@ export async function measureCluster(plan: ClusterPlan): Promise<ClusterMetrics>
   await cluster.runFor(SETTLE_MS);
   cluster.messages.take();
   await cluster.runFor(restMs);
-  const idle = perSecond(cluster.messages.take().byName, nodes, restMs / 1_000);
-  return { nodes, boot, bootstrap, decided, gossiped, idle, largest: cluster.messages.largest };
+  const idle = perSecond(cluster.messages.take(), nodes, restMs / 1_000);
+  return { nodes, decided, gossiped, idle };
 }
 
 function perNode({ messages, bytes }: NodeTraffic, nodes: number): NodeTraffic {
@@ -77,23 +69,14 @@ function perSecond(
 export interface AnnouncedPropagation {
   /** From the proposal to the decision. */
   readonly decidedMs: number;
-  /** From the proposal until the ring was active on half of the nodes, and on all of them. */
-  readonly halfMs: number;
+  /** From the proposal until the ring was active on all nodes. */
   readonly allMs: number;
   /** The number of "ring.…" messages: ballots, votes and announcements of the decision. */
   readonly messages: number;
-  readonly bytes: number;
-  /** The part of `bytes` that the proposer sent. */
-  readonly proposerBytes: number;
 }
 
 export interface GossipPropagation {
-  readonly halfMs: number;
   readonly allMs: number;
-  /** Until every node knew that every other node had activated the epoch. */
-  readonly knownMs: number;
-  /** All bytes that one node sent until then, including background traffic. */
-  readonly bytesPerNode: number;
 }
 
 const MAX_PROPAGATION_MS = 120_000;
@@ -113,41 +96,26 @@ async function propagateByProposer(cluster: ScaleCluster, proposer: number): Pro
   const decidedMs =
     (await cluster.until("a decision", MAX_PROPAGATION_MS, () => status !== undefined)) - startedMs;
   if (status !== "decided") throw new Error(`the proposal for epoch ${epoch} failed: ${status}`);
-  const activation = await measureActivation(cluster, epoch, startedMs);
-  const { byName, maxNodeBytes } = cluster.messages.take();
-  return { decidedMs, ...activation, ...sum(byName, "ring."), proposerBytes: maxNodeBytes };
+  const allMs = await measureActivation(cluster, epoch, startedMs);
+  return { decidedMs, allMs, messages: sum(cluster.messages.take(), "ring.").messages };
 }
 
 /** Propagates a decided epoch that its proposer did not announce, starting from the only node that has it. */
 async function propagateByGossip(cluster: ScaleCluster, first: number): Promise<GossipPropagation> {
   const next = nextRing(cluster.ringOf(first));
-  cluster.messages.take();
   const startedMs = cluster.loop.nowMs;
   const { ring, id } = { ring: cluster.nodes[first]!.ring, id: cluster.hosts[first]!.id };
   void ring.activate(next, id);
-  const activation = await measureActivation(cluster, next.ring.epoch, startedMs);
-  const knownAtMs = await cluster.until("gossip to report the epoch on all nodes", MAX_PROPAGATION_MS, () =>
+  const allMs = await measureActivation(cluster, next.ring.epoch, startedMs);
+  await cluster.until("gossip to report the epoch on all nodes", MAX_PROPAGATION_MS, () =>
     cluster.isKnownEverywhere(next.ring),
   );
-  const { bytes } = sum(cluster.messages.take().byName, "");
-  const nodes = cluster.hosts.length;
-  return { ...activation, knownMs: knownAtMs - startedMs, bytesPerNode: bytes / nodes };
+  return { allMs };
 }
 
-async function measureActivation(
-  cluster: ScaleCluster,
-  epoch: number,
-  startedMs: number,
-): Promise<{ halfMs: number; allMs: number }> {
-  const nodes = cluster.hosts.length;
-  const isActiveOn = (count: number) => (): boolean => cluster.countNodesAtEpoch(epoch) >= count;
-  const halfMs = await cluster.until(
-    "the epoch on half of the nodes",
-    MAX_PROPAGATION_MS,
-    isActiveOn(nodes / 2),
-  );
-  const allMs = await cluster.until("the epoch on all nodes", MAX_PROPAGATION_MS, isActiveOn(nodes));
-  return { halfMs: halfMs - startedMs, allMs: allMs - startedMs };
+async function measureActivation(cluster: ScaleCluster, epoch: number, startedMs: number): Promise<number> {
+  const isActive = (): boolean => cluster.countNodesAtEpoch(epoch) === cluster.hosts.length;
+  return (await cluster.until("the epoch on all nodes", MAX_PROPAGATION_MS, isActive)) - startedMs;
 }
 
 /** Returns a step that joins a nonexistent node, or that cancels that join if it is in progress. */

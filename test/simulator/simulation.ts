@@ -106,12 +106,14 @@ export interface RunReport {
 /**
  * Runs one simulation: bootstraps the ring, injects faults while clients send requests, heals the cluster and
  * checks the final state. `source` is a seed, which determines everything, its scenario, or a recorded schedule.
+ * `script` replaces those steps, under the same checkers. It resolves to the report's `convergedMs`.
  */
 export async function simulate(
   source: Schedule | Scenario | number,
   listener?: (line: string) => void,
+  script: typeof run = run,
 ): Promise<RunReport> {
-  if (typeof source === "number") return simulate(generateScenario(source), listener);
+  if (typeof source === "number") return simulate(generateScenario(source), listener, script);
   const [scenario, recorded] = "scenario" in source ? [source.scenario, source] : [source, undefined];
   const trace = new Trace(listener);
   const marks = new CoverageMarks();
@@ -126,7 +128,7 @@ export async function simulate(
   try {
     Object.assign(recordLimits, scenario.recordLimits);
     counterOrigin.value = scenario.age?.counterOrigin ?? 0;
-    convergedMs = await run(cluster, nemesis, recorded?.operations);
+    convergedMs = await script(cluster, nemesis, recorded?.operations);
   } catch (error) {
     cluster.reportViolation("core_threw", errorText(error));
   } finally {

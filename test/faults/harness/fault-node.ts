@@ -2,6 +2,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import type { MemoryCgroup } from "../../../bench/cgroup.ts";
 import type { LocalNode } from "../../../cli/local/layout.ts";
 import { logTail } from "../../../cli/local/process.ts";
 import type { AdminStatus, Readiness } from "../../../common/api/admin.ts";
@@ -63,6 +64,8 @@ export class FaultNode implements LocalNode {
   program = NODE_MAIN;
   /** The flags for subsequent starts, by name. */
   flags: Readonly<Record<string, string>>;
+  /** The memory limit for subsequent starts. */
+  cgroup: MemoryCgroup | undefined;
   readonly #mayBeNonMember: boolean;
   #child: ChildProcess | undefined;
 
@@ -112,9 +115,11 @@ export class FaultNode implements LocalNode {
   spawn(): void {
     if (this.isRunning) throw new Error(`node ${this.index} is already running`);
     const flags = Object.entries(this.flags).flatMap(([name, value]) => [`--${name}`, value]);
+    // Passing the heap flags saves the node a restart, but in a cgroup it must compute its own.
+    const [file, ...args] = this.cgroup?.wrap([process.execPath]) ?? [process.execPath, ...heapFlags()];
     const log = openSync(this.logFile, "a");
     try {
-      this.#child = spawn(process.execPath, [...heapFlags(), this.program, ...flags], {
+      this.#child = spawn(file!, [...args, this.program, ...flags], {
         env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });

@@ -15,7 +15,8 @@ export class GossipChecker {
   /** Inspects the host's current gossip entries and returns a violation if one has regressed. */
   check(host: SimulatedHost, nodes: readonly NodeId[]): Omit<Violation, "atMs"> | undefined {
     for (const node of nodes) {
-      const entry = host.node?.membership.view(node).entry;
+      // `view` would search all entries for each node, and `entry` would update the host's own.
+      const entry = node === host.id ? host.node?.membership.own() : host.node?.membership.entry(node);
       if (entry === undefined) continue;
       const name = `${host.id} ${host.incarnation?.number} ${node}`;
       const before = this.#versions.get(name);

@@ -17,8 +17,8 @@ export interface EventOwner {
 }
 
 /**
- * A typical run has about 10,000 events, so one that reaches this limit is looping. Large clusters raise it
- * (scale-cluster.ts).
+ * A typical run has about 10,000 events, so one that reaches this limit is looping. Every node pings every other, so
+ * above ten nodes the limit grows with the square of their number.
  */
 const MAX_EVENTS = 5_000_000;
 /** After this many events, yield to Node's event loop so that signals and IPC messages are handled. */
@@ -42,9 +42,9 @@ export class EventLoop {
   readonly #ties: SeededRandom;
   readonly #maxEvents: number;
 
-  constructor(random: SeededRandom, maxEvents = MAX_EVENTS) {
+  constructor(random: SeededRandom, nodes = 1) {
     this.#ties = random.fork("ties");
-    this.#maxEvents = maxEvents;
+    this.#maxEvents = MAX_EVENTS * Math.max(1, nodes / 10) ** 2;
   }
 
   get nowMs(): number {

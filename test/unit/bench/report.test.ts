@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { Attempt, Comparison, Rounds } from "../../../bench/comparison.ts";
 import { disturbancesOf, needsRepeat } from "../../../bench/disturbance.ts";
 import { markdownOverview, markdownReport, svgChart } from "../../../bench/report.ts";
+import { type Part, scaleCharts, scaleReport } from "../../../bench/scale/report.ts";
 
 /** It is just within every limit. */
 const attempt = (throughput: number, changes: Partial<Attempt> = {}): Attempt => ({
@@ -94,5 +95,31 @@ describe("disturbed benchmark rounds", () => {
     const thrice = [STOLEN, STOLEN, STOLEN];
     const rounds = [[STOLEN], [STOLEN, attempt(1)], thrice, [...thrice, STOLEN]];
     expect(rounds.map(needsRepeat)).to.deep.equal([true, false, true, false]);
+  });
+});
+
+describe("scale report", () => {
+  const { date, machine, nodeVersion, plan } = comparisonOf([], []);
+  const row = { workload: "overwrite", system: "9 nodes", level: "any node" } as const;
+  const requests = [{ ...row, saturated: [[attempt(700, { failed: 2 }), STOLEN]], fixedRate: [[]] }];
+  const nodes: Part = {
+    date,
+    machine,
+    nodeVersion,
+    version: "abc",
+    clusters: [{ name: "9 nodes", keys: 10, plan, requests, costs: undefined, join: undefined }],
+    simulations: [],
+    problems: ["9 nodes: node-2 has exited"],
+  };
+
+  it("marks disturbed figures, and shows failed requests and steps", () => {
+    expect(scaleReport({ nodes }))
+      .to.include("| Put | 9 nodes | 9,000† | 2† | error | error | error | 2 |")
+      .and.to.include("**A step failed**: `9 nodes: node-2 has exited`");
+  });
+
+  it("leaves out the parts that have not run", () => {
+    expect(scaleReport({ nodes }).match(/^## .*/gm)).to.deep.equal(["## More nodes"]);
+    expect(scaleCharts({ nodes })).to.have.keys("benchmark-scale-nodes.svg");
   });
 });
