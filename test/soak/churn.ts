@@ -26,11 +26,14 @@ export class Churn {
   readonly outcomes = new Map<string, { rounds: number; readonly errors: string[] }>();
   readonly #client: DynamoClient;
   readonly #redis: Redis;
+  readonly #connect: (index: number) => [DynamoClient, Redis];
   /** What the change feed and the watch have reported. */
   readonly #devices = new Map<unknown, unknown>();
   #watched = 0;
 
-  constructor(client: DynamoClient, redis: Redis) {
+  /** `connect` creates clients of a node that stays up, and cycles through those nodes with its index. */
+  constructor(client: DynamoClient, redis: Redis, connect: (index: number) => [DynamoClient, Redis]) {
+    this.#connect = connect;
     this.#client = client;
     this.#redis = redis;
   }
@@ -40,11 +43,12 @@ export class Churn {
     const following = new AbortController();
     const write = async (): Promise<void> => {
       await Promise.all([
-        this.#repeat("sessions", 3, this.#sessions(), signal),
-        this.#repeat("devices", 2, (i) => this.#reportDevice(i), signal),
-        this.#repeat("queue", 2, this.#queue(), signal),
-        this.#repeat("leases", 0.5, this.#leases(), signal),
-        this.#repeat("counters", 1, this.#counters(), signal),
+        this.#repeat("sessions", 12, this.#sessions(), signal),
+        this.#repeat("devices", 8, (i) => this.#reportDevice(i), signal),
+        this.#repeat("queue", 5, this.#queue(), signal),
+        this.#repeat("leases", 1.5, this.#leases(), signal),
+        this.#repeat("counters", 5, this.#counters(), signal),
+        this.#repeat("connections", 3, (i) => this.#connectOnce(i), signal),
       ]);
       await eventually(async () => {
         const stored = new Map<unknown, unknown>();
@@ -160,6 +164,17 @@ export class Churn {
       expect(await this.#count(this.#redis.incr(`window-${i}`))).to.equal(1);
       expect(await this.#count(this.#redis.expire(`window-${i}`, 5))).to.equal(1);
     };
+  }
+
+  /** Opens an HTTP connection and a Redis connection for one call each. */
+  async #connectOnce(i: number): Promise<void> {
+    const [client, redis] = this.#connect(i);
+    try {
+      await Promise.all([this.#count(client.get("jobs", "token")), this.#count(redis.get("total"))]);
+    } finally {
+      client.close();
+      redis.disconnect();
+    }
   }
 
   async #follow(signal: AbortSignal): Promise<void> {

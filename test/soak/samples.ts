@@ -1,16 +1,13 @@
-import { readdirSync, readFileSync } from "node:fs";
-import path from "node:path";
 import { median } from "../../bench/median.ts";
-import { CHART_STYLE } from "../../bench/report.ts";
-import { anonymousMibOf } from "../../bench/system.ts";
+import { CHART_STYLE, formatInteger, svgText } from "../../bench/report.ts";
 import type { FaultNode } from "../faults/harness/fault-node.ts";
+import { heapMibOf, residentMemoryOf } from "./memory.ts";
 
-/** What the soak test measures, and its chart. */
+/** What the soak test measures, how fast that grows, and its chart. */
 
-const MEASURES = {
-  heapMib: "Heap after a collection (MiB)",
-  residentMib: "Resident memory (MiB)",
-  anonymousMib: "Resident memory without mapped files (MiB)",
+export const MEASURES = {
+  anonymousMib: "Resident memory without file pages (MiB)",
+  heapMib: "Objects and buffers after a collection (MiB)",
   descriptors: "Open descriptors",
   rows: "Rows",
   diskMib: "Databases and their logs (MiB)",
@@ -18,78 +15,99 @@ const MEASURES = {
   callsPerSecond: "Client calls per second",
 };
 export type Measure = keyof typeof MEASURES;
-export type Sample = Record<Measure | "minute" | "cpuSeconds" | "calls", number>;
+
+export interface Sample extends Record<Measure | "minute" | "cpuSeconds" | "calls", number> {
+  /** The resident memory, by owner. */
+  readonly ownersMib: Readonly<Record<string, number>>;
+}
+
+/** The values of all samples, by the title of what was measured. */
+export interface Series {
+  readonly minutes: readonly number[];
+  readonly values: Readonly<Record<string, readonly number[]>>;
+}
 
 const MIB = 1024 ** 2;
 
-/** Measures `node`, except for the heap, which heap-probe.cjs reports. Rates are since the `previous` sample. */
+/** Measures one node, except for `heapMib`, which is that of a node that collects its garbage. Rates are since the `previous` sample. */
 export async function takeSample(
-  node: FaultNode,
-  heapDirectory: string,
+  { measured, collecting }: Record<"measured" | "collecting", FaultNode>,
   { minute, calls }: Pick<Sample, "minute" | "calls">,
   previous: Pick<Sample, "minute" | "calls" | "cpuSeconds"> = { minute: 0, calls: 0, cpuSeconds: 0 },
 ): Promise<Sample> {
   const text = await (
-    await fetch(`http://${node.admin}/metrics`, { headers: { connection: "close" } })
+    await fetch(`http://${measured.admin}/metrics`, { headers: { connection: "close" } })
   ).text();
   const metric = (name: string): number => {
     const match = new RegExp(`^${name} (\\S+)$`, "m").exec(text);
-    if (match === null) throw new Error(`${node.name} has no metric ${name}`);
+    if (match === null) throw new Error(`${measured.name} has no metric ${name}`);
     return Number(match[1]);
   };
-  const readNumber = (file: string): number => Number(readFileSync(file, "utf8"));
-  const sumMib = (bytes: number[]): number => bytes.reduce((sum, each) => sum + each, 0) / MIB;
-  const heaps = readdirSync(heapDirectory).filter((name) => name.endsWith(".bytes"));
+  const files = ["data", "data_wal", "hint", "hint_wal"];
   const cpuSeconds = metric("process_cpu_seconds_total");
   return {
     minute,
     calls,
     cpuSeconds,
-    heapMib: sumMib(heaps.map((name) => readNumber(path.join(heapDirectory, name)))),
-    residentMib: metric("process_resident_memory_bytes") / MIB,
-    anonymousMib: anonymousMibOf(readNumber(node.pidFile)),
+    ...residentMemoryOf(measured),
+    heapMib: heapMibOf(collecting),
     descriptors: metric("process_open_fds"),
     rows: metric("dynamokv_storage_data_rows"),
-    diskMib: sumMib(
-      ["data", "data_wal", "hint", "hint_wal"].map((file) => metric(`dynamokv_storage_${file}_bytes`)),
-    ),
+    diskMib: files.reduce((sum, file) => sum + metric(`dynamokv_storage_${file}_bytes`), 0) / MIB,
     cpuMsPerCall: (1_000 * (cpuSeconds - previous.cpuSeconds)) / Math.max(1, calls - previous.calls),
     callsPerSecond: (calls - previous.calls) / (60 * (minute - previous.minute)),
   };
 }
 
-/** The medians of the first and the last third after the warm-up. Each spans at least the minute between two sweeps. */
-export function earlyAndLate(samples: readonly Sample[], measure: Measure): [number, number] {
-  const end = samples.at(-1)!.minute;
-  const start = Math.max(4, end / 3);
-  const length = Math.max(1, (end - start) / 3);
-  const medianFrom = (from: number): number =>
-    median(
-      samples.filter(({ minute }) => minute > from && minute <= from + length).map((each) => each[measure]),
-    );
-  return [medianFrom(start), medianFrom(end - length)];
+export function toSeries(samples: readonly Sample[]): Series {
+  const listOf = (valueOf: (sample: Sample) => number): number[] =>
+    samples.map((each) => Number(valueOf(each).toFixed(2)));
+  const owners = new Set(samples.flatMap(({ ownersMib }) => Object.keys(ownersMib)));
+  const values: Record<string, number[]> = {};
+  for (const [measure, title] of Object.entries(MEASURES))
+    values[title] = listOf((each) => each[measure as Measure]);
+  for (const owner of owners) values[`${owner} (MiB)`] = listOf(({ ownersMib }) => ownersMib[owner] ?? 0);
+  return { minutes: listOf(({ minute }) => minute), values };
 }
 
-/** An SVG with one panel for each measure, from zero to its maximum. */
-export function drawSamples(samples: readonly Sample[]): string {
-  const [width, height] = [360, 100];
-  const end = samples.at(-1)!.minute;
+/**
+ * The growth per hour in the second half of the run. It is the median of the slopes between all pairs of samples
+ * (Theil–Sen), which the peaks of a backup or of garbage hardly affect.
+ */
+export function slopeOf({ minutes, values }: Series, title: string): number {
+  const first = minutes.findIndex((minute) => minute >= minutes.at(-1)! / 2);
+  const series = values[title]!;
+  const slopes = [];
+  for (let i = first; i < minutes.length; i++)
+    for (let j = i + 1; j < minutes.length; j++)
+      slopes.push((series[j]! - series[i]!) / (minutes[j]! - minutes[i]!));
+  return 60 * median(slopes);
+}
+
+/** In pixels. */
+const PANEL = { width: 230, height: 80, left: 56, top: 36, columnWidth: 300, rowHeight: 136, columns: 3 };
+
+/** An SVG with one panel for each series, from zero to its maximum. */
+export function drawSeries({ minutes, values }: Series): string {
+  const { width, height, left, top, columnWidth, rowHeight, columns } = PANEL;
+  const end = minutes.at(-1)!;
   const label = (x: number, y: number, text: string): string =>
-    `<text x="${x}" y="${y}" class="note" text-anchor="end">${text}</text>`;
-  const panels = (Object.keys(MEASURES) as Measure[]).map((measure, i) => {
-    const top = Math.ceil(Math.max(1, ...samples.map((each) => each[measure])));
-    const points = samples.map(
-      (each) =>
-        `${((width * each.minute) / end).toFixed(1)},${(height * (1 - each[measure] / top)).toFixed(1)}`,
+    svgText(x, y, text, 'class="note" text-anchor="end"');
+  const panels = Object.entries(values).map(([title, series], i) => {
+    const max = Math.ceil(1.1 * Math.max(1, ...series));
+    const points = series.map(
+      (value, j) =>
+        `${((width * minutes[j]!) / end).toFixed(1)},${(height * (1 - Math.max(0, value) / max)).toFixed(1)}`,
     );
-    return `<g transform="translate(${56 + (i % 2) * 430} ${36 + Math.floor(i / 2) * 160})">
-      <text y="-12">${MEASURES[measure]}</text>
+    return `<g transform="translate(${left + (i % columns) * columnWidth} ${top + Math.floor(i / columns) * rowHeight})">
+      <text y="-10" font-size="12">${title}</text>
       <rect class="background" width="${width}" height="${height}"/>
-      ${label(-6, 8, String(top))}${label(-6, height, "0")}${label(width, height + 15, `${Math.round(end)} minutes`)}
+      ${label(-6, 8, formatInteger(max))}${label(-6, height, "0")}${label(width, height + 15, `${Math.round(end)} minutes`)}
       <polyline fill="none" stroke="#2f81f7" stroke-width="1.5" points="${points.join(" ")}"/>
     </g>`;
   });
-  return `<svg xmlns="http://www.w3.org/2000/svg" width="870" height="645">
+  const size = `width="${left / 2 + columns * columnWidth}" height="${10 + Math.ceil(panels.length / columns) * rowHeight}"`;
+  return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>
     <style>${CHART_STYLE}</style>
     <rect class="background" width="100%" height="100%"/>
     ${panels.join("\n")}

@@ -1,23 +1,38 @@
-import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
-import { ROOT } from "../../bench/system.ts";
+import { format, resolveConfig } from "prettier";
+import { MemoryCgroup } from "../../bench/cgroup.ts";
+import { prepareCheckout } from "../../bench/cluster.ts";
+import { describeMachine, ROOT } from "../../bench/system.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { certificate } from "../certificates.ts";
 import { FaultCluster } from "../faults/harness/fault-cluster.ts";
 import type { FaultNode } from "../faults/harness/fault-node.ts";
+import { compileShim } from "../faults/harness/preloaded-library.ts";
 import { eventually } from "../unit/until.ts";
 import { Churn, DEVICE_COUNT, DEVICES } from "./churn.ts";
-import { drawSamples, earlyAndLate, type Measure, type Sample, takeSample } from "./samples.ts";
+import { probeEnvironment } from "./memory.ts";
+import { drawSeries, type Measure, MEASURES, type Sample, slopeOf, takeSample, toSeries } from "./samples.ts";
 
 const MINUTES = Number(process.env["MINUTES"] ?? 20);
-if (!(MINUTES >= 6)) throw new Error("MINUTES must be at least 6, because the first four are a warm-up");
+if (!(MINUTES >= 20)) throw new Error("MINUTES must be at least 20, because the first half is a warm-up");
+/** Only such a run outlasts the warm-up of the resident memory. Its results are the published ones. */
+const IS_FULL_RUN = MINUTES >= 120;
 const MINUTE_MS = 60_000;
 const SAMPLE_MS = 10_000;
+/** The restarts come in bursts, because a round of tombstone GC needs all nodes to stay up for the grace period. */
+const CYCLE = { restarts: 4, backups: 8, backupIntervalMs: 10_000 };
+/** Lets the peers hand off their hints to a restarted node. */
+const SETTLE_MS = 5_000;
+/** The least that a node accepts. */
+const MEMORY_MIB = 384;
 
 const SETTINGS = {
+  // As the operator sets it for this memory limit.
+  MALLOC_MMAP_THRESHOLD_: String(256 * 1024),
   // A larger scale would lengthen the grace period, so the timeouts are raised one by one.
   DYNAMOKV_TIMEOUT_SCALE: "1",
   DYNAMOKV_REQUEST_TIMEOUT_MS: "10000",
@@ -27,13 +42,10 @@ const SETTINGS = {
   DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "5000",
 };
 
-/** The most that a measure may be late in the run, given what it was early. */
-const LIMITS: Partial<Record<Measure, (early: number) => number>> = {
-  heapMib: (early) => early + 4,
-  descriptors: (early) => early + 12,
-  rows: (early) => 1.3 * early,
-  ...(MINUTES >= 120 && { residentMib: (early) => early + 24 }),
-};
+/** The most that a measure may grow per hour. In a short run, V8 is still compiling, and a slope has few samples. */
+const MAX_SLOPES: Partial<Record<Measure, number>> = IS_FULL_RUN
+  ? { anonymousMib: 2, heapMib: 1, descriptors: 4, rows: 500 }
+  : { heapMib: 30, descriptors: 80, rows: 6_000 };
 
 const { ca, certFile, keyFile } = certificate("first");
 /** The certificate is for this address. */
@@ -44,12 +56,12 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
   this.timeout((MINUTES + 10) * MINUTE_MS);
   const cluster = new FaultCluster({ members: 3, unjoined: 0 });
   // Forced collections change the resident memory and the CPU time, so those are measured on another node.
-  const [probed, measured, restarted] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
-  const heaps = path.join(cluster.directory, "heaps");
+  const [collecting, measured, restarted] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
   const backups = path.join(cluster.directory, "backups");
   const results = path.join(ROOT, ".local/soak", new Date().toISOString().replaceAll(":", ""));
   const samples: Sample[] = [];
   const backupErrors: string[] = [];
+  const events = { backups: 0, restarts: 0 };
   const running = new AbortController();
   let churn: Churn;
 
@@ -66,13 +78,14 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
         "plaintext-client-listen": node.client,
         "console-listen": node.admin,
       };
-    const probe = JSON.stringify(path.join(import.meta.dirname, "heap-probe.cjs"));
-    probed.env = { NODE_OPTIONS: `--expose-gc --require ${probe}`, HEAP_DIRECTORY: heaps };
-    await cluster.bootstrap(SETTINGS);
+    for (const node of cluster.nodes) node.cgroup = new MemoryCgroup(node.name, MEMORY_MIB);
+    for (const node of [collecting, measured])
+      node.env = probeEnvironment(node, { collects: node === collecting });
+    await cluster.bootstrap({ ...SETTINGS, LD_PRELOAD: compileShim("malloc-probe", cluster.directory) });
     await eventually(() => cluster.command(["bucket", "set", DEVICES, "--changes", "2m"]));
   }
 
-  async function connect(): Promise<[DynamoClient, Redis]> {
+  async function connect(): Promise<ConstructorParameters<typeof Churn>> {
     const added = await cluster.command(["user", "add", "soak", "--write", "*", "--output", "json"]);
     const { password } = JSON.parse(added) as { password: string };
     const options = { ca: ca.toString(), user: "soak", password, timeoutMs: 30_000 };
@@ -90,66 +103,105 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
       autoResendUnfulfilledCommands: false,
       commandTimeout: 30_000,
     };
+    const connectRedis = (node: FaultNode): Redis =>
+      new Redis(`rediss://${tlsAddress(node, TLS_PORTS.redis)}`, redisOptions);
     return [
       new DynamoClient({ ...options, endpoints }),
-      new Redis(`rediss://${tlsAddress(probed, TLS_PORTS.redis)}`, redisOptions),
+      connectRedis(collecting),
+      (index) => [
+        new DynamoClient({ ...options, endpoints: [endpoints[index % 2]!] }),
+        connectRedis(cluster.nodes[index % 2]!),
+      ],
     ];
   }
 
-  async function backUpAndRestart(startMs: number): Promise<void> {
-    for (let minute = 1; minute < MINUTES; minute++) {
-      await sleep(Math.max(0, startMs + minute * MINUTE_MS - performance.now()));
-      if (running.signal.aborted) return;
-      await cluster
-        .command(["backup", "create", "--to", backups, "--keep", "2", "--timeout-ms", "30000"])
-        .catch((error: unknown) => backupErrors.push(String(error)));
-      if (minute % 2 === 0) continue;
-      expect(restarted.isRunning, `${restarted.name} is running`).to.equal(true);
-      await restarted.terminate(minute % 4 === 1 ? "SIGTERM" : "SIGKILL");
-      await restarted.start();
+  async function backUp(): Promise<void> {
+    await cluster.command(["backup", "create", "--to", backups, "--keep", "2", "--timeout-ms", "30000"]).then(
+      () => (events.backups += 1),
+      (error: unknown) => backupErrors.push(String(error)),
+    );
+  }
+
+  async function backUpAndRestart(): Promise<void> {
+    while (!running.signal.aborted) {
+      for (let i = 0; i < CYCLE.backups && !running.signal.aborted; i++)
+        await Promise.all([backUp(), sleep(CYCLE.backupIntervalMs)]);
+      for (let i = 0; i < CYCLE.restarts && !running.signal.aborted; i++) {
+        expect(restarted.isRunning, `${restarted.name} is running`).to.equal(true);
+        await restarted.terminate(events.restarts++ % 2 === 0 ? "SIGTERM" : "SIGKILL");
+        await restarted.start();
+        await sleep(SETTLE_MS);
+      }
     }
   }
 
-  async function sampleUntilEnd(startMs: number): Promise<void> {
-    for (let minute = 0; minute < MINUTES;) {
+  async function sampleUntilEnd(): Promise<void> {
+    const startMs = performance.now();
+    const { version } = await prepareCheckout();
+    const run = { date: new Date().toISOString().slice(0, 10), version, machine: describeMachine() };
+    for (let minute = 0; minute < MINUTES && !running.signal.aborted;) {
       await sleep(SAMPLE_MS);
-      for (const node of [probed, measured]) expect(node.isRunning, `${node.name} is running`).to.equal(true);
+      for (const node of [collecting, measured])
+        expect(node.isRunning, `${node.name} is running`).to.equal(true);
       minute = (performance.now() - startMs) / MINUTE_MS;
-      const sample = await takeSample(measured, heaps, { minute, calls: churn.calls }, samples.at(-1));
+      const now = { minute, calls: churn.calls };
+      const sample = await eventually(() => takeSample({ measured, collecting }, now, samples.at(-1)));
       samples.push(sample);
-      writeFileSync(path.join(results, "samples.json"), JSON.stringify(samples));
-      writeFileSync(path.join(results, "chart.svg"), drawSamples(samples));
-      if (samples.length % (MINUTE_MS / SAMPLE_MS) === 1)
-        console.log(
-          Object.entries(sample)
-            .map(([name, value]) => `${name}=${Number(value.toFixed(1))}`)
-            .join(" "),
-        );
+      // The files take too long to write for every sample, because this process is also the client.
+      if (samples.length % (MINUTE_MS / SAMPLE_MS) !== 0 && minute < MINUTES) continue;
+      const figures = Object.keys(MEASURES).map((name) => `${name}=${sample[name as Measure].toFixed(1)}`);
+      console.log(`minute ${minute.toFixed(0)}: ${figures.join(" ")}`);
+      await store(run, { isPublished: IS_FULL_RUN && minute >= MINUTES });
     }
     running.abort();
   }
 
+  /** A full run is published whether it passes or not. */
+  async function store(run: object, { isPublished }: { isPublished: boolean }): Promise<void> {
+    const series = toSeries(samples);
+    const json = JSON.stringify({
+      ...run,
+      nodeVersion: process.versions.node,
+      memoryLimitMib: MEMORY_MIB,
+      calls: churn.calls,
+      // Half of the rounds go to the measured node, and each opens two.
+      connections: churn.outcomes.get("connections")!.rounds,
+      ...events,
+      ...series,
+    });
+    writeFileSync(path.join(results, "results.json"), json);
+    writeFileSync(path.join(results, "chart.svg"), drawSeries(series));
+    if (!isPublished) return;
+    const filepath = path.join(import.meta.dirname, "results.json");
+    writeFileSync(filepath, await format(json, { ...(await resolveConfig(filepath)), filepath }));
+    writeFileSync(path.join(ROOT, "docs/pictures/soak.svg"), drawSeries(series));
+  }
+
   before(async () => {
-    for (const directory of [heaps, results]) mkdirSync(directory, { recursive: true });
+    mkdirSync(results, { recursive: true });
     console.log(`The samples and their chart are in ${results}`);
     await startCluster();
-    const [client, redis] = await connect();
-    churn = new Churn(client, redis);
-    const startMs = performance.now();
+    const [client, redis, connectAgain] = await connect();
+    churn = new Churn(client, redis, connectAgain);
     try {
-      await Promise.all([churn.run(running.signal), backUpAndRestart(startMs), sampleUntilEnd(startMs)]);
+      await Promise.all([churn.run(running.signal), backUpAndRestart(), sampleUntilEnd()]);
     } finally {
       running.abort();
       client.close();
       redis.disconnect();
     }
+    const series = toSeries(samples);
+    for (const [title, values] of Object.entries(series.values))
+      console.log(
+        `${title}: ${values.at(-1)} at the end, slope ${slopeOf(series, title).toFixed(1)} per hour`,
+      );
   });
 
   after(async () => {
     const keepFiles = this.tests.some(({ state }) => state !== "passed");
     if (keepFiles) console.log(`The nodes' logs and data are in ${cluster.directory}`);
-    else if (MINUTES >= 120) writeFileSync(path.join(ROOT, "docs/pictures/soak.svg"), drawSamples(samples));
     await cluster.remove({ keepFiles });
+    for (const { cgroup } of cluster.nodes) cgroup?.remove();
   });
 
   it("give no wrong result, and serve 98 % of each client's rounds", () => {
@@ -166,14 +218,14 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
     expect((JSON.parse(verified) as { keys: number }).keys).to.be.above(DEVICE_COUNT / 2);
   });
 
-  it("report the heaps of their storage threads too", () => {
-    expect(readdirSync(heaps).length).to.be.above(3);
+  it("account for the memory of their storage threads and of SQLite", () => {
+    const { ownersMib } = samples.at(-1)!;
+    for (const owner of ["V8 heap: writer", "SQLite"]) expect(ownersMib[owner], owner).to.be.above(0);
   });
 
-  for (const [measure, limit] of Object.entries(LIMITS))
+  for (const [measure, maxSlope] of Object.entries(MAX_SLOPES))
     it(`level off in ${measure}`, () => {
-      const [early, late] = earlyAndLate(samples, measure as Measure);
-      console.log(`${measure}: ${early.toFixed(1)} early, ${late.toFixed(1)} late`);
-      expect(late).to.be.at.most(limit(early));
+      const slope = slopeOf(toSeries(samples), MEASURES[measure as Measure]);
+      expect(slope, "the growth per hour").to.be.at.most(maxSlope);
     });
 });

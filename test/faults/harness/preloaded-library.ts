@@ -3,7 +3,10 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 
 /** Compiles an LD_PRELOAD shim and returns its path. Requires Linux and a C compiler (`cc`). */
-export function compileShim(name: "failing-disk" | "power-loss" | "slow-disk", directory: string): string {
+export function compileShim(
+  name: "failing-disk" | "malloc-probe" | "power-loss" | "slow-disk",
+  directory: string,
+): string {
   const source = fileURLToPath(new URL(`${name}.c`, import.meta.url));
   const library = path.join(directory, `${name}.so`);
   try {
