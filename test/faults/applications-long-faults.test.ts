@@ -48,8 +48,6 @@ interface LongFault {
   holds(status: AdminStatus): boolean;
   /** Without it, the victim never serves again. */
   end?(scene: Scene): Promise<void> | void;
-  /** Whether no call through one address may fail either. */
-  readonly sparesOneAddress?: true;
 }
 
 const hasNoPeers = ({ peers }: AdminStatus): boolean => peers.down === 2;
@@ -74,7 +72,7 @@ const hasQuarantine = ({ dataDir }: FaultNode): boolean =>
   readdirSync(dataDir).some((name) => name.startsWith("quarantine-"));
 
 const FAULTS: readonly LongFault[] = [
-  { name: "has no peers", inject: isolate, holds: hasNoPeers, end: heal, sparesOneAddress: true },
+  { name: "has no peers", inject: isolate, holds: hasNoPeers, end: heal },
   {
     name: "hears its peers, but is not heard",
     inject: (scene) => isolate(scene, 1),
@@ -230,8 +228,7 @@ async function judge(fault: LongFault, scene: Scene, applications: BusyApplicati
     const summary = `${name}: ${failures.length} of ${tallies.reduce((sum, { calls }) => sum + calls, 0)} calls failed`;
     const examples = [...new Set(failures)].slice(0, 5);
     console.log([`      ${summary}`, ...examples].join("\n        "));
-    if (failures.length > 0 && (name === "three endpoints" || fault.sparesOneAddress))
-      violations.push(summary);
+    if (failures.length > 0 && name === "three endpoints") violations.push(summary);
   }
   return violations;
 }

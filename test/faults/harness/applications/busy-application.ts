@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
+import pLimit from "p-limit";
 import type { DynamoClient } from "../../../../client/client.ts";
 import type { Command, Driver, Reply } from "../../../contract/driver.ts";
 
@@ -15,8 +16,10 @@ const WORKERS = 4;
  * the counter, and each client's retry budget.
  */
 const CALLS = { cart: 320, counter: 64, profile: 40 };
+/** How many of those workers run at a time. With more, four applications overload the nodes, which then shed calls. */
+const CONCURRENCY = 5;
 /** Between the calls on the list and the lease, which only accompany the others. */
-const THINK_MS = 200;
+const THINK_MS = 400;
 /** These errors are answers. Any other is a failure. */
 const ANSWERS = ["precondition_failed", "lease_held", "outcome_unknown"];
 
@@ -60,6 +63,7 @@ export class BusyApplication {
   readonly #profiles: Profile[] = [];
   readonly #violations: string[] = [];
   readonly #fencingTokens = new Set<number>();
+  readonly #limit = pLimit(CONCURRENCY);
   #highestFencingToken = 0;
   #tokens = 0;
   #isDetected = false;
@@ -184,8 +188,8 @@ export class BusyApplication {
   }
 
   async #repeat(times: number, call: () => Promise<void>): Promise<void> {
-    while (!this.#isDetected) await call();
-    for (let i = 0; i < times; i++) await call();
+    while (!this.#isDetected) await this.#limit(call);
+    for (let i = 0; i < times; i++) await this.#limit(call);
   }
 
   async #call(client: AppClient, command: Omit<Command, "client" | "endpoints">): Promise<Reply> {
