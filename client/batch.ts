@@ -142,6 +142,14 @@ function parseResult(
   return { entry, expires, error: undefined };
 }
 
+/** The result of an operation whose whole batch has failed. It has the operation's own ID, with which it can be repeated. */
+export function failedWithBatch({ op }: BatchOperation, requestId: string, cause: DynamoError): BatchResult {
+  const { message, code, status, retriable, firstSentMs, endpoint } = cause;
+  const maybeApplied = cause.maybeApplied && op !== "get";
+  const fields = { code, status, retriable, firstSentMs, endpoint, requestId, maybeApplied, cause };
+  return { entry: undefined, expires: undefined, error: new DynamoError(message, fields) };
+}
+
 function decodeSibling({ value, contentType, modified, expires, renewableUntil }: Fields): Sibling {
   return new Sibling({
     bytes: Buffer.from(String(value), "base64"),

@@ -10,6 +10,7 @@ import {
 import {
   withRequestId,
   buildBatchCall,
+  failedWithBatch,
   type BatchOperation,
   type BatchOptions,
   type BatchResult,
@@ -446,19 +447,17 @@ export class DynamoClient extends ForeignNames {
       options.requestId === undefined ? (this.#options.retries ?? defaultRetryLimits.retries) : 0;
     for (let retry = 0; retry < retries; retry++) {
       const rejected = results.flatMap(({ error }, i) =>
-        (error?.status === 429 || error?.code === "stamp_refused") && !error.maybeApplied ? [i] : [],
+        (error?.code === "overloaded" || error?.code === "stamp_refused") && !error.maybeApplied ? [i] : [],
       );
       if (rejected.length === 0 || !this.#budget.take()) break;
       const waitMs = backoffMs(retry, defaultRetryLimits, Math.random);
       await pause(Math.min(waitMs, deadlineMs - performance.now()), options.signal);
       const remainingMs = deadlineMs - performance.now();
       if (remainingMs < MIN_ATTEMPT_MS) break;
-      const retried = await send(
-        rejected.map((i) => withRequestId(operations[i]!, requestIds[i]!)),
-        remainingMs,
-      ).catch(
-        // Rejecting would hide the results of the other operations.
-        (error: DynamoError) => rejected.map(() => ({ entry: undefined, expires: undefined, error })),
+      const batch = rejected.map((i) => withRequestId(operations[i]!, requestIds[i]!));
+      // Rejecting would hide the results of the other operations.
+      const retried = await send(batch, remainingMs).catch((error: DynamoError) =>
+        rejected.map((i) => failedWithBatch(operations[i]!, requestIds[i]!, error)),
       );
       for (const [n, i] of rejected.entries()) results[i] = retried[n]!;
     }

@@ -155,7 +155,9 @@ export class EndpointPool {
       const timer = setTimeout(resolve, timeoutMs, false);
       void this.#probe(endpoint, Math.max(timeoutMs, MAX_PROBE_MS)).then((hasResponded) => {
         clearTimeout(timer);
-        if (hasResponded) this.markUp(endpoint);
+        // A node that has lost its peers answers probes too, so a probe ends only the cooldown of a silent one.
+        if (hasResponded && this.#healthOf(endpoint).isSilent) this.markUp(endpoint);
+        else if (hasResponded) this.markResponsive(endpoint);
         resolve(hasResponded);
       });
     });

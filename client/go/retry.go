@@ -18,7 +18,8 @@ import (
 
 const (
 	maxRetries = 4
-	// How many retries ignore Retry-After at a single endpoint, which may be a load balancer.
+	// How many retries ignore Retry-After at a single endpoint, which may be a load balancer. They count as one retry, so
+	// that enough retries and tokens are left to wait out a short outage of all nodes.
 	quickRetries = 3
 	// How often a write whose stamp was refused is sent again. These do not count as retries.
 	maxRestamps = 3
@@ -66,7 +67,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 	var tried, failing []*endpoint // failing has those that returned a node error.
 	var refund float64
 	var last *Error
-	for retry, restamps := 0, 0; ; {
+	for retry, quick, restamps, attempts := 0, 0, 0, 0; ; {
 		e := c.pool.pick(tried)
 		started := time.Now()
 		r, err := c.attempt(ctx, call, e, deadline, retry == maxRetries)
@@ -94,10 +95,19 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			last = err
 		}
 		tried = append(slices.DeleteFunc(tried, func(each *endpoint) bool { return each == e }), e)
-		pause := c.retryDelay(err, retry, len(tried))
-		retry++
-		isFree := err.isUnavailable() || (wasSuspect && !err.isOverload() && c.pool.hasHealthy(tried))
-		if err.Retriable && !isRefused && ctx.Err() == nil && retry <= maxRetries &&
+		attempts++
+		hasRetries := retry < maxRetries
+		isQuick := len(c.pool.endpoints) == 1 && err.isNodeError() && quick < quickRetries
+		pause := c.retryDelay(err, retry, len(tried), isQuick)
+		counts := !isQuick || quick == 0
+		if isQuick {
+			quick++
+		}
+		if counts {
+			retry++
+		}
+		isFree := !counts || err.isUnavailable() || (wasSuspect && !err.isOverload() && c.pool.hasHealthy(tried))
+		if err.Retriable && !isRefused && ctx.Err() == nil && hasRetries &&
 			time.Until(deadline)-pause > margin && (isFree || c.pool.takeToken()) {
 			if err.isNodeError() && !err.isUnavailable() {
 				failing = append(failing, e)
@@ -110,8 +120,8 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 				continue
 			}
 		}
-		if retry > 1 {
-			last.Message += fmt.Sprintf(" (after %d attempts)", retry)
+		if attempts > 1 {
+			last.Message += fmt.Sprintf(" (after %d attempts)", attempts)
 		}
 		last.MaybeApplied, last.RequestID, last.FirstSent, last.nextAttempt = call.maybeApplied, call.id, call.firstSent, call.attempt
 		return nil, last
@@ -144,12 +154,12 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline
 }
 
 // retryDelay implements rule 6. tried is the number of endpoints that the call has used.
-func (c *Client) retryDelay(err *Error, retry, tried int) time.Duration {
+func (c *Client) retryDelay(err *Error, retry, tried int, isQuick bool) time.Duration {
 	hasUntried := tried < len(c.pool.endpoints)
 	switch {
 	case hasUntried && err.isUnavailable():
 		return 0
-	case hasUntried || (len(c.pool.endpoints) == 1 && err.isNodeError() && retry < quickRetries):
+	case hasUntried || isQuick:
 		return backoff(retry)
 	}
 	return max(backoff(retry), err.retryAfter)

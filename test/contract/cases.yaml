@@ -153,6 +153,12 @@ cases:
           - { attempt: 1, connection: new, gets: { <<: *isolated, headers: *later } }
         told: { code: quorum_unreachable, maybeApplied: false }
 
+  - name: they count as one of the four retries
+    calls: [get]
+    steps:
+      - requests: [&refused { gets: *isolated }, *refused, *refused, *refused, *refused, *refused, *refused]
+        told: { code: quorum_unreachable, maybeApplied: false }
+
   - name: an overloaded endpoint gets no retry before its Retry-After
     calls: [get, put]
     steps:
@@ -263,7 +269,7 @@ cases:
     calls: [get]
     steps:
       - always: { status: 502, body: <h1>Bad Gateway</h1> }
-        atMost: 5
+        atMost: 7
         told: { code: server_error, maybeApplied: false }
 
   - name: no answer of a proxy passes for a missing key or a value

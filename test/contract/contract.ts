@@ -177,6 +177,10 @@ class CaseRun {
     else expect(error ?? {}, `${label}: ${error?.message ?? "succeeded"}`).to.include(told);
 
     for (const request of received) this.#checkSameCall(request, received[0]!, key);
+    if (this.#step.always === "silence") {
+      const totalMs = received.reduce((sum, request) => sum + timeoutOf(request), 0);
+      expect(totalMs, "the timeout_ms of all attempts").to.be.at.most(this.#client.timeoutMs!);
+    }
     if (requests === undefined) return;
     expect(received, `requests for the ${label}`).to.have.length(requests.length);
     for (const [i, request] of received.entries())
@@ -195,8 +199,7 @@ class CaseRun {
     expect(id, "request ID").to.match(/^[!-~]{16,64}$/);
     expect(this.#keysById.get(id) ?? key, "the key of this request ID").to.equal(key);
     this.#keysById.set(id, key);
-    const timeoutMs = Number(/[?&]timeout_ms=(\d+)/.exec(request.target)?.[1]);
-    expect(timeoutMs, "timeout_ms").to.be.within(1, this.#client.timeoutMs! - 1);
+    expect(timeoutOf(request), "timeout_ms").to.be.within(1, this.#client.timeoutMs! - 1);
   }
 
   async #check(request: Received, expected: Exchange, label: string): Promise<void> {
@@ -242,6 +245,10 @@ class CaseRun {
     this.#offsetMs += exchange.skipMs;
     return { ...response, headers: { ...response.headers, [TIME_HEADER]: String(server.nowMs()) } };
   }
+}
+
+function timeoutOf({ target }: RecordedRequest): number {
+  return Number(/[?&]timeout_ms=(\d+)/.exec(target)?.[1]);
 }
 
 function toScripted(response: Response, request: RecordedRequest) {

@@ -56,7 +56,7 @@ async def run_batch(caller: Caller, operations: Sequence[Operation], options: Ma
     ids = [result.error.request_id if result.error else None for result in results]
     for retry in range(0 if "request_id" in options else caller.retries):
         rejected = [i for i, result in enumerate(results) if (error := result.error)
-                    and (error.status == 429 or error.code == "stamp_refused") and not error.maybe_applied]
+                    and error.code in ("overloaded", "stamp_refused") and not error.maybe_applied]
         delay = backoff(retry)
         if not rejected or time.monotonic() + delay + MIN_ATTEMPT_S >= deadline or not caller.budget.take():
             break
@@ -66,7 +66,9 @@ async def run_batch(caller: Caller, operations: Sequence[Operation], options: Ma
                                   {**options, "timeout": deadline - time.monotonic()})
         except DynamoError as failure:
             # Raising would hide the results of the other operations.
-            retried = [BatchResult(error=failure)] * len(rejected)
+            retried = [BatchResult(error=replace(failure, request_id=ids[i] or "",
+                                                 maybe_applied=failure.maybe_applied and operations[i].op != "get"))
+                       for i in rejected]
         for i, result in zip(rejected, retried):
             results[i] = result
     return results

@@ -22,7 +22,9 @@ from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
 
 MIN_ATTEMPT_S = 0.05
 _MAX_RETRY_TOKENS = 200.0
-_QUICK_RETRIES = 3  # a node that cannot serve closes the connection, so a load balancer may pick another node
+# A node that cannot serve closes the connection, so a load balancer may pick another node. These retries count as one,
+# so that enough retries and tokens are left to wait out a short outage of all nodes.
+_QUICK_RETRIES = 3
 _MAX_RESTAMPS = 3  # how often a call corrects the clock and sends a refused write again
 _MAX_TIME_REQUESTS = 2
 _MAX_WALL_STAMPS = 10_000
@@ -152,7 +154,7 @@ class Caller:
         budget.call_started()
         chooses_stamp = is_write and first_sent_ms is None
         wall_ms = first_sent_ms if self._wall_stamps.get(request_id) == first_sent_ms else None
-        restamps = 0
+        restamps = quick_retries = 0
         while True:
             endpoint = self._pool.pick(call.preferred, tried)
             is_sent = False
@@ -195,16 +197,20 @@ class Caller:
                     # Stamp the unsent write, because a busy key could refuse a repetition without a stamp. The wall
                     # clock may be far off, so the repetition converts this stamp to cluster time.
                     error.first_sent_ms = self._wall_stamps[request_id] = int(time.time() * 1000)
-                tried.append(endpoint)
+                is_final = not error.retriable or is_refused or len(tried) >= self.retries
+                is_quick = len(self._pool.endpoints) == 1 and _is_node_error(error) and quick_retries < _QUICK_RETRIES
+                quick_retries += is_quick
+                counts = not is_quick or quick_retries == 1
+                if counts:
+                    tried.append(endpoint)
                 if error.status is not None:
                     response_error = error
                 has_untried = len(set(tried)) < len(self._pool.endpoints)
-                delay = self._retry_delay(error, len(tried) - 1, has_untried)
+                delay = _retry_delay(error, len(tried) - 1, has_untried, is_quick)
                 # The retry of a call that has tried an endpoint after its cooldown needs no token. Otherwise that call
                 # would fail whenever others have spent the budget, for example on a `pr` that no node can reach.
-                is_free = _is_unavailable(error) or (
+                is_free = not counts or _is_unavailable(error) or (
                     _is_node_error(error) and self._pool.is_singled_out(endpoint, tried))
-                is_final = not error.retriable or is_refused or len(tried) > self.retries
                 if is_final or time.monotonic() + delay >= last_start or not (is_free or budget.take()):
                     if error.code != "unreachable" or response_error is None:
                         if len(set(tried)) > 1:
@@ -283,14 +289,12 @@ class Caller:
             credentials = self._credentials = [current, *credentials[:1]]
         return credentials
 
-    def _retry_delay(self, error: DynamoError, retry: int, has_untried: bool) -> float:
-        """In seconds. Retry-After applies only when the retry must go to the same node."""
-        if has_untried and _is_unavailable(error):
-            return 0
-        may_be_balanced = len(self._pool.endpoints) == 1
-        if has_untried or (may_be_balanced and _is_node_error(error) and retry < _QUICK_RETRIES):
-            return backoff(retry)
-        return max(backoff(retry), error.retry_after)
+
+def _retry_delay(error: DynamoError, retry: int, has_untried: bool, is_quick: bool) -> float:
+    """In seconds. Retry-After applies only when the retry must go to the same node."""
+    if has_untried and _is_unavailable(error):
+        return 0
+    return backoff(retry) if has_untried or is_quick else max(backoff(retry), error.retry_after)
 
 
 def _is_unavailable(error: DynamoError) -> bool:

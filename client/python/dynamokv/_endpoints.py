@@ -135,5 +135,8 @@ class EndpointPool:
             await self._runtime.send(Request(endpoint.url, "HEAD", target, self._headers(), None, timeout, Stop()))
         except DynamoError:
             return False
-        endpoint.mark_up()
+        # A node that has lost its peers answers probes too, so a probe ends only the cooldown of a silent one.
+        if endpoint.is_silent:
+            endpoint.mark_up()
+        endpoint.mark_responsive()
         return True

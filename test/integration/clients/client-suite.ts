@@ -156,7 +156,7 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
 
     it("a batch retries only the operations that a node has rejected for overload or for their stamp", async () => {
       const refused = { status: 409, error: { code: "stamp_refused", message: "planted" } };
-      const overloaded = { status: 429, error: { code: "overloaded", message: "planted" } };
+      const overloaded = { status: 503, error: { code: "overloaded", message: "planted" } };
       const done = { status: 204, context: "written" };
       const read = { status: 200, siblings: [], context: "none" };
       const missing = { status: 404, error: { code: "key_not_found", message: "planted" } };

@@ -79,11 +79,19 @@ describe("DynamoClient.batch", () => {
   });
 
   it("does not resend a rejected write that an earlier attempt may have applied, and says so", async () => {
-    const results = [{ status: 429, error: { code: "overloaded", message: "busy" } }];
+    const results = [{ status: 503, error: { code: "overloaded", message: "busy" } }];
     const [server, client] = await connect((_, count) => (count === 1 ? "hang_up" : json({ results })));
     const [result] = await client.batch([{ op: "put", bucket: "b", key: "k", value: 1 }]);
     expect(result!.error).to.include({ code: "overloaded", maybeApplied: true, retriable: true });
     expect(server.requests).to.have.length(2);
+  });
+
+  it("resends a write that was shed, and reports its own request ID if that batch fails", async () => {
+    const results = [{ status: 503, error: { code: "overloaded", message: "busy" } }];
+    const [server, client] = await connect((_, count) => (count === 1 ? json({ results }) : "hang_up"));
+    const [result] = await client.batch([{ op: "put", bucket: "b", key: "k", value: 1 }]);
+    const requestId = `${String(server.requests[0]!.headers["x-dynamo-request-id"])}.0`;
+    expect(result!.error).to.include({ code: "connection_lost", maybeApplied: true, requestId });
   });
 
   it("gives the error of an operation the request ID and time with which it can be repeated", async () => {

@@ -102,6 +102,8 @@ final class Caller {
     private int refund;
     private long deadlineMs;
     private int retries;
+    private int quickRetries;
+    private int attempts;
     private boolean maybeApplied;
     private Failure lastWithReply;
 
@@ -130,6 +132,7 @@ final class Caller {
           if (failure.maybeApplied) call.attempt++;
           maybeApplied = !failure.rejectsAllAttempts() && (maybeApplied || failure.maybeApplied);
           if (failure.reply != null) lastWithReply = failure;
+          attempts++;
           tried.remove(endpoint);
           tried.add(endpoint);
           if (!awaitRetry(failure, endpoint)) throw toException(failure);
@@ -141,10 +144,12 @@ final class Caller {
     private boolean awaitRetry(Failure failure, String endpoint) {
       if (!failure.isRetriable() || retries == RETRIES) return false;
       boolean hasUntried = tried.size() < endpoints.urls.size();
-      boolean mayBeBalanced = endpoints.urls.size() == 1 && failure.isNodeError() && retries < QUICK_RETRIES;
+      boolean mayBeBalanced = endpoints.urls.size() == 1 && failure.isNodeError() && quickRetries++ < QUICK_RETRIES;
+      // The quick retries count as one, so that enough are left to wait out a short outage of all nodes.
+      boolean counts = !mayBeBalanced || quickRetries == 1;
       long waitMs = hasUntried && failure.isUnavailable() ? 0 : backoffMs(retries);
       if (!hasUntried && !mayBeBalanced) waitMs = Math.max(waitMs, failure.retryAfterMs());
-      boolean isFree = failure.isUnavailable()
+      boolean isFree = !counts || failure.isUnavailable()
           || (failure.isNodeError() && endpoints.isSuspect(endpoint) && endpoints.hasHealthy(tried));
       if (!hasTimeAfter(waitMs) || !(isFree || addTokens(-1))) return false;
       if (failure.isNodeError() && !failure.isUnavailable()) {
@@ -154,7 +159,7 @@ final class Caller {
       await(new CountDownLatch(1), monotonicMs() + waitMs, call);
       // On a busy machine, the pause can take much longer than requested.
       if (!hasTimeAfter(0)) return false;
-      retries++;
+      if (counts) retries++;
       return true;
     }
 
@@ -261,7 +266,7 @@ final class Caller {
       // A node's error says more than another node being down.
       Failure told = last.code.equals("unreachable") && lastWithReply != null ? lastWithReply : last;
       String message = told.getMessage()
-          + (retries == 0 ? "" : " (after " + (retries + 1) + " attempts at " + String.join(", ", tried) + ")")
+          + (attempts <= 1 ? "" : " (after " + attempts + " attempts at " + String.join(", ", tried) + ")")
           + (maybeApplied ? "; the write may have been applied" : "");
       return new DynamoException(told.code, message, told.getCause(), maybeApplied, call, told.reply);
     }
