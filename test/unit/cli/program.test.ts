@@ -230,7 +230,7 @@ describe("dynamokv", () => {
       const rejecting = await serve(() => errorResponse(400, { code: "invalid_context" }));
       const text = await cli(["put", "b", "k", "v", ...to(rejecting)]);
       expect(text.code).to.equal(1);
-      expect(text.err).to.match(/scripted invalid_context[^]*code invalid_context, request r-1/);
+      expect(text.err).to.match(/scripted invalid_context[^]*code invalid_context, request [\da-f-]{36}/);
     });
   });
 
