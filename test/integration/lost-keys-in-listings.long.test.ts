@@ -9,7 +9,7 @@ import { eventually, until } from "../unit/until.ts";
 import { corruptValues } from "./corrupt-values.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
-/** The values with these texts are corrupted on all three nodes, and on two of them. */
+/** The values with these texts are corrupted on all three nodes, and on one. Two would be a loss of W copies. */
 const [DOOMED, SPARED] = ["a doomed value", "a spared value"];
 const BUCKETS = ["carts", "carts.lww", "carts.doc"];
 /** One key in each bucket, an item and a Redis key. */
@@ -57,7 +57,7 @@ describe("cluster: listings, backups and restores while keys have no intact copy
 
     expectCode(await harness.local("down"), 0);
     for (const [i, { dataDir }] of nodes.entries())
-      corruptValues(dataDir, i === 0 ? [DOOMED] : [DOOMED, SPARED]);
+      corruptValues(dataDir, i === 0 ? [DOOMED, SPARED] : [DOOMED]);
     expectCode(await harness.up(), 0);
   });
 
