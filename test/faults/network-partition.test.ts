@@ -131,7 +131,7 @@ describe("cluster: complete network partition 2|3: N=3 W=2 R=2", function () {
       const body = { operations: [get, { ...get, sort: "note" }] };
       const batch = async (query: string) =>
         (await sendJson(others[0]!, "POST", `batch${query}`, { body })).json;
-      expect(await batch("")).to.nested.include({ "results[0].status": 503, "results[1].status": 503 });
+      expect(await batch("")).to.nested.include({ "error.code": "quorum_unreachable" });
       expect(await batch("?pr=0")).to.deep.nested.include({
         "results[0].siblings": [],
         "results[1].siblings": [],
