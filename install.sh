@@ -163,7 +163,10 @@ fi
 if [ -n "$docker" ]; then
   # Debian 12's Docker lacks Buildx, `docker compose` and the containerd image store. Debian 13's also runs on 12.
   mkdir -p lists/partial packages
-  echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >sources.list
+  # shellcheck disable=SC2016 # apt-get expands this.
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
+  [ -n "$mirror" ] || fail "apt has no Debian mirror to fetch Docker from. Install Docker with your package manager"
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >sources.list
   apt="$apt -o Dir::Etc::SourceList=$PWD/sources.list -o Dir::Etc::SourceParts=- -o Dir::State::Lists=$PWD/lists -o Dir::Cache=$PWD"
   $apt update
   # shellcheck disable=SC2086
