@@ -174,7 +174,8 @@ describe("Redis clients", () => {
     await client.set("a", "tea");
     await fetch(`http://${harness.nodes(1)[0]!.client}/v1/items/redis.9/a/1`, { method: "PUT", body: "tea" });
     expect(await client.keys("*")).to.deep.equal(["a"]);
-    expect(await client.scanStream({ type: "string" }).toArray()).to.deep.equal([["a"]]);
+    // As in Redis, a page can be empty before the iteration has ended.
+    expect((await client.scanStream({ type: "string" }).toArray()).flat()).to.deep.equal(["a"]);
   });
 
   it("can empty all databases with FLUSHALL without affecting other buckets or items", async () => {
