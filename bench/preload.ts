@@ -1,17 +1,21 @@
 import { randomBytes } from "node:crypto";
-import { copyFile } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { copyFile, rename, rm } from "node:fs/promises";
+import { join } from "node:path";
 import { md5Digester, nodeTimers, wallClock } from "../node/adapters/runtime.ts";
 import { storageFiles } from "../node/adapters/sqlite/data-dir.ts";
 import { SqliteDatabase } from "../node/adapters/sqlite/database.ts";
+import { SCHEMA_VERSION } from "../node/adapters/sqlite/schema.ts";
 import { startStorage } from "../node/adapters/sqlite/threads.ts";
 import type { CoordinatedWrite } from "../node/core/ports/replica-store.ts";
 import { positionOf } from "../node/core/ring/ring.ts";
 import { defaultSettings } from "../node/core/settings.ts";
 import { STORED_KEYS } from "./generator.ts";
+import { BENCH_DIRECTORY } from "./system.ts";
 
 /**
- * Gives a cluster many keys at a fraction of the cost of quorum writes. One node's storage engine writes them,
- * and the other nodes get a copy of its database.
+ * Gives a cluster many keys at a fraction of the cost of quorum writes. A storage engine writes them, and every node
+ * gets a copy of its database. That database stays in .local/preloaded, because millions of keys take minutes to write.
  */
 
 const KEYS_PER_STEP = 10_000;
@@ -28,12 +32,18 @@ interface Contents {
  * all be owners of every key.
  */
 export async function preload(
-  [first, ...others]: readonly string[],
+  dataDirs: readonly string[],
   { keys, bucket = STORED_KEYS.bucket, valueBytes = STORED_KEYS["value-bytes"] }: Contents,
   interrupted?: AbortSignal,
 ): Promise<void> {
-  await writeKeys(first!, { keys, bucket, valueBytes }, interrupted);
-  for (const dataDir of others) await copyDatabase(storageFiles(first!).data, storageFiles(dataDir).data);
+  const source = join(BENCH_DIRECTORY, "preloaded", `${bucket}-${keys}x${valueBytes}-v${SCHEMA_VERSION}`);
+  if (!existsSync(source)) {
+    const unfinished = `${source}.new`;
+    await rm(unfinished, { recursive: true, force: true });
+    await writeKeys(unfinished, { keys, bucket, valueBytes }, interrupted);
+    await rename(unfinished, source);
+  }
+  for (const dataDir of dataDirs) await copyDatabase(storageFiles(source).data, storageFiles(dataDir).data);
 }
 
 async function writeKeys(

@@ -45,7 +45,7 @@ const RATE = 200;
 /** Per second. The nodes share their cores, and must have time left to transfer the data. */
 const JOIN_RATE = 100;
 /** The idle time includes a round of anti-entropy. */
-const FULL_PACE = { warmupRequests: 17_000, rounds: 3, seconds: 10, idleSeconds: 60 };
+const FULL_PACE = { warmupRequests: 17_000, rounds: 3, seconds: 6, idleSeconds: 60 };
 const QUICK_PACE = { warmupRequests: 100, rounds: 1, seconds: 1, idleSeconds: 2 };
 const TRIAL_DIRECTORY = join(BENCH_DIRECTORY, "scale");
 
@@ -90,7 +90,8 @@ Parts:
 
 Each result is stored as soon as it is known, and a part replaces only its own earlier results. Without
 --publish, the results, tables and charts are in .local/scale. Requires Linux, Go, and with the default
-sizes 15 GiB of disk and 16 GiB of memory. Use an otherwise idle machine.
+sizes 15 GiB of disk and 16 GiB of memory. Use an otherwise idle machine. The preloaded keys stay in
+.local/preloaded for later runs, until you delete them.
 
 If a step fails, the run continues, lists it in the report, and exits with 1.`,
   );
