@@ -11,6 +11,7 @@ const SESSIONS = "sessions.lww";
 /** At least one sweep falls between the two, and erases the value. */
 const SESSION = { ttlSeconds: 10, maxAgeSeconds: 70 };
 const QUEUE_LENGTH = 20;
+const NONCES_PER_ROUND = 25;
 
 type Round = (i: number) => Promise<void>;
 
@@ -48,6 +49,7 @@ export class Churn {
         this.#repeat("queue", 5, this.#queue(), signal),
         this.#repeat("leases", 1.5, this.#leases(), signal),
         this.#repeat("counters", 5, this.#counters(), signal),
+        this.#repeat("nonces", 2, (i) => this.#claimNonces(i), signal),
         this.#repeat("connections", 3, (i) => this.#connectOnce(i), signal),
       ]);
       await eventually(async () => {
@@ -164,6 +166,17 @@ export class Churn {
       expect(await this.#count(this.#redis.incr(`window-${i}`))).to.equal(1);
       expect(await this.#count(this.#redis.expire(`window-${i}`, 5))).to.equal(1);
     };
+  }
+
+  /**
+   * A node has several bounded tables with an entry for each recent key. These new keys fill them within minutes, so that
+   * their growth does not look like a leak.
+   */
+  async #claimNonces(i: number): Promise<void> {
+    const claims = Array.from({ length: NONCES_PER_ROUND }, (_, j) =>
+      this.#count(this.#redis.set(`nonce-${i}-${j}`, "used", "EX", 5, "NX")),
+    );
+    for (const reply of await Promise.all(claims)) expect(reply, "a new nonce").to.equal("OK");
   }
 
   /** Opens an HTTP connection and a Redis connection for one call each. */
