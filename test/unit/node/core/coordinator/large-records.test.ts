@@ -8,7 +8,7 @@ import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document
 import { execute, userNamed } from "../../../../simulator/world/execute.ts";
 import { connect, type KeyClient, NONE, textsOf } from "./key-client.ts";
 
-/** The work and the memory for records at the limits. `make bench-limits` measures the time. */
+/** The work and the memory for records at the limits. */
 
 function objectOf(fields: number, value: unknown): string {
   return JSON.stringify(Object.fromEntries(Array.from({ length: fields }, (_, i) => [`f${i}`, value])));
