@@ -10,6 +10,7 @@ import type { FaultNode } from "../faults/harness/fault-node.ts";
 const MIB = 1024 ** 2;
 /** glibc reserves this much address space for each arena but the first, at an address that is a multiple of it. */
 const ARENA_BYTES = 64 * MIB;
+const V8_PAGE_BYTES = 256 * 1024;
 
 /** The reports of the probes, in bytes. */
 interface ThreadReport {
@@ -53,17 +54,16 @@ export function residentMemoryOf(node: FaultNode): {
   const arenas = sum(
     mappings.filter((each, i) => isArena(each, mappings[i + 1])).map((each) => each.anonymous),
   );
+  const v8 = sum(mappings.filter(isV8Page).map((each) => each.anonymous));
   const buffers = sum(threads.map((each) => each.buffers));
   const owners: [string, number][] = [
     ...threads.map(({ name, resident }): [string, number] => [`V8 heap: ${name}`, resident]),
+    ["V8: free pages", v8 - sum(threads.map((each) => each.resident))],
     ["Buffers", buffers],
     ["SQLite", malloc.sqlite],
     ["malloc: other blocks", malloc.inArenas + malloc.mapped - buffers - malloc.sqlite],
     ["malloc: free lists", arenas - malloc.inArenas],
-    [
-      "Stacks, static data and the rest",
-      anonymous - arenas - malloc.mapped - sum(threads.map((each) => each.resident)),
-    ],
+    ["Stacks, static data and the rest", anonymous - arenas - malloc.mapped - v8],
     ["File pages", sum(mappings.map((each) => each.resident)) - anonymous],
   ];
   return {
@@ -117,6 +117,14 @@ function isArena({ name, start, permissions }: Mapping, next: Mapping | undefine
     next?.permissions === "---p" &&
     next.end >= start + ARENA_BYTES
   );
+}
+
+/**
+ * V8 maps its pages at random aligned addresses below 2^46, where the kernel by itself places nothing. Only its compiled
+ * code is elsewhere.
+ */
+function isV8Page({ name, start, permissions }: Mapping): boolean {
+  return name === "" && (permissions === "rwxp" || (start < 2 ** 46 && start % V8_PAGE_BYTES === 0));
 }
 
 function sum(values: readonly number[]): number {
