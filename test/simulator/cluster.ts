@@ -569,6 +569,7 @@ export class Cluster {
       markHintMarkers(host, changes, marks);
       if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, "hints", changes);
       this.hints.onHintsCommit(host, changes, loop.nowMs);
+      this.lostNodes.onHintsCommit(host, changes);
     };
     return host;
   }

@@ -18,9 +18,10 @@ import type { Scenario } from "../scenario.ts";
 import type { Violation } from "../violation.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { type DotRegistry, formatDot } from "../workload/dot-registry.ts";
+import type { Changes } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
-import { readDurableRecords } from "./durable-records.ts";
+import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import type { LostWrite, Write } from "./key-history.ts";
 import type { RingChangeChecker } from "./ring-changes.ts";
 import type { RingChecker } from "./rings.ts";
@@ -52,7 +53,14 @@ export interface KeyLoss {
   readonly hasStrays: boolean;
   /** The versions that a surviving owner had, and those that any survivor had. */
   readonly owned: VectorClock;
-  readonly survived: VectorClock;
+  survived: VectorClock;
+}
+
+/** A replica or hint that was on a survivor when a disaster struck. */
+interface Copy {
+  readonly record: KeyRecord;
+  /** Set for a hint that may have been delivered already: all of its owners had the record, and were destroyed. */
+  readonly deliveredBy?: NodeId;
 }
 
 /**
@@ -68,8 +76,9 @@ export class LostNodeChecker {
   /** The partitions that some ring has listed as lost or incomplete. */
   readonly #reported = new Set<number>();
   readonly #losses = new Map<string, KeyLoss[]>();
-  /** By key: the versions that survived the latest disaster. */
-  readonly #survived = new Map<string, VectorClock>();
+  /** By key: what survived the latest disaster. */
+  readonly #survived = new Map<string, readonly Copy[]>();
+  #struckMs = -Infinity;
   /** By key and request ID: the dots of a document's writes, which the registry cannot attribute. */
   readonly #documentDots = new Map<string, Dot[]>();
   /** For a workload whose data are not keys. Called after the nodes are destroyed. */
@@ -117,13 +126,17 @@ export class LostNodeChecker {
     const survivors = hosts.filter(({ id }) => !isEvicted(ring, id));
     // The survivors may or may not learn of a ring that only the destroyed nodes had activated.
     const rings = [ring, this.latestRing([...hosts, ...destroyed])!];
+    this.#struckMs = loop.nowMs;
     for (const key of keys) {
       const ownerRecords = rings.map((each) => this.#ownerRecords(each, key));
       const owned = ownerRecords
         .map((records) => mergeAll(key, records))
         .reduce((a, b) => (hasAll(a, b) ? b : a));
       const survived = mergeAll(key, recordsOn(survivors, key));
-      this.#survived.set(key, survived.vectorClock);
+      this.#survived.set(
+        key,
+        survivors.flatMap((host) => copiesOn(host, key, destroyed)),
+      );
       ringChanges.retainAcknowledged(key, owned.vectorClock);
       if (hasAll(owned, mergeAll(key, recordsOn(destroyed, key)))) continue;
       marks.hit("disaster took writes of a key");
@@ -138,6 +151,24 @@ export class LostNodeChecker {
       this.#losses.set(key, [...this.lossesOf(key), loss]);
     }
     this.onStruck();
+  }
+
+  /**
+   * A delivered hint is no surviving copy, if its holder deletes it before it knows of the disaster. Example: an owner
+   * stores the record and is destroyed, and then its acknowledgment arrives.
+   */
+  onHintsCommit({ id, disk }: SimulatedHost, changes: Changes): void {
+    for (const [key, copies] of this.#survived) {
+      const rowKey = rowKeyFor(key);
+      const isDeleted = changes.has(rowKey) && changes.get(rowKey) === undefined;
+      const ring = this.#ringOf.get(id);
+      if (!isDeleted || ring === undefined) continue;
+      if (disk.hints.rows.get(rowKey)?.hintFor.some((owner) => isEvicted(ring, owner as NodeId))) continue;
+      const remaining = copies.filter(({ deliveredBy }) => deliveredBy !== id);
+      this.#survived.set(key, remaining);
+      const loss = this.lossesOf(key).at(-1);
+      if (loss?.atMs === this.#struckMs) loss.survived = versionsIn(key, remaining);
+    }
   }
 
   /** Must be called when every survivor has a ring that evicts all destroyed nodes. */
@@ -186,7 +217,8 @@ export class LostNodeChecker {
   /** Every owner of a converged cluster must have each version that survived, or what has superseded it. */
   checkSurvivors(): void {
     const cluster = this.#cluster;
-    for (const [key, survived] of this.#survived) {
+    for (const [key, copies] of this.#survived) {
+      const survived = versionsIn(key, copies);
       const kept = join(
         mergeAll(key, this.#ownerRecords(this.latestRing(cluster.hosts)!, key)).vectorClock,
         cluster.purgedWrites(key).vectorClock,
@@ -274,6 +306,23 @@ export function forgottenOf({ members }: Ring): NodeId[] {
 /** The replicas and hints. */
 function recordsOn(hosts: readonly SimulatedHost[], key: string): KeyRecord[] {
   return hosts.flatMap((host) => Object.values(readDurableRecords(host, key)).flatMap((each) => each ?? []));
+}
+
+function copiesOn(host: SimulatedHost, key: string, destroyed: readonly SimulatedHost[]): Copy[] {
+  const { data, hint } = readDurableRecords(host, key);
+  const copies = data === undefined ? [] : [{ record: data }];
+  if (hint === undefined) return copies;
+  const hadRecord = (owner: string): boolean =>
+    destroyed.some((each) => each.id === owner && hasAll(mergeAll(key, recordsOn([each], key)), hint));
+  const mayBeDelivered = host.disk.hints.rows.get(rowKeyFor(key))!.hintFor.every(hadRecord);
+  return [...copies, { record: hint, ...(mayBeDelivered && { deliveredBy: host.id }) }];
+}
+
+function versionsIn(key: string, copies: readonly Copy[]): VectorClock {
+  return mergeAll(
+    key,
+    copies.map(({ record }) => record),
+  ).vectorClock;
 }
 
 function mergeAll(key: string, records: readonly KeyRecord[]): KeyRecord {
