@@ -97,7 +97,10 @@ export interface PutOptions extends ReadOptions, WriteOptions, Condition {
   readonly maxAgeSeconds?: number | undefined;
   /** The time of expiry as a read reports it, instead of `ttlSeconds`. */
   readonly expires?: Date | undefined;
-  /** The limit for renewals as a read reports it, instead of `maxAgeSeconds`. */
+  /**
+   * The limit for renewals as a read reports it, instead of `maxAgeSeconds`. Do not compute it, because a put that
+   * copies a lifetime is not checked against the bucket's maximum age.
+   */
   readonly renewableUntil?: Date | undefined;
   /**
    * For last-write-wins buckets only: the original write time of a value that is being copied, so that newer

@@ -92,6 +92,10 @@ describe("the maximum age of a bucket", () => {
           options,
         );
       }
+      // A new TTL without a limit keeps nothing of the value's lifetime.
+      const unlimited = { ttlSeconds: 1_800_000, renewableUntil: NEVER };
+      await expectRefused(client.put(entry, "new", unlimited), "context");
+      await expectRefused(client.put(bucket, "k", "new", { ...unlimited, ifMatch: entry.etag }), "ETag");
       // Nothing was read, so these times cannot be those of a copy.
       const times = { expires: NEVER, renewableUntil: NEVER };
       for (const condition of [{}, { ifAbsent: true }, { ifMatch: "*" }])
