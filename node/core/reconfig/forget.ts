@@ -75,6 +75,8 @@ interface ForgettingDeps extends Runtime {
   readonly writeQuorum: number;
   /** False while the node has yet to refill this partition after it lost its own data. */
   readonly hasPartition: (node: NodeId, partition: number) => boolean;
+  /** Whether the peer has connected, but has yet to say whether it has lost data. `hasPartition` is false until then. */
+  readonly isUnchecked: (peer: NodeId) => boolean;
   readonly clusterTimeMs: () => number;
 }
 
@@ -98,7 +100,7 @@ export class Forgetting {
 
   /** Can be repeated, also after a crash. Never rejects, and takes slightly more than 20 s at most. */
   async forget(request: ForgetRequest): Promise<ForgetResult> {
-    const { self, serving, proposer, clusterTimeMs } = this.#deps;
+    const { self, serving, proposer, isUnchecked, clusterTimeMs } = this.#deps;
     const active = serving();
     if (active === undefined || !survivorsOf(active.ring).some(({ id }) => id === self)) return noRing;
     const { ring } = active;
@@ -120,6 +122,13 @@ export class Forgetting {
     if (!hasMajority && missing.length > 0) return survivorsMissing(missing, nodes);
 
     const forgetsMember = ring.members.some(({ id }) => nodes.includes(id));
+    // Such a survivor would count as gone, although it has probably only been restarted.
+    const unchecked = survivors.find(({ id }) => isUnchecked(id));
+    if (forgetsMember && unchecked !== undefined)
+      return consensusTimeout(
+        `${nodeName(unchecked.id)} has yet to confirm that it has its data. Retry in a few seconds.`,
+        false,
+      );
     const found = forgetsMember ? this.#assessLoss(next) : NO_LOSS;
     const effect = toEffect(found, next.change === null ? (ring.change?.changeId ?? null) : null);
     if (request.dryRun === true) return { ...unchanged, effect };

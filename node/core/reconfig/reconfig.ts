@@ -33,9 +33,10 @@ interface RingChangesDeps extends Runtime {
   readonly rpc: Rpc;
   /** See changes.ts. */
   readonly departedNodeTimeoutMs: number;
-  /** See forget.ts for these three. */
+  /** See forget.ts for these four. */
   readonly writeQuorum: number;
   readonly hasPartition: (node: NodeId, partition: number) => boolean;
+  readonly isUnchecked: (peer: NodeId) => boolean;
   readonly clusterTimeMs: () => number;
 }
 

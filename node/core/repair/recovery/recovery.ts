@@ -135,6 +135,10 @@ export class Recovery {
     this.#peers.connected(peer);
   }
 
+  isUnchecked(peer: NodeId): boolean {
+    return this.#peers.isUnchecked(peer);
+  }
+
   /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
     this.#local.compared(peer, partitions, (partition) => this.lostRowsOf(peer, partition));
@@ -345,6 +349,11 @@ export class PeerStores {
 
   constructor(deps: PeerStoresDeps) {
     this.#deps = deps;
+  }
+
+  /** Whether the peer has connected, but has yet to say whether it is recovering. */
+  isUnchecked(peer: NodeId): boolean {
+    return this.#states.get(peer) === "unchecked";
   }
 
   /** Whether the peer's read responses count for R. */

@@ -195,6 +195,20 @@ describe("a cluster that forgets nodes", () => {
     expect(await cluster.until(() => !refilled.core.recovery.isRecovering, WAIT_MS)).to.equal(true);
   });
 
+  it("reports no loss for an intact owner that has only just connected", async () => {
+    await start(3);
+    const [survivor, restarted, lost] = key.owners;
+    lost.crash();
+    const resume = cluster.drop(
+      ({ from, endpoint }) => from === survivor && endpoint === "recovery.check_acks",
+    );
+    await restarted.restart();
+    expect(await forget(survivor, [lost])).to.include({ code: "consensus_timeout", maybeApplied: false });
+    resume();
+    expect(await forget(survivor, [lost])).to.include({ kind: "decided" });
+    expect(survivor.core.ring.current()!.loss).to.equal(undefined);
+  });
+
   it("does not cut over before a former owner has handed over the only copy", async () => {
     await start(5);
     const [holder, via] = key.fallbacks as [TestNode, TestNode];
