@@ -1,4 +1,5 @@
 import type { AdminRing } from "../../common/api/admin.ts";
+import { KEEP_APPLICATIONS_AWAY } from "../../common/api/health.ts";
 import { LAYOUT_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import {
   forgottenIds,
@@ -171,7 +172,7 @@ export function lossDecisionStep(observed: ObservedState, nodes: readonly NodeVi
   return (
     revertPlacementStep(observed, nodes) ??
     decisionRequired(
-      `${problem}. ${predictLoss(ids, { observed, nodes, ring })}. You must decide: ` +
+      `${problem}. ${predictLoss(ids, { observed, nodes, ring })} You must decide: ` +
         `${mayReturn ? "bring back their hosts and volumes, or " : ""}go on without that data by running ${command}. ` +
         `The operator then ${mayReturn ? "deletes those volumes and " : ""}replaces the nodes. ` +
         "See docs/how-to/recovery.md",
@@ -238,11 +239,11 @@ function predictLoss(ids: readonly string[], { observed, nodes, ring }: Situatio
   if (lost + incomplete === 0)
     return (
       "Every partition has enough surviving owners, but writes that only these nodes took, " +
-      "as in a zone that was cut off, are lost"
+      "as in a zone that was cut off, are lost."
     );
   const bound = refilling.length > 0 ? "up to " : "";
   return (
     `Of ${ring.parameters.partitions} partitions, ${bound}${lost} have no surviving owner, and ${bound}${incomplete} ` +
-    "may lack their latest writes"
+    `may lack their latest writes.${lost > 0 ? ` ${KEEP_APPLICATIONS_AWAY}` : ""}`
   );
 }

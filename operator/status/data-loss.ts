@@ -1,6 +1,7 @@
-import { describeLoss, hasLostKeys } from "../../common/api/health.ts";
+import { describeLoss, hasLostKeys, KEEP_APPLICATIONS_AWAY } from "../../common/api/health.ts";
 import { API_GROUP, API_VERSION } from "../api/v1beta1/cluster.ts";
 import { RESTORE_KIND } from "../api/v1beta1/restore.ts";
+import { forgottenIds } from "../observe/members.ts";
 import { execCommand } from "../plan/data-safety.ts";
 import { pickMember } from "../plan/loss.ts";
 import { computeDigest } from "../resources/metadata.ts";
@@ -16,6 +17,11 @@ export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): str
   if (ring === undefined || via === undefined)
     return status?.conditions?.find(({ reason }) => reason === "DataLost")?.message;
   if (ring.loss === undefined) return undefined;
+  const warning = ring.loss.lostPartitions.length > 0 ? ` ${KEEP_APPLICATIONS_AWAY}` : "";
+  const loss = describeLoss(ring.loss, ring.parameters.partitions) + warning;
+  // Until then, both a restore of the lost keys and an acknowledgment are refused.
+  if (forgottenIds(ring).length > 0)
+    return `${loss} This message will have the next steps once the forgotten members are replaced`;
   const restore = {
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: RESTORE_KIND,
@@ -35,8 +41,5 @@ export function describeDataLoss({ observed, nodes, ring }: ClusterSummary): str
   ]
     .filter(Boolean)
     .join(". ");
-  return (
-    `${describeLoss(ring.loss, ring.parameters.partitions)} ` +
-    `${remedy}. Then end this report with ${execCommand(observed, via.pod, "acknowledge-loss --yes")}`
-  );
+  return `${loss} ${remedy}. Then end this report with ${execCommand(observed, via.pod, "acknowledge-loss --yes")}`;
 }

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { KEEP_APPLICATIONS_AWAY } from "../../../../common/api/health.ts";
 import { LAYOUT_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
 import { podNameOf } from "../../../../operator/observe/members.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
@@ -85,6 +86,11 @@ describe("operator: lost volumes", () => {
       );
       expect(conditions!.find(({ type }) => type === "Stalled")).to.include({ reason: "DecisionRequired" });
     });
+
+  it("says to keep applications away before the decision, if partitions have no surviving owner", () => {
+    expect(statusOf(observe(".ehhe")).message).to.include(KEEP_APPLICATIONS_AWAY);
+    expect(statusOf(observe(".ee")).message).to.not.include(KEEP_APPLICATIONS_AWAY);
+  });
 
   it("offers no command while another member is down, because it would fail or understate the loss", () => {
     const { message } = statusOf(observe(".eed."));
@@ -190,6 +196,20 @@ describe("operator: a loss that the ring records", () => {
     const { message: note } = reported.conditions!.find(({ type }) => type === "DataIntact")!;
     expect(deriveEvents(healthy, reported)).to.deep.equal([{ type: "Warning", reason: "DataLost", note }]);
     expect(after(observe("...")).message).to.equal(healthy.message);
+  });
+
+  it("offers no command until the forgotten members are replaced, because the nodes would refuse it", () => {
+    const { message } = statusOf(observe(".ee", { loss, forgotten: [1, 2] }));
+    expect(message)
+      .to.include("no surviving copy")
+      .and.not.match(/acknowledge-loss|DynamoRestore/);
+  });
+
+  it("says to keep applications away only from partitions without a surviving copy", () => {
+    for (const observed of [observe("...", { loss }), observe(".ee", { loss, forgotten: [1, 2] })])
+      expect(statusOf(observed).message).to.include(KEEP_APPLICATIONS_AWAY);
+    const incomplete = observe("...", { loss: { ...loss, lostPartitions: [] } });
+    expect(statusOf(incomplete).message).to.not.include(KEEP_APPLICATIONS_AWAY);
   });
 
   it("offers a restore only for partitions without a surviving owner", () => {
