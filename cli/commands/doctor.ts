@@ -3,7 +3,6 @@ import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode, HealthIssue } from "../../common/api/cluster.ts";
-import { isDown } from "../../common/api/availability.ts";
 import { withSeverity } from "../../common/api/health.ts";
 import {
   formatBytes,
@@ -16,7 +15,14 @@ import {
 import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
-import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews, fetchUptimes } from "./status.ts";
+import {
+  fetchClusterView,
+  EXIT_BY_HEALTH,
+  fetchAllViews,
+  findResponding,
+  type RespondingNode,
+  withoutAdviceToForget,
+} from "./status.ts";
 import { compareRings } from "../ring.ts";
 import { scaled } from "../timeout-scale.ts";
 
@@ -58,37 +64,6 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
         for (const admin of admins) admin.close();
       }
     });
-}
-
-type RespondingNode = ClusterNode & { readonly uptimeMs: number };
-
-/** Finds the nodes that the reporting node has marked down and not forgotten, but that respond to this command. */
-async function findResponding(
-  { nodes }: AdminCluster,
-  admins: readonly AdminClient[],
-): Promise<RespondingNode[]> {
-  const downNodes = nodes.filter((node) => isDown(node) && node.forgotten !== true);
-  if (downNodes.length === 0) return [];
-  const uptimes = await fetchUptimes(admins);
-  return downNodes.flatMap((node) =>
-    uptimes.has(node.id) ? { ...node, uptimeMs: uptimes.get(node.id)! } : [],
-  );
-}
-
-/** Replaces the advice to forget nodes that respond, which the reporting node gives because it cannot know that. */
-function withoutAdviceToForget(cluster: AdminCluster, responding: readonly ClusterNode[]): AdminCluster {
-  const names = responding
-    .filter(({ membership, departed }) => membership !== "none" || departed === true)
-    .map(({ name }) => name)
-    .join(", ");
-  if (names === "") return cluster;
-  const action =
-    `${cluster.reportedBy} cannot reach ${names}, but this command can. Fix the network between them, and forget ` +
-    "no node until then.";
-  const issues = cluster.health.issues.map((issue) =>
-    issue.action.includes("ring forget") ? { ...issue, action } : issue,
-  );
-  return { ...cluster, health: { ...cluster.health, issues } };
 }
 
 /** Whether the node has been running for as long as it is marked down, so that the network is at fault. */

@@ -90,7 +90,14 @@ async function refuseRunning(command: Command, nodes: readonly string[], names: 
   // These clients have the ordinary timeout, because a lost host may never respond.
   const admins = await openAdmins(globalOptions(command));
   await runAndClose(admins, async () => {
-    const uptimes = await fetchUptimes(admins);
+    const { uptimes, refusing } = await fetchUptimes(admins);
+    // A node with another cluster secret is cut off from its peers, and over TLS it refuses this command too.
+    if (refusing.length > 0)
+      throw new DynamoError(
+        `${refusing.join(", ")} refused this command, so a node runs there, and it may be one of those to forget. ` +
+          "Check its cluster secret and its address. If it is another node, leave it out of --admin.",
+        { code: "node_running" },
+      );
     const running = nodes.filter((id) => uptimes.has(id)).map((id) => names.of(id));
     if (running.length === 0) return;
     throw new DynamoError(

@@ -21,9 +21,12 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
-        const cluster = await fetchClusterView(admins);
+        const first = await fetchClusterView(admins);
         const { all } = command.opts<{ all?: boolean }>();
-        const views = all ? await fetchAllViews(admins) : [];
+        const [responding, views] = all
+          ? await Promise.all([findResponding(first, admins), fetchAllViews(admins)])
+          : [[], []];
+        const cluster = withoutAdviceToForget(first, responding);
         if (options.output === "json") io.out(`${JSON.stringify({ ...cluster, ...(all && { views }) })}\n`);
         else io.out(formatStatus(cluster, options) + (all ? formatViews(cluster, views, options) : ""));
         exit(Math.max(EXIT_BY_HEALTH[cluster.health.status], ...views.map(exitCodeOf)) as ExitCode);
@@ -76,8 +79,11 @@ export async function fetchClusterView(
   }
 }
 
-/** The uptime in milliseconds of each --admin node that responds, by its ID. */
-export async function fetchUptimes(admins: readonly AdminClient[]): Promise<Map<string, number>> {
+/** The uptime in milliseconds of each --admin node that responds, by its ID, and the endpoints that refuse to tell. */
+export async function fetchUptimes(
+  admins: readonly AdminClient[],
+): Promise<{ uptimes: Map<string, number>; refusing: string[] }> {
+  const refusing: string[] = [];
   const uptimes = new Map<string, number>();
   await Promise.all(
     admins.map(async (admin) => {
@@ -86,10 +92,45 @@ export async function fetchUptimes(admins: readonly AdminClient[]): Promise<Map<
         uptimes.set(node.id, uptimeSeconds * 1_000);
       } catch (error) {
         if (!(error instanceof DynamoError)) throw error;
+        if ([401, 403, 421].includes(error.status ?? 0)) refusing.push(admin.endpoint);
       }
     }),
   );
-  return uptimes;
+  return { uptimes, refusing };
+}
+
+export type RespondingNode = ClusterNode & { readonly uptimeMs: number };
+
+/** Finds the nodes that the reporting node has marked down and not forgotten, but that respond to this command. */
+export async function findResponding(
+  { nodes }: AdminCluster,
+  admins: readonly AdminClient[],
+): Promise<RespondingNode[]> {
+  const downNodes = nodes.filter((node) => isDown(node) && node.forgotten !== true);
+  if (downNodes.length === 0) return [];
+  const { uptimes } = await fetchUptimes(admins);
+  return downNodes.flatMap((node) =>
+    uptimes.has(node.id) ? { ...node, uptimeMs: uptimes.get(node.id)! } : [],
+  );
+}
+
+/** Replaces the advice to forget nodes that respond, which the reporting node gives because it cannot know that. */
+export function withoutAdviceToForget(
+  cluster: AdminCluster,
+  responding: readonly ClusterNode[],
+): AdminCluster {
+  const names = responding
+    .filter(({ membership, departed }) => membership !== "none" || departed === true)
+    .map(({ name }) => name)
+    .join(", ");
+  if (names === "") return cluster;
+  const action =
+    `${cluster.reportedBy} cannot reach ${names}, but this command can. Fix the network between them, and forget ` +
+    "no node until then.";
+  const issues = cluster.health.issues.map((issue) =>
+    issue.action.includes("ring forget") ? { ...issue, action } : issue,
+  );
+  return { ...cluster, health: { ...cluster.health, issues } };
 }
 
 /** The cluster as one of the --admin nodes sees it, or why that node did not say. */

@@ -10,6 +10,7 @@ import type { AdminRing } from "../../common/api/admin.ts";
 import type { ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
 import { readBlocks } from "../shell-blocks.ts";
 import { cli, type CliRun } from "../unit/cli/run-cli.ts";
+import { errorResponse, ScriptedServer } from "../unit/client/scripted-server.ts";
 import { eventually } from "../unit/until.ts";
 import { Scene } from "./harness/disasters/scene.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
@@ -55,8 +56,14 @@ describe("cluster: an administrator's mistakes", function () {
     ]) {
       const { code, err } = await run(forget, admins);
       expect([code !== 0, err.includes("responded to this command")], err).to.deep.equal([true, true]);
-      expect((await run("doctor", admins)).out).to.not.include("ring forget");
+      for (const command of ["doctor", "status --all"])
+        expect((await run(command, admins)).out).to.not.include("ring forget");
     }
+    // Over TLS, a node with another cluster secret responds like this, and does not say who it is.
+    const locked = await ScriptedServer.start(() => errorResponse(401, { code: "unauthorized" }));
+    const refusal = await run(`${forget} --admin ${locked.endpoint}`, [first]);
+    await locked.stop();
+    expect(refusal.err).to.include(locked.endpoint).and.include("node_running");
     expect((await scene.ring()).epoch).to.equal(1);
 
     await mustRun(forget, [first]);
@@ -133,7 +140,13 @@ describe("cluster: an administrator's mistakes", function () {
     await mustRun("ring leave node-2 node-3 node-4 --yes", [first]);
     expect((await untilIssue("data_lost", [first])).action).to.include("keep applications away");
     expect(await statuses(first)).to.deep.equal([200, 404]);
+    // An application that was not kept away is granted a name that was taken, and the restore does not undo that.
+    const urls = KEYS.map((key) => `http://${first.client}/v1/kv/carts/${key}`);
+    const { url } = (await Promise.all(urls.map((each) => fetch(each)))).find(({ ok }) => !ok)!;
+    const claim = await fetch(url, { method: "PUT", headers: { "If-None-Match": "*" }, body: "again" });
+    expect(claim.status).to.equal(204);
     await mustRun(`restore --from ${scene.backups} --only-lost`, [first]);
+    expect(await (await fetch(url)).text()).to.equal("again");
     expect(await statuses(first)).to.deep.equal([200]);
     await mustRun("acknowledge-loss --yes", [first]);
   });
