@@ -51,6 +51,14 @@ describe("kubernetes: the chart", function () {
     expect(output).to.contain("kubectl exec -n dynamokv-demo demo-1 -- dynamokv get greetings first");
   });
 
+  it("prints commands that can be pasted into a shell as they are", async () => {
+    const commands = (await renderNotes()).match(/^ {2}.*/gm)!.join("\n");
+    const kubectl = `kubectl() { if [ "$1" = apply ]; then cat; else echo "# $1"; fi; }`;
+    const output = await run("bash", ["-euc", `${kubectl}\n${commands}`]);
+    expect(loadAll(output)[0]).to.deep.include({ kind: "DynamoCluster", spec: { size: 3 } });
+    expect(output).to.contain("# wait\n# exec\n# exec");
+  });
+
   it("retains the CRD, and therefore every cluster, when it is uninstalled", async () => {
     const crd = (await render()).find(({ kind }) => kind === "CustomResourceDefinition");
     expect(crd?.metadata.annotations).to.deep.include({ "helm.sh/resource-policy": "keep", ...NOT_PRUNED });
