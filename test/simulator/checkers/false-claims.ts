@@ -43,6 +43,11 @@ export class ClaimChecker {
     this.#falseAcknowledgments.add(node);
   }
 
+  /** Whether false acknowledgments have made this node recover. */
+  wasMisled(node: NodeId): boolean {
+    return this.#misled.has(node);
+  }
+
   /** Must be called on every event of the host. */
   check({ id, node, quarantines }: SimulatedHost, hasLostRing: boolean): void {
     if (node === undefined || this.#possiblyStale.has(id) || this.#falseGcEpochs.has(id)) return;

@@ -22,6 +22,7 @@ import type { Changes } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
+import type { ClaimChecker } from "./false-claims.ts";
 import type { LostWrite, Write } from "./key-history.ts";
 import type { RingChangeChecker } from "./ring-changes.ts";
 import type { RingChecker } from "./rings.ts";
@@ -34,6 +35,7 @@ interface LostNodeCheckerDeps {
   readonly hosts: readonly SimulatedHost[];
   readonly keys: ReadonlySet<string>;
   readonly registry: DotRegistry;
+  readonly claims: ClaimChecker;
   readonly rings: RingChecker;
   readonly ringChanges: RingChangeChecker;
   isDestroyed(node: NodeId): boolean;
@@ -261,8 +263,8 @@ export class LostNodeChecker {
   }
 
   /**
-   * The nodes may add a partition to the report only if W of its owners have lost files. An owner in any ring counts,
-   * because the report can take several epochs to be decided.
+   * The nodes may add a partition to the report only if W of its owners have lost files, or were told so by a forged
+   * ack log. An owner in any ring counts, because the report can take several epochs to be decided.
    */
   #checkCause(base: Ring, ring: Ring): void {
     const cluster = this.#cluster;
@@ -275,7 +277,10 @@ export class LostNodeChecker {
       const ownerLists = routes.map((each) => each[partition]!.read.owners);
       const hasCause = ownerLists.some((owners) => {
         const lost = owners.filter(
-          (id) => cluster.dataLossMs(id) !== undefined || cluster.rings.hasEverLostStore(id),
+          (id) =>
+            cluster.dataLossMs(id) !== undefined ||
+            cluster.rings.hasEverLostStore(id) ||
+            cluster.claims.wasMisled(id),
         );
         return lost.length >= Math.min(cluster.scenario.writeQuorum, owners.length);
       });

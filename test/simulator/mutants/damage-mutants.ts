@@ -75,10 +75,16 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: DATA_LOSS, search: "Math.min(this.#writeQuorum, length)", replace: "1" }],
   },
   {
-    name: "loss_reported_on_one_claim",
-    breaks: "one peer with a wrong ack log makes the cluster report a loss",
+    name: "peer_claim_not_reported",
+    breaks: "a rollback that only a peer knows of does not count toward a loss",
     script: REPORT_TESTS,
-    edits: [{ file: DATA_LOSS, search: "this.#signs.size > 1", replace: "this.#signs.size > 0" }],
+    edits: [
+      {
+        file: DATA_LOSS,
+        search: "this.#findLostRows(loss)",
+        replace: 'source === "peer" ? this.lostRows : this.#findLostRows(loss)',
+      },
+    ],
   },
   {
     name: "lost_rows_not_announced",

@@ -211,7 +211,7 @@ export class Recovery {
   ): Infer<typeof checkAcksResponseSchema> {
     // Check only the first request from each peer. Data is lost only between incarnations, so the first request already
     // reveals any loss that the peer can detect.
-    if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, from);
+    if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, "peer");
     this.#announceLostRows();
     this.#checkedPeers.add(from);
     this.#onReport(from, request);

@@ -85,6 +85,8 @@ describe("the report of owners that lose their files", () => {
     "two lose the ring too": [2, [both(emptied, ringLost), both(emptied, ringLost)], true],
     "two databases are rolled back": [2, [rolledBack, rolledBack], true],
     "one is emptied and one rolled back": [2, [emptied, rolledBack], true],
+    "two volumes are restored": [2, [volumeRolledBack, volumeRolledBack], true],
+    "one volume is restored": [2, [volumeRolledBack], false],
     "two volumes are restored without ring.json": [
       2,
       [both(volumeRolledBack, ringLost), both(volumeRolledBack, ringLost)],
@@ -148,16 +150,24 @@ describe("the report of owners that lose their files", () => {
     expect(reported()).to.deep.equal([[], ALL]);
   });
 
-  it("lists nothing if one peer accuses the other two", async () => {
+  it("lists every partition only once, and keeps the rows, if one peer wrongly accuses the other two", async () => {
     await start(3);
     const [liar, ...accused] = cluster.nodes as [TestNode, ...TestNode[]];
     for (const node of cluster.nodes) node.crash();
+    const rowCounts = () => cluster.nodes.map(({ disk }) => disk.data.rows.size);
+    const before = rowCounts();
     const log = decodeAckLog(liar.disk.acknowledgments!, idleRuntime.hash)!;
     for (const { id } of accused) log.acknowledged(id, { ...log.pointsOf(id)[0]!, sequence: 1_000_000 });
     liar.disk.acknowledgments = encodeAckLog(log, idleRuntime.hash);
     for (const node of cluster.nodes) node.start();
     await recovers();
     for (const node of accused) expect(node.eventsOf("recovery_finished")).to.have.length(1);
-    expect(reported()).to.deep.equal([[], []]);
+    expect(reported()).to.deep.equal([[], ALL]);
+
+    await cluster.run(liar.core.ringChanges.acknowledgeLoss(ring().epoch));
+    for (const node of cluster.nodes) node.crash();
+    for (const node of cluster.nodes) node.start();
+    await recovers();
+    expect([reported(), rowCounts()]).to.deep.equal([[[], []], before]);
   });
 });
