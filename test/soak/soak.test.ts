@@ -20,7 +20,7 @@ import { drawSeries, type Measure, MEASURES, type Sample, slopeOf, takeSample, t
 const MINUTES = Number(process.env["MINUTES"] ?? 20);
 if (!(MINUTES >= 20)) throw new Error("MINUTES must be at least 20, because the first half is a warm-up");
 /** Only such a run outlasts the warm-up of the resident memory. Its results are the published ones. */
-const IS_FULL_RUN = MINUTES >= 120;
+const IS_FULL_RUN = MINUTES >= 60;
 const MINUTE_MS = 60_000;
 const SAMPLE_MS = 10_000;
 /** The restarts come in bursts, because a round of tombstone GC needs all nodes to stay up for the grace period. */
