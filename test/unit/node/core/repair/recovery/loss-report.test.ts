@@ -155,7 +155,6 @@ describe("the report of owners that lose their files", () => {
     const [liar, ...accused] = cluster.nodes as [TestNode, ...TestNode[]];
     for (const node of cluster.nodes) node.crash();
     const rowCounts = () => cluster.nodes.map(({ disk }) => disk.data.rows.size);
-    const before = rowCounts();
     const log = decodeAckLog(liar.disk.acknowledgments!, idleRuntime.hash)!;
     for (const { id } of accused) log.acknowledged(id, { ...log.pointsOf(id)[0]!, sequence: 1_000_000 });
     liar.disk.acknowledgments = encodeAckLog(log, idleRuntime.hash);
@@ -168,6 +167,9 @@ describe("the report of owners that lose their files", () => {
     for (const node of cluster.nodes) node.crash();
     for (const node of cluster.nodes) node.start();
     await recovers();
-    expect([reported(), rowCounts()]).to.deep.equal([[[], []], before]);
+    expect([reported(), rowCounts()]).to.deep.equal([
+      [[], []],
+      [3, 3, 3],
+    ]);
   });
 });
